@@ -73,7 +73,7 @@ impl Guarantee {
         Guarantee { level, realtime: level == Level::Strict }
     }
 
-    /// Whether this promise is broken by such an anomaly.
+    /// Returns whether this guarantee forbids an anomaly of `kind` whose cycle needs the edges of `order`.
     pub fn forbids(self, kind: Kind, order: Order) -> bool {
         let by_order = order == Order::Data || self.realtime || self.level == Level::Strict;
         by_order && self.level >= kind.forbidden_from()
@@ -163,7 +163,7 @@ impl Kind {
     }
 }
 
-/// The kinds of edges that a cycle needs.
+/// The kinds of edges that an anomaly's dependency cycle needs, beyond data dependencies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Order {
     /// Data dependencies only.

@@ -140,7 +140,8 @@ impl Search {
             } else if answered == self.best {
                 self.stuck = self.first_open();
             }
-            // Backtrack to the last write. Where a read was taken, no alternative needs to be tried.
+            // Backtrack to the last write. Ordering a matching read early is never wrong, so reads have no alternatives
+            // to try.
             loop {
                 let Some((i, value)) = stack.pop() else { return false };
                 answered -= usize::from(self.operations[i].returned.is_some());

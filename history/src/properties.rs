@@ -112,7 +112,7 @@ proptest! {
         let last = values.len() - 1;
         values.swap(0, last);
         let (key, first, last) = (*key, values[0], values[last]);
-        // Their order is known if one was acknowledged before the other began.
+        // The order of the two appends is only known if one was acknowledged before the other began.
         let of = |value| history.iter().find(|t| t.operations.contains(&Operation::Append(key, value)));
         let (Some(first), Some(last)) = (of(first), of(last)) else { return Ok(()) };
         prop_assume!(last.outcome == Outcome::Ok && last.returned_ns < first.invoked_ns);

@@ -48,17 +48,17 @@ impl Verdict {
         Verdict { promise, outcomes, anomalies }
     }
 
-    /// Whether the promise was kept.
+    /// Returns whether the history has no anomaly that the guarantee forbids.
     pub fn is_valid(&self) -> bool {
         self.broken().next().is_none()
     }
 
-    /// Returns the anomalies that the promise forbids.
+    /// Returns the anomalies that the guarantee forbids.
     pub fn broken(&self) -> impl Iterator<Item = &Anomaly> {
         self.anomalies.iter().filter(|a| self.promise.forbids(a.kind, a.order))
     }
 
-    /// Returns all anomalies, including those that the promise allows.
+    /// Returns all anomalies, including those that the guarantee allows.
     pub fn anomalies(&self) -> &[Anomaly] {
         &self.anomalies
     }

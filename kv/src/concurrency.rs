@@ -50,7 +50,7 @@ use crate::newest::NewestReads;
 pub struct ConcurrencyManager {
     /// A timestamp at or above every snapshot read on this store, and not above what PD has issued.
     max_ts: AtomicU64,
-    /// Reads that have no timestamp.
+    /// Tracks reads of a key's newest version, which have no timestamp to raise `max_ts` to.
     newest: NewestReads,
     /// How many keys are locked in memory: usually none, and then a read need not take the mutex.
     locked: AtomicU64,
@@ -84,7 +84,7 @@ struct MemoryLock {
     start_ts: Timestamp,
     /// The commit timestamp; zero until it is chosen.
     commit_ts: Timestamp,
-    /// The sequence number of the choice of `commit_ts`.
+    /// The order in which `commit_ts` was chosen among this store's writes, or `NO_TURN` before it is chosen.
     turn: u64,
     /// Closes when the write is done, because its sender is dropped.
     done: watch::Receiver<()>,
@@ -148,14 +148,14 @@ impl ConcurrencyManager {
         inside.find(|(_, lock)| sought(lock)).map(|(_, lock)| lock.in_flight())
     }
 
-    /// Records a read of the newest version of `key`, and returns any in-flight write on the key. The read may proceed
-    /// once that write is done, because later writes find the record.
+    /// Records a read of the newest version of `key`, so that later writes commit after it. Returns any in-flight write
+    /// on the key, which the read must wait for.
     pub fn read_newest(&self, key: &Bytes) -> Option<InFlight> {
         self.newest.note(key);
         self.in_flight_on([key], Timestamp::MAX)
     }
 
-    /// Reads that have no timestamp.
+    /// Returns the tracker of reads that fetch a key's newest version without a timestamp.
     pub(crate) fn newest(&self) -> &NewestReads {
         &self.newest
     }
@@ -199,7 +199,7 @@ impl MemoryLock {
     }
 }
 
-/// A commit timestamp, and when it was chosen.
+/// A commit timestamp, and the order in which it was chosen among this store's writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChosenCommitTs {
     /// The commit timestamp.
@@ -215,13 +215,14 @@ pub struct MemoryLockGuard {
 }
 
 impl MemoryLockGuard {
-    /// Returns whether the newest version of one of the write's keys was read since this store reported `known`. Later
-    /// such reads wait for the write.
+    /// Returns whether one of the write's keys was read without a timestamp since this store reported the count
+    /// `known`. Such reads that start later wait for the write.
     pub fn was_read_since(&self, known: Option<wire::NewestReads>) -> bool {
         self.concurrency.newest.any_since(known, &self.keys)
     }
 
-    /// Chooses a commit timestamp above `floor` and every announced read. Reads below it no longer wait for the write.
+    /// Chooses a commit timestamp above `floor` and above every read on this store (`max_ts`). Reads below that
+    /// timestamp no longer wait for the write.
     pub fn choose_commit_ts(&self, floor: Timestamp) -> Timestamp {
         let mut locks = self.concurrency.locks.lock();
         let commit_ts = self.concurrency.max_ts().max(floor).next();
@@ -229,8 +230,8 @@ impl MemoryLockGuard {
         commit_ts
     }
 
-    /// Like `choose_commit_ts`, for a transaction with reads: no later commit chooses a lower timestamp. `floor` must
-    /// have been issued by PD.
+    /// Like `choose_commit_ts`, for a serializable transaction with reads. Also keeps later commits from choosing a
+    /// lower timestamp, which would invalidate those reads. `floor` must have been issued by PD.
     pub fn choose_as_reader(&self, floor: Timestamp) -> ChosenCommitTs {
         let mut locks = self.concurrency.locks.lock();
         let before = self.concurrency.max_ts().max(floor);
@@ -242,8 +243,8 @@ impl MemoryLockGuard {
         ChosenCommitTs { commit_ts, turn: self.promise(&mut locks, commit_ts) }
     }
 
-    /// Tries to use `commit_ts`, at which only this transaction has announced a read. Returns `false` if a later read
-    /// has been announced.
+    /// Tries to commit at exactly `commit_ts`, at which this transaction has validated its reads. Returns `false` if
+    /// the store has already served a read at a later timestamp.
     pub fn take_commit_ts(&self, commit_ts: Timestamp) -> bool {
         let mut locks = self.concurrency.locks.lock();
         if self.concurrency.max_ts().max(locks.chosen_by_reader) > commit_ts {
@@ -340,7 +341,7 @@ mod tests {
         shared.raise(Timestamp(50));
         let write = shared.publish(vec![key("a")], Timestamp(10));
         assert!(!write.take_commit_ts(Timestamp(49)));
-        // The latest announced read is the write's own, at 50.
+        // The highest read timestamp so far is 50, that of this transaction's own validation.
         assert!(write.take_commit_ts(Timestamp(50)));
         assert!(shared.in_flight_on([&key("a")], Timestamp(49)).is_none());
         assert!(shared.in_flight_on([&key("a")], Timestamp(50)).is_some());

@@ -49,15 +49,15 @@ pub fn report_pause(waits: usize) -> Duration {
 /// A cycle of waits and its victim.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deadlock {
-    /// The youngest transaction, which loses the least work. In a soft deadlock, the transaction to move ahead in its
-    /// queue.
+    /// The youngest transaction, which loses the least work. If reordering a lock queue ends the deadlock, the
+    /// transaction to move ahead in that queue.
     pub victim: Timestamp,
     /// The waits, starting with the victim's. Each one waits for the waiter of the next.
     pub cycle: Vec<WaitEdge>,
 }
 
 impl Deadlock {
-    /// Returns the wait that reordering its queue would end, if there is one.
+    /// Returns the wait of the cycle that can be ended by reordering a lock queue, if there is one.
     pub fn soft_wait(&self) -> Option<&WaitEdge> {
         self.cycle.first().filter(|wait| wait.soft)
     }
@@ -77,7 +77,7 @@ struct Report {
     waits: BTreeMap<WaitEdge, ReportSpan>,
 }
 
-/// The sequence numbers of the first and the last report that had a wait.
+/// The sequence numbers of the first and the last report that listed a given lock wait.
 #[derive(Clone, Copy, Debug)]
 struct ReportSpan {
     first: u64,
@@ -111,8 +111,8 @@ impl Detector {
         remove_acyclic(&mut graph);
         let here = &self.reports[&store].waits;
         let waiters: BTreeSet<Timestamp> = here.keys().map(|wait| wait.waiter).collect();
-        // If this store has a soft wait, search from all transactions: the youngest of that cycle may wait at any
-        // store.
+        // A soft wait (one caused only by queue order) is fixed at its own store, but the youngest transaction of its
+        // cycle may wait at any store. So if this store has one, search from all transactions.
         let has_soft = here.keys().any(|wait| wait.soft);
         let deadlock_here = |youngest: &Timestamp| {
             let deadlock = cycle_of(&graph, *youngest)?;
@@ -129,8 +129,8 @@ impl Detector {
     }
 }
 
-/// Removes the transactions that lead to no cycle, then those that no cycle leads to, each in one pass (Kahn's algorithm).
-/// Otherwise a queue of n waiters would cost n searches of n steps.
+/// Removes the transactions that lead to no cycle, then those that no cycle leads to, each in one pass (Kahn's
+/// algorithm). Otherwise a queue of n waiters would cost n searches of n steps.
 fn remove_acyclic(graph: &mut BTreeMap<Timestamp, Vec<Edge<'_>>>) {
     for backwards in [true, false] {
         // For each transaction: its number of incoming edges, and the targets of its outgoing edges.
@@ -184,8 +184,8 @@ fn cycle_of(graph: &BTreeMap<Timestamp, Vec<Edge<'_>>>, victim: Timestamp) -> Op
     None
 }
 
-/// Removes the waits between twins from a cycle, and rotates it to its first soft wait if it has one. Returns `None` if
-/// no other waits remain.
+/// Removes the waits between two transactions of the same client from a cycle. Rotates the cycle to its first wait that
+/// is caused only by queue order, if any. Returns `None` if no waits remain.
 fn between_clients(mut cycle: Vec<WaitEdge>) -> Option<Deadlock> {
     let soft = cycle.iter().position(|wait| wait.soft);
     let first = soft.or_else(|| cycle.iter().position(|wait| !wait.key.is_empty()))?;

@@ -81,14 +81,14 @@ pub trait Pd: Send + Sync + 'static {
     async fn stores(&self) -> Result<Vec<StoreStatus>, PdError>;
     /// The current cluster version, which says which formats may be written.
     async fn cluster_version(&self) -> Result<proto::wire::ClusterVersion, PdError>;
-    /// Returns PD's running operators, and with `finished` also the recently finished ones.
+    /// Returns PD's running operators (changes to regions), and with `finished` also the recently finished ones.
     async fn operators(&self, finished: bool) -> Result<Vec<OperatorStatus>, PdError>;
     /// Asks PD to split regions at `keys`. Returns the ids of the operators; none if all keys are already region
     /// boundaries.
     async fn split_at(&self, keys: Vec<Bytes>) -> Result<Vec<u64>, PdError>;
-    /// Makes the rules durable, unless PD has those of the same catalog version or of a newer one.
+    /// Stores the replica placement rules durably at PD, unless PD has rules of the same or a newer catalog version.
     async fn set_placement_rules(&self, rules: PlacementRules) -> Result<(), PdError>;
-    /// Returns the operator with this id, if PD still remembers it.
+    /// Returns the operator (a change to a region) with this id, if PD still remembers it.
     async fn operator(&self, id: u64) -> Result<Option<OperatorStatus>, PdError>;
     /// Reports all row lock waits of this node's store, and returns the deadlocks whose victim waits there. Retries
     /// only briefly, because lasting waits are reported again.
@@ -106,12 +106,12 @@ pub trait Pd: Send + Sync + 'static {
     /// Returns whether a gateway may hold a catalog lease. `false` is final: its last lease has expired even by its own
     /// clock.
     async fn gateway_alive(&self, gateway: u64) -> Result<bool, PdError>;
-    /// Returns the gateways that hold a catalog lease or may believe so. The id 0 represents those to which an earlier
-    /// PD may have granted one. A gateway that is not listed can no longer commit or return anything under its past
-    /// leases.
+    /// Returns the gateways that hold a catalog lease, or may believe so. The id 0 represents unknown gateways with a
+    /// lease from an earlier PD leader. A gateway that is not listed can no longer commit or return results under its
+    /// past leases.
     async fn live_gateways(&self) -> Result<Vec<u64>, PdError>;
-    /// Publishes a catalog version; returns when no live gateway works with an older one.
-    /// PD may pass `entry`, the version's journal entry, on to gateways. An empty entry is not passed on.
+    /// Publishes a catalog version, and returns once no live gateway uses an older one. `entry` describes the version's
+    /// changes; PD may forward it to gateways unless it is empty.
     async fn publish_catalog(&self, version: u64, entry: Bytes) -> Result<(), PdError>;
 }
 
@@ -144,21 +144,23 @@ pub trait Spawn: Send + Sync + 'static {
     }
 }
 
-/// The result of the store-side half of a scan for one page of rows. Opaque to `kv`.
+/// The columnar result that a store computes from one batch of rows of a pushed-down scan. Opaque to `kv`.
 pub type ScanChunk = Arc<dyn Any + Send + Sync>;
 
-/// The store-side half of pushed-down scans. The SQL layer implements it, and `server` wires it up.
+/// The part of a pushed-down scan that runs in the store. The SQL layer implements it, and `server` wires it up.
 pub trait StoreScan: Send + Sync + 'static {
-    /// Starts a page. `spec` is `ScanRequest.pushdown`; a bad one is refused with the reason.
+    /// Returns a sink that turns one batch of rows into a chunk. `spec` is `ScanRequest.pushdown`; a bad one is refused
+    /// with the reason.
     fn start(&self, spec: &Bytes) -> Result<Box<dyn ScanSink>, String>;
     /// Returns `None` if a chunk built for the spec `held` has everything that `wanted` needs. Otherwise returns the
     /// spec of a chunk to replace it.
     fn widen(&self, held: &Bytes, wanted: &Bytes) -> Result<Option<Bytes>, String>;
-    /// Extracts the part that `wanted` needs from a chunk built for `held`.
+    /// Extracts the columns that the scan spec `wanted` needs from a result that was built for the spec `held`.
     fn project(&self, chunk: &ScanChunk, held: &Bytes, wanted: &Bytes) -> Result<ScanChunk, String>;
-    /// Copies rows of `chunks`, which have one spec, into a new chunk. A slice names a chunk by its position, and rows of that chunk.
+    /// Copies rows of `chunks`, which were built for the same spec, into a new chunk. Each slice is an index into
+    /// `chunks` and a range of that chunk's rows.
     fn splice(&self, chunks: &[ScanChunk], slices: &[(usize, Range<usize>)]) -> Result<ScanChunk, String>;
-    /// The least and greatest values of a chunk for `spec`. A column may be left out.
+    /// Returns the minimum and maximum of each column of a chunk built for `spec`. A column may be left out.
     fn statistics(&self, chunk: &ScanChunk, spec: &Bytes) -> Result<Vec<proto::wire::Interval>, String>;
     /// Memory of a chunk, in bytes.
     fn bytes(&self, chunk: &ScanChunk) -> usize;
@@ -168,11 +170,11 @@ pub trait StoreScan: Send + Sync + 'static {
     fn decode(&self, bytes: Bytes) -> Result<ScanChunk, String>;
 }
 
-/// Takes the visible rows of a page in key order.
+/// Receives one batch of a pushed-down scan's visible rows, in key order, and builds a `ScanChunk` from them.
 pub trait ScanSink: Send {
     /// Adds one row.
     fn push(&mut self, key: &[u8], value: &[u8]) -> Result<(), String>;
-    /// The page's result.
+    /// Returns the chunk built from the added rows.
     fn finish(self: Box<Self>) -> Result<ScanChunk, String>;
 }
 

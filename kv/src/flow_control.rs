@@ -15,12 +15,11 @@ use raftstore::Instant;
 
 /// A write with at least this many bytes counts as large.
 pub(crate) const LARGE_WRITE_BYTES: usize = 32 << 10;
-/// The throughput of each of the two queues at the highest pressure, in bytes per second.
+/// The throughput allowed to small writes, and separately to large ones, at the highest backlog. In bytes per second.
 const LEAST_RATE: f64 = (4 << 20) as f64;
 /// The maximum delay of a write: half of the client's first request timeout.
 const MAX_DELAY: Duration = Duration::from_millis(500);
-/// A follower's lag in bytes at which delays begin, and at which the pressure is highest. A region's log retains 64
-/// MiB.
+/// A follower's lag in bytes at which write delays begin, and at which they are longest. A region's log retains 64 MiB.
 const FOLLOWER_LAG_BYTES: (usize, usize) = (16 << 20, 64 << 20);
 /// Maximum number of regions whose large writes are tracked. Beyond it, all tracking is reset.
 const MAX_REGIONS: usize = 1024;
@@ -76,7 +75,8 @@ impl FlowControl {
     }
 }
 
-/// Adds a write to a queue, and returns its delay. `pressure` is 0 to 1.
+/// Adds a write's delay to `paid_at`, the end of all earlier delays, and returns how long the write must wait.
+/// `pressure` is the backlog, from 0 to 1.
 fn charge(paid_at: &mut Instant, now: Instant, bytes: usize, pressure: f64) -> Duration {
     if pressure == 0.0 {
         return Duration::ZERO;

@@ -25,16 +25,16 @@ use crate::{
     },
 };
 
-/// Bounds of a page.
+/// The limits of one step of a garbage collection sweep.
 #[derive(Clone, Copy, Debug)]
 pub struct PageLimit {
     /// Maximum number of records examined.
     pub records: usize,
-    /// Maximum number of records to delete. A page may have one more when it finishes a key.
+    /// Maximum number of records to delete. A step may delete one more when it finishes a key.
     pub goes: usize,
 }
 
-/// A page of records to delete, in the required order.
+/// The records that one step of a garbage collection sweep has found, in the order in which they must be deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
     /// The engine keys to delete.
@@ -53,7 +53,7 @@ pub struct GcSweep {
     key: Vec<u8>,
     /// Whether the current key's newest put or delete at or below the safe point was found.
     decided: bool,
-    /// The engine key of that version, if it is a delete marker.
+    /// The engine key of the current key's newest version at or below the safe point, if that is a delete marker.
     marker: Option<Bytes>,
     /// The commit timestamp of the key's last visited version, if it is above the safe point.
     above: Option<Timestamp>,
@@ -273,7 +273,7 @@ mod tests {
         count
     }
 
-    /// Collects garbage in pages of `size`, and calls `check` after each deleted record.
+    /// Collects garbage in steps of `size` records, and calls `check` after each deleted record.
     fn collect(engine: &MemoryEngine, mut sweep: GcSweep, size: usize, check: impl Fn()) -> Option<Timestamp> {
         let mut from = Bytes::new();
         loop {

@@ -2,12 +2,11 @@
 //!
 //! ```text
 //!   job a  ─ batch ─────────────────── batch ─────
-//!   job b  ────────────────  batch ───────────────      one batch at a time, in arrival order, each followed by a
-//! pause
+//!   job b  ────────────────  batch ───────────────   one batch at a time, in arrival order, each followed by a pause
 //! ```
 //!
-//! The pause is a multiple of the batch's duration. So all jobs together take a third of a core at most, and less on a busy machine.
-//! A job keeps its position between batches, and repeats only a batch that has failed.
+//! The pause is a multiple of the batch's duration. So all jobs together take a third of a core at most, and less on a
+//! busy machine. A job keeps its position between batches, and repeats only a batch that has failed.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -28,7 +27,7 @@ use crate::Clock;
 
 /// The pause after a batch, as a multiple of the batch's duration.
 const PAUSE_PER_BATCH: u32 = 2;
-/// A batch that runs longer than this gives up its turn and continues concurrently, so one unavailable region blocks
+/// After a batch has run this long, the batches of other jobs may start beside it. So one unavailable region blocks
 /// only its own job.
 const MAX_TURN: Duration = Duration::from_millis(500);
 /// The shortest pause that timers support. Shorter pauses accumulate.
@@ -66,7 +65,8 @@ impl JobScheduler {
         Arc::new(JobScheduler { clock, turn: Default::default(), table: Mutex::default() })
     }
 
-    /// Registers a job. `key` is its first key, or empty; `total` is its work in the unit of its kind, or 0 when that is not known.
+    /// Registers a job. `key` is its first key, or empty; `total` is its work in the unit of its kind, or 0 when that
+    /// is not known.
     pub fn start(self: &Arc<Self>, kind: JobKind, key: Bytes, total: u64) -> Job {
         let mut table = self.table.lock();
         table.last_id += 1;
@@ -87,7 +87,7 @@ impl Job {
         self.scheduler.table.lock().active.get_mut(&self.id).map(change);
     }
 
-    /// Runs one batch, some milliseconds of work, when its turn has come. Batches must not nest.
+    /// Runs one batch of the job, some milliseconds of work, after the batches queued before it. Batches must not nest.
     pub async fn batch<T>(&self, work: impl Future<Output = T>) -> T {
         let clock = &self.scheduler.clock;
         self.update(|status| status.set_state(JobState::Queued));

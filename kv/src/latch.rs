@@ -34,10 +34,10 @@ pub struct Latches {
 
 #[derive(Debug)]
 struct Command {
-    /// The number of queues in which the command is not first, plus the commands it waits for because of a barrier.
+    /// The number of key queues in which the command is not first, plus the commands it waits for due to `acquire_all`.
     missing: usize,
     hashes: Vec<u64>,
-    /// Later commands that wait for this one, because either is a barrier.
+    /// Later commands that wait for this one, because either of the two latches all keys.
     followers: Vec<CommandId>,
 }
 

@@ -30,9 +30,9 @@ use crate::latch;
 /// collisions are rare.
 const PLACES: usize = 1 << 14;
 
-/// Records one store's reads without a timestamp.
+/// Records one store's reads without a timestamp, so that later writes of the same keys can be ordered after them.
 pub(crate) struct NewestReads {
-    /// Identifies this run of the store: the first timestamp that it took from PD for its commits. Zero until then.
+    /// Identifies this process of the store: the first timestamp that it took from PD for its commits. Zero until then.
     life: AtomicU64,
     count: AtomicU64,
     /// The sequence number of the last read in each slot.
@@ -53,18 +53,20 @@ impl NewestReads {
         self.place(key).fetch_max(number, Ordering::SeqCst);
     }
 
-    /// Records a read of all keys.
+    /// Records a read of the newest version of all keys, so that every later write is ordered after it.
     pub(crate) fn note_all(&self) {
         let number = self.count.fetch_add(1, Ordering::SeqCst) + 1;
         self.last.iter().for_each(|place| _ = place.fetch_max(number, Ordering::SeqCst));
     }
 
-    /// Sets the run's id to a timestamp that was requested from PD in this run. Only the first call counts.
+    /// Sets the id of this store process to a timestamp that it has requested from PD. Only the first call has an
+    /// effect.
     pub(crate) fn name_life(&self, fresh: Timestamp) {
         let _ = self.life.compare_exchange(0, fresh.0, Ordering::SeqCst, Ordering::SeqCst);
     }
 
-    /// Returns the run's id and read count, for gateways to remember. `None` until the run has an id.
+    /// Returns this store process's id and read count, which gateways send back with their commits. `None` until the id
+    /// is set.
     pub(crate) fn told(&self) -> Option<wire::NewestReads> {
         let life = self.life.load(Ordering::SeqCst);
         (life != 0).then(|| wire::NewestReads { life, count: self.count.load(Ordering::SeqCst) })

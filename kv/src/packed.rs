@@ -1,4 +1,4 @@
-//! The rows of a page in one buffer, so that a row costs neither an allocation nor a reference count. PURE.
+//! The rows of a scan response in one buffer, so that a row costs neither an allocation nor a reference count. PURE.
 //!
 //! ```text
 //!   (key length u32 LE ‖ value length u32 LE ‖ key ‖ value)*
@@ -43,7 +43,7 @@ impl PackedRows {
         (offset == rows.buffer.len()).then_some(rows)
     }
 
-    /// Takes `len` rows that [`push`] has written.
+    /// Wraps a buffer with `len` rows that [`push`] has written.
     pub(crate) fn new(buffer: Vec<u8>, len: usize) -> Self {
         PackedRows { buffer: buffer.into(), len }
     }
@@ -63,7 +63,8 @@ impl PackedRows {
         &self.buffer
     }
 
-    /// The key and the value at `offset`, which then moves to the next row. The first row is at 0. `None` at the end.
+    /// Returns the key and value at `offset`, and advances `offset` to the next row. The first row is at 0. Returns
+    /// `None` at the end.
     #[inline]
     pub fn read(&self, offset: &mut usize) -> Option<(&[u8], &[u8])> {
         let (header, rest) = self.buffer.get(*offset..)?.split_first_chunk()?;

@@ -29,7 +29,7 @@ pub enum Planted {
     FreeUnapplied,
     /// Client and store: snapshots in use are not reported, and reads below the safe point are not refused.
     GcUnderReader,
-    /// Store: writes from a process that has been replaced, and whose lease counts as over, are still executed.
+    /// Store: writes from a gateway process that has been replaced by a restart are still executed.
     ServeTheDead,
     /// Store: a delete marker is collected before the versions it hides.
     GcMarkerFirst,
@@ -39,17 +39,18 @@ pub enum Planted {
     SkipValidation,
     /// Client: reads are validated after the commit is decided, so a committed transaction may be reported as failed.
     ValidateAfterDecision,
-    /// Client: a serializable transaction is reordered before committed transactions that have missed its writes.
+    /// Client: a transaction is serialized before its commit timestamp, although committed readers have missed its
+    /// writes.
     ForgetCommittedReads,
-    /// Client: a serializable read may miss the writes of a transaction that was reordered before its snapshot.
+    /// Client: a serializable read may miss the writes of a transaction that was serialized before its snapshot.
     IgnoreNotices,
     /// Client: a lock that fell back to two-phase commit, because its leader has served a later read, is treated as an
     /// async commit's lock.
     TakeUndecided,
     /// Client: a rollback to a savepoint does not undo spilled writes.
     KeepDropped,
-    /// Store: a reader is told that a spilled transaction commits above it, but the lock's `min_commit_ts` is not
-    /// raised.
+    /// Store: a reader is told that a spilled transaction will commit above its snapshot, but the lock's
+    /// `min_commit_ts` is not raised.
     PassUnsaid,
     /// Store: followers are allowed to serve a timestamp at or below which a 1PC may still commit.
     ResolveUnannounced,
@@ -64,7 +65,7 @@ pub enum Planted {
     ForgetNewestReads,
     /// Store: a scan of a column block ignores newer versions of its keys.
     StaleBlock,
-    /// Store: a column block's statistics also rule out the newer versions of its keys.
+    /// Store: a scan that skips a column block by its min/max statistics also skips the newer versions of its keys.
     SkipNewerRows,
     /// Store: the row cache answers a read with a version above the read's timestamp.
     CachedFromTheFuture,

@@ -12,7 +12,7 @@ use crate::Error;
 
 const HEADER_LEN: usize = 8;
 
-/// A sorted run. Cheap to clone.
+/// Rows in key order, packed into one buffer. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SortedRun(Bytes);
 

@@ -19,7 +19,7 @@ pub trait RegionStore: Send + Sync + 'static {
     /// Returns a current snapshot without waiting, or `None` if the lease has expired and [`RegionStore::snapshot`]
     /// must ask the quorum.
     fn try_snapshot(&self, target: &Target) -> Option<Result<RegionSnapshot, RegionError>>;
-    /// The region, if this store holds its lease now. The state then has all acknowledged writes of the region.
+    /// Returns the region if this store holds its leader lease now. The engine then has all its acknowledged writes.
     fn leased(&self, target: &Target) -> Option<Arc<Region>>;
     /// Tells `observer` of every change to the state from now on.
     fn observe(&self, observer: Arc<dyn Observer>);
@@ -36,8 +36,8 @@ pub trait RegionStore: Send + Sync + 'static {
     /// that all earlier ones that may be are applied. If this store still holds the lease, other replicas may serve
     /// `ts` once they reach its current applied index.
     fn resolve(&self, ts: Timestamp, regions: Vec<(RegionId, Epoch)>);
-    /// Replicates and applies a batch. If `target.term` is set, the batch is only proposed in that term, so that its
-    /// evaluation under the leader's latches stays valid.
+    /// Replicates and applies a batch. If `target.term` is set, the batch is only proposed in that term, because it was
+    /// computed under that leader's latches.
     ///
     /// Completes when the batch is applied here, or when this store can no longer apply it as leader of that term.
     /// [`ProposeError::Unknown`] may only be returned once the store has lost that leadership. Latches and in-memory

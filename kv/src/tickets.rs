@@ -13,10 +13,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use proto::Timestamp;
 
-/// Maximum number of keys with tickets on one store. Beyond it, all tickets are dropped.
+/// Maximum number of keys with tickets (cached sequence values) on one store. Beyond it, all tickets are dropped.
 const MAX_KEYS: usize = 10_000;
 
-/// The tickets of one version.
+/// The tickets (cached sequence values) that one committed version of a key has reserved.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TicketStock {
     pub(crate) commit_ts: Timestamp,
@@ -24,11 +24,12 @@ pub(crate) struct TicketStock {
     pub(crate) left: u64,
 }
 
-/// The tickets of one store.
+/// The tickets (cached sequence values) of one store, by key.
 #[derive(Debug, Default)]
 pub(crate) struct TicketTable {
     stocks: BTreeMap<Bytes, TicketStock>,
-    /// The newest version whose tickets were dropped. Deposits up to it are ignored, because they may be duplicates.
+    /// The newest version whose tickets were dropped. New tickets up to this version are ignored, because they may be
+    /// duplicates of ones already handed out.
     forgotten: Timestamp,
 }
 
@@ -43,7 +44,7 @@ impl TicketTable {
         }
     }
 
-    /// Takes up to `count` tickets of a version. Returns how many were left before.
+    /// Takes up to `count` tickets (cached sequence values) of a version. Returns how many were left before.
     pub(crate) fn take(&mut self, key: &[u8], commit_ts: Timestamp, tag: u64, count: u64) -> u64 {
         let Some(stock) = self.stocks.get_mut(key).filter(|stock| (stock.commit_ts, stock.tag) == (commit_ts, tag))
         else {

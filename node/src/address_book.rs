@@ -6,7 +6,7 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 use proto::{StoreId, wire};
 
-/// Maps each store id to its address and UUID. Filled from the founding record, then updated from PD.
+/// Maps each store id to its address and UUID. Starts with the cluster's initial members, and is then updated from PD.
 #[derive(Default)]
 pub struct AddressBook {
     stores: RwLock<BTreeMap<StoreId, wire::Store>>,

@@ -9,22 +9,23 @@ use bytes::Bytes;
 use proto::{StoreId, Term, wire::Affinity};
 use raftstore::Instant;
 
-/// The minimum time for which requests are counted before the affinity is decided.
+/// The minimum time for which a region's requests are counted before its affinity (its main gateway) is decided.
 const WINDOW: Duration = Duration::from_secs(3);
-/// A window with too few requests is extended up to this length, and then discarded.
+/// A counting window with too few requests is extended up to this length, and then discarded.
 const LONGEST_WINDOW: Duration = Duration::from_secs(12);
-/// A region without an affinity gets one after this shorter time, if its only gateway has sent as many requests as the
-/// minimum rate gives in [`EARLY_SECONDS`].
+/// A region's first affinity (its main gateway) is decided after this shorter time, if a single gateway has sent all
+/// requests, and at least as many as the minimum rate gives in [`EARLY_SECONDS`].
 const EARLY_WINDOW: Duration = Duration::from_millis(250);
 const EARLY_SECONDS: u64 = 15;
-/// How long an affinity stays valid without a new decision.
+/// How long a region's affinity (its main gateway) stays valid without a new decision.
 const KEPT_FOR: Duration = Duration::from_secs(60);
-/// Maximum number of gateways counted separately in one window. With more of them, none is likely to send two thirds.
+/// Maximum number of gateways counted separately in one window. With more, none is likely to send two thirds of the
+/// requests.
 const GATEWAYS: usize = 32;
-/// The number of primary keys in a report.
+/// How many primary keys of multi-region commits are reported to PD, which infers the regions that commit together.
 const PRIMARIES: usize = 12;
 
-/// A short request, such as a point read or a prewrite, which counts for the affinity.
+/// A short request, such as a point read or a prewrite. These are counted to find the gateway that uses a region most.
 pub struct Request<'a> {
     /// The store of the gateway that sent it; 0 when unknown.
     pub gateway: StoreId,
@@ -34,7 +35,7 @@ pub struct Request<'a> {
     pub commit: Option<Commit<'a>>,
 }
 
-/// The first round of a commit, as one region sees it.
+/// A prewrite, classified by whether its commit involves other regions.
 pub enum Commit<'a> {
     /// All keys of the commit are in this region.
     Here,
@@ -42,7 +43,7 @@ pub enum Commit<'a> {
     Spanning(&'a Bytes),
 }
 
-/// The requests of one window.
+/// The requests that a region has received in one counting window.
 #[derive(Default)]
 struct Window {
     since: Option<Instant>,
@@ -54,7 +55,7 @@ struct Window {
     primaries: Vec<Bytes>,
 }
 
-/// The share of the requests that a gateway must send to become the affinity.
+/// The share of a region's requests that a gateway must send to attract the region's leader.
 #[derive(Clone, Copy, Default)]
 pub enum Majority {
     /// Two thirds of all requests.
@@ -68,7 +69,7 @@ pub enum Majority {
 /// Counts the short requests of one region during one leadership.
 #[derive(Default)]
 pub struct AffinityCounter {
-    /// The rule that decides the affinity.
+    /// The rule that decides which gateway, if any, counts as the region's main user.
     pub majority: Majority,
     window: Window,
     decided: Option<(Instant, Affinity)>,
@@ -110,8 +111,8 @@ impl Window {
 }
 
 impl AffinityCounter {
-    /// Counts a request. The affinity is decided once a window has as many requests as `least_per_s` gives in
-    /// [`WINDOW`]. Returns true if it has changed and should be reported to PD now.
+    /// Counts a request. The affinity (the region's main gateway) is decided once a window has as many requests as
+    /// `least_per_s` gives in [`WINDOW`]. Returns true if it has changed and should be reported to PD now.
     pub fn count(&mut self, now: Instant, request: &Request<'_>, least_per_s: u64) -> bool {
         self.window.add(request);
         let elapsed = now.since(*self.window.since.get_or_insert(now));
@@ -127,7 +128,8 @@ impl AffinityCounter {
             return false;
         }
         let window = std::mem::take(&mut self.window);
-        // New primary keys need no immediate report: regions with commits are reported with every heartbeat.
+        // Only a new gateway is reported at once. New primary keys can wait, because a region with commits is part of
+        // every periodic heartbeat to PD.
         let (before, affinity) = (self.current(now).map(|known| known.gateway_store), window.affinity(self.majority));
         let is_news = before != Some(affinity.gateway_store);
         self.decided = Some((now, affinity));
@@ -138,8 +140,8 @@ impl AffinityCounter {
         self.decided.as_ref().filter(|(at, _)| now.since(*at) < KEPT_FOR).map(|(_, affinity)| affinity)
     }
 
-    /// Returns the affinity for a report by the leader of `term`. Counts from an earlier term are dropped, because they
-    /// may be what moved the leader away.
+    /// Returns the region's affinity, for the leader of `term` to report to PD. Counts from an earlier term are
+    /// dropped, because PD may already have moved the leader because of them.
     pub fn affinity(&mut self, now: Instant, term: Term) -> Option<Affinity> {
         if self.term.replace(term).is_some_and(|before| before != term) {
             (self.window, self.decided) = Default::default();

@@ -7,7 +7,7 @@ use raftstore::Instant;
 /// The usage is averaged over at least this time, so that one large statement does not make PD move leaders.
 const WINDOW: Duration = Duration::from_secs(10);
 
-/// The share of its cores that the process has used lately.
+/// Measures the share of the available CPU cores that the process has used lately.
 #[derive(Default)]
 pub struct CpuMeter {
     began: Option<(Instant, Duration)>,

@@ -72,7 +72,7 @@ impl Transport for FrameTransport {
     }
 }
 
-/// The cluster, sender and receiver that an incoming frame or snapshot claims.
+/// The cluster, sender and receiver named in an incoming batch of Raft messages or snapshot, before they are checked.
 pub struct ClaimedRoute<'a> {
     cluster: u64,
     from: u64,
@@ -92,7 +92,7 @@ impl<'a> From<&'a SnapshotHead> for ClaimedRoute<'a> {
     }
 }
 
-/// Returns the reason to refuse a frame that names another cluster, another receiver or the wrong data directory.
+/// Returns the reason to refuse Raft traffic that names another cluster, another receiver or the wrong data directory.
 pub fn refusal<'a>(me: &Sender, book: &AddressBook, said: impl Into<ClaimedRoute<'a>>) -> Option<String> {
     let ClaimedRoute { cluster, from, uuid, to } = said.into();
     if cluster != me.cluster.0 {

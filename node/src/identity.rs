@@ -52,7 +52,7 @@ pub struct Identity {
     pub boot_id: u64,
     /// The founding record, once this node holds one.
     pub record: Option<FoundingRecord>,
-    /// This store's id, once it may run.
+    /// This store's id, once the directory has become a member of a cluster.
     pub store: Option<StoreId>,
 }
 
@@ -101,11 +101,11 @@ impl Identity {
         Ok(())
     }
 
-    /// Returns region 1 as PD last reported it.
+    /// Returns region 1, whose leader is PD, as PD last reported it.
     pub fn pd_region(&self) -> Result<Option<wire::Region>, EngineError> {
         read_message(&*self.engine, Record::PdRegion)
     }
-    /// Stores region 1's current peers, because those in the founding record become stale.
+    /// Stores the current peers of region 1, so that PD can be found after a restart even if its peers have changed.
     pub fn set_pd_region(&self, region: &wire::Region) -> Result<(), EngineError> {
         self.put([(Record::PdRegion, encode(region))])
     }

@@ -19,7 +19,7 @@ use crate::{
 
 /// Implements `kv::Rpc` over `NodeRpc`. This node's own store is called without serialising.
 pub struct KvRpc {
-    /// The cluster, for the header.
+    /// The cluster id, which is put into outgoing requests and checked in incoming ones.
     pub cluster: ClusterId,
     /// This node's store.
     pub store: StoreId,
@@ -31,7 +31,7 @@ pub struct KvRpc {
     pub rpc: Arc<dyn NodeRpc>,
     /// The addresses of the stores.
     pub book: Arc<AddressBook>,
-    /// Encodes and decodes the chunks of pushed-down scans.
+    /// Encodes and decodes the columnar results of pushed-down scans.
     pub scan: Option<Arc<dyn StoreScan>>,
     /// Counts the requests to this store's regions.
     pub load: Arc<LoadMeter>,
@@ -106,7 +106,7 @@ impl KvRpc {
 
 /// The name of a call in a trace, such as `kv.Prewrite`.
 fn span_name(request: &KvRequest) -> String {
-    /// Keeps the first piece of a `Debug` output, which is the variant's name, and stops the rest.
+    /// Captures an enum variant's name: stores the first piece of its `Debug` output, then aborts the formatting.
     struct VariantName(String);
     impl std::fmt::Write for VariantName {
         fn write_str(&mut self, name: &str) -> std::fmt::Result {

@@ -1,11 +1,12 @@
-//! One node without sockets and SQL: founding, store, kv service, PD role, heartbeats and client, assembled over drivers.
+//! One node without sockets and SQL: cluster bootstrap, store, kv service, PD role, heartbeats and client. The caller
+//! supplies all I/O.
 //!
 //! ```text
 //!      calls of other nodes                                       this node's SQL (sql, through server)
 //!  probe accept   raft        pd heartbeat      kv                 client            pd client
 //!      │           │              │              │                    │                  │
 //!  ┌───▼──────┐ ┌──▼─────┐  ┌─────▼────┐   ┌─────▼──────┐       ┌─────▼─────┐      ┌─────▼─────┐
-//!  │Membership│ │ frames │  │  PdRole  │   │  KvDoor    │◀──────│kv::Client │─────▶│ PdClient  │
+//!  │Membership│ │ frames │  │  PdRole  │   │   KvRpc    │◀──────│kv::Client │─────▶│ PdClient  │
 //!  │ founding │ │ checks │  │ pd::     │   │kv::Service │ local └─────┬─────┘      └─────┬─────┘
 //!  │ identity │ └──┬─────┘  │ Service  │   └─────┬──────┘             │ NodeRpc::kv      │ NodeRpc::pd
 //!  └───┬──────┘    │        └────┬─────┘         │                    ▼                  ▼

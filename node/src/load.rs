@@ -32,12 +32,12 @@ const SAMPLES: usize = 64;
 const FORGET_AFTER: Duration = Duration::from_secs(60);
 /// Maximum number of regions that are counted. Further regions appear idle.
 const REGIONS_MAX: usize = 100_000;
-/// The number of shards of the meters, so that requests to different regions rarely contend for a mutex.
+/// The number of shards of the per-region counters, so that requests to different regions rarely contend for a mutex.
 const SHARDS: usize = 16;
-/// The rate of short requests at which a region gets an affinity after the shortest window.
+/// The rate of short requests that a region needs for its main gateway (its affinity) to be decided within one window.
 const LEAST_REQUESTS_PER_S: u64 = 20;
-/// The rate of timestamp requests at which PD's region gets an affinity. It is higher, because moving PD costs more
-/// than moving a leader.
+/// The rate of timestamp requests from which PD may move to the gateway that sends most of them. It is higher than
+/// `LEAST_REQUESTS_PER_S`, because moving PD costs more than moving an ordinary leader.
 const LEAST_TIMESTAMPS_PER_S: u64 = 200;
 
 #[derive(Default)]
@@ -70,10 +70,10 @@ impl Meter {
     }
 }
 
-/// The meters of a store.
+/// The request counters of a store's regions.
 pub struct LoadMeter {
     shards: [Mutex<BTreeMap<RegionId, Meter>>; SHARDS],
-    /// The regions whose new affinity has not been reported to PD.
+    /// The regions whose main gateway (affinity) has changed, and has not been reported to PD since.
     news: Mutex<BTreeSet<RegionId>>,
 }
 
@@ -89,7 +89,7 @@ pub struct RequestSample {
     write: bool,
     sample: Option<Sample>,
     bytes: u64,
-    /// The store of the sending gateway, if this is a short request.
+    /// The store of the sending gateway, if this is a short request, such as a point read or a prewrite.
     gateway: Option<StoreId>,
     /// Set for a prewrite. Has the primary key if the transaction has more keys than the request.
     prewrite: Option<Option<Bytes>>,
@@ -103,7 +103,7 @@ impl RequestSample {
             Asked::Get(r) => (false, r.keys.first(), true),
             Asked::Tickets(r) => (false, Some(&r.key), true),
             Asked::LockRows(r) => (false, r.keys.first(), true),
-            // Long scans, such as those of ANALYZE and backups, are recognised by their explicit page size.
+            // Long scans, such as those of ANALYZE and backups, are recognised by their explicit response size limit.
             Asked::Scan(r) => {
                 (false, r.range.as_ref().map(|r| &r.start_key), r.pushdown.is_empty() && r.max_bytes == 0)
             }
@@ -162,7 +162,7 @@ impl LoadMeter {
         }
     }
 
-    /// Counts `count` timestamps that PD has issued to `gateway`.
+    /// Counts `count` timestamps that PD has issued to `gateway`, so that PD can move to the gateway that uses it most.
     pub fn count_timestamps(&self, now: Instant, gateway: StoreId, count: u32) {
         let request = affinity::Request { gateway, count: count.into(), commit: None };
         let mut shard = self.shard(PD_REGION).lock();
@@ -175,12 +175,12 @@ impl LoadMeter {
         }
     }
 
-    /// The regions whose affinity has changed since the last call.
+    /// Returns the regions whose affinity (the gateway that uses them most) has changed since the last call.
     pub fn take_news(&self) -> BTreeSet<RegionId> {
         std::mem::take(&mut self.news.lock())
     }
 
-    /// The affinity of a region that this store leads in `term`.
+    /// Returns the affinity of a region that this store leads in `term`: its main gateway, and what it commits with.
     pub fn affinity(&self, now: Instant, region: RegionId, term: Term) -> Option<Affinity> {
         self.shard(region).lock().get_mut(&region)?.tally.affinity(now, term)
     }

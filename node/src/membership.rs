@@ -1,5 +1,5 @@
-//! The driver of the founding core: persists this data directory's cluster membership, probes other nodes and sends
-//! them the record.
+//! Does the I/O of cluster bootstrap for `FoundingState`: persists this data directory's membership, probes other nodes
+//! and sends them the founding record.
 
 use std::time::Duration;
 
@@ -23,7 +23,8 @@ use crate::{
     identity::Identity,
 };
 
-/// The pause between two rounds of probes. Founding ends within a few rounds once all founders are up.
+/// The pause between two rounds of probing the other nodes. Cluster bootstrap takes a few rounds once all founders are
+/// up.
 const ROUND: Duration = Duration::from_millis(200);
 /// The timeout of a call to another founder.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
@@ -43,12 +44,12 @@ pub enum FoundingError {
     Engine(#[from] EngineError),
 }
 
-/// The outcome of a founding for this data directory.
+/// The result of cluster bootstrap for this data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FoundingOutcome {
-    /// The directory is this store of the cluster, and may run.
+    /// This directory is a member of the cluster with this store id, and may start.
     As(StoreId),
-    /// This directory holds the cluster's record and must be registered with its PD as a new store.
+    /// This directory knows the cluster but is not an initial member, so it must be registered with PD as a new store.
     Newcomer,
 }
 
@@ -70,7 +71,8 @@ impl State {
     }
 }
 
-/// The founding core with its durable state. Records are synced under the lock, so that two cannot be accepted at once.
+/// The cluster bootstrap state machine with its durable state. A founding record is synced under the lock, so that two
+/// cannot be accepted at once.
 pub struct Membership {
     address: String,
     state: Mutex<State>,
@@ -85,8 +87,8 @@ enum NextAction {
 }
 
 impl Membership {
-    /// Creates the membership of a data directory at `address`. `cluster_id` and `user_regions` are used if this node
-    /// composes the founding record.
+    /// Creates the membership of a data directory at `address`. `proposal` is used if this node is the one that creates
+    /// the cluster's founding record.
     pub fn new(identity: Identity, address: String, join: &[String], proposal: Proposal) -> Self {
         let me = Founder { address: address.clone(), uuid: identity.uuid.clone() };
         let (held, started) = (identity.record.clone(), identity.store.is_some());
@@ -106,7 +108,7 @@ impl Membership {
     pub fn boot_id(&self) -> u64 {
         self.state.lock().identity.boot_id
     }
-    /// The store id, once it may run.
+    /// Returns the store id, once this directory has become a member of a cluster.
     pub fn store(&self) -> Option<StoreId> {
         self.state.lock().identity.store
     }
@@ -118,12 +120,12 @@ impl Membership {
     pub fn cluster(&self) -> Option<ClusterId> {
         self.state.lock().identity.cluster()
     }
-    /// Returns region 1 and the stores' addresses as they were last persisted.
+    /// Returns PD's region (region 1) and the stores' addresses as they were last persisted.
     pub fn remembered(&self) -> Result<(Option<Region>, Vec<Store>), EngineError> {
         let state = self.state.lock();
         Ok((state.identity.pd_region()?, state.identity.addresses()?))
     }
-    /// Persists region 1's peers for the next start.
+    /// Persists the peers of region 1, so that PD can be found after a restart.
     pub fn remember_pd_region(&self, region: &Region) -> Result<(), EngineError> {
         self.state.lock().identity.set_pd_region(region)
     }
@@ -162,7 +164,8 @@ impl Membership {
         self.state.lock().start(store)
     }
 
-    /// Takes part in the founding until this directory is either a founder's store or known to be a newcomer.
+    /// Takes part in cluster bootstrap until this directory is either an initial member, or known to need to join
+    /// later.
     pub async fn found(&self, rpc: &dyn NodeRpc, clock: &dyn Clock) -> Result<FoundingOutcome, FoundingError> {
         if let Some(store) = self.store() {
             return Ok(FoundingOutcome::As(store));

@@ -53,7 +53,7 @@ use crate::{
 /// The pause between attempts to register a new store while PD is unavailable.
 const REGISTER_RETRY: Duration = Duration::from_secs(1);
 
-/// The pause between attempts to fence off this store's earlier processes.
+/// The pause between attempts to make all stores reject requests from this node's earlier processes.
 const OUTLIVE_RETRY: Duration = Duration::from_millis(500);
 
 /// Maximum number of senders whose refusal is remembered for logging. Bounds the memory that forged store ids can use.
@@ -70,7 +70,7 @@ pub struct NodeConfig {
     pub http_address: String,
     /// The node's location labels (zone, rack, …), by which replicas are spread.
     pub labels: BTreeMap<String, String>,
-    /// The founders' addresses; a node that is not among them joins the running cluster.
+    /// The addresses of the cluster's initial members. A node that is not among them joins the running cluster.
     pub join: Vec<String>,
     /// The number of user regions of a new cluster, 1 to [`record::MAX_USER_REGIONS`].
     pub user_regions: u32,
@@ -99,7 +99,7 @@ pub struct Drivers {
     pub engine: Arc<dyn Engine>,
     /// The Raft log.
     pub log: Arc<dyn LogEngine>,
-    /// Runs the store core.
+    /// Runs the store's state machine, on threads or in the simulator.
     pub runner: Arc<dyn StoreRunner>,
     /// Calls to other nodes.
     pub rpc: Arc<dyn NodeRpc>,
@@ -140,7 +140,8 @@ pub struct Node {
     membership: Arc<Membership>,
     book: Arc<AddressBook>,
     running: OnceLock<RunningNode>,
-    /// The last reason for refusing each sender's Raft frames, so that it is logged once and not at every reconnection.
+    /// The last reason for refusing each sender's Raft messages, so that it is logged once and not at every
+    /// reconnection.
     refused: Mutex<BTreeMap<u64, String>>,
     /// Set when the node starts to transfer its leaderships before it stops.
     stopping: Arc<AtomicBool>,
@@ -450,8 +451,8 @@ impl Node {
     }
 }
 
-/// Fences off the requests of this store's earlier processes at all stores, so that PD need not wait for their
-/// gateways' leases to expire. Retries while any store does not answer.
+/// Makes all stores reject requests from this node's earlier processes, so that PD need not wait for their catalog
+/// leases to expire. Retries while any store does not answer.
 async fn outlive(client: kv::Client, pd: PdClient, clock: Arc<dyn Clock>) {
     loop {
         match client.outlive().await {
@@ -591,7 +592,8 @@ impl Node {
         }
     }
 
-    /// Proposes a verification mark in a region that this store leads, or returns its replica's hash at a mark.
+    /// For a replica consistency check: proposes the log entry (mark) at which all replicas hash their data, or returns
+    /// this replica's hash at such an entry.
     pub async fn verify(&self, request: VerifyRequest) -> VerifyResponse {
         let refuse = |refusal: String| VerifyResponse { refusal, hash: None };
         match self.running.get() {
@@ -603,7 +605,7 @@ impl Node {
         }
     }
 
-    /// Delivers a frame of Raft messages to the store. Fails with the reason if it is not for this store; the stream
+    /// Delivers a batch of Raft messages to the store. Fails with the reason if it is not for this store; the stream
     /// should then end.
     pub fn raft(&self, frame: RaftFrame) -> Result<(), String> {
         let Some(running) = self.running.get() else { return Err("this node is not in a cluster yet".into()) };
@@ -616,7 +618,7 @@ impl Node {
             }
             return Err(reason);
         }
-        // A full inbox drops the frame, which is harmless because Raft retransmits.
+        // If the store's inbox is full, the messages are dropped. That is harmless, because Raft retransmits.
         let _ = running.store.deliver(frame);
         Ok(())
     }

@@ -23,14 +23,14 @@ use tokio::sync::watch;
 
 use crate::{load::LoadMeter, region_size::SizeHistogramBuilder, split_keys, warm_up::WarmUp};
 
-/// Maximum number of failures queued for the next heartbeat. PD learns of dropped ones through its own deadline.
+/// Maximum number of failed steps queued for the next heartbeat. PD notices further failures by its own timeout.
 const FAILURES_MAX: usize = 1_000;
 /// Maximum number of running steps. PD's own limits are far lower.
 const STEPS_MAX: usize = 1_000;
-/// The pause between two steps of an [`SizeHistogramBuilder`].
+/// The pause between two steps of a [`SizeHistogramBuilder`], while it looks for split keys.
 const OUTLINE_PAUSE: Duration = Duration::from_millis(1);
 
-/// A step that did not succeed.
+/// The failure of a step of a PD operator, such as a split or a leader transfer.
 struct FailedStep {
     reason: String,
     again: bool,
@@ -46,7 +46,7 @@ fn refused(reason: impl Into<String>) -> FailedStep {
     FailedStep { reason: reason.into(), again: false }
 }
 
-/// Runs operator steps on this node's store.
+/// Runs the steps of PD's operators, such as splits and leader transfers, on this node's store.
 pub struct StepRunner {
     store: StoreHandle,
     service: kv::Service,
@@ -58,7 +58,7 @@ pub struct StepRunner {
     /// The operator id and step index that is running in each region.
     running: Mutex<BTreeMap<RegionId, (u64, u32)>>,
     failures: Mutex<Vec<StepFailure>>,
-    /// Counts ended steps, to trigger a heartbeat.
+    /// Counts finished operator steps, so that each triggers a heartbeat to PD.
     ended: watch::Sender<u64>,
 }
 
@@ -77,7 +77,7 @@ impl StepRunner {
         Arc::new(StepRunner { store, service, warm_up, engine, load, clock, spawn, running, failures, ended })
     }
 
-    /// Fires when a step has ended.
+    /// Returns a receiver that is notified whenever an operator step has finished.
     pub fn ended(&self) -> watch::Receiver<u64> {
         self.ended.subscribe()
     }

@@ -13,9 +13,9 @@ use crate::eventual::EventualWriter;
 /// The operations of the public KV service. Cheap to clone.
 #[derive(Clone)]
 pub struct PublicKv {
-    /// The namespace registry, and the operations of strong namespaces.
+    /// The namespace registry, and the operations of strongly consistent namespaces.
     pub spaces: Namespaces,
-    /// The operations of eventual namespaces.
+    /// The operations of eventually consistent namespaces.
     pub eventual: Arc<EventualWriter>,
 }
 
@@ -64,7 +64,7 @@ impl PublicKv {
         }
     }
 
-    /// A page of a scan.
+    /// Returns one page of a scan's results.
     pub async fn scan(&self, name: &str, query: &ScanQuery) -> Result<SpacePage, SpaceError> {
         let namespace = self.spaces.find(name).await?;
         match namespace.mode {

@@ -30,7 +30,7 @@ pub struct RegionSize {
     /// The applied index at the time of the measurement.
     applied: LogIndex,
     version: u64,
-    /// The round of the measurement.
+    /// The number of the `RegionSizes::round` call that measured the region, so that the oldest can be measured first.
     round: u64,
 }
 
@@ -121,27 +121,28 @@ fn walk(
 
 /// The bytes read in one step: a few milliseconds of work.
 const PAGE_BYTES: u64 = 1 << 20;
-/// The number of size estimates in one step: a few milliseconds of work.
+/// The number of engine size estimates in one call of `advance`: a few milliseconds of work.
 const ESTIMATES_AT_A_TIME: usize = 16;
-/// A region with fewer bytes in files is read, because the memtable may hold most of its records.
+/// A region with fewer bytes in SST files is scanned instead of estimated, because the memtable may hold most of it.
 const ESTIMATED_FROM_BYTES: u64 = 8 << 20;
-/// An estimated span has at most the bytes of one part divided by this.
+/// A bucket of the size histogram holds at most 1/N of the bytes of one part of the split, where N is this value.
 const SPANS_OF_A_PART: u64 = 32;
 
-/// Builds a region's outline, the distribution of its bytes over its keys, in steps of a few milliseconds.
+/// Builds a histogram of a region's bytes over its keys, to choose split keys. Works in steps of a few milliseconds.
 ///
-/// A large region is halved until the engine estimates each span as small. That takes some hundred seeks, whatever the number of records.
+/// A large region is halved until the engine estimates each span as small. That takes some hundred seeks, whatever the
+/// number of records.
 pub struct SizeHistogramBuilder {
-    /// The ranges of engine keys that are not in the outline yet, the lowest last.
+    /// The ranges of engine keys that are not in the histogram yet, the lowest last.
     rest: Vec<KeyRange>,
-    /// Maximum bytes of an estimated span; `None` if the region is read instead of estimated.
+    /// Maximum estimated bytes of a histogram bucket; `None` if the region is scanned instead of estimated.
     span_bytes: Option<u64>,
-    /// The outline, which is complete once [`SizeHistogramBuilder::advance`] has returned `false`.
+    /// The histogram, which is complete once [`SizeHistogramBuilder::advance`] has returned `false`.
     pub outline: SizeHistogram,
 }
 
 impl SizeHistogramBuilder {
-    /// Starts the outline for a split of `range` into `parts` parts.
+    /// Starts the histogram for a split of `range` into `parts` parts.
     pub fn new(engine: &dyn Engine, range: &KeyRange, parts: usize) -> Result<Self, EngineError> {
         let bytes = engine.approximate_size(&range.start, &range.end)?;
         let span_bytes = (bytes >= ESTIMATED_FROM_BYTES).then(|| bytes / SPANS_OF_A_PART / parts.max(1) as u64);
@@ -197,7 +198,8 @@ mod tests {
         [&keyspace::index_prefix(1, table, 0)[..], &row.to_be_bytes()].concat()
     }
 
-    /// Returns the split keys for tables with the given numbers of 1 KiB rows, and how often the outliner paused.
+    /// Returns the split keys for tables with the given numbers of 1 KiB rows, and how often the histogram builder
+    /// paused.
     fn cuts(tables: &[(u32, u32)], parts: usize) -> (Vec<Bytes>, usize) {
         let directory = tempfile::tempdir().unwrap();
         let engine = RocksEngine::open(directory.path(), RocksOptions::default()).unwrap();

@@ -34,13 +34,13 @@ pub trait NodeRpc: Send + Sync + 'static {
     async fn heartbeat(&self, address: &str, request: HeartbeatRequest) -> Result<HeartbeatResponse, CallError>;
     /// Calls a node's kv service.
     async fn kv(&self, address: &str, request: KvRequest) -> Result<KvResponse, CallError>;
-    /// Asks a node to propose a verification mark in a region, or for its replica's hash at a mark.
+    /// Asks a node to start a replica consistency check of a region, or to return its replica's hash for such a check.
     async fn verify(&self, address: &str, request: VerifyRequest) -> Result<VerifyResponse, CallError>;
 }
 
 /// Sends Raft traffic. Lossy: it drops rather than waits, and never blocks.
 pub trait FrameSender: Send + Sync + 'static {
-    /// Sends a frame to the node at `address`, after the frames sent to it before.
+    /// Sends a batch of Raft messages to the node at `address`, after the batches sent to it before.
     fn send(&self, address: &str, frame: RaftFrame);
     /// Sends a snapshot to the node at `address`, on a separate stream. The head and blocks go to that node's
     /// [`crate::Node::receive_snapshot`], and the result to [`OutgoingSnapshot::finish`].

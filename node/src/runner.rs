@@ -1,4 +1,4 @@
-//! Runs the store core: on threads in production, and on events in the simulator.
+//! Runs the store's state machine (`StoreCore`): on threads in production, and on events in the simulator.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,12 +15,12 @@ use crate::DiskSpace;
 /// Returns the size and free space of the store's disk.
 pub type DiskProbe = Arc<dyn Fn() -> DiskSpace + Send + Sync>;
 
-/// Returns the CPU time of this process so far, divided by the number of cores that it may use.
+/// Returns the CPU time of this process so far, divided by the number of CPU cores that it may use.
 pub type CpuProbe = Arc<dyn Fn() -> Duration + Send + Sync>;
 
-/// Takes over the store core once its records are on disk, and runs it until the node stops.
+/// Runs the store's state machine (`StoreCore`), from when its initial state is on disk until the node stops.
 pub trait StoreRunner: Send + Sync + 'static {
-    /// Starts to run the core. Fails with the reason if it cannot.
+    /// Starts to run the store's state machine. Fails with the reason if it cannot.
     fn run(&self, core: StoreCore, handle: StoreHandle, transport: Arc<dyn Transport>) -> Result<(), String>;
 }
 

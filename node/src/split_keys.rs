@@ -16,15 +16,15 @@
 use bytes::Bytes;
 use proto::{KeyRange, keyspace};
 
-/// A table or index boundary is used if it is within one part's size divided by this from the ideal cut.
+/// A table or index boundary becomes the split key if it is within 1/N of a part's size from the ideal split point.
 const BORDER_TOLERANCE: u64 = 4;
-/// A span of an outline ends once it has the bytes so far divided by this.
+/// A histogram bucket is closed once it holds 1/N of all bytes seen so far, where N is this value.
 const SPAN_PART: u64 = 1024;
 /// The minimum number of samples for a split by load.
 const SAMPLES_MIN: usize = 16;
-/// A split key may be off the median of the older or the newer samples by the number of all samples divided by this.
+/// A split key may be at most 1/N of all samples away from the median, in both the older and the newer samples.
 const UNEVEN_PART: usize = 6;
-/// At most one in this many sampled commits may span a split key.
+/// At most one in this many sampled commits may have keys on both sides of a split key.
 const SPANNING_PART: usize = 3;
 
 /// A request that was sampled.
@@ -40,7 +40,7 @@ pub struct Sample {
 /// tables and indexes.
 #[derive(Debug, Default)]
 pub struct SizeHistogram {
-    /// The first key and the bytes of each span of records. A span lies within one index.
+    /// The first key and the bytes of each bucket. A bucket lies within one index.
     spans: Vec<(Bytes, u64)>,
     total: u64,
 }
@@ -76,21 +76,21 @@ pub fn between(first: &[u8], last: &[u8]) -> Option<Bytes> {
 #[derive(Debug)]
 struct SplitKeyFinder {
     range: KeyRange,
-    /// Bytes of a part.
+    /// The target size of each part, in bytes.
     part: u64,
-    /// Maximum number of cuts.
+    /// Maximum number of split keys.
     most: usize,
     seen: u64,
     cuts: Vec<Bytes>,
-    /// The best table or index boundary near the next ideal cut so far, as (distance, key).
+    /// The best table or index boundary so far near the next ideal split point, as (distance in bytes, key).
     border: Option<(u64, Bytes)>,
-    /// The first key at or after the next ideal cut.
+    /// The first key at or after the next ideal split point.
     at: Option<Bytes>,
     last: Option<Bytes>,
 }
 
 impl SplitKeyFinder {
-    /// Creates a cutter that divides about `total` bytes into `parts` parts.
+    /// Creates a finder of split keys that divide about `total` bytes into `parts` parts.
     fn new(range: KeyRange, total: u64, parts: usize) -> Self {
         let part = (total / parts.max(1) as u64).max(1);
         SplitKeyFinder {
@@ -135,7 +135,7 @@ impl SplitKeyFinder {
         self.cuts.len() < self.most
     }
 
-    /// All cuts, in order, inside the region.
+    /// Returns all split keys, in ascending order.
     fn finish(mut self) -> Vec<Bytes> {
         if self.cuts.len() < self.most {
             self.cut();
@@ -187,14 +187,15 @@ fn middle(range: &KeyRange, mut samples: Vec<Bytes>) -> Option<Bytes> {
         half.sort_unstable();
         &*half
     });
-    // A key's larger distance from the medians of the older and the newer samples. Each sampled key is a candidate.
+    // Score each sampled key as a split key: its larger distance from the medians of the older and the newer samples.
     let uneven = |key: &Bytes| {
         let of = |half: &Vec<Bytes>| half.partition_point(|k| k < key).abs_diff(half.len() / 2);
         times.map(of).into_iter().max()
     };
     let keys = times.into_iter().flatten().filter(|key| **key > range.start);
     let best = keys.min_by_key(|key| (uneven(key), *key))?;
-    // Tolerate a third of either half. A single hot key cannot be divided, and neither can a moving hot spot.
+    // Accept a distance of up to a third of either half of the samples. A single hot key or a moving hot spot exceeds
+    // that, and no split would divide its load.
     uneven(best).is_some_and(|uneven| uneven * UNEVEN_PART <= count).then(|| best.clone())
 }
 

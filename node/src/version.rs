@@ -17,12 +17,12 @@ pub struct NodeVersion {
 }
 
 impl NodeVersion {
-    /// `synced` is the version that the data directory holds.
+    /// Creates a node's view of the cluster version. `synced` is the version stored in its data directory.
     pub fn new(build: Build, synced: Option<ClusterVersion>, sync: SyncVersion) -> Arc<NodeVersion> {
         Arc::new(NodeVersion { build, synced: Mutex::new(synced), sync })
     }
 
-    /// For a node of the current build whose engines have no directory.
+    /// Creates a cluster version that is never persisted, for a node of the current build with in-memory engines.
     pub fn in_memory() -> Arc<NodeVersion> {
         NodeVersion::new(Build::current(), None, Arc::new(|_| Ok(())))
     }

@@ -11,18 +11,19 @@ use parking_lot::Mutex;
 use proto::{Region, StoreId};
 use raftstore::Instant;
 
-/// The longest delay of a transfer for its warm-up. An eviction of the leader has to wait for this operator.
+/// The longest time that a leader transfer waits for its target to build column blocks. It is short, because a request
+/// to evict the leader would have to wait for this transfer.
 const WAIT_AT_MOST: Duration = Duration::from_secs(5);
-/// The age at which a warm-up's entry is dropped. PD has ended its operator by then.
+/// The age at which a cache warm-up is forgotten. PD has ended the leader transfer's operator by then.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
 
-/// One node's warm-ups. Each is a background job.
+/// Background jobs that make a region's next leader build the column blocks that this store has cached.
 pub struct WarmUp {
     service: Service,
     client: Client,
     clock: Arc<dyn Clock>,
     spawn: Arc<dyn Spawn>,
-    /// For each operator: when its warm-up began, and whether it has ended.
+    /// For each leader transfer, by operator id: when the warm-up of its target began, and whether it has ended.
     ahead: Mutex<BTreeMap<u64, (Instant, bool)>>,
 }
 
@@ -32,7 +33,8 @@ impl WarmUp {
         Arc::new(WarmUp { service, client, clock, spawn, ahead: Mutex::default() })
     }
 
-    /// Whether the operator's transfer to `store` has to wait. The first call begins the warm-up.
+    /// Returns whether the leader transfer to `store` must wait for that store to build its column blocks. The first
+    /// call for an operator starts that warm-up.
     pub fn holds_back(self: &Arc<Self>, operator: u64, region: &Arc<Region>, store: StoreId) -> bool {
         if self.service.blocks_in(&region.range).is_empty() {
             return false;
@@ -48,7 +50,7 @@ impl WarmUp {
         true
     }
 
-    /// Makes the replica on `store` build its missing blocks in the background, as far as it has free memory.
+    /// Makes the replica on `store` build the column blocks that it lacks, in the background, while it has free memory.
     pub fn begin(self: &Arc<Self>, operator: u64, region: &Arc<Region>, store: StoreId) {
         if self.service.blocks_in(&region.range).is_empty() {
             return;

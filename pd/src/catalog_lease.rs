@@ -39,7 +39,8 @@ pub struct LeaseGrant {
     pub published: u64,
     /// The lease's end; `ZERO` when there is none (acknowledge the published version first).
     pub expires_at: Timestamp,
-    /// Whether this acknowledgement is new to PD. If so, a DDL statement that waits for the gateway may be complete.
+    /// Whether the gateway acknowledged a version that it had not before. If so, a DDL statement that waits for this
+    /// gateway may be complete.
     pub news: bool,
 }
 
@@ -119,9 +120,9 @@ impl CatalogLeases {
         self.leases.iter().filter(move |(_, lease)| lease.acknowledged >= version).map(|(gateway, _)| *gateway)
     }
 
-    /// Returns the gateways that may still use a version older than `version` at PD's time `at`; id 0 represents the
-    /// leases of an earlier PD. If the result is empty, the version is settled. `at` must be an issued timestamp, so
-    /// that every later one is above it.
+    /// Returns the gateways that may still use a catalog version older than `version` at PD's time `at`; id 0
+    /// represents the leases of an earlier PD. If there are none, no transaction can commit under an older version.
+    /// `at` must be a timestamp that PD has issued, so that every later one is above it.
     pub fn waiting_for(&self, version: u64, at: Timestamp) -> Vec<u64> {
         let inherited = (self.inherited_until > at).then_some(0);
         let behind = |(&gateway, lease): (&u64, &Lease)| {
@@ -130,7 +131,7 @@ impl CatalogLeases {
         inherited.into_iter().chain(self.leases.iter().filter_map(behind)).collect()
     }
 
-    /// Returns the earliest expiry after `at` among the leases that `version` waits for.
+    /// Returns the earliest expiry after `at` among the leases on catalog versions older than `version`.
     pub fn next_end(&self, version: u64, at: Timestamp) -> Option<Timestamp> {
         let behind = self.leases.values().filter(|l| l.acknowledged < version).map(|l| l.expires_at);
         behind.chain([self.inherited_until]).filter(|&end| end > at).min()

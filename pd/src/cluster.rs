@@ -30,7 +30,7 @@ use crate::{ClockReading, placement_rules::PlacementRules, rules::DOWN_AFTER_MS,
 pub const DISCONNECTED_AFTER_MS: u64 = 5_000;
 /// How long a new PD that has heard from a majority of the stores waits for the others before it plans anything.
 pub const SETTLE_MS: u64 = 2 * DISCONNECTED_AFTER_MS;
-/// The slow score from which a store counts as slow and is not given leaders.
+/// The log disk's slowness score (0 to 100) from which a store counts as slow and is not given leaders.
 const SLOW_FROM: u32 = 50;
 /// A slow store counts as healthy again below this score. The hysteresis keeps leaders from moving back and forth.
 const WELL_BELOW: u32 = 35;
@@ -103,11 +103,11 @@ pub struct StoreSummary<'a> {
 /// The CPU load of a store's process. The gap between the two thresholds keeps leaders from moving back and forth.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CpuLevel {
-    /// Below 65 % of the cores: affinity may move leaders to the store.
+    /// Below 65 % of the cores: leaders may move to the store to be near the clients that use them.
     Spare,
-    /// From 65 % to 85 %: affinity keeps leaders on the store but moves no more there.
+    /// From 65 % to 85 %: leaders that are on the store to be near their clients stay, but no more move there.
     Busy,
-    /// 85 % or more: affinity no longer keeps leaders on the store.
+    /// 85 % or more: even leaders that are on the store to be near their clients may be moved away.
     Overloaded,
 }
 
@@ -176,7 +176,7 @@ impl Default for Cluster {
 }
 
 impl Cluster {
-    /// Creates a new PD's view from the persisted stores and the regions of the founding record.
+    /// Creates a new PD's view from the persisted stores and the cluster's initial regions (`founded`).
     pub fn new(now: ClockReading, stores: Vec<wire::Store>, founded: Vec<Region>) -> Self {
         let mut cluster = Cluster { since_ms: now.monotonic_ms, ..Cluster::default() };
         for record in stores {
@@ -305,8 +305,8 @@ impl Cluster {
             if said.version < known.version || said.conf_ver < known.conf_ver {
                 return true;
             }
-            // Within a term, a report without a leader does not override one with a leader. A deposed leader instead
-            // omits the region from its next full report.
+            // Within a term, a report without a leader does not override one with a leader. PD learns that a leader was
+            // deposed when the store's next full report omits the region.
             let age = |v: &RegionView| (v.term, v.leader.is_some());
             if known == said && age(new) < age(old) {
                 return true;
@@ -402,13 +402,13 @@ impl Cluster {
                 silent if silent > self.down_after_ms => StoreState::Down,
                 silent if silent > DISCONNECTED_AFTER_MS => StoreState::Disconnected,
                 _ if view.report.as_ref().is_some_and(|r| r.room != DiskRoom::Enough) => StoreState::Full,
-                // A new PD has heard nothing yet: not a reason to call a store disconnected.
+                // A new PD has had no heartbeat from the store yet, which is no reason to call the store disconnected.
                 _ => StoreState::Up,
             },
         }
     }
 
-    /// All stores as `ctl store list` and routing see them.
+    /// Returns the status of all stores, for `ctl store list` and for request routing.
     pub fn store_statuses(&self, now: ClockReading) -> Vec<StoreStatus> {
         let status = |(&id, view): (&StoreId, &StoreView)| {
             let mut store = view.record.clone();
@@ -529,7 +529,7 @@ impl Cluster {
         !self.by_start.is_empty() && next.is_none()
     }
 
-    /// Returns the stores' median wall clock, against which the TSO checks PD's own.
+    /// Returns the stores' median wall clock, against which the timestamp oracle checks PD's own wall clock.
     pub fn clocks(&self) -> StoreClocks {
         StoreClocks { median_offset_ms: self.median_offset_ms }
     }

@@ -1,5 +1,5 @@
-//! Tracks which gateways may still believe that they hold a lease. Session-level resources of a gateway (advisory
-//! locks) may be given to others only once it no longer can. A pure core.
+//! Tracks which SQL gateways may still believe that they hold a catalog lease. A gateway's advisory locks may be given
+//! to others only once it can no longer believe that. This module is a pure state machine without I/O.
 //!
 //! A gateway measures its lease on its own monotonic clock, and so does PD here. PD's timestamps are unsuitable: they
 //! can jump forward when a node with a faster wall clock becomes PD. An earlier PD may have granted leases up to the
@@ -84,15 +84,15 @@ impl Gateways {
         ended.map(over).collect()
     }
 
-    /// Records that the gateway of `store` has a lease from this PD and has outlived the store's earlier processes.
-    /// Returns `true` once: when this first holds for all of `stores`, the cluster's stores.
+    /// Records that the gateway of `store` has a lease from this PD and has proved that the store's earlier processes
+    /// have ended. Returns `true` once: when this first holds for all of `stores`, the cluster's stores.
     pub fn knows(&mut self, store: StoreId, stores: impl IntoIterator<Item = StoreId>) -> bool {
         self.known.insert(store);
         let knows_all = stores.into_iter().all(|store| self.known.contains(&store));
         knows_all && !std::mem::replace(&mut self.knows_all, true)
     }
 
-    /// The store of a gateway's node.
+    /// Returns the store on the same node as the SQL gateway.
     pub fn store_of(&self, gateway: u64) -> Option<StoreId> {
         self.heard.get(&gateway).map(|heard| heard.process.store)
     }

@@ -26,7 +26,7 @@ pub struct NextIds {
 }
 
 impl NextIds {
-    /// Restores the counters from their persisted values. `founded` is the largest id in the founding record.
+    /// Restores the counters from their persisted values. `founded` is the largest id assigned at cluster creation.
     pub fn restore(callers: Option<u64>, cluster: Option<u64>, founded: u64) -> Self {
         NextIds {
             callers: callers.unwrap_or(u64::from(FIRST_USER_TABLE)),

@@ -38,7 +38,7 @@ fn key(kind: u32, id: u64) -> Bytes {
     key.freeze()
 }
 
-/// The key of the timestamp window's upper bound.
+/// The key of the persisted upper bound of all issued timestamps.
 pub fn window() -> Bytes {
     key(KIND_WINDOW, 0)
 }

@@ -12,17 +12,17 @@
 //!                                  └── MetaStore: read, and write fenced by the term ──▶ region 1
 //! ```
 //!
-//! The cores are pure: time comes in as [`ClockReading`], and state to persist goes out as a value that [`Service`]
-//! writes before it responds. Only a few things are durable: the stores, the upper bound of issued timestamps, the next
-//! ids, the published catalog version, the GC safe point, the disabled schedulers and the placement rules. A new PD
-//! rebuilds everything else from the reports of stores and gateways.
+//! PD's logic consists of pure state machines: time comes in as [`ClockReading`], and state to persist goes out as a
+//! value that [`Service`] writes before it responds. Only a few things are durable: the stores, the upper bound of
+//! issued timestamps, the next ids, the published catalog version, the GC safe point, the disabled schedulers and the
+//! placement rules. A new PD rebuilds everything else from the reports of stores and gateways.
 //!
 //! # Placement
 //!
 //! Once a second PD examines the cluster and decides what should change:
 //!
 //! ```text
-//!   Cluster + Operators + Rules ──▶ Survey ──▶ checkers (fix), schedulers (optimize) ──▶ Plans
+//!   Cluster + Operators + Rules ──▶ view ────▶ checkers (fix), schedulers (optimize) ──▶ Plans
 //!     reported     under way         counted                                              │ admitted, ids durable
 //!                                                                                         ▼
 //!   leader's store ◀── steps, in the heartbeat's answer ──────────────────────────── Operators
@@ -74,7 +74,7 @@ pub use scheduling_view::SchedulingView;
 pub use service::{CallOutcome, Counts, Service, Settings};
 pub use tso::Tso;
 
-/// A reading of both clocks of PD's node. The caller passes it in, because the cores read no clock.
+/// A reading of the monotonic and wall clocks of PD's node. Callers pass it in, because PD's logic reads no clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClockReading {
     /// Milliseconds of a clock that never steps back; only differences mean something.
@@ -86,7 +86,7 @@ pub struct ClockReading {
 /// Invariants that a test may break on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {
-    /// The timestamp window is used without being persisted first: a new PD may go backward.
+    /// Timestamps are issued before their upper bound is persisted, so a new PD may issue lower ones.
     TsoWindowNotPersisted,
     /// While one voter is silent, another one is demoted and removed without checking that a quorum remains.
     RemovalBelowQuorum,

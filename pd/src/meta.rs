@@ -31,7 +31,7 @@ pub enum MetaError {
 pub trait MetaStore: Send + Sync + 'static {
     /// Returns the key-value pairs of `range` in key order, including every write acknowledged before the call.
     async fn scan(&self, range: &KeyRange) -> Result<Vec<(Bytes, Bytes)>, MetaError>;
-    /// Replicates the changes, all or none, only if the term still holds.
+    /// Replicates the changes atomically, provided that this node still leads region 1 in the same term.
     async fn write(&self, writes: Vec<MetaWrite>) -> Result<(), MetaError>;
     /// Returns whether this term's leader lease is valid. Cheap; `false` does not prove that the leadership is lost.
     fn holds_lease(&self) -> bool;

@@ -13,7 +13,7 @@ use crate::{
 /// lexicographically: a shared zone is worse than any number of shared racks.
 pub type IsolationScore = [usize; LABEL_LEVELS];
 
-/// The crowding of a set of stores.
+/// Counts, for each label level (zone, rack, …), the pairs of `stores` that share a value. Lower is better.
 pub fn crowding(survey: &SchedulingView<'_>, stores: impl IntoIterator<Item = StoreId>) -> IsolationScore {
     crowding_of(&Vec::from_iter(stores.into_iter().filter_map(|store| survey.site(store))))
 }
@@ -29,7 +29,7 @@ fn added_crowding(others: &[&StoreStats], new: &StoreStats) -> IsolationScore {
     std::array::from_fn(|level| new.labels[level].map_or(0, |_| sharing(level)))
 }
 
-/// Greedily picks `replicas` of the sites, each sharing the fewest labels with those before. Ties go to the first.
+/// Greedily picks `replicas` of the stores, each sharing the fewest labels with those before. Ties go to the first.
 pub fn spread(mut open: Vec<&StoreStats>, replicas: usize) -> Vec<&StoreStats> {
     let mut chosen = Vec::new();
     while chosen.len() < replicas
@@ -40,13 +40,13 @@ pub fn spread(mut open: Vec<&StoreStats>, replicas: usize) -> Vec<&StoreStats> {
     chosen
 }
 
-/// The crowding of a [`spread`].
+/// Returns how many pairs of stores share a label value, per level, among the stores that [`spread`] picks.
 pub fn least_crowding(open: Vec<&StoreStats>, replicas: usize) -> IsolationScore {
     crowding_of(&spread(open, replicas))
 }
 
 /// Returns the best allowed store, outside `taken`, for a new replica beside those on `kept`. It ranks by leader
-/// preference (if `kept` has no preferred store), then by added crowding, then by weight.
+/// preference (if `kept` has no preferred store), then by fewest labels shared with `kept`, then by least data.
 pub fn best_store(
     survey: &SchedulingView<'_>,
     view: &RegionView,

@@ -1,4 +1,4 @@
-//! One round of planning: checkers region by region, then schedulers, all within the limits.
+//! One round of planning: runs the checkers on each region, then the schedulers, within the concurrency limits.
 
 use std::collections::BTreeSet;
 
@@ -44,7 +44,7 @@ impl PlanningInputs {
 
 /// The plans of a round so far.
 struct Round<'a> {
-    /// A survey that counts the round's plans as done.
+    /// A view of the cluster that counts this round's plans as already executed.
     survey: SchedulingView<'a>,
     plans: Vec<Plan>,
     /// The regions that the round's plans change.
@@ -91,13 +91,13 @@ pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
 
 /// Returns the first plan that a checker makes for the region, if it fits the limits.
 fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
-    // A repair may preempt a running improvement.
+    // A repair may preempt a running optimization, such as a balancing move.
     let held = survey.operators.of_region(view.id()).map(|op| op.plan.kind);
     if view.leader.is_none() || view.term.0 == 0 || held >= Some(Kind::Repair) {
         return None;
     }
     let checkers = if held.is_some() { URGENT } else { CHECKERS };
-    // An improvement that keeps failing must not block the plans of later checkers.
+    // An optimization (`Kind::Improve`) that keeps failing must not block the plans of later checkers.
     let counts = |plan: &Plan| {
         plan.kind > Kind::Improve || !survey.has_room(plan) || !survey.operators.is_cooling(survey.now, plan)
     };

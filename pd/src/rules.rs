@@ -38,7 +38,7 @@ pub struct Rules {
 pub struct GcRules {
     /// How long a version is kept after it is overwritten, in ms. Reads can go this far into the past.
     pub retention_ms: u64,
-    /// The interval between safe points, in ms. Each safe point costs a check of every region.
+    /// The interval between advances of the GC safe point, in ms. Each advance checks every region for old locks.
     pub every_ms: u64,
     /// A node that is silent for longer no longer holds the safe point back, in ms. It exceeds [`COMMIT_MEMORY_MS`],
     /// during which the node may still query the outcome of a lost commit.
@@ -46,7 +46,7 @@ pub struct GcRules {
     /// How long a store may rely on the last safe point from PD, in ms: several heartbeats plus a PD fail-over (≤ 3 s).
     /// It must be the same on every node, because a new PD waits for its predecessor's leases to expire.
     pub lease_ms: u64,
-    /// The longest that a transaction holds old versions back, ms; then its snapshot is refused.
+    /// How long an open transaction may delay garbage collection, in ms. After that its reads are refused.
     pub hold_max_ms: u64,
 }
 
@@ -77,7 +77,7 @@ impl Default for GcRules {
     }
 }
 
-/// Limits on concurrent operators, whose steps compete with client requests for the stores' resources.
+/// Limits on concurrent operators (PD's region changes), which compete with client requests for the stores' resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Replicas being added to one store. Each is a snapshot to receive and ingest.

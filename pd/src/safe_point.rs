@@ -1,4 +1,4 @@
-//! Chooses the GC safe point, below which old MVCC versions may be deleted. A pure core.
+//! Chooses the GC safe point, below which old MVCC versions may be deleted. A pure state machine without I/O.
 //!
 //! No read may need a deleted version. Each safe point therefore passes three cluster-wide phases in order:
 //!
@@ -72,7 +72,7 @@ impl SafePoint {
         SafePoint { rules, grant, since_ms: now_ms, chosen_ms: None, heard, granted_ms }
     }
 
-    /// Returns the current safe points, without granting a lease.
+    /// Returns the current safe points without recording that a store relies on them, unlike `grant`.
     pub fn now(&self) -> SafePointGrant {
         self.grant
     }

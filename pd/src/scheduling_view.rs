@@ -19,7 +19,7 @@ use crate::{
     scheduler::colocate_leader,
 };
 
-/// The fixed weight of every replica, which accounts for its log, snapshots and bookkeeping.
+/// The bytes added to every replica's size when balancing, to account for its log, snapshots and bookkeeping.
 pub const EMPTY_REGION_BYTES: u64 = 8 << 20;
 /// A store gets no more replicas when its free space is below both this percentage and `FREE_BYTES_MIN`. That is far
 /// above the reserve at which it refuses writes; the byte limit keeps large disks from counting as full too early.
@@ -95,7 +95,7 @@ pub fn is_full((capacity, available): (u64, u64)) -> bool {
     available < FREE_BYTES_MIN && available < capacity.saturating_mul(FREE_PERCENT_MIN) / 100
 }
 
-/// Returns the weight of one replica of the region, in bytes.
+/// Returns the size that one replica of the region counts as when balancing, in bytes.
 pub fn weight(view: &RegionView) -> u64 {
     view.approximate_bytes + EMPTY_REGION_BYTES
 }
@@ -233,12 +233,12 @@ impl<'a> SchedulingView<'a> {
         self.site(store)
             .is_none_or(|site| site.state == StoreState::Down || site.leaving < self.rules.limits.leaving_per_store)
     }
-    /// Returns whether the region has a reported leader and no operator holds it.
+    /// Returns whether the region has a reported leader and no operator is running on it.
     pub fn is_free(&self, view: &RegionView) -> bool {
         view.leader.is_some() && view.term.0 > 0 && !self.operators.holds(view.id())
     }
-    /// Returns whether an improvement may change the region: no operator holds it, it needs no repair, and it is not
-    /// PD's.
+    /// Returns whether an optimization such as balancing may change the region: no operator is running on it, it needs
+    /// no repair, and it is not PD's own region.
     pub fn is_movable(&self, view: &RegionView) -> bool {
         let eligibility = self.eligibility(view);
         self.is_free(view)
@@ -247,8 +247,8 @@ impl<'a> SchedulingView<'a> {
             && view.id() != proto::PD_REGION
             && view.region.peers.iter().all(|p| self.is_live(p.store) && eligibility.allows(p.store))
     }
-    /// Returns the store that should lead the region by its affinity: its gateway's store, or else the store that leads
-    /// two thirds of its commits' primary keys.
+    /// Returns the store that should lead the region to save messages: that of the gateway that uses it most, or else
+    /// the store that leads two thirds of the Percolator primary keys of its commits.
     pub fn home(&self, view: &RegionView) -> Option<StoreId> {
         let affinity = view.affinity.as_ref()?;
         if affinity.gateway_store != 0 {
@@ -260,7 +260,7 @@ impl<'a> SchedulingView<'a> {
             |store: &&StoreId| leaders.iter().filter(|other| other == store).count() * 3 >= leaders.len() * 2;
         leaders.iter().find(leads_most).copied()
     }
-    /// Whether the region's affinity keeps its leader where it is, or is about to move it. Balancing then leaves the region alone.
+    /// Whether the region's leader is on, or about to move to, the store that `home` returns. Balancing then skips it.
     pub fn is_bound(&self, view: &RegionView) -> bool {
         let Some(home) = self.home(view).and_then(|home| self.site(home)) else { return false };
         let holds = match view.is_led_by(home.store) {

@@ -1,8 +1,8 @@
 //! The PD service, which handles requests while this node leads region 1.
 //!
-//! Every request takes the same path: decide in a core → persist (one writer at a time) → confirm that this node still
-//! leads region 1 → respond. A request that has to wait (a gateway for a new catalog version, a DDL for gateways)
-//! returns [`CallOutcome::Wait`]; the caller repeats it when [`Service::changes`] fires or its timer expires.
+//! Every request takes the same path: compute the result in memory → persist it (one writer at a time) → confirm that
+//! this node still leads region 1 → respond. A request that has to wait (a gateway for a new catalog version, a DDL for
+//! gateways) returns [`CallOutcome::Wait`]; the caller repeats it when [`Service::changes`] fires or its timer expires.
 
 mod admin;
 mod catalog;
@@ -51,11 +51,11 @@ pub struct Settings {
     pub me: Peer,
     /// The term in which this node leads region 1.
     pub term: Term,
-    /// The founders, as the founding record has them.
+    /// The stores with which the cluster was created.
     pub founders: Vec<wire::Store>,
-    /// The regions, as the founding record has them.
+    /// The regions with which the cluster was created.
     pub founded: Vec<Region>,
-    /// The cluster version of the founding record.
+    /// The cluster version with which the cluster was created.
     pub founded_version: u32,
     /// The scheduling configuration. Schedulers that an administrator has disabled are added at start.
     pub rules: Rules,
@@ -69,7 +69,8 @@ pub struct Settings {
 pub enum CallOutcome {
     /// The response is ready to send.
     Done(PdResponse),
-    /// Call again on a change, or after `recheck_ms`; when the caller's own wait is over, send `otherwise`.
+    /// The request must wait. Repeat the call when `Service::changes` fires or after `recheck_ms`; if the caller's
+    /// timeout expires first, respond with `otherwise`.
     Wait {
         /// The response to send if the caller's wait times out.
         otherwise: PdResponse,
@@ -97,9 +98,9 @@ impl From<MetaError> for Failure {
 /// PD's metrics since it became leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Operators under way, by rule.
+    /// The number of running operators (region changes), by the checker or scheduler that created them.
     pub operators_running: BTreeMap<&'static str, u64>,
-    /// Operators that have ended, by rule and outcome.
+    /// The number of finished operators (region changes), by the checker or scheduler that created them and by outcome.
     pub operators_ended: BTreeMap<(&'static str, &'static str), u64>,
     /// Requests for timestamps that were answered.
     pub timestamp_requests: u64,
@@ -115,14 +116,14 @@ pub struct Counts {
     pub stores: BTreeMap<wire::StoreState, u64>,
 }
 
-/// All cores except the timestamp oracle. They share one lock, which is never held across an `await`.
+/// PD's in-memory state, except the timestamp oracle. It is under one lock, which is never held across an `await`.
 struct State {
     cluster: Cluster,
     ids: NextIds,
     catalog: CatalogLeases,
     /// The journal entry that produced the published catalog version, if the publisher sent it.
     catalog_change: Option<proto::wire::CatalogChange>,
-    /// The catalog version that the next PD finds. No gateway with an older version gets a lease.
+    /// The persisted catalog version, which the next PD starts from. No gateway with an older version gets a lease.
     durable_catalog: u64,
     gateways: Gateways,
     operators: Operators,
@@ -320,7 +321,7 @@ impl Service {
         Ok(first)
     }
 
-    /// Every durable change goes through here.
+    /// Writes to region 1. All of PD's durable changes use this function.
     async fn write(&self, writes: Vec<MetaWrite>) -> Result<(), MetaError> {
         let result = self.meta.write(writes).await;
         if let Err(MetaError::Unknown(reason)) = &result {
@@ -382,7 +383,8 @@ fn done(body: pd_response::Body) -> CallOutcome {
     CallOutcome::Done(PdResponse { body: Some(body), ..PdResponse::default() })
 }
 
-/// Returns the largest id in the founding record. PD did not allocate those ids, so its own must start above them.
+/// Returns the largest id assigned at cluster creation. PD did not allocate those ids, so its own must start above
+/// them.
 fn largest_founded_id(settings: &Settings) -> u64 {
     let peers = settings.founded.iter().flat_map(|r| r.peers.iter().map(|p| p.id.0).chain([r.id.0]));
     peers.chain(settings.founders.iter().map(|s| s.id)).max().unwrap_or(0)

@@ -20,7 +20,7 @@ use proto::{Timestamp, timestamp::LOGICAL_BITS};
 /// How far ahead the window's bound is persisted. It is shorter than a fail-over, so that the new PD's wall clock has
 /// passed the old bound and physical time does not stall, but longer than a slow write.
 pub const WINDOW_MS: u64 = 1_500;
-/// A busy PD extends the window in the background when less than this is left.
+/// A busy PD raises the persisted timestamp bound in the background when it is less than this far ahead.
 pub const REFRESH_BELOW_MS: u64 = 1_000;
 /// How far physical time may run ahead of the stores' median clock: far above honest drift (NTP keeps
 /// machines within tens of milliseconds), far below what would do lasting harm.
@@ -40,7 +40,7 @@ pub enum ClockWitness {
 /// The reason why timestamps cannot be allocated yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TsoUnavailable {
-    /// Persist this window bound (milliseconds), call [`Tso::extended`], then ask again.
+    /// Persist this new upper bound of timestamps (milliseconds), call [`Tso::extended`], then ask again.
     Extend(u64),
     /// A new cluster has no persisted bound to check the clock against, so a majority of the stores must report first.
     ClocksUnknown,
@@ -97,8 +97,8 @@ impl Tso {
         Ok(Timestamp(last))
     }
 
-    /// Returns the bound to persist now so that requests never reach the end of the window. Returns `None` if enough of
-    /// the window is left, or no timestamp was issued since the last call.
+    /// Returns a new timestamp bound to persist now, so that requests never have to wait for one. Returns `None` if the
+    /// current bound is far enough ahead, or no timestamp was issued since the last call.
     pub fn refresh(&mut self, wall_ms: u64, witness: ClockWitness) -> Option<u64> {
         let physical = self.physical_ms(wall_ms, witness)?.max(self.last >> LOGICAL_BITS);
         let used = std::mem::take(&mut self.used);
@@ -118,7 +118,7 @@ impl Tso {
     pub fn served(&self) -> (u64, u64) {
         self.served
     }
-    /// The durable bound, milliseconds.
+    /// The persisted upper bound of issued timestamps, in milliseconds.
     pub fn bound_ms(&self) -> u64 {
         self.bound_ms
     }
@@ -135,7 +135,7 @@ mod tests {
     enum Step {
         /// A request: the wall clock in ms, the number of timestamps, and whether the stores' clocks are known.
         Ask(u64, u32, bool),
-        /// The window is extended in the background.
+        /// The persisted timestamp bound is raised in the background.
         Refresh(u64),
         /// PD crashes. `lands` tells whether an in-flight write still becomes durable.
         Crash { lands: bool },

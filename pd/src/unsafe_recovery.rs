@@ -34,7 +34,7 @@ pub fn writes(
     let (callers, cluster) = (keys::next_id(Sequence::Callers), keys::next_id(Sequence::Cluster));
     let next_caller = number(&callers)?.max(FIRST_USER_TABLE.into()).saturating_add(IDS_SKIPPED);
     let next_cluster = number(&cluster)?.max(largest_id).saturating_add(IDS_SKIPPED);
-    // The lost PD's timestamps were at most one window ahead of the wall clock.
+    // The lost PD's timestamps were at most `WINDOW_MS` ahead of the wall clock.
     let bound = number(&keys::window())?.max(wall_ms).saturating_add(WINDOW_MS);
     let mut writes = vec![
         (callers, Some(keys::encode_u64(next_caller))),

@@ -1,4 +1,4 @@
-//! Decides when the cluster version may be raised. PURE. `proto::version` describes the two phases.
+//! Pure functions that decide when the cluster version may be raised. `proto::version` describes the two phases.
 
 use proto::wire::{ClusterVersion, Store, StoreState};
 

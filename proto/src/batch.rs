@@ -42,8 +42,8 @@ impl Batch {
     pub fn delete_range(&mut self, cf: Cf, start_key: Bytes, end_key: Bytes) {
         self.push(Kind::DeleteRange(wire::DeleteRange { cf: cf as i32, start_key, end_key }));
     }
-    /// Sets `to` to `prefix ‖ from[offset..]` and removes `from`, so that a value written at prewrite does not pass
-    /// through the log again at commit.
+    /// Sets key `to` to `prefix` followed by the value of key `from` from `offset` on, and deletes `from`. A value
+    /// written at prewrite thus need not pass through the Raft log again at commit.
     pub fn move_value(&mut self, from: (Cf, Bytes), offset: u64, to: (Cf, Bytes), prefix: Bytes) {
         self.push(Kind::Move(wire::Move {
             from_cf: from.0 as i32,
@@ -58,7 +58,7 @@ impl Batch {
     pub fn ingest(&mut self, cf: Cf, first_key: Bytes, last_key: Bytes, file: Bytes) {
         self.push(Kind::Ingest(wire::Ingest { cf: cf as i32, first_key, last_key, file }));
     }
-    /// Makes every replica hash the region's state at this entry; `id` identifies the mark.
+    /// Makes every replica hash the region's state at this entry, to compare replicas; `id` identifies the comparison.
     pub fn mark(&mut self, id: u64) {
         self.push(Kind::Mark(wire::Mark { id }));
     }

@@ -51,5 +51,5 @@ id!(
     LogIndex, "i"
 );
 
-/// PD's region: its leader is PD.
+/// The region that stores the placement driver's (PD's) state. Its leader acts as PD.
 pub const PD_REGION: RegionId = RegionId(1);

@@ -1,7 +1,8 @@
 //! Cluster versions, which let two neighbouring releases run in one cluster.
 //!
-//! A build supports a range of cluster versions. It writes a format only when the cluster's active version includes that
-//! format, so each node can return to the earlier build until an operator finalizes the upgrade. Finalizing has two phases:
+//! A build supports a range of cluster versions. It writes a format only when the cluster's active version includes
+//! that format, so each node can return to the earlier build until an administrator finalizes the upgrade. Finalizing
+//! has two phases:
 //!
 //! ```text
 //!   PD raises `target` ──► every store syncs it to its data directory ──► PD raises `active` ──► new formats are written
@@ -23,9 +24,9 @@ pub const LATEST: u32 = 2;
 pub enum Feature {
     /// Keys that begin with the number of a hash shard.
     HashShardedIndexes,
-    /// Settings of ALTER SYSTEM in the record of roles.
+    /// ALTER SYSTEM settings, stored in the catalog's record of SQL roles.
     SystemSettings,
-    /// Grants on KV namespaces in the record of roles, and their enforcement.
+    /// Grants on KV namespaces, stored in the catalog's record of SQL roles, and their enforcement.
     NamespaceGrants,
 }
 
@@ -58,7 +59,7 @@ impl ClusterVersion {
         version.unwrap_or_default().merge(ClusterVersion::at(1))
     }
 
-    /// The later of two states of one cluster.
+    /// Combines two observations of one cluster's version into the more recent one.
     pub fn merge(self, other: ClusterVersion) -> ClusterVersion {
         let active = self.active.max(other.active);
         ClusterVersion { active, target: self.target.max(other.target).max(active) }
@@ -76,7 +77,7 @@ impl Build {
         Build { release: env!("CARGO_PKG_VERSION").to_owned(), min_version: OLDEST, max_version: LATEST }
     }
 
-    /// Checks that this build can run in a cluster at `version`. The error tells an operator what to do.
+    /// Checks that this build can run in a cluster at `version`. The error tells the administrator what to do.
     pub fn check(&self, version: ClusterVersion) -> Result<(), String> {
         let Build { release, min_version, max_version } = self;
         let supports = format!("release {release} supports cluster versions {min_version} to {max_version}");

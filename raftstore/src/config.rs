@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use proto::StoreId;
 
-/// Settings of a store core.
+/// The settings of a store's Raft state machine.
 #[derive(Clone, Debug)]
 pub struct StoreConfig {
     /// The store's id.
@@ -20,9 +20,10 @@ pub struct StoreConfig {
     pub clock_drift: Duration,
     /// Distinguishes the starts of a store's process.
     pub boot_id: u64,
-    /// Whether idle regions hibernate.
+    /// Whether idle regions hibernate, that is, stop their Raft ticks and heartbeats.
     pub hibernates: bool,
-    /// A follower that the quorum does not need gets one frame of appends in this time. Zero sends each append at once.
+    /// Appends to a follower that the quorum does not need are batched and sent once per this interval. Zero sends each
+    /// append at once.
     pub spare_pause: Duration,
     /// How much log is kept.
     pub log: LogBounds,
@@ -104,7 +105,7 @@ pub struct Limits {
     pub region_proposals: usize,
     /// Requests waiting for the store loop.
     pub inbox_requests: usize,
-    /// Raft messages waiting for the store loop; past it frames are dropped, which Raft repairs.
+    /// Raft messages waiting for the store loop. Beyond this, incoming messages are dropped, and Raft sends them again.
     pub inbox_messages: usize,
 }
 
@@ -119,7 +120,7 @@ impl Default for Limits {
     }
 }
 
-/// The largest batch one proposal may carry, bytes: a quarter of what a gRPC frame takes.
+/// The maximum size of one proposal's batch, in bytes: a quarter of the largest gRPC message.
 pub const PROPOSAL_BYTES_AT_MOST: usize = 16 << 20;
 /// Proposals that wait together become one entry until it has this many bytes; more make the next entry.
 pub const ENTRY_BYTES_ABOUT: usize = 1 << 20;
@@ -140,9 +141,9 @@ pub enum Planted {
     ForgetVote,
     /// A voter that restarts votes at once, although it may have acknowledged a lease.
     VoteAfterRestart,
-    /// The log is cut up to what is applied, although the state is not synced that far.
+    /// The Raft log is truncated up to the applied index, although the state engine is not synced that far.
     TruncateUnsynced,
-    /// The apply state is written apart from the data, and before it.
+    /// The applied index is written before the data, instead of atomically with it.
     TornApply,
     /// Requests are served and proposals applied although the region has changed since they were made.
     StaleEpoch,
@@ -155,13 +156,13 @@ pub enum Planted {
     RemoveBelowQuorum,
     /// A snapshot is installed without the marker that makes the installation restart after a crash.
     UnmarkedSnapshot,
-    /// The source of a merge keeps serving reads although its target may have taken it over.
+    /// The source region of a merge keeps serving reads although the target region may have taken over its keys.
     MergeSourceStillRead,
     /// The log of a merge's source is deleted before the merge is durable in the state engine.
     MergePurgesUnsynced,
     /// Hibernating regions do not wake when their leader's store falls silent or restarts.
     SleepThroughRestart,
-    /// A replica is hashed as it was before the apply round that contains the mark.
+    /// For a replica comparison, a replica is hashed as it was before the batch of entries that requests the hash.
     EarlyMark,
     /// A follower read is served before the replica has applied all entries up to its timestamp.
     ReadUnapplied,

@@ -1,4 +1,5 @@
-//! The interface between a store core and its driver: events go in, effects come out.
+//! The interface between a store's pure state machine (the core) and the code that does its I/O (the driver): events go
+//! in, effects come out.
 //!
 //! Storage is asynchronous: a [`LogWrite`] or [`ApplyTask`] goes out as an effect, and its completion comes back as an
 //! event. Whatever had to wait for it (acknowledgements, votes, replies) is sent in that turn. The core therefore
@@ -17,11 +18,11 @@ use crate::{
     snapshot::{InstallTask, Outcome, SnapshotMeta},
 };
 
-/// Identifies a request that waits for an answer. Tickets are issued by the handle, never by the core.
+/// Identifies a request that waits for an answer. Ids are issued by `StoreHandle`, never by `StoreCore`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub u64);
 
-/// An input to the store core.
+/// An input to the store's state machine, `StoreCore`.
 #[derive(Debug)]
 pub enum Event {
     /// Raft messages from other stores, for any regions. They may be lost, repeated, reordered or even hostile.
@@ -30,7 +31,7 @@ pub enum Event {
     Propose(ProposeRequest),
     /// A read without a lease (ReadIndex). It is answered once everything committed before it is applied.
     Read(RequestId, Target),
-    /// A caller wants the current state of all replicas published to the handles.
+    /// A caller wants the current state of all replicas published, so that it can read it through a `StoreHandle`.
     Look(RequestId),
     /// A caller requests a split, merge, membership change or leader transfer.
     Admin(AdminRequest),
@@ -38,11 +39,11 @@ pub enum Event {
     Campaign(RegionId),
     /// Messages to a store were lost, as far as the transport knows.
     Unreachable(StoreId),
-    /// [`LogWrite`]s up to this sequence are done (and synced, where they said so).
+    /// The [`LogWrite`]s up to this sequence number are done, and synced if they asked for it.
     LogWritten(u64),
     /// [`ApplyTask`]s are done.
     Applied(Vec<ApplyResult>),
-    /// The upkeep of [`Effects::maintenance`] is done.
+    /// The state engine sync and log purge requested by [`Effects::maintenance`] are done.
     MaintenanceDone,
     /// A snapshot has been built, or building it failed for this reason.
     SnapshotMade(SnapshotId, Result<SnapshotMeta, String>),
@@ -68,7 +69,7 @@ pub enum Event {
 /// A request to replicate a batch of operations.
 #[derive(Debug)]
 pub struct ProposeRequest {
-    /// The ticket of the waiting caller.
+    /// The request's id, which routes the answer to the waiting caller.
     pub ticket: RequestId,
     /// The region as the proposer knows it.
     pub target: Target,
@@ -81,7 +82,7 @@ pub struct ProposeRequest {
 /// A request to change a region.
 #[derive(Debug)]
 pub struct AdminRequest {
-    /// The ticket of the waiting caller.
+    /// The request's id, which routes the answer to the waiting caller.
     pub ticket: RequestId,
     /// The region as the caller knows it.
     pub target: Target,
@@ -102,10 +103,10 @@ pub enum AdminChange {
     Merge(Box<Region>),
 }
 
-/// The output of one turn of the core. The driver executes the fields in their order of declaration.
+/// The output of one call of `StoreCore::turn`. The caller executes the fields in their order of declaration.
 #[derive(Debug, Default)]
 pub struct Effects {
-    /// The replicas' current state, to publish to handles.
+    /// The replicas' current state, to publish to readers of the `StoreHandle`.
     pub seen: Vec<ReplicaObservation>,
     /// The regions whose replica was removed from this store.
     pub gone: Vec<RegionId>,
@@ -121,13 +122,13 @@ pub struct Effects {
     pub log: Option<LogWrite>,
     /// The tasks for the applier, to run in order.
     pub apply: Vec<ApplyTask>,
-    /// Whether `apply` has entries of a leader, for which callers may be waiting.
+    /// Whether `apply` has entries of a region that this store leads, so that proposers may be waiting for them.
     pub leader_applies: bool,
     /// Whether to sync the state engine and then purge the log, in the background. Only one such round runs at a time.
     pub maintenance: bool,
     /// The snapshot tasks, to run in the background.
     pub snapshots: Vec<SnapshotTask>,
-    /// The log disk's slow score (0 to 100), if this turn computed it.
+    /// How slow the log's disk is, from 0 (healthy) to 100, if that was recomputed.
     pub slow_score: Option<u32>,
     /// The free space on the disk.
     pub room: wire::DiskRoom,
@@ -174,7 +175,7 @@ pub struct LogWrite {
 /// Work for the applier on one region's state. Tasks run in order.
 #[derive(Clone, Debug)]
 pub struct ApplyTask {
-    /// The region as the core knows it. The applier may have newer metadata from an earlier entry.
+    /// The region's metadata as `StoreCore` knows it. The applier may have newer metadata from an earlier entry.
     pub region: Arc<Region>,
     /// The work to do.
     pub work: ApplyWork,
@@ -245,14 +246,14 @@ pub enum RegionChange {
 /// The step of a merge that an entry applied.
 #[derive(Clone, Debug, PartialEq)]
 pub enum MergeStep {
-    /// The region is a prepared source: it waits for its target and serves no requests.
+    /// The region has applied PrepareMerge: it serves no requests, and waits for its neighbour to take it over.
     Prepared {
         /// The target's metadata, which must be unchanged when the merge commits.
         into: Region,
     },
-    /// The region was a source, and serves again.
+    /// The merge of this region into its neighbour was rolled back, so the region serves requests again.
     RolledBack,
-    /// The region has taken over a source, whose local replica is destroyed.
+    /// The region has taken over its neighbour (the merge's source), whose local replica is destroyed.
     Absorbed {
         /// The source region.
         source: RegionId,
@@ -261,7 +262,7 @@ pub enum MergeStep {
     Abandoned,
 }
 
-/// A replica's state at the end of a turn, as published to handles.
+/// A replica's state after a batch of events, as published to readers of the `StoreHandle`.
 #[derive(Clone, Debug)]
 pub struct ReplicaObservation {
     /// The state that readers and PD see.
@@ -283,12 +284,12 @@ pub struct SnapshotId {
     pub number: u64,
 }
 
-/// A received snapshot whose parts are stored in a folder.
+/// A received snapshot whose files are stored in a folder.
 #[derive(Clone, Debug)]
 pub struct ArrivedSnapshot {
     /// The Raft message to deliver to the replica.
     pub message: wire::RaftMessage,
-    /// The folder with the parts.
+    /// The folder with the snapshot's files.
     pub folder: String,
 }
 
@@ -314,8 +315,8 @@ pub enum SnapshotTask {
     Send(Box<SendTask>),
     /// Delete a built snapshot that is no longer being sent.
     Discard(SnapshotId),
-    /// Install a received snapshot as the region's state; completes with [`Event::SnapshotTaken`]. Until then the core
-    /// writes nothing for the region.
+    /// Install a received snapshot as the region's state; completes with [`Event::SnapshotTaken`]. Until then the store
+    /// writes nothing else for the region.
     Take(Box<InstallTask>),
     /// Delete the folder of a received snapshot that is not needed.
     Refuse(String),

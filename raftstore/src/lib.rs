@@ -14,7 +14,7 @@
 //!   turn ──► committed ──► Applier: data and apply state in one engine batch ──► answer
 //! ```
 //!
-//! The crate has two cores, without I/O, clock or randomness of their own, and the modules around them:
+//! The crate has two pure state machines ("cores"), without I/O, clock or randomness, and the modules around them:
 //!
 //! - [`region`]: one replica. raft-rs, batching, the leader's lease, ReadIndex, elections, log truncation.
 //! - [`store`]: all replicas of a process. It makes one log write per turn, holds acknowledgements and votes until that

@@ -1,4 +1,4 @@
-//! A store's Prometheus metrics. Handles and drivers update them; the cores do not.
+//! A store's Prometheus metrics. The handle and the I/O threads update them; the pure state machines do not.
 //!
 //! Counters and histograms are atomics, so updating them never blocks. Gauges of current state (leaders, queues) are
 //! computed from the replicas' views on each scrape ([`crate::StoreHandle::metrics`]). Regions are labelled by class
@@ -14,7 +14,7 @@ use proto::{PD_REGION, RegionId, StoreId};
 const SECONDS: &[f64] = &[1e-4, 2.5e-4, 5e-4, 1e-3, 2.5e-3, 5e-3, 1e-2, 2.5e-2, 5e-2, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0];
 /// Histogram buckets for numbers of regions.
 const COUNTS: &[f64] = &[1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 1024.0];
-/// Histogram buckets for sizes: from an empty entry to a full frame.
+/// Histogram buckets for sizes: from an empty entry to a full batch of Raft messages.
 const BYTES: &[f64] = &[256.0, 1024.0, 4096.0, 16_384.0, 65_536.0, 262_144.0, 1_048_576.0, 4_194_304.0];
 
 /// The region classes: `meta` for region 1 (PD's), `user` for all others.
@@ -147,7 +147,7 @@ impl Metrics {
         }
     }
 
-    /// Returns the proposal metrics of the region's class.
+    /// Returns the proposal metrics for the region's class: PD's region, or any other.
     pub(crate) fn proposals(&self, region: RegionId) -> &ProposalMetrics {
         &self.proposals[class(region)]
     }

@@ -5,7 +5,7 @@ use proto::{StoreId, wire::RaftMessage};
 use crate::snapshot::OutgoingSnapshot;
 
 /// Sends Raft messages without blocking. It may lose, repeat and reorder them, which Raft tolerates. The messages of
-/// one call travel in one frame, and one stream per pair of stores normally keeps frames in order.
+/// one call travel as one batch, and one stream per pair of stores normally keeps the batches in order.
 pub trait Transport: Send + Sync + 'static {
     /// Sends `messages` to a store.
     fn send(&self, to: StoreId, messages: Vec<RaftMessage>);

@@ -26,7 +26,7 @@ pub const USER_REGIONS: u32 = 3;
 /// The default interval between two regions' replica comparisons. It covers a thousand regions in under a day.
 pub const VERIFY_EVERY_S: u64 = 60;
 
-/// The maximum `--gc-retention`, in seconds. Until then, reads have to skip every old version of a hot row.
+/// The maximum `--gc-retention`, in seconds. It is limited because reads must skip every retained version of a hot row.
 pub const GC_RETENTION_MAX_S: u64 = 30 * 24 * 60 * 60;
 
 /// Flags of `start`; the same names are the keys of `--config`. A flag wins over the file.

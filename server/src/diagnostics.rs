@@ -23,7 +23,7 @@ use crate::process::Server;
 /// How many log lines are kept: some hundred kB.
 const LOG_LINES: usize = 2000;
 
-/// The crates whose log messages are constant texts. Those of libraries may have values in them.
+/// The crates whose log messages are constant texts, and so safe to include. Those of libraries may contain values.
 const OWN_TARGETS: [&str; 10] =
     ["catalog", "columnar", "executor", "kv", "node", "pd", "raftstore", "server", "session", "table"];
 

@@ -40,9 +40,9 @@ use crate::{
     process::Server,
 };
 
-/// Connections of browsers, probes and scrapers. They never leave the lobby.
+/// The maximum number of HTTP connections. All count as unauthenticated, so at the limit a new one evicts an old one.
 const CONNECTIONS: usize = 256;
-/// Bytes of a request's head at most.
+/// The maximum size of a request's line and headers, in bytes.
 const HEAD_BYTES: usize = 32 << 10;
 
 /// Serves as long as the process lives, so that the probes answer while the node drains.

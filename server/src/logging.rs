@@ -38,7 +38,7 @@ pub fn start(options: &LogOptions) -> anyhow::Result<()> {
     // raft-engine warns about the normal end of each log file. Its real failures reach the store as errors anyway.
     let filter =
         if options.log.contains("raft_engine") { filter } else { filter.add_directive("raft_engine=error".parse()?) };
-    // SQL settings turn these lines on, whatever the level of the other lines is.
+    // Always let the SQL statement log through: SQL settings turn it on and off, not the `--log` filter.
     let filter =
         if options.log.contains(SQL_LOG) { filter } else { filter.add_directive(format!("{SQL_LOG}=info").parse()?) };
     let lines = fmt::layer().with_writer(std::io::stderr).with_ansi(std::io::stderr().is_terminal());

@@ -31,11 +31,12 @@ use table::memory::MemoryPressure;
 
 /// The minimum limit. Below it, a node's fixed needs leave nothing to divide.
 const LEAST_BYTES: usize = 512 << 20;
-/// Growing transactions are refused from this many eighths of the limit. The rest covers growth between two checks.
+/// From this many eighths of the memory limit on, transactions may not allocate more. The last eighth covers growth
+/// between two checks.
 const REFUSE_AT_EIGHTHS: usize = 7;
 
 /// The memory use without caches, in eighths of the limit, from which pressure is high and critical. Under pressure,
-/// large statements take turns to grow.
+/// large statements take turns to allocate more memory.
 const PRESSURE_AT_EIGHTHS: (usize, usize) = (3, 5);
 
 /// The interval between the checks of [`watch`].
@@ -116,13 +117,13 @@ impl Budget {
         let (own, default) = (self.bytes / self.nodes, RocksOptions::default());
         RocksOptions { block_cache_bytes: own / 8, memtable_bytes: default.memtable_bytes.min(own / 32), ..default }
     }
-    /// Bytes for the long messages of one node's clients.
+    /// The memory budget for large protocol messages from one node's SQL clients, in bytes.
     pub fn messages(self) -> usize {
         self.bytes / 8 / self.nodes
     }
 
-    /// Starts enforcing the limit. Under memory pressure, large statements take turns to grow. Near the limit they fail
-    /// with SQLSTATE 53200, after `node` has dropped its column blocks and row cache.
+    /// Starts enforcing the limit. Under memory pressure, large statements take turns to allocate. Near the limit they
+    /// fail with SQLSTATE 53200, after `node` has dropped its column blocks and row cache.
     pub fn enforce(self, node: &Arc<Node>) {
         PROCESS.limit.store(self.bytes, Ordering::Relaxed);
         PROCESS.nodes.lock().push(Arc::downgrade(node));
@@ -130,7 +131,7 @@ impl Budget {
     }
 }
 
-/// Checks the limit periodically, because a node also grows through other gateways' requests, which do not check it.
+/// Checks the memory limit periodically, because requests from other nodes also allocate memory and do not check it.
 pub async fn watch() {
     loop {
         kv::Clock::sleep(&platform::clock::SystemClock, WATCH_PAUSE).await;

@@ -34,7 +34,7 @@ pub fn exposition(server: &Server) -> String {
         families.extend(server.node.store_handle().metrics().gather());
     }
     families.extend(prometheus::gather().into_iter().map(|mut family| {
-        // Prometheus keeps the suffix `_count` for histograms, and raft-engine uses it for gauges.
+        // Rename raft-engine's gauges that end in `_count`, because Prometheus reserves that suffix for histograms.
         if let Some(counted) = family.get_name().strip_suffix("_count") {
             family.set_name(format!("{counted}s").replace("entrys", "entries"));
         }

@@ -57,8 +57,8 @@ const SESSION_GRACE: Duration = Duration::from_secs(5);
 /// How long a drain waits for leader transfers. They take one or two election timeouts, if a live replica exists.
 const LEADER_GRACE: Duration = Duration::from_secs(5);
 
-/// The attempts to upgrade stored definitions at startup. After that SQL is served anyway, and the next node start
-/// retries.
+/// How often startup tries to upgrade the catalog's stored definitions. After that SQL is served anyway, and the next
+/// node start retries.
 const UPGRADE_ATTEMPTS: u32 = 20;
 /// The pause between attempts to load the catalog while PD is unavailable.
 const GATEWAY_AGAIN_AFTER: Duration = Duration::from_millis(500);

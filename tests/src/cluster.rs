@@ -68,8 +68,8 @@ impl Node {
     pub fn data_dir(&self) -> &Path {
         &self.data_dir
     }
-    /// Sets the fault for this node's future disk syncs; see [`PowerFailure::suffer`]. The cluster must be launched
-    /// with `power`.
+    /// Makes this node's future disk syncs slow, hang or fail; see [`PowerFailure::suffer`]. The cluster must be
+    /// launched with `power`.
     pub fn suffer(&self, fault: Option<&str>) {
         self.power.as_ref().expect("launched with power").suffer(fault);
     }

@@ -73,7 +73,8 @@ impl Postgres {
     }
 
     /// Returns a connection string with a 10 ms `deadlock_timeout`. During the default wait of a second, thousands of
-    /// other transactions would commit, and the server would summarise them and lose track of their reads.
+    /// other serializable transactions would commit, and PostgreSQL would lose track of their reads (see
+    /// `CONNECTIONS_MAX`).
     pub fn impatient(&self) -> String {
         format!("host=127.0.0.1 port={} user=postgres options='-c deadlock_timeout=10ms'", self.port.number())
     }

@@ -17,7 +17,7 @@ use std::{
 
 use crate::source;
 
-/// The shim, and its journal of one node's syncs.
+/// Simulates power failures for one node, using a preloaded library (the shim) that journals the node's syncs.
 pub struct PowerFailure {
     shim: PathBuf,
     journal: PathBuf,
@@ -42,7 +42,8 @@ impl PowerFailure {
         PowerFailure { shim, journal: dir.join(format!("{name}.syncs")), fault: dir.join(format!("{name}.fault")) }
     }
 
-    /// Sets the fault for all further syncs of the node: `slow MS`, `stall` or `fail` (see the shim). `None` clears it.
+    /// Sets the fault for all further syncs of the node: `slow MS`, `stall` or `fail` (see `tests/shim/disk.c`). `None`
+    /// clears it.
     pub fn suffer(&self, fault: Option<&str>) {
         // Write and rename, so that the shim never reads a partial file.
         let made = self.fault.with_extension("next");

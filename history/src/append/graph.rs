@@ -40,10 +40,12 @@ pub(super) struct Edge {
     value: u64,
 }
 
-/// The dependency graph. Its vertices are the transactions that took effect, followed by the real-time moments.
+/// The dependency graph. Its vertices are the transactions that took effect, followed by points in time ("moments")
+/// that encode real-time order.
 pub(super) struct Graph<'a> {
     versions: &'a Versions<'a>,
-    /// The index in the history of each transaction vertex. Vertices beyond this vector are moments.
+    /// The index in the history of each transaction vertex. Vertices beyond this vector are points in time, which
+    /// encode real-time order.
     transactions: Vec<usize>,
     edges: Vec<Vec<Edge>>,
 }
@@ -157,7 +159,7 @@ impl<'a> Graph<'a> {
         self.transaction(v).done_ns()
     }
 
-    /// Returns the number of vertices: transactions and moments.
+    /// Returns the number of vertices: transactions, plus the points in time that encode real-time order.
     pub(super) fn len(&self) -> usize {
         self.edges.len()
     }

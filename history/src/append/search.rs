@@ -23,7 +23,7 @@ use crate::{Anomaly, Kind, Order};
 
 /// Maximum number of start vertices per component that the search for a short cycle tries.
 const STARTS_MAX: usize = 8;
-/// Maximum number of cycles reported per rule and order.
+/// The maximum number of cycles reported for each combination of `Rule` and `Order`.
 const CIRCLES_MAX: usize = 16;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -122,7 +122,8 @@ impl Walk<'_> {
         circles.min_by_key(Vec::len).unwrap_or_default()
     }
 
-    /// Returns the shortest cycle through `start`. A path through real-time moments counts as one edge.
+    /// Returns the shortest cycle through `start`. A path through the helper vertices for real-time order counts as one
+    /// edge.
     fn shortest(&self, start: u32, members: &HashSet<u32>) -> Option<Vec<(u32, Edge)>> {
         let mut came_from: HashMap<u32, (u32, Edge)> = HashMap::new();
         let mut settled: HashSet<u32> = HashSet::new();
@@ -142,7 +143,8 @@ impl Walk<'_> {
                 let Some((to, edge)) = step.filter(|(to, _)| members.contains(to) && !settled.contains(to)) else {
                     continue;
                 };
-                // An edge out of a moment has length 0, because the edge into the chain of moments was already counted.
+                // An edge out of a real-time helper vertex (a moment) has length 0, because the edge into the chain of
+                // such vertices was already counted.
                 match self.graph.is_moment(self.vertex(node)) {
                     true => queue.push_front((to, Some((node, edge)))),
                     false => queue.push_back((to, Some((node, edge)))),

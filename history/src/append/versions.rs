@@ -21,6 +21,8 @@ pub(super) struct Versions<'a> {
 }
 
 impl<'a> Versions<'a> {
+    /// Infers the order of the values in each list from the reads.
+    ///
     /// # Errors
     /// One value was appended twice to one key.
     pub(super) fn infer(transactions: &'a [Transaction]) -> Result<Versions<'a>, MalformedHistory> {

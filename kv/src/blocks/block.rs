@@ -25,7 +25,7 @@ pub struct Block {
     pub range: KeyRange,
     /// Reads at this timestamp or later may use the block.
     pub ts: Timestamp,
-    /// The push-down spec that the columns were built for.
+    /// The encoded description of the pushed-down scan that the columns were built for.
     pub spec: Bytes,
     /// Memory, in bytes.
     pub bytes: usize,
@@ -47,15 +47,15 @@ pub struct BlockRead<'a> {
 /// An overlay of a block's changed keys, in key order, with their values; `None` for a key without a row.
 pub struct DeltaLayer(Vec<(Bytes, Option<Bytes>)>);
 
-/// A piece of a page: either consecutive rows from the block, or one newer row from the overlay.
+/// A piece of a scan's result page: either consecutive rows of the block, or one newer row from the `DeltaLayer`.
 enum BlockSlice<'a> {
     Kept(Range<usize>),
     Newer(&'a [u8], &'a [u8]),
 }
 
 impl DeltaLayer {
-    /// Reads `keys` from the row store, or returns the first blocking lock. Returns `None` if the values are too large
-    /// for one page.
+    /// Reads `keys` from the row store, or returns the first lock that blocks the read. Returns `None` if the values
+    /// are too large for one page of scan results.
     pub fn read(
         read: &BlockRead<'_>,
         keys: &[Bytes],
@@ -79,8 +79,8 @@ impl DeltaLayer {
 }
 
 impl Block {
-    /// Builds the block at the start of `range`, and returns it with its changed keys. Returns `None` if too many keys
-    /// have changed.
+    /// Builds the column block at the start of `range`. Returns it with its changed keys (those with a lock or a newer
+    /// version), or `None` if there are too many of those.
     pub fn build(
         read: &BlockRead<'_>,
         range: &KeyRange,
@@ -116,7 +116,7 @@ impl Block {
         Ok(Block { range, ts, spec, bytes, keys, columns, statistics })
     }
 
-    /// Returns whether the block is large enough to be worth caching, and has not grown too large by folding.
+    /// Returns whether the block is large enough to be worth caching, and has not grown too large from merged-in rows.
     pub(super) fn is_worth_keeping(&self, limits: BlockLimits) -> bool {
         let rows = self.keys.len();
         (limits.least_rows()..=2 * limits.rows).contains(&rows) && self.bytes <= 4 * ROW_BYTES
@@ -148,8 +148,8 @@ impl Block {
         })
     }
 
-    /// Merges `layer`, which must have all changed keys, into a new block at the read's timestamp. Also returns the
-    /// keys that still count as changed.
+    /// Merges `layer`, which must have all changed keys of this block, into a new block at the read's timestamp. Also
+    /// returns the keys that are still locked or have a newer version.
     pub fn fold(&self, read: &BlockRead<'_>, layer: &DeltaLayer) -> Result<(Block, Vec<Bytes>), MvccError> {
         let reader = Reader::new(read.snapshot);
         let mut changed = Vec::new();

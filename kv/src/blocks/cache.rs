@@ -1,4 +1,4 @@
-//! A store's column blocks, their changed keys, and the watches of scans that may add a block.
+//! The cache of a store's column blocks. It tracks the keys written since each block was built, or while it is built.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,14 +14,15 @@ use raftstore::{Instant, engine::WriteOp};
 use super::{Block, BlockLimits};
 use crate::{codec, mvcc::lock};
 
-/// A block that was read within this time is not evicted. Otherwise a table larger than the cache would evict its own blocks before their next use.
+/// A block that was read within this time is not evicted. Otherwise a table larger than the cache would evict its own
+/// blocks before their next use.
 const PROTECTED_FOR: Duration = Duration::from_secs(30);
 /// Memory overhead of a changed key, in addition to its bytes.
 const KEY_OVERHEAD_BYTES: usize = 64;
 
 /// The result of a cache lookup at the start of a range.
 pub enum BlockLookup {
-    /// A block, and its changed keys inside of the range.
+    /// A block, and those of its keys in the range that were written since it was built.
     Block(Arc<Block>, Vec<Bytes>),
     /// The first part of the range, which has no block.
     Gap(KeyRange),
@@ -40,7 +41,8 @@ pub struct BlockCache {
     limits: BlockLimits,
     entries: BTreeMap<Bytes, Entry>,
     bytes: usize,
-    /// The active watches by id: each has a range, and the keys written in it since. A watch that overflows is removed.
+    /// The watches by id. A watch collects the keys written in a range during a scan, and is removed if they are too
+    /// many.
     watches: BTreeMap<u64, (KeyRange, Vec<Bytes>)>,
     last_watch: u64,
 }
@@ -69,7 +71,8 @@ impl BlockCache {
         self.bytes < self.limits.memory_bytes / 4 * 3
     }
 
-    /// Begins a watch for a scan of `range`, and returns its id. The watch also covers the block at the range's start, which the scan may replace.
+    /// Starts a watch, which collects the keys written while `range` is scanned, and returns its id. The watch also
+    /// covers the block at the range's start, which the scan may replace.
     pub fn watch(&mut self, range: &KeyRange) -> u64 {
         let watched = self.holding(&range.start).map_or(range, |entry| &entry.block.range).clone();
         self.last_watch += 1;
@@ -77,7 +80,7 @@ impl BlockCache {
         self.last_watch
     }
 
-    /// Ends a watch.
+    /// Stops collecting written keys for the scan that started `watch`.
     pub fn unwatch(&mut self, watch: u64) {
         self.watches.remove(&watch);
     }
@@ -101,8 +104,8 @@ impl BlockCache {
         ))
     }
 
-    /// Caches a block that was built under `watch`, replacing the blocks that it overlaps. The block is dropped if
-    /// there is no memory for it.
+    /// Caches a block, replacing the blocks that it overlaps, and marks the keys written since `watch` started as
+    /// changed. The block is dropped if there is no memory for it.
     pub fn offer(&mut self, watch: u64, block: &Arc<Block>, changed: &[Bytes], now: Instant) {
         let Some((_, since)) = self.watches.remove(&watch).filter(|(range, _)| range.covers(&block.range)) else {
             return;
@@ -117,14 +120,14 @@ impl BlockCache {
         changed.iter().chain(&since).for_each(|key| self.mark(key));
     }
 
-    /// Returns whether a write of a key from `first` to `last` may affect a block or a watch.
+    /// Returns whether a write of a key from `first` to `last` may affect a cached block or one that is being built.
     pub fn follows(&self, first: &[u8], last: &[u8]) -> bool {
         let end = self.entries.range::<[u8], _>(up_to(last)).next_back().map(|(_, entry)| &entry.block.range.end);
         !self.watches.is_empty() || end.is_some_and(|end| end.is_empty() || *first < **end)
     }
 
-    /// Marks the keys of a batch that the engine has written. Removing a lock marks nothing: the key was marked when
-    /// the lock was written.
+    /// Marks the keys of a written batch as changed, so that scans read them from the row store. Removing a lock marks
+    /// nothing: the key was marked when the lock was written.
     pub fn written(&mut self, ops: &[WriteOp]) {
         if self.entries.is_empty() && self.watches.is_empty() {
             return;
@@ -141,7 +144,7 @@ impl BlockCache {
         }
     }
 
-    /// Drops the blocks and watches that overlap `range`, because any of its keys may have changed.
+    /// Drops the blocks that overlap `range`, including those being built, because any of its keys may have changed.
     pub fn forget(&mut self, range: &KeyRange) {
         self.remove_in(range);
         self.watches.retain(|_, (watched, _)| watched.intersect(range).is_none());

@@ -17,9 +17,11 @@
 //! - A scan opens a watch before it takes its snapshot. The watch collects the writes that the snapshot may lack.
 //! - Garbage collection marks nothing, because it changes nothing that a permitted read can see.
 //!
-//! A block has the least and greatest value of its columns. A scan skips the rows of a block that can't match, but never the changed keys.
+//! A block has the least and greatest value of its columns. A scan skips the rows of a block that can't match, but
+//! never the changed keys.
 //!
-//! A follower keeps blocks for the follower reads that it answers. Reverse scans and scans with a limit use the row store alone.
+//! A follower keeps blocks for the follower reads that it answers. Reverse scans and scans with a limit use the row
+//! store alone.
 
 mod block;
 mod cache;
@@ -38,11 +40,11 @@ pub struct BlockLimits {
 }
 
 impl BlockLimits {
-    /// The minimum rows of a cached block. The row store reads fewer rows about as fast.
+    /// The minimum number of rows in a cached block. For fewer rows, the row store is about as fast.
     fn least_rows(self) -> usize {
         self.rows / 64
     }
-    /// The number of changed keys above which a scan folds them into a new block. Copying a block costs about as much
+    /// The number of changed keys above which a scan merges them into a new block. Copying a block costs about as much
     /// as reading that many keys twice.
     pub(crate) fn fold_above(self) -> usize {
         (self.rows / 512).max(1)

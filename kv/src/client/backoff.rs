@@ -75,7 +75,7 @@ impl Backoff {
         self.lost += 1;
     }
 
-    /// The next pause.
+    /// Returns the pause before the next attempt, and doubles the following pause up to the maximum.
     pub(crate) fn next(&mut self, jitter: &Jitter) -> Duration {
         let pause = self.next;
         self.next = (pause * 2).min(self.max);

@@ -32,11 +32,11 @@ const MAX_WRITES: usize = 1_000_000;
 /// Approximate memory overhead of a write, in addition to its bytes.
 const WRITE_OVERHEAD: usize = 128;
 
-/// The generation of a reader that sees all writes.
+/// The generation (write sequence number) to read at in order to see all of the transaction's writes.
 pub(crate) const NEWEST: u64 = u64::MAX;
 
-/// Placeholder for the `seen_ts` of a covered write (see `Txn::put_covered`), until a timestamp above all the
-/// transaction's reads is known.
+/// Placeholder for the `seen_ts` of a write whose conflicts are detected on another key (see `Txn::put_covered`). It is
+/// replaced once a timestamp above all the transaction's reads is known.
 const COVERED: u64 = u64::MAX - 1;
 
 /// One key's pending change.
@@ -54,7 +54,7 @@ pub(crate) enum Write {
     Lock,
 }
 
-/// The transaction's own value of a key, according to the buffer.
+/// The result of looking up a key in the transaction's write buffer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum BufferLookup {
     /// The transaction has written this value.
@@ -75,8 +75,8 @@ impl Write {
         }
     }
 
-    /// Returns the mutation kind and value for a spill. A key that was inserted and deleted again is spilled as a
-    /// delete.
+    /// Returns the mutation kind and value with which this write is spilled (sent to the stores before the commit). A
+    /// key that was inserted and deleted again is spilled as a delete.
     fn spilled(&self) -> (MutationKind, Bytes) {
         match self {
             Write::Put(value) => (MutationKind::Put, value.clone()),
@@ -99,19 +99,19 @@ impl Write {
 pub(crate) struct BufferPosition {
     /// The number of undo records before the savepoint, counted from the transaction's start.
     undo: usize,
-    /// Holds the generation of the writes before the savepoint.
+    /// Pins the generation (write sequence number) of the writes before the savepoint.
     pub(crate) mark: UndoMark,
 }
 
-/// A write with its generation.
+/// A buffered write with its generation, which orders it relative to savepoints and statements.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct BufferedWrite {
     generation: u64,
     write: Write,
-    /// The key's earlier writes that views read, with their generations, oldest first.
+    /// The key's overwritten writes that running statements still read, with their generations, oldest first.
     viewed: Vec<(u64, Write)>,
     lineage: Option<Box<Lineage>>,
-    /// See [`Buffer::set_covered`].
+    /// Whether conflicts are detected on another key instead of this one. See [`Buffer::set_covered`].
     is_covered: bool,
 }
 
@@ -119,7 +119,7 @@ struct BufferedWrite {
 /// single row.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Lineage {
-    /// How the key's committed row was removed from it, and in which generation.
+    /// Whether the key's committed row was deleted or moved away, and the generation (sequence number) of that write.
     departure: Option<(RowRemoval, u64)>,
     /// The key under which the current row is committed, if the row was moved here.
     origin: Option<Bytes>,
@@ -130,7 +130,7 @@ enum RowRemoval {
     Deleted,
     /// The row moved to the key whose `origin` is this key. If there is no such key, the row was deleted later.
     Moved,
-    /// The row moved to a key that waiting transactions may not follow it to.
+    /// The row moved, but its new key is not recorded, so transactions that wait for the row cannot follow it.
     Untraceable,
 }
 
@@ -156,13 +156,13 @@ impl BufferedWrite {
         (lineage != Lineage::default()).then(|| Box::new(lineage))
     }
 
-    /// The newest write up to a generation.
+    /// Returns the key's newest write in `generation` or an earlier one, with that write's generation.
     fn at(&self, generation: u64) -> Option<(u64, &Write)> {
         let all = self.viewed.iter().map(|(at, write)| (*at, write)).chain([(self.generation, &self.write)]);
         all.rev().find(|(at, _)| *at <= generation)
     }
 
-    /// Returns the writes that are visible to views at the ascending generations `views`.
+    /// Returns the key's writes that statements still read. `views` has their ascending write generations.
     fn seen_by(&self, views: &[u64]) -> Vec<(u64, Write)> {
         let mut seen = Vec::from_iter(views.iter().filter_map(|view| self.at(*view)));
         seen.dedup_by_key(|(at, _)| *at);
@@ -184,14 +184,14 @@ pub(crate) struct Buffer {
     /// The number of undo records that were discarded, because no savepoint needed them or their writes were spilled.
     undone: usize,
     undo_bytes: usize,
-    /// All held generations: those of savepoints and those of readers.
+    /// The write generations that savepoints or readers still refer to.
     marks: UndoMarks,
     savepoints: UndoMarks,
     views: UndoMarks,
-    /// The generation of the last write, and the starting generation of the statement that made it.
+    /// The generation (sequence number) of the last write, and the one at which the statement that made it began.
     last_writer: (u64, Option<u64>),
-    /// Rows that were deleted under their old key and not yet written under the new one. Maps the new key to the origin
-    /// and the generation.
+    /// Rows that were deleted under their old key and not yet written under the new one. Maps the new key to the row's
+    /// committed key and the generation of the delete.
     moving: BTreeMap<Bytes, (Bytes, u64)>,
 }
 
@@ -202,7 +202,7 @@ impl Buffer {
         BufferPosition { undo: self.undone + self.undo.len(), mark: self.savepoints.hold_with(&self.marks) }
     }
 
-    /// Marks the current point for a reader. Later writes get a newer generation.
+    /// Pins the current generation, so that a reader can tell the writes so far from later ones.
     pub(crate) fn mark(&self) -> UndoMark {
         self.marks.hold()
     }
@@ -229,7 +229,7 @@ impl Buffer {
         }
     }
 
-    /// Returns the generations that savepoints or readers still hold, sorted.
+    /// Returns the write generations that savepoints or readers still refer to, sorted.
     pub(crate) fn marks(&self) -> Vec<u64> {
         self.marks.held()
     }
@@ -273,7 +273,8 @@ impl Buffer {
         self.bytes + self.undo_bytes + WRITE_OVERHEAD * (self.writes.len() + self.undo.len())
     }
 
-    /// Moves all writes into a new buffer, to be spilled. Generation numbers continue.
+    /// Moves all writes into a new buffer, which is to be spilled to the stores. This buffer keeps its generation
+    /// counter.
     pub(crate) fn split(&mut self) -> Buffer {
         self.forget_undo();
         let rest = Buffer {
@@ -287,10 +288,10 @@ impl Buffer {
         std::mem::replace(self, rest)
     }
 
-    /// Returns the mutations for a spill, in key order. Each includes the key's earlier writes that a savepoint or view
-    /// may still need.
+    /// Returns the buffered writes as mutations to spill to the stores, in key order. Each includes the key's earlier
+    /// writes that a savepoint or a running statement may still need.
     pub(crate) fn spilled(&self) -> Vec<Mutation> {
-        // Within one generation, only the last write of a key is retained.
+        // No savepoint lies between the writes of one generation, so only the last of them is retained for each key.
         let mut replaced: BTreeMap<&Bytes, BTreeMap<u64, &Write>> = BTreeMap::new();
         for (key, old) in self.undo.iter().filter_map(|(key, old)| Some((key, old.as_ref()?))) {
             replaced.entry(key).or_default().insert(old.generation, &old.write);
@@ -341,7 +342,7 @@ impl Buffer {
         })
     }
 
-    /// Sets or removes a key that is covered by another key's conflict check (see `Txn::put_covered`).
+    /// Sets or removes a key whose write conflicts are detected on another key (see `Txn::put_covered`).
     pub(crate) fn set_covered(&mut self, key: Bytes, value: Option<Bytes>) -> Result<(), Error> {
         self.set(key, true, |_| Some(value.map_or(Write::Delete, Write::Put)))
     }
@@ -427,7 +428,7 @@ impl Buffer {
         Ok(())
     }
 
-    /// Returns the generation of the key's last write, and the resulting value.
+    /// Returns the generation (sequence number) of the key's last buffered write, and the resulting value.
     pub(crate) fn newest_write(&self, key: &[u8]) -> Option<(u64, Option<Bytes>)> {
         let dated = self.writes.get(key)?;
         match dated.write.own() {
@@ -437,7 +438,7 @@ impl Buffer {
         }
     }
 
-    /// Returns the transaction's own value of `key`, considering only writes up to `generation`.
+    /// Returns the value that this transaction has written to `key`, ignoring writes after `generation`.
     pub(crate) fn own(&self, key: &[u8], generation: u64) -> BufferLookup {
         self.writes
             .get(key)
@@ -453,7 +454,7 @@ impl Buffer {
         self.bytes
     }
 
-    /// Returns the transaction's own values of the keys in `range`, in key order, considering only writes up to
+    /// Returns the values that this transaction has written in `range`, in key order, ignoring writes after
     /// `generation`.
     pub(crate) fn range<'a>(
         &'a self,
@@ -491,7 +492,7 @@ impl Buffer {
     }
 }
 
-/// Sets the `seen_ts` of covered writes to `ts`, so that versions up to `ts` do not conflict with them.
+/// Sets the `seen_ts` of writes made by `set_covered` to `ts`, so that versions up to `ts` do not conflict with them.
 pub(crate) fn cover_up_to(mutations: &mut [Mutation], ts: Timestamp) {
     mutations.iter_mut().filter(|mutation| mutation.seen_ts == COVERED).for_each(|mutation| mutation.seen_ts = ts.0);
 }

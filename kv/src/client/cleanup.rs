@@ -22,8 +22,8 @@ use crate::{Error, Job, JobKind, error::KeyErrorClass};
 /// second few are awake at a time, and ten thousand take a few minutes.
 const OLDER_PAUSE: Duration = Duration::from_millis(20);
 
-/// The list of hibernating regions is refreshed after this many pages (five seconds). Otherwise the scan would wake
-/// every region that has hibernated or was split off since.
+/// The scan for old locks refreshes its list of hibernating regions after this many requests (five seconds). Otherwise
+/// it would wake every region that has hibernated or was split off since.
 const PAGES_PER_SLEEPER_LIST: usize = 256;
 
 /// A pass over the locks of a range.
@@ -50,9 +50,9 @@ impl<F> LockScan<F> {
 }
 
 impl Client {
-    /// Waits until no lock in `range` needs a key of `dropped` to be resolved, and resolves the locks of finished and
-    /// dead transactions. No transaction with a dropped key may start to commit after this call. `range` is scanned
-    /// once for all of `dropped`.
+    /// Prepares the deletion of the `dropped` ranges: waits until no lock in `range` is on a dropped key or has one as
+    /// its primary. Resolves the locks of finished and dead transactions. No transaction with a dropped key may start
+    /// to commit after this call. `range` is scanned once for all of `dropped`.
     pub async fn finish_transactions(&self, dropped: &[KeyRange], range: &KeyRange, job: &Job) {
         let sought = FindLocksRequest { primaries: Some(range.into()), ..Default::default() };
         // A lock is resolved through its primary, and the primary of an async commit through all its secondaries.
@@ -63,8 +63,8 @@ impl Client {
     }
 
     /// Waits until no transaction that started before `safe_point` has a lock anywhere, and resolves the locks of
-    /// finished and dead ones. `safe_point` must be durable at PD, and enforced by every store that has not just taken
-    /// over. Hibernating regions without such locks are not woken.
+    /// finished and dead ones. `safe_point` must be durable at PD, and enforced by every store that has not just become
+    /// a leader. Hibernating regions without such locks are not woken.
     pub async fn finish_older(&self, safe_point: Timestamp) {
         let all = KeyRange::new(keyspace::keyspace_range(keyspace::PD_KEYSPACE).end, Bytes::new());
         let older = FindLocksRequest { started_before: safe_point.0, ..Default::default() };
@@ -92,20 +92,20 @@ impl Client {
         job.succeed();
     }
 
-    /// Resolves the locks of the scan's next page. Returns whether another page follows.
+    /// Resolves the locks in the next page of the lock scan's results. Returns whether another page follows.
     async fn finish_page(&self, scan: &mut LockScan<impl Fn(&LockRecord) -> bool>, job: &Job) -> bool {
         loop {
             match job.batch(self.clear_page(scan)).await {
                 Ok(Some(next)) => return scan.move_to(next),
-                // The page had locks, whose owners may still be running. Scan it again.
+                // This part of the range had locks, whose owners may still be running. Scan it again.
                 Ok(None) => {}
                 Err(error) => job.retry_after(error).await,
             }
         }
     }
 
-    /// Resolves the locks of the next page, or waits briefly for their owners. Returns the page's end key if it had no
-    /// locks.
+    /// Fetches the scan's next page of locks, and resolves them or waits briefly for their owners. Returns the key to
+    /// continue at if the page had no locks to resolve.
     async fn clear_page(&self, scan: &mut LockScan<impl Fn(&LockRecord) -> bool>) -> Result<Option<Bytes>, Error> {
         let sought = &scan.sought;
         let body = |part: KeyRange| Body::FindLocks(FindLocksRequest { range: Some((&part).into()), ..sought.clone() });

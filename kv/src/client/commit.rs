@@ -1,4 +1,4 @@
-//! The driver of the `Committer` state machine: sends its requests, waits for responses, and sleeps between retries.
+//! Does the I/O for the `Committer` state machine: sends its requests, waits for responses, and sleeps between retries.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -68,14 +68,15 @@ pub(crate) struct CommitJob {
     /// `floor`. A commit at `floor` + 1 then needs no further lock check: the next owner either sees the commit, or has
     /// read first and so made that timestamp impossible.
     pub(crate) only_above_floor: bool,
-    /// Whether `floor` did not come from PD, so that each leader must fetch a timestamp before it prewrites.
+    /// Whether each leader must fetch a timestamp from PD before it prewrites, because `floor` did not come from PD.
     pub(crate) leader_takes_floor: bool,
     /// The reads to validate. Empty unless the transaction is serializable.
     pub(crate) reads: Reads,
-    /// The stores' counts of reads without a timestamp, as known before `floor` was taken.
+    /// Each store's count of reads without a timestamp, as known before `floor` was taken. From it, a leader can tell
+    /// whether it has served such a read since.
     pub(crate) known: Arc<KnownReads>,
-    /// Whether the transaction has spilled. Then all its keys are already prewritten, and `mutations` has only the
-    /// primary.
+    /// Whether the transaction has spilled its writes to the stores. Then all its keys are already prewritten, and
+    /// `mutations` has only the primary.
     pub(crate) spilled: bool,
 }
 
@@ -120,14 +121,15 @@ impl Reads {
         };
         let mut spans = tracked.begin_commit();
         tracked.add_locked(proven.iter().map(|proof| &proof.key));
-        // The prewrite validates a written key, but only if it checks from the snapshot and not from a later row lock.
+        // A written key needs no read validation if its prewrite checks for changes since the snapshot. That is not so
+        // if the prewrite only checks since a later row lock.
         let unchanged = |mutation: &&Mutation| mutation.seen_ts <= txn.start_ts().0;
         mutations.iter().filter(unchanged).for_each(|mutation| spans.forget(&mutation.key));
         Reads { spans: spans.take(), snapshot, tracked: Some(tracked), ..Reads::default() }
     }
 
-    /// Returns whether the transaction may not be reordered. It must then commit above a new timestamp, and so after
-    /// every reordered transaction that it may have missed.
+    /// Returns whether the transaction is barred from being serialized before its commit timestamp (reordered). It must
+    /// then commit above a new timestamp, and so after every reordered transaction whose writes it may have missed.
     pub(crate) fn keeps_commit_order(&self) -> bool {
         self.tracked.as_ref().is_some_and(|tracked| !tracked.may_reorder)
     }
@@ -253,8 +255,8 @@ fn step(committer: &mut Committer, waiting: &mut VecDeque<Effect>, event: Event)
 
 struct Job {
     job: CommitJob,
-    /// Whether a leader has declined the 1PC that included the reads. That leader's `max_ts` may be above
-    /// `Reads::fresh` by then.
+    /// Whether a leader has declined to validate the reads in a one-phase commit. That leader's `max_ts` may be above
+    /// `Reads::fresh` by then, so a new timestamp is needed.
     is_declined: AtomicBool,
     keys: Vec<Mutation>,
 }
@@ -307,7 +309,7 @@ impl Job {
     /// Takes the commit timestamp after all writes are prewritten, and checks it against the upper bound.
     async fn take_timestamp(&self, deadline: Deadline) -> Result<Timestamp, Error> {
         let at = self.take_proven_timestamp(deadline).await?;
-        // The lease may have expired during the prewrites.
+        // Check the upper bound again, because the gateway's catalog lease may have expired during the prewrites.
         if self.job.max_commit_ts.as_ref().is_some_and(|bound| at >= bound.now()) { Err(Error::Fenced) } else { Ok(at) }
     }
 
@@ -319,8 +321,8 @@ impl Job {
             return client.timestamp().await;
         }
         let ts = client.timestamp().await?;
-        // Check the row locks after the timestamp was issued. Their next owner then reads above it, and so sees the
-        // writes.
+        // Check the row locks after the commit timestamp was issued. The next transaction to lock those rows then reads
+        // above that timestamp, and so sees this one's writes.
         let proven = client.check_rows(self.job.start_ts, rows, deadline);
         try_join(self.validate(ts, true, deadline), proven).await.map(|_| ts)
     }
@@ -389,8 +391,8 @@ impl Job {
         Ok(runs)
     }
 
-    /// Returns the upper bound of a prewrite's commit timestamp. With reads it includes the commit horizon, which
-    /// bounds their position if the response is lost.
+    /// Returns the upper bound of a prewrite's commit timestamp. If the prewrite validates reads, the bound is at most
+    /// `commit_horizon`, so that their place in the serial order is bounded even if the response is lost.
     fn bound(&self, has_reads: bool) -> Option<Timestamp> {
         let horizon = has_reads.then(|| commit_horizon(self.job.floor));
         self.job.max_commit_ts.iter().map(CommitBound::now).chain(horizon).min()
@@ -599,7 +601,7 @@ impl Job {
         Ok(())
     }
 
-    /// Commits a run of secondaries.
+    /// Commits the secondary keys in `run`, after the transaction's outcome is decided.
     async fn commit_all(&self, mut run: MutationRange, commit_ts: Timestamp, deadline: Deadline) -> Result<(), Error> {
         let mut backoff = Backoff::ROUTING;
         while !run.is_empty() {

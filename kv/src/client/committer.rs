@@ -54,7 +54,7 @@ const ASYNC_KEY_BYTES: usize = 16 << 10;
 /// Identifies a request, so that its response can be matched to it.
 pub type SendId = u32;
 
-/// A run of the transaction's sorted mutations, by position.
+/// A run: a range of indexes into the transaction's sorted mutations.
 pub type MutationRange = Range<usize>;
 
 /// The retry state of a request: its earlier attempts, and the minimum pause that the store asked for.
@@ -77,10 +77,10 @@ pub enum Protocol {
     TwoPc,
 }
 
-/// An action that the committer asks its driver to perform.
+/// An I/O action that the `Committer` state machine asks its caller to perform.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
-    /// Prewrite a run, in one request to one region, or answer `Split`.
+    /// Prewrite the mutations of `run` in one request to one region, or report `Split` if they do not fit into one.
     Prewrite {
         /// The id to report the result under.
         id: SendId,
@@ -103,9 +103,11 @@ pub enum Effect {
         /// The lock.
         lock: LockRecord,
     },
-    /// Take a commit timestamp from PD, and check the reads, the row locks and the upper bound against it.
+    /// Take a commit timestamp from PD, and check that the reads, the row locks and the upper bound allow a commit at
+    /// it.
     TakeTimestamp,
-    /// Commit a run that holds the primary, in one request to one region, or answer `Split`.
+    /// Commit the keys of `run`, including the primary, in one request to one region. Report `Split` if they do not
+    /// fit.
     CommitPrimary {
         /// The id to report the result under.
         id: SendId,
@@ -116,7 +118,7 @@ pub enum Effect {
         /// Determines the pause before sending.
         repeat: RetryState,
     },
-    /// Roll back the primary, which tells whether it was committed.
+    /// Try to roll back the primary key. The response tells whether the transaction had already committed.
     AskPrimary {
         /// Determines the pause before sending.
         repeat: RetryState,
@@ -137,12 +139,13 @@ pub enum Effect {
     Finish(Result<Timestamp, Error>),
 }
 
-/// An event that the driver reports to the committer.
+/// An input to the `Committer` state machine, mostly the result of an `Effect`.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {
-    /// Begin.
+    /// Starts the commit.
     Start,
-    /// The run lies in several regions (or is too big for a request); nothing was sent.
+    /// The request's keys lie in several regions or are too large for one request. Nothing was sent; these are the
+    /// parts.
     Split(SendId, Vec<MutationRange>),
     /// The 1PC cannot validate the reads: some lie in another region, or the leader has declined. This attempt wrote
     /// nothing.
@@ -441,7 +444,8 @@ impl Committer {
                 *sent += 1;
                 effects.push(Effect::CommitPrimary { id, run: run.clone(), commit_ts, repeat });
             }
-            // An earlier attempt is refused for the same reason, whenever it arrives.
+            // Take a later timestamp. A delayed earlier attempt cannot commit either, because its timestamp is just as
+            // low.
             Event::CommitTsTooLow(of) if of == id => {
                 self.locked.push(run.clone());
                 self.phase = Phase::Timestamp;
@@ -525,8 +529,8 @@ impl Committer {
         self.finish(Ok(commit_ts), effects);
     }
 
-    /// Fails the commit. Asks the primary first if a lost 1PC or a fully written async commit may have committed
-    /// anyway.
+    /// Fails the commit. If an unanswered 1PC or a fully written async commit may have succeeded anyway, first asks the
+    /// primary key's region for the outcome.
     fn fail(&mut self, error: Error, effects: &mut Vec<Effect>) {
         let pending = self.pending.values().map(|sending| &sending.run);
         let may_be_locked: usize = self.locked.iter().chain(pending).map(MutationRange::len).sum();

@@ -1,5 +1,5 @@
-//! Tracks the reads of one node's serializable transactions, and the notices that reordered transactions send about
-//! their writes. `reorder.rs` has the rules.
+//! Tracks the reads of one node's serializable transactions, and checks them against *notices*. A notice lists the
+//! writes of a reordered transaction: one that is serialized before its commit timestamp. `reorder.rs` has the rules.
 //!
 //! A reader records its span and then checks for notices. A notice is announced and then compared with the recorded
 //! spans. So whichever comes second finds the other. The tracker's mutex is taken before that of a [`ReadSet`], never
@@ -20,9 +20,9 @@ use super::read_set::{ReadSpans, SpanList};
 
 /// Memory for the reads of committed transactions, in bytes: about 30,000 short transactions. The oldest are evicted.
 const MAX_COMMITTED_BYTES: usize = 8 << 20;
-/// Memory for notices, in bytes: a few thousand short ones. Each read at an old snapshot scans them.
+/// Memory for `ReorderNotice`s, in bytes: a few thousand short ones. Each read at an old snapshot scans them.
 const MAX_NOTICE_BYTES: usize = 1 << 20;
-/// How far a leader may commit a transaction with reads above its client's timestamp, in milliseconds.
+/// How far the commit timestamp of a serializable transaction may exceed its client's last timestamp, in milliseconds.
 const HORIZON_MS: u64 = 5000;
 
 /// Returns an upper bound on the commit timestamps of a client whose last timestamp is `issued`, including commits
@@ -34,12 +34,12 @@ pub(super) fn commit_horizon(issued: Timestamp) -> Timestamp {
 /// The phase of an open serializable transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// Its position in the serial order is its snapshot, unless it writes.
+    /// The transaction is reading. Unless it writes, its position in the serial order is its snapshot.
     #[default]
     Reading,
-    /// Its reads must not fail, so no writer may be reordered to before its snapshot.
+    /// The transaction's reads must not fail, so no concurrent writer may be serialized before its snapshot.
     SafeSnapshot,
-    /// It is committing writes, at a position in the serial order that is not known yet.
+    /// The transaction is committing writes, at a position in the serial order that is not known yet.
     Committing,
 }
 
@@ -51,7 +51,7 @@ pub(super) struct ReadSet {
     pub phase: Phase,
 }
 
-/// The writes of a reordered transaction.
+/// Announces the writes of a reordered transaction: one that is serialized before its commit timestamp.
 struct ReorderNotice {
     first_change: Timestamp,
     commit_ts: Timestamp,
@@ -77,22 +77,22 @@ impl ReorderNotice {
 struct State {
     /// The reads of open transactions, by start timestamp.
     open: BTreeMap<Timestamp, Arc<Mutex<ReadSet>>>,
-    /// The reads of committed transactions, by position and start timestamp.
+    /// The reads of committed transactions, by position in the serial order and start timestamp.
     committed: BTreeMap<(Timestamp, Timestamp), SpanList>,
     committed_bytes: usize,
-    /// Reads with a position up to this timestamp may be missing from the tracker.
+    /// Reads that are serialized at or before this timestamp may be missing from the tracker.
     low_water: Timestamp,
-    /// Whether the node has restarted and has no timestamp yet that bounds the previous process's reads.
+    /// Whether the node has restarted, and has no timestamp yet that is above all reads made before the restart.
     has_unknown_past: bool,
-    /// How many removed stores `low_water` accounts for.
+    /// The number of stores that have left the cluster and whose lost reads `low_water` already covers.
     removed_stores: usize,
-    /// Reads without a snapshot, which wait for a position: those covered by the pending timestamp request, and later
-    /// ones. `None` if no task is fetching timestamps.
+    /// Reads without a snapshot, which still need a timestamp as their position in the serial order: those made before
+    /// the pending request to PD, and those made since. `None` if no task is fetching timestamps.
     unstamped: Option<[ReadSpans; 2]>,
-    /// The accepted notices, by commit timestamp and start timestamp.
+    /// The announced writes of reordered transactions, by commit timestamp and start timestamp.
     notices: BTreeMap<(Timestamp, Timestamp), ReorderNotice>,
     notice_bytes: usize,
-    /// The highest commit timestamp of a notice that was dropped for lack of memory.
+    /// The highest commit timestamp of a `ReorderNotice` that was dropped for lack of memory.
     dropped_notices: Timestamp,
 }
 
@@ -126,7 +126,7 @@ impl State {
             || committed.any(|(_, spans)| notice.writes.overlaps_any(spans.iter()))
     }
 
-    /// Drops the oldest notices that no open snapshot needs. Returns `false` if `bytes` more still do not fit.
+    /// Drops the oldest `ReorderNotice`s that no open snapshot needs. Returns `false` if `bytes` more still do not fit.
     fn make_room(&mut self, bytes: usize) -> bool {
         while self.notice_bytes + bytes > MAX_NOTICE_BYTES {
             let is_needed =
@@ -143,17 +143,18 @@ impl State {
     }
 }
 
-/// Finds rw-antidependencies between one client's serializable transactions and the reordered transactions of all nodes.
+/// Finds rw-antidependencies between one client's serializable transactions and the reordered transactions of all
+/// nodes, which are serialized before their commit timestamps.
 #[derive(Default)]
 pub(crate) struct ConflictTracker {
     state: Mutex<State>,
-    /// The highest commit timestamp of any notice. A snapshot at or above it need not lock `state`.
+    /// The highest commit timestamp of any `ReorderNotice`. A read at or above it need not lock `state`.
     newest_notice: AtomicU64,
 }
 
 impl ConflictTracker {
-    /// Stores a notice unless it conflicts, and returns whether it was accepted. A request without writes withdraws its
-    /// transaction's notices.
+    /// Stores the writes that a reordered transaction announces, unless they conflict with this node's reads. Returns
+    /// whether they were accepted. A request without writes withdraws the transaction's earlier announcements.
     pub(crate) fn receive(&self, request: ReorderRequest) -> bool {
         let (writer, commit_ts) = (Timestamp(request.start_ts), Timestamp(request.commit_ts));
         let mut writes = ReadSpans::default();
@@ -180,8 +181,8 @@ impl ConflictTracker {
         is_accepted
     }
 
-    /// Registers a transaction at `snapshot`, before its first read. Returns `false` if notices that concern this
-    /// snapshot were dropped, so that it needs a newer one.
+    /// Registers a transaction at `snapshot`, before its first read. Returns `false` if it needs a newer snapshot,
+    /// because `ReorderNotice`s that its reads must be checked against were dropped.
     pub(super) fn open(&self, start_ts: Timestamp, reads: &Arc<Mutex<ReadSet>>, snapshot: Timestamp) -> bool {
         let mut state = self.state.lock();
         let mut set = reads.lock();
@@ -190,8 +191,8 @@ impl ConflictTracker {
         snapshot >= state.dropped_notices
     }
 
-    /// Unregisters a transaction. `committed` has its position and reads if it may have committed. Only the first call
-    /// counts.
+    /// Unregisters a transaction. If it may have committed, `committed` has its position in the serial order and its
+    /// reads. Only the first call has an effect.
     pub(super) fn close(&self, start_ts: Timestamp, committed: Option<(Timestamp, SpanList)>) {
         let mut state = self.state.lock();
         if let (Some(_), Some((position, spans))) = (state.open.remove(&start_ts), committed) {
@@ -211,7 +212,8 @@ impl ConflictTracker {
         self.has_notice_above(snapshot) && self.state.lock().notices_above(snapshot).any(hides)
     }
 
-    /// Whether reads of `spans` at `snapshot` may have missed a write of a reordered transaction.
+    /// Returns whether reads of `spans` at `snapshot` may have missed a write of a transaction that is serialized
+    /// before its commit timestamp.
     pub(super) fn may_miss_reordered(&self, snapshot: Timestamp, spans: &ReadSpans) -> bool {
         self.has_notice_above(snapshot) && {
             let state = self.state.lock();
@@ -248,7 +250,7 @@ impl ConflictTracker {
         }
     }
 
-    /// Returns whether the tracker has all reads whose position is at or above `position`.
+    /// Returns whether the tracker has all reads that are serialized at or after `position`.
     pub(super) fn knows_reads_from(&self, position: Timestamp) -> bool {
         self.state.lock().knows_reads_from(position)
     }
@@ -259,7 +261,7 @@ impl ConflictTracker {
         state.low_water = state.low_water.max(commit_horizon(issued));
     }
 
-    /// Records that an earlier process of this node may have run transactions.
+    /// Records that the node has restarted, so that the reads of its earlier transactions are unknown.
     pub(crate) fn note_restart(&self) {
         self.state.lock().has_unknown_past = true;
     }

@@ -7,7 +7,7 @@
 //!   leader ──► answer        if the leader is silent, the next replica tried answers if it can
 //! ```
 //!
-//! A refusal by the own store does not update the region map, because it says nothing about the leader.
+//! A refusal by the local store does not update the region map, because it says nothing about the leader.
 
 use std::time::Duration;
 

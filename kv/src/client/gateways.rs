@@ -18,8 +18,8 @@ use crate::Error;
 /// A store that has not answered within this time is treated as down.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// How long table locks may use the cached list of stores. A lock that misses a new store's gateway retries after a
-/// longer pause.
+/// How long table lock requests may use the cached list of stores. A request that therefore misses a new node is
+/// retried after a pause longer than this.
 const STORES_RECENT: Duration = Duration::from_millis(150);
 
 fn of_gateways(answers: Vec<(StoreId, kv_response::Body)>) -> Result<Vec<GatewayResponse>, Error> {
@@ -49,7 +49,8 @@ impl Client {
         Ok(stores)
     }
 
-    /// Asks the gateways about a table lock. A store that has just joined may be left out, like a store that is down.
+    /// Sends a table lock request to the gateways in the cached list of stores. A node that has just joined may be left
+    /// out, like one that is down.
     async fn ask_recent_gateways(&self, body: gateway_request::Body) -> Result<Vec<GatewayResponse>, Error> {
         let known = self.inner.stores.lock().clone();
         let stores = match known.filter(|(_, asked)| self.inner.clock.now().since(*asked) < STORES_RECENT) {
@@ -110,7 +111,7 @@ impl Client {
         Ok(answers.iter().any(|(_, answer)| matches!(answer, kv_response::Body::Gateway(answer) if answer.signalled)))
     }
 
-    /// Asks the gateways to give up a table so that a session can lock it. Returns the responses that arrive.
+    /// Asks all gateways to stop using a table, so that a session can lock it. Returns the responses that arrive.
     pub async fn call_back(&self, call_back: CallBackRequest) -> Result<Vec<GatewayResponse>, Error> {
         self.ask_recent_gateways(gateway_request::Body::CallBack(call_back)).await
     }
@@ -125,7 +126,7 @@ impl Client {
         self.ask_recent_gateways(gateway_request::Body::HandBack(hand_back)).await.map(drop)
     }
 
-    /// Tells all gateways that there are notifications.
+    /// Tells all gateways that there are new NOTIFY messages for their listening sessions.
     pub async fn poke_listeners(&self) -> Result<(), Error> {
         let poke = GatewayRequest { body: Some(gateway_request::Body::Poke(PokeRequest {})) };
         self.ask_all(kv_request::Body::Gateway(poke)).await.map(|_| ())

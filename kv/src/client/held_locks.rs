@@ -20,7 +20,8 @@ pub(crate) struct HeldRows {
     upgrades: BTreeMap<(Bytes, RowLockMode), usize>,
     /// The number of downgrades started so far.
     downgrades: u64,
-    /// The anchors among `rows`, each with the key range of the pack of shared locks that it represents.
+    /// The key range of each pack (many shared row locks held as one), by its anchor: the key in `rows` that represents
+    /// it.
     packs: BTreeMap<Bytes, KeyRange>,
 }
 
@@ -39,7 +40,7 @@ pub(crate) struct Downgrade {
 pub(crate) struct LockToVerify {
     pub(crate) key: Bytes,
     pub(crate) place: Option<LockScope>,
-    /// The key range of the pack, if the row is a pack's anchor.
+    /// If `key` represents a pack of shared row locks: the key range of those rows.
     pub(crate) pack: Option<Box<KeyRange>>,
 }
 
@@ -48,8 +49,8 @@ struct HeldRow {
     mode: RowLockMode,
     /// The row's newest version when it was locked. `None` if the lock was requested but no grant was received.
     seen: Option<Timestamp>,
-    /// The region and term of the first grant. A later grant elsewhere does not prove that the lock was held in
-    /// between.
+    /// The region and Raft term in which the lock was first granted. A later grant by another leader does not prove
+    /// that the lock was held in between.
     place: Option<LockScope>,
     /// The store that the last request was sent to.
     store: StoreId,
@@ -112,7 +113,7 @@ impl HeldRows {
         Some(row.store)
     }
 
-    /// The row's version when it was locked, if it is locked at least so strongly.
+    /// Returns the row's version when it was locked, if it is locked in `mode` or a stronger one.
     pub(crate) fn seen(&self, key: &Bytes, mode: RowLockMode) -> Option<Timestamp> {
         self.rows.get(key).filter(|row| row.mode >= mode)?.seen
     }
@@ -137,13 +138,14 @@ impl HeldRows {
         self.asked
     }
 
-    /// Removes and returns the rows requested since `place`, by store. The caller must release them at the stores.
+    /// Removes and returns the rows requested since `count` returned `place`, by store. The caller must release their
+    /// locks at the stores.
     pub(crate) fn take_since(&mut self, place: usize) -> BTreeMap<StoreId, Vec<Bytes>> {
         let keys: Vec<Bytes> = self.order.range(place..).map(|(_, key)| key.clone()).collect();
         self.take_all(&keys)
     }
 
-    /// Restores the lock modes that rows had at `place`.
+    /// Restores the lock modes that rows had when `count` returned `place`.
     pub(crate) fn downgrade_since(&mut self, place: usize) -> Downgrade {
         let later = self.upgrades.iter().filter(|(_, at)| **at >= place);
         let mut earlier_modes = Vec::from_iter(later.map(|(upgrade, _)| upgrade.clone()));
@@ -164,19 +166,19 @@ impl HeldRows {
         downgrade
     }
 
-    /// Returns the number of downgrades started so far.
+    /// Returns how many times the transaction has started to weaken row locks.
     pub(crate) fn downgrades(&self) -> u64 {
         self.downgrades
     }
 
-    /// Removes and returns those of `keys` that were requested since `place`, by store.
+    /// Removes and returns those of `keys` whose locks were requested since `count` returned `place`, by store.
     pub(crate) fn take_some(&mut self, keys: &[Bytes], place: usize) -> BTreeMap<StoreId, Vec<Bytes>> {
         let since = |key: &&Bytes| self.rows.get(*key).is_some_and(|row| row.at >= place);
         let keys: Vec<Bytes> = keys.iter().filter(since).cloned().collect();
         self.take_all(&keys)
     }
 
-    /// Removes and returns those of `keys` that were requested, by store.
+    /// Removes and returns those of `keys` whose locks were requested, by store.
     pub(crate) fn take_all<'k>(&mut self, keys: impl IntoIterator<Item = &'k Bytes>) -> BTreeMap<StoreId, Vec<Bytes>> {
         let mut taken: BTreeMap<StoreId, Vec<Bytes>> = BTreeMap::new();
         for key in keys {
@@ -187,7 +189,7 @@ impl HeldRows {
         taken
     }
 
-    /// Returns the number of rows that are locked or requested, not counting packs.
+    /// Returns the number of rows whose locks are held or requested individually, not as part of a pack.
     pub(crate) fn len(&self) -> usize {
         self.rows.len() - self.packs.len()
     }
@@ -204,7 +206,8 @@ impl HeldRows {
         rows.into_iter()
     }
 
-    /// Returns the shared locks on existing rows outside of packs, grouped by mode, region and term. The keys ascend.
+    /// Returns the shared locks on existing rows that are not yet packed, grouped by mode, region and term. The keys
+    /// ascend.
     pub(crate) fn shared(&self) -> Vec<(RowLockMode, LockScope, Vec<Bytes>)> {
         let mut groups = BTreeMap::new();
         for (key, row) in self.granted_rows().filter(|(key, _)| !self.is_anchor(key)) {
@@ -222,8 +225,8 @@ impl HeldRows {
         self.packs.contains_key(key)
     }
 
-    /// Creates the anchor key for a pack that begins with `first`, and records it as requested. `owner` makes the key
-    /// unique.
+    /// Creates the anchor, a key that represents a pack of shared row locks starting at `first`, and records its lock
+    /// as requested. `owner` makes the key unique.
     pub(crate) fn ask_anchor(&mut self, first: &Bytes, owner: Timestamp) -> Bytes {
         let anchor = Bytes::from([first, &[0][..], &owner.0.to_be_bytes(), &self.asked.to_be_bytes()].concat());
         if let Some(&HeldRow { mode, store, .. }) = self.rows.get(first) {
@@ -232,8 +235,8 @@ impl HeldRows {
         anchor
     }
 
-    /// Replaces the locks of `keys` by `anchor`. The anchor takes the position of the oldest of them, so that a
-    /// rollback to a savepoint releases none too early.
+    /// Replaces the row locks of `keys` by the single lock `anchor`. It takes the request order of the oldest of them,
+    /// so that a rollback to a savepoint releases none too early.
     pub(crate) fn packed(&mut self, anchor: Bytes, keys: &[Bytes], place: LockScope) {
         let rows = || keys.iter().filter_map(|key| self.rows.get(key));
         let (oldest, seen) = (rows().map(|row| row.at).min(), rows().filter_map(|row| row.seen).max());

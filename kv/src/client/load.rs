@@ -1,4 +1,4 @@
-//! Bulk loads: sorted runs are written without a transaction, into ranges that no other client reads or writes yet.
+//! Bulk loads: sorted rows are written without a transaction, into ranges that no other client reads or writes yet.
 
 use std::{sync::Arc, time::Duration};
 
@@ -22,12 +22,12 @@ use super::{
 
 /// Maximum number of concurrent requests: the leader builds one file while the replicas ingest another.
 const MAX_PARALLEL: usize = 2;
-/// Maximum bytes of the run in one request. Its file then fits into a proposal, even without compression.
+/// Maximum bytes of rows in one load request. The SST file built from them then fits into a Raft proposal uncompressed.
 const REQUEST_BYTES: usize = 6 << 20;
 
 impl Client {
-    /// Writes `run` at `ts`, the start of an open transaction of this client. Reads at `ts` or later see all rows once this has completed.
-    /// Rows that were written stay when the load fails or is dropped.
+    /// Writes `run` at `ts`, the start of an open transaction of this client. Reads at `ts` or later see all rows once
+    /// this has completed. Rows that were written stay when the load fails or is dropped.
     ///
     /// With `distinct`, fails with [`Error::AlreadyExists`] if a key has a value from another timestamp. Such loads of
     /// one range must not run concurrently.
@@ -50,15 +50,16 @@ impl Client {
         let client = self.clone();
         self.in_background(async move {
             let run = rows.sort()?;
-            // An earlier commit may have the very next timestamp of PD. The load must lie above that commit.
+            // Skip one timestamp: an earlier commit may have used PD's next one, and the load must be newer than that
+            // commit.
             client.timestamp().await?;
             let txn = client.begin().await?;
             client.load(txn.start_ts(), run, distinct).await
         })
     }
 
-    /// Makes the leaders build the column blocks of `range` for a push-down, in a background task. Stores without spare
-    /// memory build none.
+    /// Makes the leaders cache `range` as column blocks for the scan `pushdown`, in a background task. Stores without
+    /// spare memory build none.
     pub fn build_blocks_in_background(
         &self,
         range: KeyRange,
@@ -92,7 +93,7 @@ impl Client {
             let reply = self.inner.rpc.call(store, request).await;
             let response = reply.map_err(|error| Error::Unavailable(error.to_string()))?.response;
             match (response.region_error, response.body) {
-                // The followers of a new region have no closed timestamp yet.
+                // Retry: the followers of a new region refuse reads until the leader has sent them a closed timestamp.
                 (Some(error), _) if matches!(error.kind, Some(region_error::Kind::NotLeader(_))) => {
                     self.pause(&mut backoff, Duration::ZERO, deadline, &error.message).await?;
                 }
@@ -112,7 +113,7 @@ impl Client {
         outcome.map(|sent| sent.unwrap_or_else(|_| Err(Error::Unavailable("this node is stopping".into())))).boxed()
     }
 
-    /// Sends one request to each region of the run.
+    /// Loads `run` with one request to each region that it has keys in.
     async fn load_part(&self, ts: Timestamp, mut run: SortedRun, distinct: bool) -> Result<(), Error> {
         let (mut backoff, mut deadline, mut wait) = (Backoff::ROUTING, self.deadline(), LockWait::on_keys());
         while let Some(first) = run.first_key() {

@@ -1,5 +1,5 @@
-//! Packs a transaction's shared row locks at the stores when the client has too many in memory. The client then tracks
-//! only one lock for each pack, its anchor.
+//! Merges a transaction's shared row locks into *packs* at the stores when the client has too many in memory. The
+//! client then tracks only one lock for each pack, called its anchor.
 
 use bytes::Bytes;
 use proto::{
@@ -10,7 +10,7 @@ use proto::{
 use super::{Client, Txn, follower_read::ReadSource, held_locks::LockToVerify, read::wrong_answer, route::Deadline};
 use crate::{Error, Reply};
 
-/// Maximum bytes of the keys of one pack, which are sent in one message.
+/// Maximum bytes of the keys in one pack of shared row locks. They are sent in one message.
 const PACK_BYTES: usize = 1 << 20;
 
 fn is_held(reply: Reply) -> Result<bool, Error> {
@@ -21,7 +21,8 @@ fn is_held(reply: Reply) -> Result<bool, Error> {
 }
 
 impl Txn {
-    /// Packs the shared locks, as far as the stores still hold them and have memory for the packs.
+    /// Merges the transaction's shared row locks into packs, to save the client's memory. Skips locks that the stores
+    /// no longer hold or have no memory to pack.
     pub(super) async fn pack_shared_locks(&self) -> Result<(), Error> {
         let (client, groups) = (self.client(), self.state()?.locks.shared());
         for (mode, place, keys) in groups {
@@ -52,8 +53,8 @@ impl Txn {
 }
 
 impl Client {
-    /// Checks that the pack of `anchor` is still held, in every region that a split may have given a part of it. Fails
-    /// with [`Error::Conflict`] if another store has led such a part.
+    /// Checks that the pack of row locks that `anchor` represents is still held, in all regions that it has been split
+    /// into. Fails with [`Error::Conflict`] if another store has led one of them.
     pub(super) async fn check_pack(
         &self,
         start_ts: Timestamp,

@@ -81,7 +81,7 @@ pub use substitute::SubstituteSnapshot;
 pub use tickets::Tickets;
 pub use txn::{CommitBound, CommitOptions, CommitTsFloor, DetachedRows, LockPlace, PairedTxnId, Savepoint, Txn};
 
-/// The maximum time from the start of a commit in which its outcome is queried, even if the process was paused. Later
+/// How long after the start of a commit the client may still query its outcome, even if the process was paused. Later
 /// the outcome is reported as unknown. The primary's commit record must be retained for this long. Exceeds the sum of
 /// the default `operation_timeout` and `outcome_grace`.
 pub const COMMIT_MEMORY: Duration = Duration::from_secs(22);
@@ -106,8 +106,8 @@ pub struct ClientConfig {
     pub flush_keys: usize,
     /// Maximum number of in-memory row locks of one transaction. Above it, row locks are spilled as stored locks.
     pub spill_rows: usize,
-    /// The size in bytes from which the replicas ingest a load as a file. Smaller files would only make work for
-    /// compactions.
+    /// The size in bytes from which the replicas ingest a bulk load as an SST file. Smaller files would only make work
+    /// for compactions.
     pub ingest_bytes: usize,
     /// A deliberately planted bug, to check that the tests find it.
     pub plant: PlantedSlot,
@@ -130,7 +130,8 @@ impl Default for ClientConfig {
             outcome_grace: Duration::from_secs(5),
             lock_ttl: Duration::from_millis(2000),
             spill_bytes: 32 << 20,
-            // The row locks of two flushes, one in flight and one filling, stay below `spill_rows`.
+            // Two background spills, one being sent and one being filled, together hold fewer row locks than
+            // `spill_rows`.
             flush_keys: 48_000,
             spill_rows: 100_000,
             ingest_bytes: 256 << 10,
@@ -139,7 +140,7 @@ impl Default for ClientConfig {
     }
 }
 
-/// Each store's count of reads without a timestamp (see `newest.rs`).
+/// For each store, how many reads without a timestamp it has served (see `newest.rs`).
 type KnownReads = BTreeMap<StoreId, wire::NewestReads>;
 
 /// Runs transactions. Cheap to clone; clones share the region map.
@@ -162,7 +163,7 @@ struct Inner {
     conflicts: Arc<ConflictTracker>,
     /// The newest timestamp from PD, and when it was requested.
     recent: Mutex<(Timestamp, Instant)>,
-    /// The counts of reads without a timestamp that the stores reported last.
+    /// For each store, its last reported count of the reads that it has served without a timestamp.
     newest_reads: Mutex<Arc<KnownReads>>,
     /// PD's last list of stores, and when it was asked for.
     stores: Mutex<Option<(Vec<StoreId>, Instant)>>,
@@ -233,8 +234,9 @@ impl Client {
         Ok(Txn::new(self.clone(), self.timestamp().await?, known))
     }
 
-    /// Begins a transaction without a request to PD, if a spare timestamp is available ([`Pd::spare_timestamp`]). Its
-    /// start timestamp is a few milliseconds old, and the handle reads as one from [`Txn::at_fresh_snapshot`].
+    /// Begins a transaction without a request to PD, if a prefetched timestamp is available ([`Pd::spare_timestamp`]).
+    /// That start timestamp is a few milliseconds old, so reads take a new snapshot, as with
+    /// [`Txn::at_fresh_snapshot`].
     pub fn begin_with_spare_timestamp(&self) -> Option<Txn> {
         let start_ts = self.inner.pd.spare_timestamp()?;
         Some(Txn::new(self.clone(), start_ts, Arc::default()).at_fresh_snapshot())

@@ -21,7 +21,7 @@ pub(crate) struct PointReadOptions {
     pub(crate) ts: Timestamp,
     /// Which replicas may answer.
     pub(crate) from: ReadSource,
-    /// For a transaction that has spilled: which of its own spilled writes the read sees.
+    /// Which of the transaction's spilled writes (uncommitted, but already in the stores) the read sees, if it has any.
     pub(crate) own: Option<OwnWrites>,
 }
 

@@ -22,7 +22,7 @@ pub(crate) struct ReadSpans {
 }
 
 impl ReadSpans {
-    /// Records a read of one key.
+    /// Adds one key to the read set.
     pub(crate) fn add_key(&mut self, key: &[u8]) {
         self.add(&span_of(key));
     }
@@ -37,7 +37,7 @@ impl ReadSpans {
         self.spans.iter().map(|(start, end)| (&start[..], &end[..]))
     }
 
-    /// Returns a compact copy, which does not keep the buffers of row pages alive.
+    /// Returns a compact copy, which does not keep the buffers of scan results alive.
     pub(crate) fn to_list(&self) -> SpanList {
         let (mut borders, mut offsets) = (Vec::with_capacity(self.bytes), Vec::with_capacity(self.spans.len()));
         for (start, end) in self.iter() {
@@ -49,7 +49,7 @@ impl ReadSpans {
         SpanList { borders, offsets }
     }
 
-    /// Records a scan of `range`.
+    /// Adds `range` to the read set, merging it with the spans that it overlaps or adjoins.
     pub(crate) fn add(&mut self, range: &KeyRange) {
         if range.is_empty() {
             return;
@@ -145,7 +145,7 @@ impl ReadSpans {
 /// An immutable list of sorted, disjoint spans.
 pub(crate) struct SpanList {
     borders: Vec<u8>,
-    /// For each span, three offsets into `borders`: its start key, its end key, and the end of that key.
+    /// For each span, three offsets into `borders`: where its start key begins, and where its end key begins and ends.
     offsets: Vec<[usize; 3]>,
 }
 
@@ -182,7 +182,7 @@ impl SpanList {
     }
 }
 
-/// The span of one key. No key is a prefix of another one.
+/// Returns the range that contains only `key`, given that no key is a prefix of another.
 pub(crate) fn span_of(key: &[u8]) -> KeyRange {
     KeyRange::new(Bytes::copy_from_slice(key), successor(key))
 }

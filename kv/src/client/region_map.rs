@@ -21,7 +21,7 @@ use proto::{
 /// Where to send a request for a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route {
-    /// The region as known.
+    /// The region, as last cached.
     pub region: Arc<Region>,
     /// The store to ask.
     pub store: StoreId,
@@ -75,7 +75,7 @@ impl Entry {
         Some(Route { region: self.region.clone(), store, known_leader })
     }
 
-    /// Stores that may lead, in order, without the silent one unless it is the only one.
+    /// Returns the stores that may lead, in order. The unresponsive store is left out unless it is the only voter.
     fn candidates(&self) -> impl Iterator<Item = StoreId> {
         let voters = || self.region.peers.iter().filter(|p| p.role != PeerRole::Learner).map(|p| p.store);
         let silent = self.silent.as_ref().map(|s| s.store).filter(|_| voters().count() > 1);
@@ -83,9 +83,9 @@ impl Entry {
     }
 }
 
-/// How many leader hints that name a silent store are ignored. With the pauses between attempts, that is about a third
-/// of a second: short enough that a lost message is harmless, and long enough that a stopped leader is asked at most
-/// twice before its successor is elected.
+/// How many leader hints that name an unresponsive store are ignored. With the pauses between attempts, that is about a
+/// third of a second: short enough that a lost message is harmless, and long enough that a stopped leader is asked at
+/// most twice before its successor is elected.
 const DECLINES: usize = 8;
 /// Rounds over all voters without finding a leader before PD is asked again.
 const ROUNDS_BEFORE_LOOKUP: usize = 2;

@@ -1,7 +1,7 @@
 //! Inserting a key that another transaction has deleted since this transaction's snapshot.
 //!
-//! That is no write conflict: the key is free and locked. But if the snapshot has the deleted row, the transaction sees two rows under
-//! one key from then on. Reads return its own row, and [`Txn::reinserted_in`] returns both.
+//! That is no write conflict: the key is free and locked. But if the snapshot has the deleted row, the transaction sees
+//! two rows under one key from then on. Reads return its own row, and [`Txn::reinserted_in`] returns both.
 
 use std::collections::BTreeMap;
 
@@ -36,14 +36,14 @@ impl Reinsertions {
     }
 }
 
-/// A key under which a transaction may see two values.
+/// A key that this transaction inserts after another one deleted it, so that the snapshot still has the old value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReinsertedKey {
     /// The key.
     pub key: Bytes,
     /// The value in the snapshot.
     pub deleted: Bytes,
-    /// The transaction's own value, if the handle sees one.
+    /// The value that this transaction has written, if the current statement sees one.
     pub own: Option<Bytes>,
 }
 

@@ -30,8 +30,8 @@
 //! first (Ports and Grittner, VLDB 2012). A position lies between its transaction's start and end, so the order also
 //! follows real time.
 //!
-//! Rows that are read under locks are recorded before the locks are released. A release, like any later read, keeps T from committing
-//! at the timestamp of its notice: T then takes another one, and sends another notice.
+//! Rows that are read under locks are recorded before the locks are released. A release, like any later read, keeps T
+//! from committing at the timestamp of its notice: T then takes another one, and sends another notice.
 //!
 //! Reads are tracked on the node that runs their transaction, so they cost no message and survive leader changes,
 //! splits and merges. Missing information prevents the reordering: a node that does not answer, has restarted, was
@@ -47,8 +47,8 @@ use super::{Client, route::Deadline, tracked_reads::TrackedReads, validate::Vali
 use crate::Error;
 
 impl Client {
-    /// Validates `spans`, and reorders the transaction if they have changed. Fails with [`Error::ReadConflict`] if it
-    /// has no valid position.
+    /// Validates the reads in `spans`. If they have changed, tries to serialize the transaction before the first
+    /// change. Fails with [`Error::ReadConflict`] if that is not possible either.
     pub(super) async fn validate_or_reorder(
         &self,
         (spans, tracked): (&[KeyRange], &TrackedReads),
@@ -85,13 +85,13 @@ impl Client {
         Ok(members.iter().map(|store| StoreId(store.id)).collect())
     }
 
-    /// Sends a notice to all members, and returns whether all accept it. If not, withdraws it, so that no reader fails
-    /// for a transaction that never commits.
+    /// Announces a reordered transaction's writes to all `members`, and returns whether all accept. If not, withdraws
+    /// the announcement, so that no reader fails because of a transaction that never commits.
     async fn send_notice(&self, members: Vec<StoreId>, notice: ReorderRequest) -> bool {
         let (count, start_ts, commit_ts) = (members.len(), notice.start_ts, Timestamp(notice.commit_ts));
         let answers = self.ask_stores(members, Body::Reorder(notice)).await;
         if answers.len() < count {
-            // Disable reordering for a while. Otherwise every such commit would wait for the silent node.
+            // Stop reordering transactions for a while. Otherwise each of them would wait for the unresponsive node.
             self.inner.conflicts.lose_reads(commit_ts);
         }
         let accepts = |answer: &kv_response::Body| matches!(answer, kv_response::Body::Reorder(said) if said.accepted);

@@ -38,7 +38,8 @@ pub(crate) struct LockWait {
     read_ts: Option<Timestamp>,
     /// Transactions that can only commit above `read_ts`, so that the read may ignore their locks.
     passed: Vec<u64>,
-    /// Whether a spilled transaction's lock causes a conflict instead of a wait.
+    /// Whether to fail with a conflict, instead of waiting, at a lock of a large transaction that has spilled its
+    /// writes.
     yields: bool,
 }
 
@@ -48,12 +49,14 @@ impl LockWait {
         LockWait { backoff: Backoff::LOCK, neighbours: 0, read_ts: None, passed: Vec::new(), yields: false }
     }
 
-    /// For a pass over all locks of a range: each lock is resolved together with its owner's following locks.
+    /// Creates the wait state for a pass over all locks of a range. Each lock is resolved together with the following
+    /// locks of its transaction.
     pub(crate) fn on_range() -> Self {
         LockWait { neighbours: SWEEP, ..Self::on_keys() }
     }
 
-    /// For a write of a few keys without row locks. A spilled transaction's lock, which may last long, is a conflict.
+    /// Creates the wait state for a write of a few keys without row locks. The write fails at a lock of a spilled
+    /// transaction instead of waiting, because such a lock may last long.
     pub(crate) fn writing_keys() -> Self {
         LockWait { yields: true, ..Self::on_keys() }
     }

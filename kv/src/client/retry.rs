@@ -6,7 +6,7 @@ use crate::Error;
 
 use super::{Client, backoff::Backoff, route::Deadline};
 
-/// Pauses between the runs, within one operation's deadline.
+/// The pauses between the attempts of a transaction, within one operation's deadline.
 pub(crate) struct Retry {
     client: Client,
     backoff: Backoff,
@@ -21,7 +21,7 @@ impl Client {
 }
 
 impl Retry {
-    /// Pauses before the next run. Returns `error` if no time is left for one.
+    /// Pauses before the transaction's next attempt. Returns `error` if no time is left for one.
     pub(crate) async fn pause(&mut self, error: Error) -> Result<(), Error> {
         let paused = self.client.pause(&mut self.backoff, Duration::ZERO, self.deadline, "").await;
         paused.map_err(|_| error)

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use parking_lot::Mutex;
 use proto::RegionId;
 
-/// The requests that some handles of transactions have sent ([`super::Txn::counting`]). Clones share the count.
+/// Counts the requests to stores sent through handles from [`super::Txn::counting`]. Clones share the count.
 #[derive(Clone, Debug, Default)]
 pub struct RoundTrips(Arc<Mutex<(usize, BTreeSet<RegionId>)>>);
 

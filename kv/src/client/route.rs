@@ -284,8 +284,8 @@ impl Client {
         }
     }
 
-    /// Returns the deadline of a large write after an attempt. The first timeouts renew the deadline: under load they
-    /// would use it up, and minutes of work would be lost.
+    /// Returns the deadline of a large write after an attempt. The first few timeouts restart the deadline. Otherwise
+    /// slow attempts under load would fail the write, and minutes of work would be lost.
     pub(crate) fn renewed(&self, deadline: Deadline, attempt: &Attempt, backoff: &Backoff) -> Deadline {
         const RENEWALS: u32 = 3;
         if matches!(attempt, Attempt::Lost(_)) && backoff.losses() < RENEWALS { self.deadline() } else { deadline }

@@ -42,7 +42,8 @@ const MAX_LABEL_BYTES: usize = 200;
 const AWAIT: Duration = Duration::from_secs(1);
 const AWAIT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Completes when the stores have released row locks, or have failed to answer. The release goes on without being polled.
+/// Completes when the stores have released row locks, or have failed to answer. The release goes on without being
+/// polled.
 pub type LockRelease = Shared<BoxFuture<'static, ()>>;
 
 /// The action for a row that another transaction has locked.
@@ -83,7 +84,8 @@ pub struct LockedRow {
     pub skipped: bool,
     /// Whether this transaction has changed the key since the handle's statement began.
     pub own_change: OwnChange,
-    /// What other transactions have done to the row that the key had in the handle's snapshot. Not for [`RowLock::absent`].
+    /// Whether other transactions have deleted or moved the row since the snapshot. Not reported with
+    /// [`RowLock::absent`].
     pub fate: RowStatus,
 }
 
@@ -120,8 +122,8 @@ impl Txn {
         self.client().undo_row_locks(self.start_ts(), BTreeMap::new(), downgrade).await;
     }
 
-    /// Downgrades those of `keys` that were locked for a write but not written. They stay locked, but a `Probe` no
-    /// longer waits for them.
+    /// Downgrades the locks of those `keys` that were locked for a write but not written. They stay locked, but no
+    /// longer block `Probe` requests, which only wait for writers.
     pub async fn downgrade_unwritten(&self, keys: &[Bytes]) {
         let downgrade = {
             let Ok(mut state) = self.state() else { return };
@@ -148,7 +150,7 @@ impl Txn {
     }
 
     /// Reports to the deadlock detector that this transaction, which holds the lock of `key`, waits for `others` to
-    /// end. The report lasts while the future is polled. Completes with [`Error::Deadlock`] if the transaction is
+    /// end. The report is repeated while the future is polled. Completes with [`Error::Deadlock`] if the transaction is
     /// chosen as a victim.
     pub async fn wait_behind(&self, key: &Bytes, others: &[Timestamp], label: &Bytes) -> Error {
         let client = self.client().clone();
@@ -204,8 +206,8 @@ impl Txn {
         Ok(rows)
     }
 
-    /// Follows a row that [`Txn::lock_rows`] has returned through all changes of its key, and locks it there. Returns its present key
-    /// and the row, which has no value if it was deleted or is [`RowStatus::Untraceable`].
+    /// Follows a row that [`Txn::lock_rows`] has returned through all changes of its key, and locks it there. Returns
+    /// its present key and the row, which has no value if it was deleted or is [`RowStatus::Untraceable`].
     pub async fn follow_row(
         &self,
         mut key: Bytes,
@@ -248,7 +250,8 @@ impl Txn {
         for (row, own) in rows.iter_mut().zip(own) {
             let Some(((generation, value), version, is_reinserted)) = own else { continue };
             (row.value, row.own_change) = (value, self.change_in(generation));
-            // If this transaction has reinserted the key, the other one's deletion concerned an earlier row.
+            // If this transaction has reinserted a key that another one deleted, that deletion concerned an earlier
+            // row.
             row.commit_ts =
                 if is_reinserted { Timestamp::ZERO } else { row.commit_ts.max(version.unwrap_or_default()) };
             if row.own_change == OwnChange::None || is_reinserted {
@@ -293,8 +296,8 @@ impl Txn {
         Ok(try_join_all(requests).await?.into_iter().flatten().collect())
     }
 
-    /// Upgrades shared locks to exclusive ones where no other transaction holds the row, and buffers them for the next
-    /// spill.
+    /// Upgrades shared row locks to exclusive ones where no other transaction holds the row. Adds them to the write
+    /// buffer, so that the next spill turns them into stored locks and frees their memory.
     pub(super) async fn escalate_shared_locks(&self) -> Result<(), Error> {
         let lock = RowLock { mode: RowLockMode::Update, on_locked: OnLocked::Skip, absent: true, label: Bytes::new() };
         let keys = self
@@ -425,21 +428,22 @@ impl Txn {
             let commit_ts = Timestamp(row.commit_ts);
             let is_wanted = lock.mode != RowLockMode::Probe && (row.exists || lock.absent);
             if row.own {
-                // The transaction has a spilled lock on the key, which is stronger than an in-memory one.
+                // The transaction already has a stored lock on the key from a spill, so it needs no in-memory row lock.
                 state.locks.forget(key);
             } else if row.skipped || !(is_wanted || state.locks.version(key).is_some()) {
                 state.locks.forget(key);
-                // A probe only finds the key to lock. The caller relies on that lock, not on this read.
+                // A `Probe` of a newer row only tells the caller which key to lock next, so it does not count as a
+                // read.
                 let is_hint = lock.mode == RowLockMode::Probe && commit_ts > self.first_snapshot();
                 if let (false, Some(reads)) = (row.skipped || is_hint, &mut state.reads) {
-                    // No lock protects the row's absence, so record it as a read.
+                    // No lock protects the row's absence, so add the key to the read set for serializable validation.
                     reads.add_key(key, self.read_ts_taken())?;
                 }
             } else if !state.locks.granted(key, lock.mode, commit_ts, place) {
                 // The first lock was lost in a leader change, and another transaction has written the row since.
                 return Err(Error::Conflict { key: key.clone() });
             }
-            // A spilled reinsertion is a different row from the one that was deleted.
+            // A row that this transaction has reinserted and spilled is not the row that another transaction deleted.
             let is_reinserted = row.own_generation > 0 && state.reinserted.contains_key(key);
             let commit_ts = if is_reinserted { Timestamp::ZERO } else { commit_ts };
             let fate = match row.row_end.filter(|_| !is_reinserted) {

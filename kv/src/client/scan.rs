@@ -1,4 +1,4 @@
-//! A scan over regions, page by page, with the transaction's own writes merged in.
+//! A scan over regions that returns its rows in pages, with the transaction's uncommitted writes merged in.
 
 use std::sync::Arc;
 
@@ -27,20 +27,21 @@ use super::{
 pub struct ScanOptions {
     /// The key range.
     pub range: KeyRange,
-    /// Maximum number of rows, counted before a push-down; 0 means no limit.
+    /// Maximum number of rows, counted before a pushed-down scan processes them; 0 means no limit.
     pub limit: u64,
     /// Whether to scan from the end of the range to its start.
     pub reverse: bool,
-    /// Leave the values out. With a push-down, pages have no chunk: the scan only builds column blocks.
+    /// Leave the values out. With `pushdown`, no rows are returned: the scan only fills the store's column cache.
     pub keys_only: bool,
-    /// The push-down spec for the store-side half of the scan. Pages then have a chunk instead of rows.
+    /// The encoded part of the scan that runs in the store. If set, result pages have a columnar chunk instead of rows.
     pub pushdown: Option<Bytes>,
-    /// With a push-down: the column intervals that the caller filters by. Pages may omit rows with a value outside of
-    /// them.
+    /// With `pushdown`: the intervals of column values that the caller filters by. The store may omit rows with a value
+    /// outside of them.
     pub wanted: Vec<proto::wire::Interval>,
-    /// With a push-down: operators that another node's store may run on a chunk before it sends it. See [`StoreScan::encode`](crate::StoreScan::encode).
+    /// With `pushdown`: query operators that a remote store may run on its result before sending it. See
+    /// [`StoreScan::encode`](crate::StoreScan::encode).
     pub fragment: Bytes,
-    /// Approximate size of a page in bytes; 0 uses the store's default.
+    /// Approximate size of one page of results, in bytes; 0 uses the store's default.
     pub page_bytes: u64,
     /// Disables prefetching. For background jobs, which must do all work inside their batches.
     pub on_demand: bool,
@@ -51,20 +52,20 @@ pub struct ScanOptions {
 pub struct Page {
     /// Key and value, in the scan's order.
     pub rows: Vec<(Bytes, Bytes)>,
-    /// With a push-down: the result of the store-side half of the scan.
+    /// For a pushed-down scan: the columnar result that the store has computed.
     pub chunk: Option<ScanChunk>,
-    /// The number of rows that the page represents.
+    /// The number of rows that were scanned for this page of results.
     pub row_count: u64,
 }
 
-/// A running scan. The next page is fetched while the current one is consumed.
+/// A running scan. The next page of results is fetched while the current one is consumed.
 pub struct Scan {
     client: Client,
     snapshot: Snapshot,
     from: ReadSource,
     options: ScanOptions,
     own: Vec<(Bytes, BufferLookup)>,
-    /// The transaction that must record the scanned ranges, if it is serializable.
+    /// The transaction, if it is serializable. The scanned ranges are added to its read set, for validation at commit.
     reader: Option<Arc<txn::Inner>>,
     spills: SpillReadView,
     rest: Option<KeyRange>,
@@ -73,9 +74,9 @@ pub struct Scan {
     fetching: Option<oneshot::Receiver<Result<FetchedPage, Error>>>,
 }
 
-/// A page as the store returned it.
+/// One page of scan results as the store returned it, without the transaction's buffered writes.
 struct FetchedPage {
-    /// The key range that the page covers completely.
+    /// The key range whose rows are all in this page of results.
     covered: KeyRange,
     /// What is left of the scan's range.
     rest: Option<KeyRange>,
@@ -121,7 +122,7 @@ impl Scan {
         self
     }
 
-    /// The next page; `None` at the end.
+    /// Returns the next page of results, or `None` at the end of the scan.
     pub async fn next_page(&mut self) -> Result<Option<Page>, Error> {
         if self.options.pushdown.is_some() && !self.own.is_empty() {
             return Err(Error::Corrupt("a scan over the transaction's own writes can't be pushed down".into()));
@@ -153,7 +154,7 @@ impl Scan {
     }
 
     fn request(&self, range: KeyRange, read_ts: Timestamp) -> ScanRequest {
-        // Each own write may delete a row that the store counts, so request that many more.
+        // Each buffered write of this transaction may delete a row that the store counts, so request that many more.
         let limit = self.left.map_or(0, |left| left + self.own.len() as u64);
         ScanRequest {
             range: Some((&range).into()),
@@ -188,7 +189,7 @@ impl Scan {
         self.client.inner.spawn.spawn_bulk(task.boxed());
     }
 
-    /// Builds a page from the store's rows, merged with the transaction's own writes in `covered`.
+    /// Builds a page of results from the store's rows and the transaction's buffered writes in `covered`.
     fn page(&self, covered: KeyRange, response: ScanResponse, chunk: Option<ScanChunk>) -> Page {
         if self.options.pushdown.is_some() {
             return Page { rows: Vec::new(), chunk, row_count: response.rows };
@@ -234,7 +235,7 @@ impl Scan {
     }
 }
 
-/// One page from the region at the start (the end, in reverse) of the request's range.
+/// Fetches one page of results from the first region of the request's range (the last one, for a reverse scan).
 async fn fetch(client: &Client, request: ScanRequest, mut from: ReadSource) -> Result<FetchedPage, Error> {
     let deadline = client.deadline();
     let range: KeyRange = request.range.clone().unwrap_or_default().into();
@@ -263,7 +264,7 @@ async fn fetch(client: &Client, request: ScanRequest, mut from: ReadSource) -> R
     }
 }
 
-/// Returns the part of `range` that a page has covered, and the remainder.
+/// Returns the part of `range` that a scan response has covered, and the remainder.
 fn progress(range: &KeyRange, part: KeyRange, response: &ScanResponse, reverse: bool) -> (KeyRange, Option<KeyRange>) {
     let resume = &response.resume_key;
     let covered = match (response.more, reverse) {

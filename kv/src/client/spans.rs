@@ -1,4 +1,4 @@
-//! The first page of each of many spans, with one request for each region.
+//! Scans many key ranges (spans) at once: returns the first page of rows of each, with one request for each region.
 //!
 //! There is no state between calls: each page has the remainder of its span. A caller that writes meanwhile reads
 //! through a statement's view ([`Txn::as_statement`]).
@@ -37,13 +37,13 @@ const PAGE_BYTES: u64 = 1 << 20;
 /// The options for reading spans.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SpanOptions {
-    /// Maximum number of rows in each page; 0 limits only the bytes.
+    /// Maximum number of rows returned for each span; 0 limits only the bytes.
     pub limit: usize,
     /// Whether to scan from the end of each span to its start.
     pub reverse: bool,
 }
 
-/// The first rows of a span. It may be short or empty though more rows follow.
+/// The first rows of a scanned key range. There may be few or none even though more rows follow.
 #[derive(Clone, Debug, Default)]
 pub struct SpanPage {
     /// The rows, in scan order.
@@ -53,7 +53,7 @@ pub struct SpanPage {
 }
 
 impl SpanPage {
-    /// Returns the part of `span` that the page covers, or `None` if the scan of the span has not started.
+    /// Returns the part of `span` that these rows cover, or `None` if the scan of the span has not started.
     fn covered(&self, span: &KeyRange, reverse: bool) -> Option<KeyRange> {
         match &self.rest {
             None => Some(span.clone()),
@@ -74,11 +74,12 @@ fn rest_of(span: &KeyRange, border: &Bytes, reverse: bool) -> Option<KeyRange> {
 }
 
 impl Txn {
-    /// One page for each of `spans`, with the transaction's own writes. The spans may overlap and have any order. At least the first
-    /// span makes progress. A serializable transaction remembers what the pages cover.
+    /// Returns the first page of rows of each of `spans`, including the transaction's uncommitted writes. The spans may
+    /// overlap and have any order. At least the first span makes progress. A serializable transaction adds the covered
+    /// ranges to its read set.
     pub async fn scan_spans(&self, spans: &[KeyRange], options: SpanOptions) -> Result<Vec<SpanPage>, Error> {
         let mut at = self.at(self.read_ts().await?);
-        // Always ask for own spilled writes: the first spill may begin while the request is in flight.
+        // Ask for this transaction's spilled writes even if it has none yet: a spill may begin during the request.
         at.own =
             (!self.is_historical()).then(|| OwnWrites { start_ts: self.start_ts().0, generation: self.generation() });
         let parts_left = |state: &State| state.spilled.as_ref().map_or(0, SpillState::parts_left);
@@ -115,7 +116,8 @@ impl Txn {
         receive.map(|page| page.unwrap_or_else(|_| Err(Error::Unavailable("this node is stopping".into())))).boxed()
     }
 
-    /// Merges the own writes into a store's page, and records the read.
+    /// Merges the transaction's buffered writes into a page of rows from a store. In a serializable transaction, also
+    /// adds the covered range to the read set, for validation at commit.
     fn complete_page(
         &self,
         state: &mut State,
@@ -135,8 +137,8 @@ impl Txn {
     }
 }
 
-/// Merges `own`, the transaction's ascending writes in the page's range, into the store's rows. Truncates the page at
-/// its limit.
+/// Merges `own`, the transaction's buffered writes in key order, into a page of rows from the store. Truncates the
+/// result at the row limit.
 fn merge(
     page: &mut SpanPage,
     span: &KeyRange,
@@ -187,7 +189,7 @@ impl Client {
         }
     }
 
-    /// Asks the regions in which the spans begin, in parallel.
+    /// Reads the first rows of each span, with parallel requests to the regions in which the spans begin.
     async fn read_regions(
         &self,
         spans: &[KeyRange],

@@ -65,43 +65,43 @@ use super::{
     undo_marks::UndoMark,
 };
 
-/// The state of a transaction's spilled writes.
+/// The state of a large transaction that has spilled: sent buffered writes to the stores as locks before its commit.
 pub(crate) struct SpillState {
     hold: Arc<SpilledLocksGuard>,
-    /// The number of the last part.
+    /// The sequence number of the last batch of spilled writes.
     parts: u64,
-    /// The newest generation that was spilled.
+    /// The newest generation (write sequence number) that was spilled.
     generation: u64,
     /// The newest version of the rows whose in-memory locks were replaced by spilled ones.
     newest: Timestamp,
-    /// The part that is being sent.
+    /// The batch of writes that is being sent to the stores.
     leaving: Option<Arc<SpillBatch>>,
     /// The result of the task that sends `leaving`. Dropping the receiver stops the task.
     flush: Option<oneshot::Receiver<Result<(), Error>>>,
 }
 
-/// One part of the spilled writes. It is resent unchanged until all its locks are written.
+/// One batch ("part") of spilled writes. It is resent unchanged until all its locks are written.
 struct SpillBatch {
     number: u64,
     buffer: Buffer,
     mutations: Vec<Mutation>,
-    /// The part's keys that have in-memory row locks.
+    /// The keys of this batch that have in-memory row locks.
     locked: Vec<Bytes>,
-    /// Rows whose in-memory locks must be held continuously until the part's locks are written.
+    /// Rows whose in-memory locks must be held continuously until this batch's locks are stored.
     guarded: Vec<LockToVerify>,
     marks: Vec<u64>,
 }
 
-/// A part to send, and the transaction's spilled locks.
+/// A batch of writes to spill, and the guard of the transaction's spilled locks.
 type InFlightSpill = (Arc<SpillBatch>, Arc<SpilledLocksGuard>);
 
-/// A transaction's spilled locks. If this is dropped before `settled` is set, they are resolved according to the
-/// primary.
+/// Owns the locks that a transaction has spilled to the stores. If it is dropped before `settled` is set, the locks are
+/// committed or rolled back according to the primary key's outcome.
 struct SpilledLocksGuard {
     client: Client,
     start_ts: Timestamp,
     begun: raftstore::Instant,
-    /// The number of keys in all parts.
+    /// The number of keys in all spilled batches.
     writes: AtomicUsize,
     primary: Bytes,
     /// The first and the last written key of each index.
@@ -130,12 +130,12 @@ impl SpillReadView {
 }
 
 impl SpillState {
-    /// Returns the value of `key` in the part that is being sent.
+    /// Returns the value of `key` in the batch of writes that is being spilled.
     pub(crate) fn own(&self, key: &[u8], generation: u64) -> BufferLookup {
         self.leaving().map_or(BufferLookup::Unknown, |buffer| buffer.own(key, generation))
     }
 
-    /// Returns the buffer of the part that is being sent.
+    /// Returns the batch of writes that is being spilled.
     pub(crate) fn leaving(&self) -> Option<&Buffer> {
         self.leaving.as_ref().map(|part| &part.buffer)
     }
@@ -213,15 +213,15 @@ impl Txn {
         }
     }
 
-    /// Requires that in-memory row locks are held continuously until a spill replaces them; see [`Txn::guard_rows`].
+    /// Makes each spill check that the in-memory row locks it replaces were never lost; see [`Txn::guard_rows`].
     pub fn guard_spills(&self) {
         self.inner.state.lock().guard_spills = true;
     }
 
-    /// If there are too many row locks, spills the exclusive ones and packs the shared ones. Shared locks that cannot
-    /// be packed are upgraded and spilled, because a spilled lock is exclusive. So are those of a serializable
-    /// transaction, which has to list the rows that it releases. Fails with [`Error::TooLarge`] if other transactions
-    /// share too many of those rows.
+    /// Frees the client's memory if it tracks too many row locks. Exclusive locks are spilled (stored), and shared ones
+    /// are merged into packs. Shared locks that cannot be packed are upgraded and spilled, because a spilled lock is
+    /// exclusive. A serializable transaction never packs, because it has to list the rows that it releases. Fails with
+    /// [`Error::TooLarge`] if other transactions share too many of the rows to upgrade.
     pub(crate) async fn make_room_for_locks(&self) -> Result<(), Error> {
         let limit = self.inner.client.inner.config.spill_rows;
         let held = || self.state().map(|state| state.locks.len());
@@ -270,7 +270,7 @@ impl Txn {
         Ok(())
     }
 
-    /// Finishes the part that is being sent, and turns the buffer into the next part. An error ends the transaction.
+    /// Finishes the spill in progress, and turns the write buffer into the next batch. An error ends the transaction.
     async fn advance_parts(&self) -> Result<Option<InFlightSpill>, Error> {
         self.finish_part().await?;
         let has_covered = self.state()?.buffer.has_covered();
@@ -280,8 +280,8 @@ impl Txn {
         })
     }
 
-    /// Turns the buffer into a part, or returns `None` if it is empty. Covered writes do not conflict with versions up
-    /// to `now`.
+    /// Turns the write buffer into the next batch to spill, or returns `None` if it is empty. Writes made by
+    /// `put_covered` do not conflict with versions up to `now`.
     fn next_part(&self, now: Timestamp) -> Result<Option<InFlightSpill>, Error> {
         let mut guard = self.state()?;
         let state = &mut *guard;
@@ -324,8 +324,8 @@ impl Txn {
         Ok(Some((part, spilled.hold.clone())))
     }
 
-    /// Waits until all locks of the pending part are written, and sends the part unless a task already does. An error
-    /// ends the transaction.
+    /// Waits until all locks of the pending spill batch are written, and sends the batch unless a background task
+    /// already does. An error ends the transaction.
     async fn finish_part(&self) -> Result<(), Error> {
         let (part, hold, flush) = match &mut self.state()?.spilled {
             Some(SpillState { hold, leaving: Some(part), flush, .. }) => (part.clone(), hold.clone(), flush.take()),
@@ -347,16 +347,17 @@ impl Txn {
         Ok(())
     }
 
-    /// Rolls the spilled locks back to generation `keep`.
+    /// Undoes the spilled writes of generations after `keep`, for a rollback to a savepoint.
     pub(crate) async fn drop_spilled(&self, keep: u64) -> Result<(), Error> {
         let _one = self.inner.spilling.lock().await;
-        // Finish the pending part first, or its writes could arrive after the rollback.
+        // Finish the spill in progress first, or its writes could arrive after the rollback.
         self.finish_part().await?;
         let Some((hold, spill)) = self.drop_part(keep)? else { return Ok(()) };
         hold.drop_generations(keep, spill).await.inspect_err(|_| self.rollback())
     }
 
-    /// Allocates a part number for a rollback to generation `keep`. Returns `None` if no later generation was spilled.
+    /// Allocates the spill sequence number for a rollback to generation `keep`. Returns `None` if no later generation
+    /// was spilled.
     fn drop_part(&self, keep: u64) -> Result<Option<(Arc<SpilledLocksGuard>, u64)>, Error> {
         let mut state = self.state()?;
         let Some(spilled) = state.spilled.as_mut().filter(|spilled| spilled.generation > keep) else { return Ok(None) };
@@ -447,7 +448,7 @@ impl SpilledLocksGuard {
         self.extents.lock().values().map(|(first, last)| KeyRange::new(first.clone(), behind(last))).collect()
     }
 
-    /// Sends a part to the stores. Returns once all its locks are written.
+    /// Prewrites a batch of spilled writes at the stores. Returns once all its locks are written.
     async fn leave(&self, part: &SpillBatch) -> Result<(), Error> {
         if part.number == 1 {
             // Write the primary lock first, because the other locks are resolved through it.
@@ -530,7 +531,7 @@ impl SpilledLocksGuard {
         .await
     }
 
-    /// Sends `request` for all written ranges, page by page.
+    /// Sends `request` for each key range that the transaction has spilled, repeating it until the range is done.
     async fn by_range(
         &self,
         request: impl Fn(proto::wire::KeyRange) -> Body,

@@ -15,8 +15,8 @@ pub enum OwnChange {
 }
 
 impl Txn {
-    /// Returns a handle for a new statement, which sees only the transaction's writes so far. If this handle already is
-    /// one, returns a clone.
+    /// Returns a handle for a new statement, which sees only the transaction's writes so far. If this handle is already
+    /// limited in that way, returns a clone.
     #[must_use]
     pub fn as_statement(&self) -> Txn {
         let statement = self.view().cloned().unwrap_or_else(|| self.inner.state.lock().buffer.view());
@@ -39,7 +39,7 @@ impl Txn {
         }
     }
 
-    /// Returns which statement made the writes of `generation`, relative to this handle's statement.
+    /// Returns whether the writes of `generation` were made before this handle's statement, by it, or by a later one.
     pub(crate) fn change_in(&self, generation: u64) -> OwnChange {
         match self.statement.as_ref().filter(|statement| generation > statement.generation()) {
             None => OwnChange::None,
@@ -48,12 +48,12 @@ impl Txn {
         }
     }
 
-    /// Returns the mark up to which this handle reads the transaction's writes, or `None` if it reads all.
+    /// Returns the point up to which this handle sees the transaction's writes, or `None` if it sees all.
     pub(crate) fn view(&self) -> Option<&UndoMark> {
         self.statement.as_ref().filter(|_| !self.reads_newest)
     }
 
-    /// The newest generation of writes that this handle sees.
+    /// Returns the newest generation (write sequence number) of the transaction's writes that this handle sees.
     pub(crate) fn generation(&self) -> u64 {
         self.view().map_or(NEWEST, UndoMark::generation)
     }

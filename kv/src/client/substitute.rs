@@ -31,8 +31,8 @@ impl SubstituteSnapshot {
 }
 
 impl Txn {
-    /// In a serializable transaction, records all of `range` as read at the transaction's own snapshot, and disables
-    /// reordering. This is needed because reads at a later substitute are not validated.
+    /// In a serializable transaction, adds all of `range` to the read set at the transaction's original snapshot, and
+    /// disables reordering. This is needed because reads at a later `SubstituteSnapshot` are not validated.
     pub fn track_substituted(&self, range: &KeyRange) -> Result<(), Error> {
         self.keep_commit_order();
         self.inner.has_read(range, self.first_snapshot())

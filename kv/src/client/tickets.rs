@@ -12,19 +12,20 @@ use super::{
 };
 use crate::Error;
 
-/// The result of taking a key's tickets from its leader.
+/// The result of taking tickets (cached sequence values) of a key from its region's leader.
 #[derive(Debug)]
 pub struct Tickets {
     /// The number of tickets left before the call. The caller got the first of them, up to the requested count.
     pub left: u64,
-    /// The value of the version that the tickets belong to. Meaningless if none were left.
+    /// The stored value of the key, in the version that the tickets belong to. Meaningless if no tickets were left.
     pub value: Bytes,
-    /// A template for a deposit with the same leader.
+    /// A request template for depositing new tickets with the same leader.
     deposit: TicketsRequest,
 }
 
 impl Client {
-    /// Takes up to `count` tickets of the key's newest version, of those that were deposited with `tag`.
+    /// Takes up to `count` tickets (sequence values cached at the leader) of the key's newest version. Only tickets
+    /// that were deposited with `tag` count.
     pub async fn take_tickets(&self, key: Bytes, tag: u64, count: u64) -> Result<Tickets, Error> {
         let request = TicketsRequest { key, tag, take: count, deposit: None };
         let TicketsResponse { left, value, region_id, term, .. } = self.call_tickets(&request).await?;
@@ -32,9 +33,9 @@ impl Client {
         Ok(Tickets { left, value, deposit: TicketsRequest { take: 0, deposit, ..request } })
     }
 
-    /// Deposits `count` tickets of a version that the caller has committed. They go to the leader that returned
-    /// `earlier`, under the same key and tag, and are lost if the leader has changed. Call it at most once for a
-    /// version.
+    /// Caches `count` tickets (sequence values) for a version that the caller has committed. They go to the leader that
+    /// returned `earlier`, under the same key and tag, and are lost if the leader has changed. Call it at most once for
+    /// a version.
     pub async fn deposit_tickets(&self, earlier: Tickets, commit_ts: Timestamp, count: u64) -> Result<(), Error> {
         let deposit = earlier.deposit.deposit.map(|leader| TicketDeposit { commit_ts: commit_ts.0, count, ..leader });
         self.call_tickets(&TicketsRequest { deposit, ..earlier.deposit }).await.map(drop)

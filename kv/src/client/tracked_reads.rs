@@ -1,4 +1,5 @@
-//! A serializable transaction's side of the conflict tracker: it records reads, and gives them a position when the transaction ends.
+//! Records a serializable transaction's reads in the conflict tracker, and gives them a position in the serial order
+//! when the transaction ends.
 
 use std::{sync::Arc, time::Duration};
 
@@ -26,7 +27,7 @@ pub(crate) struct TrackedReads {
     pub(super) checked: ReadSpans,
     /// The ranges of the transaction's spilled writes. Filled in at commit.
     pub(super) spilled: ReadSpans,
-    /// Whether the transaction may take a position before its commit timestamp.
+    /// Whether the transaction may be serialized before its commit timestamp.
     pub(super) may_reorder: bool,
 }
 
@@ -43,8 +44,8 @@ impl TrackedReads {
         self.client.inner.conflicts.open(self.start_ts, &self.set, snapshot)
     }
 
-    /// Records a read at `read_ts`; `None` is a snapshot that is still to be taken.
-    /// [`Error::ReadConflict`] if it misses a write that comes before it in the serial order.
+    /// Adds a read at `read_ts` to the read set; `None` is a snapshot that is still to be taken. Fails with
+    /// [`Error::ReadConflict`] if the read misses a write that precedes it in the serial order.
     pub(super) fn add(&mut self, range: &KeyRange, read_ts: Option<Timestamp>) -> Result<(), Error> {
         let mut set = self.set.lock();
         let snapshot = set.snapshot;
@@ -66,13 +67,13 @@ impl TrackedReads {
         self.add(&span_of(key), read_ts)
     }
 
-    /// Records rows that were read under row locks. Call it before the locks are released.
+    /// Adds rows that were read under row locks to the read set. Call it before the locks are released.
     pub(super) fn add_locked<'k>(&self, keys: impl Iterator<Item = &'k Bytes>) {
         let mut set = self.set.lock();
         keys.for_each(|key| set.spans.add_key(key));
     }
 
-    /// See [`ReadSpans::forget`].
+    /// Removes a written key from the read set; see [`ReadSpans::forget`].
     pub(super) fn forget(&self, key: &Bytes) {
         self.set.lock().spans.forget(key);
     }
@@ -104,7 +105,7 @@ impl TrackedReads {
 
 impl Drop for TrackedReads {
     fn drop(&mut self) {
-        // The tracker shares the set as long as the transaction is open.
+        // A second reference means that the conflict tracker still lists the transaction as open.
         if Arc::strong_count(&self.set) > 1 {
             let ReadSet { snapshot, phase, .. } = *self.set.lock();
             let last_timestamp = || self.client.inner.recent.lock().0;
@@ -114,16 +115,16 @@ impl Drop for TrackedReads {
 }
 
 impl Txn {
-    /// In a serializable transaction, records `keys` as read at this handle's snapshot. Can fail with
-    /// [`Error::ReadConflict`], like a real read.
+    /// In a serializable transaction, adds `keys` to the read set at this handle's snapshot, without reading them. Can
+    /// fail with [`Error::ReadConflict`], like a real read.
     pub fn track_reads(&self, keys: &[Bytes]) -> Result<(), Error> {
         let mut state = self.inner.state.lock();
         let Some(reads) = &mut state.reads else { return Ok(()) };
         keys.iter().try_for_each(|key| reads.add_key(key, self.read_ts_taken()))
     }
 
-    /// Disables reordering, so that a serializable transaction fails if any of its reads has changed at its commit. For
-    /// a caller whose writes can change what others have read under other keys, such as a schema change.
+    /// Forbids serializing the transaction before its commit timestamp, so that it fails if any of its reads has
+    /// changed. For writes that can change what others have read under other keys, such as a schema change.
     pub fn keep_commit_order(&self) {
         if let Some(reads) = &mut self.inner.state.lock().reads {
             reads.may_reorder = false;
@@ -141,8 +142,8 @@ impl Txn {
 }
 
 impl Client {
-    /// Records the read of a [`Client::get_latest`] that runs as a serializable transaction; call it before the read. A
-    /// later timestamp becomes the read's position.
+    /// Tells the conflict tracker of a [`Client::get_latest`] that runs as a serializable transaction; call it before
+    /// the read. A timestamp fetched later becomes the read's position in the serial order.
     pub fn track_latest_read(&self, key: &[u8]) {
         if !self.inner.conflicts.add_unstamped(key) {
             return;

@@ -55,7 +55,8 @@ pub enum CommitTsFloor {
     StartTs,
 }
 
-/// The upper bound of a commit timestamp: the end of a lease, which can be renewed during the commit.
+/// The upper bound of a commit timestamp: the end of the gateway's catalog lease, which can be renewed during the
+/// commit.
 #[derive(Clone)]
 pub struct CommitBound(Arc<dyn Fn() -> Timestamp + Send + Sync>);
 
@@ -76,7 +77,7 @@ impl std::fmt::Debug for CommitBound {
     }
 }
 
-/// How to commit.
+/// The options of a commit.
 #[derive(Clone, Debug, Default)]
 pub struct CommitOptions {
     /// The source of the commit timestamp's lower bound.
@@ -93,8 +94,8 @@ pub struct Savepoint {
     pub(crate) locks: usize,
 }
 
-/// A shared cell with the start timestamp of a caller's second transaction, which may change over time. See
-/// `Txn::pair_with`.
+/// A shared cell with the start timestamp of another transaction of the same caller, for deadlock detection. The value
+/// may change over time. See `Txn::pair_with`.
 #[derive(Clone, Debug, Default)]
 pub struct PairedTxnId(Arc<AtomicU64>);
 
@@ -115,8 +116,8 @@ pub struct LockPlace(usize);
 /// A transaction. Shared by the parts of a query: cheap to clone, and all methods take `&self`.
 ///
 /// Reads see a snapshot and the transaction's own writes. The snapshot is the one at [`Txn::start_ts`]; a handle from
-/// [`Txn::at_fresh_snapshot`] has a later one. Writes are kept here until [`Txn::commit`]; nobody else sees anything of a
-/// transaction that is dropped or rolled back.
+/// [`Txn::at_fresh_snapshot`] has a later one. Writes are kept here until [`Txn::commit`]; nobody else sees anything of
+/// a transaction that is dropped or rolled back.
 ///
 /// A written row must not have changed since the transaction saw it: since `start_ts`, or since [`Txn::lock_rows`]
 /// locked it. So a transaction with one snapshot has snapshot isolation (lost updates are refused, write skew is
@@ -131,7 +132,7 @@ pub struct Txn {
     pub(crate) statement: Option<UndoMark>,
     /// Whether the handle also reads the writes made since its statement began.
     pub(crate) reads_newest: bool,
-    /// Counts the reads and row locks of this handle.
+    /// Counts the read and row lock requests sent through this handle, for EXPLAIN ANALYZE.
     pub(crate) trips: Option<RoundTrips>,
     /// The snapshot that replaces the transaction's first snapshot in this handle.
     pub(crate) substitute: Option<Arc<SubstituteSnapshot>>,
@@ -150,9 +151,9 @@ pub(crate) struct Inner {
     /// Whether the transaction may have read at a later snapshot than its first.
     pub(super) renewed: AtomicBool,
     pub(crate) state: Mutex<State>,
-    /// Ensures that only one part is spilled at a time.
+    /// Ensures that only one batch of writes is spilled to the stores at a time.
     pub(crate) spilling: tokio::sync::Mutex<()>,
-    /// Another transaction of the same caller.
+    /// Another transaction of the same caller, which is blocked whenever this one waits. Used for deadlock detection.
     twin: OnceLock<PairedTxnId>,
     /// Protects the versions that the transaction may still read from garbage collection.
     _in_use: TimestampGuard,
@@ -164,7 +165,7 @@ pub(crate) struct State {
     pub(crate) locks: HeldRows,
     /// Rows whose locks must be held continuously until the prewrites are done, whether the rows are written or not.
     pub(crate) guarded: BTreeSet<Bytes>,
-    /// Whether all locked rows count as guarded when they are spilled.
+    /// Whether a spill checks all row locks that it replaces, as if their rows were in `guarded`.
     pub(crate) guard_spills: bool,
     /// The state of the writes that were spilled to the stores.
     pub(crate) spilled: Option<SpillState>,
@@ -178,7 +179,7 @@ pub(crate) struct State {
 }
 
 impl State {
-    /// Returns the transaction's own value of `key` up to `generation`, from the writes still in memory.
+    /// Returns the value that the transaction's in-memory writes up to `generation` have given `key`.
     pub(crate) fn own(&self, key: &[u8], generation: u64) -> BufferLookup {
         match (self.buffer.own(key, generation), &self.spilled) {
             (BufferLookup::Unknown, Some(spilled)) => spilled.own(key, generation),
@@ -186,7 +187,7 @@ impl State {
         }
     }
 
-    /// Like `own`, for all written keys of `range`, in key order.
+    /// Returns the transaction's in-memory writes to `range` up to `generation`, in key order.
     pub(crate) fn own_in(&self, range: &KeyRange, generation: u64) -> Vec<(Bytes, BufferLookup)> {
         let here = self.buffer.range(range, generation);
         match self.spilled.as_ref().and_then(SpillState::leaving) {
@@ -199,7 +200,7 @@ impl State {
         }
     }
 
-    /// Returns the generation of the key's last write and the resulting value, if that write is still in memory.
+    /// Returns the generation (sequence number) and value of the key's last write, if that write is still in memory.
     pub(crate) fn newest_write(&self, key: &[u8]) -> Option<(u64, Option<Bytes>)> {
         self.buffer.newest_write(key).or_else(|| self.spilled.as_ref()?.leaving()?.newest_write(key))
     }
@@ -233,7 +234,7 @@ impl Inner {
         self.state.lock().locks.stores()
     }
 
-    /// Records a scan of `range` at `read_ts`; see [`TrackedReads::add`].
+    /// Adds a scan of `range` at `read_ts` to a serializable transaction's read set; see [`TrackedReads::add`].
     pub(crate) fn has_read(&self, range: &KeyRange, read_ts: Timestamp) -> Result<(), Error> {
         self.state.lock().reads.as_mut().map_or(Ok(()), |reads| reads.add(range, Some(read_ts)))
     }
@@ -289,13 +290,14 @@ impl Txn {
         Txn { snapshot: Snapshot::at(ts), ..self }
     }
 
-    /// The timestamp of its first snapshot: [`Txn::start_ts`], unless the snapshot is another transaction's, was taken late,
-    /// or has a substitute in this handle.
+    /// Returns the timestamp of the transaction's first snapshot. That is [`Txn::start_ts`], unless the snapshot was
+    /// imported, was taken late, or is replaced in this handle by `with_substitute`.
     pub fn first_snapshot(&self) -> Timestamp {
         self.substitute.as_ref().map_or(Timestamp(self.inner.first_snapshot.load(Ordering::Relaxed)), |other| other.ts)
     }
 
-    /// Takes the first snapshot now, for a transaction that has read nothing so far. Older handles must not read afterwards.
+    /// Takes the first snapshot now, for a transaction that has read nothing so far. Older handles must not read
+    /// afterwards.
     pub async fn with_late_snapshot(&self) -> Result<Txn, Error> {
         self.inner.renewed.store(true, Ordering::Relaxed);
         loop {
@@ -482,7 +484,8 @@ impl Txn {
 
     /// The keys in `range` that were written or deleted between the snapshot of `earlier` and this one, without values.
     ///
-    /// The stores read the whole range. `earlier` must stay open meanwhile: it keeps the deletions from garbage collection.
+    /// The stores read the whole range. `earlier` must stay open meanwhile: it keeps the deletions from garbage
+    /// collection.
     pub async fn changed_since(&self, earlier: &Txn, range: KeyRange) -> Result<Scan, Error> {
         let scan = self.scan(ScanOptions { range, keys_only: true, ..ScanOptions::default() });
         Ok(scan.changed_after(earlier.read_ts().await?))
@@ -512,7 +515,7 @@ impl Txn {
         let key = key.into();
         {
             let state = self.inner.state.lock();
-            // The buffer does not include the spill part that is being sent.
+            // The buffer's own duplicate check does not see the writes that are being spilled to the stores.
             if state.spilled.is_some() && matches!(state.own(&key, NEWEST), BufferLookup::Value(_)) {
                 return Err(Error::AlreadyExists { key });
             }
@@ -525,8 +528,8 @@ impl Txn {
         self.write(|buffer| buffer.delete(key.into()))
     }
 
-    /// Sets a key that is only ever written together with another key, as an index entry is with its row. That key's lock and
-    /// conflict check cover it: it needs no lock, and a version from before the commit is no conflict.
+    /// Sets a key that is only ever written together with another key, as an index entry is with its row. That key's
+    /// lock and conflict check cover it: it needs no lock, and a version from before the commit is no conflict.
     pub fn put_covered(&self, key: Bytes, value: Bytes) -> Result<(), Error> {
         self.write(|buffer| buffer.set_covered(key, Some(value)))
     }
@@ -536,8 +539,8 @@ impl Txn {
         self.write(|buffer| buffer.set_covered(key, None))
     }
 
-    /// Removes a key whose row the caller writes under `new_key` afterwards. Transactions that wait for the row follow it there
-    /// ([`Txn::follow_row`]). Without a new key they learn only that it has moved.
+    /// Removes a key whose row the caller writes under `new_key` afterwards. Transactions that wait for the row follow
+    /// it there ([`Txn::follow_row`]). Without a new key they learn only that it has moved.
     pub fn delete_moved(&self, key: Bytes, new_key: Option<Bytes>) -> Result<(), Error> {
         self.write(|buffer| buffer.delete_moved(key, new_key))
     }
@@ -559,16 +562,15 @@ impl Txn {
         change(&mut state.buffer)
     }
 
-    /// Requires that the locks on these rows are held continuously until the prewrites are done, so that no other
+    /// Guards rows: requires that their locks are held continuously until the prewrites are done, so that no other
     /// transaction locks them in any mode. Otherwise the commit fails with [`Error::Conflict`].
     ///
-    /// The write conflict check alone would miss a transaction that locked the row, read it and wrote elsewhere. Rows
-    /// that are not locked also fail the commit, unless this transaction inserted them, so that no other can have seen
-    /// them.
+    /// The write conflict check alone would miss a transaction that locked the row, read it and wrote elsewhere. A row
+    /// that is not locked also fails the commit, unless this transaction inserted it: no other can have seen that row.
     pub fn guard_rows(&self, keys: impl IntoIterator<Item = Bytes>) {
         let mut state = self.inner.state.lock();
         let state = &mut *state;
-        // Spilled rows were already checked by their spill ([`Txn::guard_spills`]).
+        // The row locks of spilled rows were already checked during the spill ([`Txn::guard_spills`]).
         let held = |key: &Bytes| state.spilled.is_none() || state.locks.version(key).is_some();
         state.guarded.extend(keys.into_iter().filter(|key| held(key) && !state.buffer.is_inserted(key)));
     }
@@ -657,7 +659,7 @@ impl Txn {
             (state.buffer.take(), locks, guarded, reads, state.spilled.take(), state.speculative.clone())
         };
         if let Some(read) = speculative {
-            // A speculative commit supports neither spills nor locks on other rows.
+            // A commit that relies on `get_speculative` supports neither spilled writes nor locks on other rows.
             if spilled.is_some() || !locks.is_empty() {
                 drop(RowLockGuard { txn: self, locks });
                 return Err(Error::Conflict { key: read.key });
@@ -715,7 +717,8 @@ impl Txn {
         Box::pin(async move {
             let (client, start_ts) = (self.inner.client.clone(), self.inner.start_ts);
             let reads = Reads::new(self, tracked, &mutations, &proven);
-            // A guarded write must be ordered after all transactions that held a KEY SHARE lock on its row earlier.
+            // A write to a row from `guard_rows` must commit after all transactions that held a KEY SHARE lock on the
+            // row.
             let renewed =
                 self.inner.renewed.load(Ordering::Relaxed) || mutations.iter().any(|write| write.guard.is_some());
             // A leader's commit timestamp may be at most one above those that PD has issued, so that later transactions
@@ -737,8 +740,8 @@ impl Txn {
             buffer::cover_up_to(&mut mutations, floor);
             let only_above_floor =
                 shares_keys && !proven.is_empty() && proven.len() <= MAX_EARLY_PROOFS && reads.spans.is_empty();
-            // Every lock was granted after `start_ts` was issued. For a later floor, the stores must confirm that the
-            // locks are still held.
+            // Every row lock was granted after `start_ts` was issued. If the commit's lower bound is later than that,
+            // the stores must confirm that the locks are still held.
             if only_above_floor && floor > start_ts {
                 Box::pin(client.check_rows(start_ts, proven.clone(), client.deadline())).await?;
             }
@@ -822,9 +825,9 @@ impl RowLockGuard<'_> {
         Box::pin(inner.client.undo_row_locks(inner.start_ts, released, Downgrade::default())).await;
     }
 
-    /// Sets each mutation's `seen_ts` and guard from its row lock, and returns proofs for the rows that are locked but
-    /// not written. The prewrite of a guarded row checks the row lock itself, under the latch that the next owner needs
-    /// to read the row.
+    /// Sets each mutation's `seen_ts` and `guard` from its row lock. Also returns the rows that are locked but not
+    /// written, whose locks the commit must verify. For a row in `guarded`, the prewrite verifies the lock, under the
+    /// latch that the lock's next owner needs to read the row.
     fn sort(&self, mut mutations: Vec<Mutation>, guarded: &BTreeSet<Bytes>) -> (Vec<Mutation>, Vec<LockToVerify>) {
         let trusting = self.txn.inner.client.inner.config.plant.has(Planted::TrustRowLocks);
         for mutation in &mut mutations {

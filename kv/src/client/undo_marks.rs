@@ -1,4 +1,5 @@
-//! Marks: reference-counted points in a transaction's writes that a savepoint or a reader still needs.
+//! Marks: reference-counted points in a transaction's writes that a savepoint or a reader still needs. Each mark ends a
+//! *generation* of writes.
 
 use std::{
     collections::BTreeMap,
@@ -10,11 +11,11 @@ use std::{
 
 use parking_lot::Mutex;
 
-/// A set of held marks. Clones share the set.
+/// The points in a transaction's writes that savepoints or readers still hold. Clones share the set.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UndoMarks {
     held: Arc<Mutex<BTreeMap<u64, usize>>>,
-    /// The generation of the next write, minus one.
+    /// The generation (sequence number) of the transaction's next write, minus one.
     generation: Arc<AtomicU64>,
 }
 
@@ -26,27 +27,27 @@ pub(crate) struct UndoMark(Arc<LiveMarks>);
 struct LiveMarks {
     generation: u64,
     all: [Option<UndoMarks>; 2],
-    /// For a statement's mark: one bit for each later generation, set if this statement made that generation's writes.
+    /// If a statement began at this point: one bit for each later generation, set if that statement made its writes.
     written: Mutex<Vec<u64>>,
 }
 
 impl UndoMarks {
-    /// Returns the generation of the next write. The first is 1.
+    /// Returns the generation (sequence number) of the transaction's next write. The first is 1.
     pub(crate) fn next(&self) -> u64 {
         self.generation.load(Ordering::Relaxed) + 1
     }
 
-    /// Begins a new generation.
+    /// Begins a new generation, so that later writes can be told from earlier ones.
     pub(crate) fn advance(&self) {
         self.generation.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Marks the current point. Later writes get a newer generation.
+    /// Pins the current point in the transaction's writes. Later writes get a newer generation.
     pub(crate) fn hold(&self) -> UndoMark {
         self.hold_in(None)
     }
 
-    /// Like `hold`, but holds the mark in both this set and `main`, which numbers the generations.
+    /// Like `hold`, but registers the point in both this set and `main`, which numbers the generations.
     pub(crate) fn hold_with(&self, main: &UndoMarks) -> UndoMark {
         main.hold_in(Some(self.clone()))
     }
@@ -58,24 +59,24 @@ impl UndoMarks {
         UndoMark(Arc::new(LiveMarks { generation, all, written: Mutex::default() }))
     }
 
-    /// Returns the held generations, sorted.
+    /// Returns the generations of all live `UndoMark`s, sorted.
     pub(crate) fn held(&self) -> Vec<u64> {
         self.held.lock().keys().copied().collect()
     }
 
-    /// Returns whether no mark is held.
+    /// Returns whether no `UndoMark` of this set is alive.
     pub(crate) fn is_empty(&self) -> bool {
         self.held.lock().is_empty()
     }
 }
 
 impl UndoMark {
-    /// Returns the generation of the last write before the mark.
+    /// Returns the generation (sequence number) of the last write before this point.
     pub(crate) fn generation(&self) -> u64 {
         self.0.generation
     }
 
-    /// Records that the statement which began at this mark writes in `generation`.
+    /// Records that the statement which began at this point has written in `generation`.
     pub(crate) fn note_write(&self, generation: u64) {
         let (bit, mut written) = (generation.saturating_sub(self.0.generation) as usize, self.0.written.lock());
         if written.len() <= bit / 64 {

@@ -21,14 +21,14 @@ use super::{
 const MAX_PARALLEL: usize = 16;
 /// How often a transaction that holds locks waits for the lock of a younger one: about 800 ms in total.
 const ROUNDS: u32 = 25;
-/// How often it waits for the lock of an older transaction: about 30 ms. If two wait for each other, the younger one
-/// fails first.
+/// How often a transaction that holds locks waits for the lock of an older one: about 30 ms in total. So if two wait
+/// for each other, the younger one fails first.
 const ROUNDS_FOR_OLDER: u32 = 5;
 
-/// The parameters of a validation.
+/// The parameters for checking that a serializable transaction's reads are unchanged at its commit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Validation {
-    /// The transaction.
+    /// The start timestamp of the transaction whose reads are validated.
     pub(crate) start_ts: Timestamp,
     /// The snapshot that the transaction has read.
     pub(crate) snapshot: Timestamp,

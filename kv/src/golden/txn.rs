@@ -65,8 +65,9 @@ fn keys(args: &mut ArgumentConsumer<'_>) -> Vec<Bytes> {
     rest(args).into_iter().map(Bytes::from).collect()
 }
 
-/// `prewrite START put.a=1 insert.b=2 delete.c= lock.d= [primary=] [one_pc=COMMIT_TS] [async=MIN_COMMIT_TS others=KEY,…] [ttl_ms=]
-/// [min_commit_ts=] [max_commit_ts=] [exact=VALIDATED_TS (too low for one_pc and async)] [seen=VERSION] [row_lock=OWNER]`
+/// `prewrite START put.a=1 insert.b=2 delete.c= lock.d= [primary=] [one_pc=COMMIT_TS] [async=MIN_COMMIT_TS
+/// others=KEY,…] [ttl_ms=] [min_commit_ts=] [max_commit_ts=] [exact=VALIDATED_TS (too low for one_pc and async)]
+/// [seen=VERSION] [row_lock=OWNER]`
 fn prewrite(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     let mut request = PrewriteRequest {
         start_ts: next(args, "start_ts")?,
@@ -337,7 +338,7 @@ fn text(bytes: &[u8]) -> String {
 
 fn show_key(cf: Cf, key: &[u8]) -> String {
     let name = if cf == Cf::Lock { "lock" } else { "data" };
-    // Keys of the scripts are shorter than a timestamp.
+    // The scripts' keys are shorter than a timestamp, so a longer key must have a timestamp suffix.
     match codec::split_versioned(key) {
         Some((user, ts)) if !user.is_empty() => format!("{name} {}@{}", text(user), ts.0),
         _ => format!("{name} {}", text(key)),

@@ -115,7 +115,7 @@ fn cut(borders: &[Bytes]) -> Vec<Arc<Region>> {
     starts.zip(ends).enumerate().map(region).collect()
 }
 
-/// Regions over one map; a proposal applies at once.
+/// A test store without Raft: all regions share one in-memory engine, and a proposal is applied at once.
 struct LocalStore {
     regions: Arc<Vec<Arc<Region>>>,
     engine: MemoryEngine,
@@ -158,7 +158,7 @@ pub(crate) fn apply(engine: &MemoryEngine, batch: Batch) -> Result<(), EngineErr
                 engine.ingest_file(ingest.cf(), ingest.file.clone())?;
                 engine.observer().ingested(&ingest.range());
             }
-            // There are no other replicas to compare with.
+            // Skip consistency checks: there are no other replicas to compare with.
             Some(Kind::Mark(_)) => {}
             None => return Err(EngineError::Corrupt("an operation of no kind".into())),
         }

@@ -23,7 +23,7 @@ async fn write(client: &Client, key: &str, value: &str) -> Timestamp {
     txn.commit(CommitOptions::default()).await.unwrap()
 }
 
-/// Runs many rounds, because the fault needs many commits within one tick of PD's clock.
+/// Runs many rounds, because the bug under test only shows with many commits within one tick of PD's clock.
 #[tokio::test]
 async fn who_begins_after_many_commits_at_once_sees_them_all() {
     let local = local();
@@ -115,7 +115,7 @@ async fn a_span_from_the_row_cache_is_read_at_its_timestamp() {
     };
     rows(&writer).await;
     assert!(local.service.row_cache_bytes() > 0);
-    // An older transaction must commit above the read, although only the cache has served it.
+    // An older transaction must commit above the read's timestamp, although the row cache served that read.
     let reader = local.client.begin().await.unwrap();
     let before = rows(&reader).await;
     writer.put(b("f"), b("new")).unwrap();
@@ -139,7 +139,7 @@ async fn tickets_reach_one_leader_and_end_with_their_version() {
     let local = local();
     let (client, take) = (&local.client, || local.client.take_tickets(b("e"), 7, 1));
     let (earlier, version) = (take().await.unwrap(), write(client, "e", "1").await);
-    // A deposit for an earlier term is ignored: it may have reached the former leader too.
+    // Tickets deposited for an earlier term are ignored: the former leader may have received them too.
     local.elect_again();
     client.deposit_tickets(earlier, version, 5).await.unwrap();
     let none = take().await.unwrap();

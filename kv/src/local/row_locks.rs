@@ -248,7 +248,7 @@ impl Rpc for GatedRpc {
         let reply = self.service.call(request).await;
         if asks {
             self.proven.notify_one();
-            // Opening the gate closes the semaphore, so an error is expected.
+            // The test lets the response through by closing the semaphore, so an error is expected.
             let _ = self.closed.acquire().await;
         }
         Ok(reply)

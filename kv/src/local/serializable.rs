@@ -37,7 +37,7 @@ async fn count(txn: &Txn, start: &str, end: &str) -> usize {
     rows
 }
 
-/// Reads `keys` in a new transaction, so that their writers cannot be reordered before earlier commits.
+/// Reads `keys` in a new transaction, so that their pending writers can no longer be serialized before earlier commits.
 async fn witness(local: &LocalKv, keys: &[&str]) {
     let txn = begin(local).await;
     txn.get_many(&Vec::from_iter(keys.iter().map(|key| b(key)))).await.unwrap();

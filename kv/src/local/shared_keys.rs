@@ -1,5 +1,5 @@
-//! Tests of the commits that foreign keys need: a child row's under a KEY SHARE lock, and a parent row's under a guard.
-//! Both take one round unless a lock was lost.
+//! Tests of the commits that foreign keys need: of a child row while its parent has a KEY SHARE lock, and of a parent
+//! row under `Txn::guard_rows`. Both take one round trip unless a lock was lost.
 
 use std::sync::atomic::AtomicUsize;
 
@@ -12,7 +12,7 @@ const PARENT: Bytes = Bytes::from_static(b"a");
 /// Keys of children, in two other regions.
 const CHILDREN: [&[u8]; 2] = [b"e", b"z"];
 
-/// An `Rpc` that counts row lock checks. Only a two-phase commit, or one with a floor from PD, sends them.
+/// An `Rpc` that counts row lock checks. Only a two-phase commit, or one whose lower bound comes from PD, sends them.
 struct LockCheckCounter {
     service: Service,
     count: AtomicUsize,

@@ -40,7 +40,7 @@ async fn all(client: &Client) -> Rows {
     scanned(&client.begin().await.unwrap(), false).await
 }
 
-/// splitmix64
+/// Returns a pseudo-random number less than `below` (splitmix64).
 fn next(seed: &mut u64, below: u64) -> u64 {
     *seed = seed.wrapping_add(0x9E37_79B9_7F4A_7C15);
     let z = (*seed ^ (*seed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -338,7 +338,7 @@ impl Rpc for GatedRpc {
     async fn call(&self, _: StoreId, request: KvRequest) -> Result<Reply, RpcError> {
         if matches!(request.body, Some(Body::Commit(_))) {
             self.reached.notify_one();
-            // Opening the gate closes the semaphore, so an error is expected.
+            // The test lets the request through by closing the semaphore, so an error is expected.
             let _ = self.closed.acquire().await;
         }
         Ok(self.service.call(request).await)

@@ -279,8 +279,8 @@ async fn a_row_that_a_leader_grants_anew_was_not_held_all_the_time() {
         label: Bytes::new(),
     };
     holder.lock_rows(&[b("a")], &lock).await.unwrap();
-    // `queued` waits here in term 1. Another leader could grant it the row in term 2, and that lock would be lost with
-    // that leader.
+    // `queued` joins this leader's lock queue in term 1. Another leader could grant it the row in term 2, and that lock
+    // would be lost when the leadership returns.
     let queued = local.client.timestamp().await.unwrap();
     assert!(waits(ask(kv_request::Body::LockRows(claim(queued))).await));
     local.elect_again();

@@ -12,7 +12,7 @@ use super::{
     version::Version,
 };
 
-/// Steps over versions of one key before the cursor seeks: a seek costs about as much as this many steps.
+/// The number of a key's versions that the cursor steps over before it seeks. A seek costs about as much.
 const STEPS_BEFORE_SEEK: usize = 8;
 
 /// The result of a search for changes.

@@ -10,7 +10,7 @@
 //! rollback  01 ‖ 03
 //! ```
 //!
-//! The value comes last, so that a commit can move it: the version record is its own header followed by this suffix.
+//! The value comes last, so that a commit can copy it from the lock to the version record, behind that record's header.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use proto::{
@@ -69,7 +69,7 @@ pub struct Lock {
     pub value: Bytes,
     /// Set for an async commit: the transaction's other keys in the primary lock, and an empty list in the other locks.
     pub secondaries: Option<Vec<Bytes>>,
-    /// Set if the lock was written by a spill.
+    /// Set if a large transaction wrote the lock before its commit, to free the gateway's memory (a spill).
     pub spilled: Option<SpillHistory>,
     /// How the key's previous row was deleted or moved, if `kind` does not show that.
     pub row_end: Option<Box<RowEnd>>,

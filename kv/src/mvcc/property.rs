@@ -131,7 +131,7 @@ fn run(engine: &MemoryEngine, model: &mut Model, write: &Write, start_ts: u64) {
     local::apply(engine, batch).unwrap();
 }
 
-/// All pages of a scan, up to the first lock that blocks it.
+/// Returns all rows of a scan up to the first lock that blocks it, and that lock's key.
 fn scan(engine: &MemoryEngine, mut range: KeyRange, spec: ScanSpec) -> (Vec<(u8, u8)>, Option<u8>) {
     let view = engine.snapshot();
     let mut rows = Vec::new();

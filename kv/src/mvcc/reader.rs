@@ -22,7 +22,7 @@ use super::{
 /// The locks that do not block a read.
 #[derive(Clone, Debug, Default)]
 pub struct BypassedLocks {
-    /// The reader's own spilled transaction, and the generation up to which it reads its spilled writes.
+    /// The reading transaction, if it has spilled writes as locks, and the last generation of those that it may see.
     pub own: Option<(Timestamp, u64)>,
     /// Transactions that can only commit above the snapshot.
     pub passed: Vec<u64>,
@@ -32,7 +32,7 @@ pub struct BypassedLocks {
 pub enum LockCheck {
     /// The lock blocks the read until it is resolved.
     Blocked(LockRecord),
-    /// The lock is the reader's own spilled write.
+    /// The lock holds an uncommitted write of the reading transaction itself.
     Own(OwnWrite),
     /// The lock does not affect the read.
     Nothing,
@@ -74,8 +74,8 @@ pub struct LatestState {
     pub same_row_since: Option<Timestamp>,
 }
 
-/// A request with at least this many keys shares one cursor. Fewer keys gain more from the filters that only a
-/// single-key cursor can use.
+/// A request with at least this many keys reads them all with one cursor. For fewer keys, a cursor per key is faster,
+/// because it can use the engine's Bloom filters.
 const MANY_KEYS: usize = if cfg!(test) { 2 } else { 16 };
 
 /// Reads keys of one snapshot.
@@ -207,7 +207,8 @@ impl<'a> Reader<'a> {
         Ok(exists)
     }
 
-    /// The first of the sorted `keys` that has a value, unless `own` has written that value. All keys are in `range`.
+    /// Returns the first of the sorted `keys` that has a value which transaction `own` did not write. All keys must be
+    /// in `range`.
     pub fn first_taken<'k>(
         &self,
         range: &KeyRange,

@@ -11,7 +11,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use proto::wire::RowEnd;
 
-/// The flag in a record's kind byte that marks the presence of a row end.
+/// The flag in a record's kind byte that says it has a `RowEnd`: a note that the key's row was deleted or moved.
 pub(super) const FLAG: u8 = 0x20;
 
 pub(super) fn encoded_len(end: &RowEnd) -> usize {
@@ -25,7 +25,7 @@ pub(super) fn encode(end: &RowEnd, out: &mut BytesMut) {
     out.put_slice(&end.new_key);
 }
 
-/// Splits an encoded row end off the front of `record`.
+/// Splits an encoded `RowEnd` off the front of `record`.
 pub(super) fn split_off<'a>(record: &mut &'a [u8]) -> Option<&'a [u8]> {
     let key_len = record.get(1 + 8..)?.try_get_u32().ok()? as usize;
     record.split_off(..1 + 8 + 4 + key_len)

@@ -1,4 +1,5 @@
-//! Scans one page of a range at a timestamp, forwards or backwards. PURE over a snapshot.
+//! Scans a range at a timestamp, forwards or backwards, one page (a bounded batch of rows) at a time. PURE over a
+//! snapshot.
 //!
 //! Two cursors run side by side, one over locks and one over versions. A step is cheaper than a seek, so the cursor
 //! skips irrelevant versions with a few steps first, and seeks only if those were not enough:
@@ -26,14 +27,14 @@ use super::{
     version::Version,
 };
 
-/// Steps over versions of one key before the cursor seeks: a seek costs about as much as this many steps.
+/// The number of a key's versions that the cursor steps over before it seeks. A seek costs about as much.
 pub(crate) const STEPS_BEFORE_SEEK: usize = 8;
-/// Maximum rows in a window, which are gathered before their locks are checked. Opening a cursor costs about as much as
-/// reading a few rows.
+/// Maximum rows in a `Window`, a batch that is read before its locks are checked. Opening the lock cursor for it costs
+/// about as much as reading a few rows.
 const WINDOW_ROWS: u64 = if cfg!(test) { 2 } else { 512 };
-/// Maximum bytes in a window, so that it stays in the CPU cache.
+/// Maximum bytes of rows that are read before their locks are checked, so that they stay in the CPU cache.
 const WINDOW_BYTES: u64 = 64 << 10;
-/// Maximum number of records that one page examines. Bounds the response time of a scan over deleted rows.
+/// Maximum number of records examined for one page of results. Bounds the response time of a scan over deleted rows.
 pub(super) const MAX_VISITED: usize = if cfg!(test) { 2_000 } else { 200_000 };
 
 /// How to scan.
@@ -43,27 +44,29 @@ pub struct ScanSpec {
     pub read_ts: Timestamp,
     /// Maximum number of rows.
     pub limit: u64,
-    /// Bytes of keys and values after which the page ends.
+    /// Bytes of keys and values after which the page of results ends.
     pub max_bytes: u64,
     /// Whether to scan from the end to the start.
     pub reverse: bool,
-    /// Only keys that were written or deleted after this timestamp; a deleted key has an empty value. Forward scans only.
+    /// Only keys that were written or deleted after this timestamp; a deleted key has an empty value. Forward scans
+    /// only.
     pub changed_after: Option<Timestamp>,
 }
 
-/// How a page ended.
+/// The reason why a page of scan results ended.
 #[derive(Clone, Debug, PartialEq)]
 pub enum PageEnd {
-    /// The range is done.
+    /// The whole range was scanned.
     Done,
     /// A limit was reached. Resume at this key (inclusive forwards, exclusive backwards).
     More(Bytes),
-    /// A lock blocks the page's first row. A lock on a later row ends the page with `More`, and blocks the next page.
+    /// A lock blocks the first row. A lock on a later row instead ends the results with `More`, and blocks the next
+    /// call.
     Locked(LockRecord),
 }
 
-/// Scans `range` and passes each visible row to `row`, including the own spilled writes that `seen` selects. Returns
-/// how the page ended, and its number of rows.
+/// Scans `range` and passes each visible row to `row`, including the reading transaction's spilled writes that `seen`
+/// selects. Returns why the scan stopped, and the number of rows.
 pub fn scan_page(
     snapshot: &dyn Snapshot,
     range: &KeyRange,
@@ -95,7 +98,7 @@ pub fn scan_page(
             Some(ScanLockCheck::Own(own)) => Some(own),
             None => None,
         };
-        // Only visited locks count here: the window's versions are already read, so its rows are returned in any case.
+        // Of the visited records, only locks count towards this limit: the window's versions are already read.
         let full = rows >= spec.limit || bytes >= spec.max_bytes || locks.visited >= MAX_VISITED;
         let Some(next) = own.as_ref().map(|(key, _)| key.as_ref()).or(key) else {
             let Some(border) = window.border() else { return Ok((PageEnd::Done, rows)) };
@@ -122,7 +125,7 @@ pub fn scan_page(
         }
         last.clear();
         last.extend_from_slice(next);
-        // Skip the window's row if it was just returned, or is hidden by an own write.
+        // Skip the window's row if it was just returned, or if a write of the reading transaction hides it.
         if key.is_some_and(|key| key == last) {
             window.step();
         }
@@ -137,7 +140,7 @@ struct Window {
     rows: Vec<(usize, usize)>,
     at: usize,
     range: KeyRange,
-    /// The range after the window, and the resume key for a page that ends with this window.
+    /// The range left to scan after this window, and the key to resume at if the scan stops here.
     rest: Option<(KeyRange, Bytes)>,
     /// The last key that was examined, in a reverse scan.
     last: Vec<u8>,
@@ -150,7 +153,7 @@ impl Window {
         Window { bytes, rows, at: 0, range: KeyRange::default(), rest: Some((range.clone(), Bytes::new())), last }
     }
 
-    /// Loads the next rows, up to the rows and bytes that are `left` in the page.
+    /// Loads the next rows into the window, up to the numbers of rows and bytes that the scan has `left`.
     fn advance(&mut self, versions: &mut VersionScanner<'_>, left: (u64, u64)) -> Result<(), MvccError> {
         let Some((rest, _)) = self.rest.take() else { return Ok(()) };
         let (rows, bytes) = (left.0.min(WINDOW_ROWS), left.1.min(WINDOW_BYTES));
@@ -182,7 +185,7 @@ impl Window {
         Ok(())
     }
 
-    /// Returns the resume key for a page that ends with this window, or `None` at the end of the range.
+    /// Returns the key to resume at if the scan stops after this window, or `None` at the end of the range.
     fn border(&self) -> Option<Bytes> {
         self.rest.as_ref().map(|(_, border)| border.clone())
     }
@@ -200,8 +203,8 @@ impl Window {
         self.rows.get(self.at).map(|(key_end, end)| &self.bytes[*key_end..*end])
     }
 
-    /// Passes the window's rows to `row` and adds them to the page's counts; there must be no lock among them. The last
-    /// row of the window or page is left to the caller, which needs its key to resume.
+    /// Passes the window's rows to `row` and counts them in `rows` and `bytes`; none of them may be locked. The last
+    /// row of the window or of the results is left to the caller, which needs its key to resume.
     fn hand_out(
         &mut self,
         spec: ScanSpec,
@@ -263,7 +266,7 @@ impl<'a> VersionScanner<'a> {
         match (self.visible, self.spec.reverse) {
             (false, _) => None,
             (true, true) => Some(&self.copy),
-            // The record was decoded when it was found.
+            // `value_start` was set when the cursor reached this record, so it need not be decoded again.
             (true, false) => Some(&self.cursor.value()[self.value_start..]),
         }
     }
@@ -443,7 +446,7 @@ struct LockScanner<'a> {
 /// The next lock that affects a scan.
 enum ScanLockCheck {
     Blocked(LockRecord),
-    /// Too many locks were visited. The page ends, and the next one resumes at this key.
+    /// Too many locks were visited. The scan stops, and its next call resumes at this key.
     Bound(Bytes),
     Own((Bytes, OwnWrite)),
 }
@@ -472,8 +475,8 @@ impl<'a> LockScanner<'a> {
         Ok(())
     }
 
-    /// Advances up to `key` (to the end if `None`), and returns the first lock that blocks the read or is the reader's
-    /// own. The next call continues after an own lock.
+    /// Advances up to `key` (to the end if `None`), and returns the first lock that blocks the read or belongs to the
+    /// reading transaction. After the latter kind, the next call continues behind it.
     fn up_to(&mut self, key: Option<&[u8]>) -> Result<Option<ScanLockCheck>, MvccError> {
         let mut rollbacks = 0;
         while self.stands {
@@ -499,7 +502,7 @@ impl<'a> LockScanner<'a> {
             rollbacks = 0;
             self.visited += 1;
             let bound = ahead.is_none() && self.visited >= MAX_VISITED;
-            // The next page must include this key, which may have a row.
+            // The resumed scan must include this key, which may have a row.
             let bound = bound.then(|| {
                 if self.spec.reverse { codec::behind_versions(at).into() } else { Bytes::copy_from_slice(at) }
             });
@@ -561,7 +564,7 @@ mod tests {
         }
     }
 
-    /// When most rows are deleted, a page still returns all rows that it gathered before reaching `MAX_VISITED`.
+    /// When most rows are deleted, each call still returns all rows that it found before reaching `MAX_VISITED`.
     #[test]
     fn few_rows_among_many_deleted_ones_take_few_pages() {
         const KEYS: u32 = 10_000;
@@ -591,7 +594,7 @@ mod tests {
         }
     }
 
-    /// Deleted locks leave engine tombstones. Each page must step only over its own, not over those of all later pages.
+    /// Deleted locks leave engine tombstones. Each page of results must step only over those in its own key range.
     #[test]
     fn locks_are_looked_for_among_the_rows_of_the_page_alone() {
         let engine = MemoryEngine::new();
@@ -619,7 +622,7 @@ mod tests {
                 let KeyRange { start, end } = range;
                 let (before, behind) = (KeyRange::new(start, border.clone()), KeyRange::new(border, end));
                 let (seen, rest) = if reverse { (behind, before) } else { (before, behind) };
-                // The lock cursors cover exactly the page's range.
+                // The lock cursors cover exactly the key range of this page of results.
                 let mut looked = std::mem::take(&mut *spied.locks.lock());
                 looked.sort_by(|a, b| a.start.cmp(&b.start));
                 assert!(looked.windows(2).all(|two| two[0].end == two[1].start), "{looked:?}");

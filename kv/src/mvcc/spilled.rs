@@ -24,7 +24,7 @@ pub const MAX_EARLIER_BYTES: usize = 16 << 20;
 /// A write that a later one has replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SupersededWrite {
-    /// The write's generation.
+    /// The write's generation, which orders it relative to the transaction's savepoints and statements.
     pub generation: u64,
     /// The kind of the write.
     pub kind: WriteKind,
@@ -32,12 +32,12 @@ pub struct SupersededWrite {
     pub value: Bytes,
 }
 
-/// The fields that only a spilled lock has.
+/// The extra fields of a spilled lock: one that a large transaction wrote before its commit, to free memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SpillHistory {
     /// The number of the last spill request that touched the key.
     pub spill: u64,
-    /// The generation of the current write.
+    /// The generation of the current write, which orders it relative to the transaction's savepoints and statements.
     pub generation: u64,
     /// The key's earlier writes, oldest first.
     pub earlier: Vec<SupersededWrite>,
@@ -89,8 +89,8 @@ impl SpillHistory {
         Some(SpillHistory { spill, generation, earlier })
     }
 
-    /// Drops the earlier writes that no savepoint or statement needs: only the newest write at or below each of `marks`
-    /// (sorted) is retained. Returns the bytes of the retained values.
+    /// Drops the earlier writes that no savepoint or statement needs. `marks` are the sorted generations that those
+    /// refer to; only the newest write at or below each is retained. Returns the bytes of the retained values.
     pub fn prune(&mut self, marks: &[u64]) -> usize {
         let mut above = self.generation;
         let mut bytes = 0;

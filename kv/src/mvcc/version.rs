@@ -11,7 +11,7 @@ use proto::{Timestamp, wire::RowEnd};
 use super::{MvccError, lock::WriteKind, row_end};
 
 const FORMAT: u8 = 1;
-/// Length of the fields before the value, without a row end.
+/// Length of the fields before the value, if the record has no `RowEnd`.
 pub const HEADER_LEN: usize = 2 + 8;
 
 /// A decoded version that borrows from the engine's record.
@@ -23,7 +23,7 @@ pub struct Version<'a> {
     pub start_ts: Timestamp,
     /// The value of a put.
     pub value: &'a [u8],
-    /// The encoded row end; empty if there is none.
+    /// The encoded `RowEnd`, which tells how the key's previous row was deleted or moved; empty if there is none.
     row_end: &'a [u8],
 }
 
@@ -48,13 +48,13 @@ impl<'a> Version<'a> {
     }
 }
 
-/// Encodes a version without a row end.
+/// Encodes a version record that has no `RowEnd`.
 pub fn record(kind: WriteKind, start_ts: Timestamp, value: &[u8]) -> Bytes {
     record_with_end(kind, start_ts, None, value)
 }
 
-/// Encodes a version. With an empty value, the result is the header that a commit puts before the value it moves from
-/// the lock.
+/// Encodes a version record. With an empty value, the result is just the header, to which a commit appends the value
+/// from the key's lock.
 pub fn record_with_end(kind: WriteKind, start_ts: Timestamp, end: Option<&RowEnd>, value: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(HEADER_LEN + end.map_or(0, row_end::encoded_len) + value.len());
     out.put_slice(&[FORMAT, kind as u8 | end.map_or(0, |_| row_end::FLAG)]);

@@ -1,6 +1,7 @@
 //! One cursor for the versions of many keys. PURE over a snapshot.
 //!
-//! Opening a cursor costs as much as a seek, and a seek as much as several steps. Keys that come in order mostly need neither.
+//! Opening a cursor costs as much as a seek, and a seek as much as several steps. Keys that come in order mostly need
+//! neither.
 
 use proto::{Cf, KeyRange};
 use raftstore::engine::{Cursor, EngineError, Snapshot};
@@ -8,9 +9,10 @@ use raftstore::engine::{Cursor, EngineError, Snapshot};
 use super::scan::STEPS_BEFORE_SEEK;
 use crate::codec;
 
-/// The number of steps tried before a seek while the keys are far apart, where more steps would be wasted.
+/// The number of `next` calls tried before a seek while the keys are far apart, where more would be wasted.
 const SPARSE_STEPS: usize = 1;
-/// The first three of every this many seeks try the full number of steps again.
+/// While keys are far apart, three of every this many seeks first try `STEPS_BEFORE_SEEK` steps, in case they are dense
+/// again.
 const SEEKS_FOR_A_TRIAL: usize = 16;
 
 /// An engine key and its value.
@@ -23,7 +25,7 @@ pub(super) struct VersionCursor<'a> {
     stands: bool,
     /// There is no record between this engine key and the cursor's position. `None` if no such key is known.
     floor: Option<Vec<u8>>,
-    /// The number of seeks since a key was last reached by several steps.
+    /// The number of seeks since a key was last reached by several `next` calls.
     seeks: usize,
 }
 

@@ -13,8 +13,8 @@
 //! job queue is found at once, however many deleted jobs the engine still stores. Only a read that is older than the
 //! pruned deletions goes to the engine.
 //!
-//! Invariant: a segment has every key of its range that has a version or a lock in this store's engine, apart from pruned tombstones and
-//! a batch that is being written.
+//! Invariant: a segment has every key of its range that has a version or a lock in this store's engine, apart from
+//! pruned tombstones and a batch that is being written.
 //!
 //! - That batch is not acknowledged yet, and its latches and in-memory locks are still held. So no request is required
 //!   to see it.
@@ -48,18 +48,18 @@ use crate::{
     mvcc::{lock, reader::LatestState},
 };
 
-/// The largest cached value; a larger one ends a segment. Copying it would cost more than the seek that it saves.
+/// The size of the largest cached value. Copying a larger one would cost more than the seek that it saves.
 pub const LARGEST_VALUE_BYTES: usize = 8 << 10;
-/// A scan page with more rows than this fills no segment, so that one large scan does not evict frequently read rows.
+/// A scan response with more rows than this is not cached, so that one large scan does not evict frequently read rows.
 pub const SHORT_SCAN_ROWS: u64 = 1024;
-/// A full cache fills a segment for only one in this many misses. Data far larger than the cache then costs little more
-/// than without a cache.
+/// A full cache loads a key range for only one in this many misses. Data far larger than the cache then costs little
+/// more than without a cache.
 const MISSES_FOR_A_FILL: u64 = 32;
-/// A read prunes only tombstones that are this much older than its timestamp, so that concurrent statements can still
-/// use the segment.
+/// A read removes only those tombstones from the cache that are this much older than its timestamp, so that concurrent
+/// statements with slightly older snapshots can still use the cache.
 const TOMBSTONE_LIFETIME_MS: u64 = 1000;
 
-/// The number of segments after a gap that a scan checks for pruned tombstones.
+/// The number of cached segments after an uncached range that a scan checks in `end_of_gap`.
 const SEGMENTS_AHEAD: usize = 4;
 
 /// Bounds of a store's row cache.
@@ -82,20 +82,20 @@ impl Default for RowCacheLimits {
 pub enum ScanStop {
     /// The range has no more rows.
     End,
-    /// The segment has ended, or the callback refused a row.
+    /// The cached key range has ended, or the callback refused a row.
     Border,
     /// The next key has a lock or a newer version: the row store must answer for it.
     Unknown(Bytes),
     /// The segment of this key has many old tombstones. Call [`RowCache::prune`], then continue.
     Tombstones(Bytes),
-    /// No segment holds the next keys as they were at the timestamp.
+    /// The cache does not have the next keys as they were at the read's timestamp.
     Gap,
 }
 
-/// Tracks the writes that happen during a fill.
+/// Tracks the writes that happen while a key range is being loaded into the cache.
 struct FillWatch {
     start: Bytes,
-    /// The lowest key from `start` on that was written since the watch began.
+    /// The lowest key from `start` on that was written since the load began.
     first_written: Option<Vec<u8>>,
 }
 
@@ -103,13 +103,13 @@ struct FillWatch {
 /// keys.
 type SegmentStart = SmallVec<[u8; 32]>;
 
-/// Segments by their first key. Their ranges do not overlap.
+/// The row cache: segments (cached key ranges) by their first key. Their ranges do not overlap.
 #[derive(Default)]
 pub struct RowCache {
     limits: RowCacheLimits,
     segments: BTreeMap<SegmentStart, Segment>,
     bytes: usize,
-    /// See [`RowCache::borrow`].
+    /// The extra memory that the cache may use beyond its own limit, in bytes. See [`RowCache::borrow`].
     borrowed_bytes: usize,
     /// The hand of the CLOCK eviction.
     hand: SegmentStart,
@@ -150,7 +150,7 @@ impl RowCache {
         self.limits.memory_bytes + self.borrowed_bytes
     }
 
-    /// Returns whether segments may be filled by read-ahead. An eighth of the memory is reserved for actual misses.
+    /// Returns whether the cache has memory for read-ahead. An eighth of its memory is reserved for actual misses.
     pub fn has_spare_room(&self) -> bool {
         self.bytes < self.capacity() / 8 * 7
     }
@@ -165,7 +165,8 @@ impl RowCache {
         segment.is_before_end(key).then_some(segment)
     }
 
-    /// The newest state of a key. `None` for a key with a lock, for one whose tombstone may have been pruned, and outside of all segments.
+    /// Returns the newest state of a key, or `None` if the key is locked, is not cached, or may have a pruned
+    /// tombstone.
     pub fn latest(&self, key: &[u8]) -> Option<LatestState> {
         self.holding(key)?.latest(key)
     }
@@ -193,8 +194,9 @@ impl RowCache {
         })
     }
 
-    /// Offers the rows at `ts` to `accept`, from the start of `rest` (in reverse from its end) until one is refused.
-    /// Unless the range ends, `rest` shrinks by what was read. Reads one segment only, because writers wait meanwhile.
+    /// Passes the rows visible at `ts` to `accept` until it refuses one, from the start of `rest` (in reverse, from its
+    /// end). Unless the range ends, `rest` shrinks by what was read. Reads one segment only, because writers wait for
+    /// the cache's lock meanwhile.
     pub fn scan(
         &self,
         rest: &mut KeyRange,
@@ -207,7 +209,7 @@ impl RowCache {
     }
 
     /// After [`ScanStop::Gap`], returns the key in `rest` at which the scan should switch from the row store back to
-    /// the cache, because the cache has pruned tombstones there.
+    /// the cache. From there on, the cache can skip deleted rows that the row store would have to step over.
     pub fn end_of_gap(&self, rest: &KeyRange, ts: Timestamp, reverse: bool) -> Option<Bytes> {
         let inside = |(_, segment): (&SegmentStart, &Segment)| {
             segment.first_pruned(ts, reverse).filter(|key| **key > rest.start && rest.contains(key)).cloned()
@@ -246,7 +248,7 @@ impl RowCache {
         segment.reaches(end).then_some(segment)
     }
 
-    /// The keys between `key` and the segment before it, if there are any.
+    /// Returns the uncached range between `key` and the segment before it, if there is one.
     pub fn gap_before(&self, key: &Bytes) -> Option<KeyRange> {
         let start = match self.segments.range::<[u8], _>(up_to(key)).next_back() {
             Some((_, segment)) if segment.is_before_end(key) => return None,
@@ -265,13 +267,14 @@ impl RowCache {
         Some(Bytes::copy_from_slice(start))
     }
 
-    /// Counts a miss. Returns whether a segment is to be filled for it.
+    /// Counts a cache miss. Returns whether the missed keys should be loaded into the cache.
     pub fn admits_miss(&self) -> bool {
         let is_full = self.bytes >= self.capacity() / 16 * 15;
         !is_full || self.misses_while_full.fetch_add(1, Ordering::Relaxed).is_multiple_of(MISSES_FOR_A_FILL)
     }
 
-    /// Begins a watch for a fill. Returns its id, and the range from `start` up to the next segment.
+    /// Starts to track writes from `start` on, before those keys are loaded into the cache. Returns the watch's id, and
+    /// the range from `start` up to the next segment.
     pub fn watch(&mut self, start: Bytes) -> (u64, KeyRange) {
         let next = self.segments.range::<[u8], _>(from(&start)).next().map(|(_, next)| next.range.start.clone());
         self.last_watch += 1;
@@ -279,8 +282,8 @@ impl RowCache {
         (self.last_watch, KeyRange::new(start, next.unwrap_or_default()))
     }
 
-    /// Ends a watch and caches the segment that was read under it, without the tombstones that are old for a read at
-    /// `read_ts`. Returns the end of the cached range.
+    /// Caches a segment that was read after `watch` started, up to the first key written since. Leaves out the
+    /// tombstones that are old for a read at `read_ts`. Ends the watch, and returns the end of the cached range.
     pub fn offer(&mut self, watch: u64, segment: Option<Segment>, read_ts: Timestamp) -> Option<Bytes> {
         let (watch, mut segment) = (self.watches.remove(&watch)?, segment?);
         match watch.first_written.filter(|key| segment.is_before_end(key)) {
@@ -298,13 +301,13 @@ impl RowCache {
         Some(end)
     }
 
-    /// Returns whether a write of a key from `first` to `last` may affect a segment or a watch.
+    /// Returns whether a write of a key from `first` to `last` may affect a cached range or one that is being loaded.
     pub fn follows(&self, first: &[u8], last: &[u8]) -> bool {
         let before = self.segments.range::<[u8], _>(up_to(last)).next_back();
         !self.watches.is_empty() || before.is_some_and(|(_, segment)| segment.is_before_end(first))
     }
 
-    /// Applies a batch that the engine has written to the cache.
+    /// Updates the cache with a batch that the engine has written.
     pub fn written(&mut self, ops: &[WriteOp]) {
         if self.segments.is_empty() && self.watches.is_empty() {
             return;
@@ -336,7 +339,7 @@ impl RowCache {
         self.evict();
     }
 
-    /// Drops the segments and watches that overlap `range`, because any of its keys may have changed.
+    /// Drops the segments that overlap `range`, including those being loaded, because any of its keys may have changed.
     pub fn forget(&mut self, range: &KeyRange) {
         for start in Vec::from_iter(self.starts_in(range).cloned()) {
             self.remove(&start);
@@ -344,8 +347,8 @@ impl RowCache {
         self.watches.retain(|_, watch| !range.end.is_empty() && range.end <= watch.start);
     }
 
-    /// Records a write of `key` in the watches, and applies `change` to its segment. Drops the segment if `change`
-    /// returns false.
+    /// Reports a write of `key` to the loads in progress, and applies `change` to the key's segment. Drops the segment
+    /// if `change` returns false.
     fn follow(&mut self, key: &[u8], change: impl FnOnce(&mut Segment) -> bool) {
         for watch in self.watches.values_mut().filter(|watch| *watch.start <= *key) {
             if watch.first_written.as_deref().is_none_or(|first| key < first) {

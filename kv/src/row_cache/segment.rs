@@ -19,9 +19,9 @@ use crate::{
 
 /// Bytes of keys and values after which a new segment ends.
 const SEGMENT_BYTES: usize = 32 << 10;
-/// Maximum number of records of the lock column family that a fill examines.
+/// Maximum number of records of the lock column family that are examined when a segment is loaded.
 const LOCKS_VISITED: usize = 1024;
-/// The number of keys prefetched together: about as many cache misses as a core can have outstanding.
+/// The number of keys prefetched together: about as many cache misses as a CPU core can have outstanding.
 pub(super) const PREFETCH_KEYS: usize = 16;
 /// Memory overhead of a segment, in addition to its rows.
 const OVERHEAD_BYTES: usize = 2 * size_of::<Segment>() + 64;
@@ -96,8 +96,9 @@ fn head(key: &[u8], from: usize) -> u32 {
 
 /// Brings the rows of keys in different segments into the processor's cache.
 ///
-/// A search misses that cache three times in a row: at the abbreviated keys, the row and the record. Taking each step for all keys
-/// before the next lets these misses overlap (group prefetching; Chen, Ailamaki, Gibbons and Mowry, ICDE 2004).
+/// A search misses that cache three times in a row: at the abbreviated keys, the row and the record. Taking each step
+/// for all keys before the next lets these misses overlap (group prefetching; Chen, Ailamaki, Gibbons and Mowry, ICDE
+/// 2004).
 pub(super) fn prefetch(group: &[(&Bytes, Option<&Segment>)]) {
     let [(_, Some(first)), _, .., (_, Some(last))] = group else { return };
     if std::ptr::eq(*first, *last) {
@@ -125,11 +126,12 @@ pub(super) struct TombstonePruning {
     pub least_rows: usize,
 }
 
-/// A cached key range with all its keys, except tombstones that were pruned up to its horizon.
+/// A cached key range with the newest version of all its keys, except tombstones that were pruned to save scan time.
 pub struct Segment {
     pub(super) range: KeyRange,
     rows: Vec<Row>,
-    /// The abbreviated key of each row: its four bytes after `shared`. A search reads these few cache lines, not the records.
+    /// The abbreviated key of each row: its four bytes after `shared`. A search reads these few cache lines, not the
+    /// records.
     heads: Vec<u32>,
     /// Length of the prefix that all keys of the range share.
     shared: usize,
@@ -143,8 +145,8 @@ pub struct Segment {
 }
 
 impl Segment {
-    /// Returns a start key for a segment that is about half full when it reaches the end of `gap`. If segments started
-    /// at the missed key, closing one small gap would take several misses.
+    /// Returns a start key for a new segment, such that it is about half full at the missed key, the end of `gap`. If
+    /// segments started at the missed key, caching one small gap would take several misses.
     pub fn start_in(snapshot: &dyn Snapshot, gap: &KeyRange, most_rows: usize) -> Result<Bytes, MvccError> {
         let mut cursor = snapshot.cursor(Cf::Data, &gap.start, &gap.end);
         let (mut start, mut records, mut bytes, mut stands) = (gap.end.to_vec(), 0, 0, cursor.seek_to_last()?);
@@ -163,8 +165,8 @@ impl Segment {
 
     /// Reads up to `most_rows` keys at the start of `range`. `None` when the first value is too large.
     pub fn read(snapshot: &dyn Snapshot, range: &KeyRange, most_rows: usize) -> Result<Option<Segment>, MvccError> {
-        // Extend the cursor's bound: the range may end between a key and its versions, where a scan has begun the next
-        // segment.
+        // Extend the cursor's upper bound: the range may end between a key and its versions, if a scan has started the
+        // next segment there.
         let upper = if range.end.is_empty() { Vec::new() } else { codec::behind_versions(&range.end) };
         let mut cursor = snapshot.cursor(Cf::Data, &range.start, &upper);
         let mut range = KeyRange::new(range.start.to_vec(), range.end.to_vec());
@@ -211,7 +213,8 @@ impl Segment {
         Ok(Some(segment))
     }
 
-    /// Computes the abbreviated keys, after a change of the range or a removal of rows.
+    /// Recomputes `heads`, the four-byte key prefixes used for searching, after the range has changed or rows were
+    /// removed.
     fn abbreviate(&mut self) {
         self.rows.shrink_to_fit();
         self.shared = self.range.start.iter().zip(&self.range.end).take_while(|(a, b)| a == b).count();
@@ -244,7 +247,7 @@ impl Segment {
         }
     }
 
-    /// Removes old tombstones, and raises the horizon to the newest of them.
+    /// Removes old tombstones, and records the newest of them in `horizon`, so that older reads bypass the segment.
     pub(super) fn prune(&mut self, TombstonePruning { before, least_rows }: TombstonePruning) {
         let tombstones = || self.rows.iter().filter(|row| row.is_tombstone_before(before));
         if tombstones().count() < least_rows {
@@ -264,7 +267,7 @@ impl Segment {
         self.pruned = all.reduce(|(a, b), (c, d)| (a.min(c), b.max(d))).map(Box::new);
     }
 
-    /// The first pruned key in the direction of a scan at `ts`, if that scan can use the segment.
+    /// Returns the first key in scan direction whose tombstone was pruned, if a scan at `ts` can use the segment.
     pub(super) fn first_pruned(&self, ts: Timestamp, reverse: bool) -> Option<&Bytes> {
         let (lowest, highest) = self.pruned.as_deref().filter(|_| ts >= self.horizon)?;
         Some(if reverse { highest } else { lowest })
@@ -308,7 +311,7 @@ impl Segment {
     }
 
     fn note_use(&self) {
-        // Load first, to avoid writing to a cache line that other cores share.
+        // Load before storing, to avoid writing to a cache line that other CPU cores share.
         if !self.was_used.load(Ordering::Relaxed) {
             self.was_used.store(true, Ordering::Relaxed);
         }
@@ -388,8 +391,8 @@ impl Segment {
         is_known.then(|| row.value(&self.records).map(Bytes::copy_from_slice))
     }
 
-    /// Returns a timestamp above which the row's key has no version. For a key without a cached version it is the
-    /// horizon, because its tombstone may have been pruned.
+    /// Returns a timestamp above which the row's key has no version. For a key without a cached version, that is the
+    /// newest pruned deletion (`horizon`), because the key's own tombstone may have been pruned.
     fn unchanged_since(&self, row: &Row) -> Timestamp {
         if row.kind.is_some() { row.commit_ts } else { self.horizon }
     }

@@ -16,9 +16,9 @@ enum Step {
     /// Removes all versions of a key, as garbage collection does with a deleted row.
     Collect(u8),
     DeleteFrom(u8),
-    /// A fill takes its snapshot.
+    /// Starts to load a segment into the cache, and reads it from a snapshot.
     Begin(u8),
-    /// The oldest fill ends.
+    /// Adds the oldest segment that is being loaded to the cache.
     Offer,
     /// A scan prunes the tombstones around a key.
     Prune(u8),
@@ -29,7 +29,7 @@ fn at(step: u64) -> Timestamp {
     Timestamp::new(step * TOMBSTONE_LIFETIME_MS / 2, 0)
 }
 
-/// Builds keys whose neighbours differ before, within or after their abbreviated bytes.
+/// Builds keys whose neighbours differ before, within or after the four bytes that a segment searches first.
 fn key(number: u8) -> Bytes {
     vec![b'k', number / 8, number / 2, 0, 0, 0, number].into()
 }

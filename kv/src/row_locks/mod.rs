@@ -46,13 +46,13 @@ pub const MAX_ROWS: usize = 1_000_000;
 /// The interval between sweeps for expired owners whose rows have no waiters.
 const SWEEP: std::time::Duration = std::time::Duration::from_secs(10);
 
-/// A row with more holders and waiters than this is checked for expired owners only once per `CROWD_REFRESH`, not at
-/// every claim.
+/// A row with more holders and waiters than this is checked for expired transactions only once per `CROWD_REFRESH`, not
+/// at every lock request.
 const CROWD: usize = 32;
-/// The interval between checks of a crowded row. Each of its waiters repeats its claim often.
+/// The interval between checks of a row with many waiters for expired transactions. Each waiter polls the row often.
 const CROWD_REFRESH: std::time::Duration = std::time::Duration::from_millis(100);
 
-/// The number of splits that are remembered. A lock granted before an older split cannot be verified.
+/// The number of region splits that are remembered. A row lock granted before an older split cannot be verified.
 const MAX_SPLITS: usize = 4096;
 
 /// The region and leader term in which a lock is valid.
@@ -89,7 +89,8 @@ pub struct LockRequest {
     pub label: Bytes,
     /// Another transaction of the same client, which is blocked while this one waits; zero if there is none.
     pub twin: Timestamp,
-    /// How many downgrades the transaction has begun ([`RowLocks::downgrade`]).
+    /// How many lock downgrades the transaction has begun, so that a delayed one can be ignored
+    /// ([`RowLocks::downgrade`]).
     pub downgrades: u64,
 }
 
@@ -102,18 +103,18 @@ pub struct Waiter {
     pub twin: Timestamp,
 }
 
-/// The result of a claim.
+/// The result of a row lock request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AcquireOutcome {
     /// The owner holds the row, in the requested mode or a stronger one.
     Held,
-    /// The claim waits in the row's queue.
+    /// The request waits in the row's queue.
     Waits,
     /// The table already has [`MAX_ROWS`] rows.
     Full,
 }
 
-/// A waiting claim has been granted.
+/// A waiting row lock request that has been granted.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Grant {
     /// The transaction that now holds the lock.
@@ -126,7 +127,7 @@ pub struct Grant {
 #[derive(Debug, Default)]
 struct Row {
     holders: SmallVec<[LockHolder; 1]>,
-    /// The waiting claims, in arrival order.
+    /// The waiting lock requests, in arrival order.
     queue: Vec<LockHolder>,
     /// When the row was last checked for expired owners.
     refreshed: Instant,
@@ -144,13 +145,13 @@ struct LockHolder {
 struct Owner {
     until: Instant,
     label: Bytes,
-    /// The owner's paired transaction, which is blocked while the owner waits.
+    /// Another transaction of the same client, which is blocked while the owner waits; zero if there is none.
     twin: Timestamp,
-    /// The greatest [`LockRequest::downgrades`].
+    /// The greatest [`LockRequest::downgrades`] received. Downgrades up to this number are outdated.
     downgrades: u64,
     /// The rows that the owner holds or waits for.
     keys: HashSet<Bytes>,
-    /// A row that the owner holds, and the transactions that it waits for to end (see `wait_behind`).
+    /// A row that the owner holds, and the transactions whose end the owner is waiting for (see `wait_behind`).
     behind: Option<(Bytes, Vec<Timestamp>)>,
 }
 
@@ -187,14 +188,15 @@ pub fn conflicts(held: RowLockMode, wanted: RowLockMode) -> bool {
     }
 }
 
-/// Whether a claim in mode `wanted` waits for an earlier claim that still waits. A probe does not: a waiter has written nothing.
+/// Returns whether a request for mode `wanted` waits behind an earlier request that is still queued. A `Probe` does
+/// not: it only waits for writers, and a queued transaction has not written the row.
 fn queues_behind(earlier: RowLockMode, wanted: RowLockMode) -> bool {
     wanted != RowLockMode::Probe && conflicts(earlier, wanted)
 }
 
 impl RowLocks {
-    /// Requests a row lock, or polls an earlier claim. Other claims that become grantable meanwhile are added to
-    /// `grants`.
+    /// Requests a row lock, or polls an earlier request. Other transactions' requests that are granted meanwhile are
+    /// added to `grants`.
     pub fn claim(
         &mut self,
         key: &Bytes,
@@ -250,7 +252,7 @@ impl RowLocks {
         entry.keys.insert(key.clone());
     }
 
-    /// Releases the owner's locks and waits on `keys`. Returns the claims that are granted as a result.
+    /// Releases the owner's locks on `keys`, and cancels its waits for them. Returns the requests granted as a result.
     pub fn release<'k>(&mut self, owner: Timestamp, keys: impl IntoIterator<Item = &'k Bytes>) -> Vec<Grant> {
         let mut grants = Vec::new();
         for key in keys {
@@ -266,8 +268,9 @@ impl RowLocks {
         grants
     }
 
-    /// Weakens the owner's locks of these rows to `mode`, and ends its waits for them. `number` counts the owner's downgrades
-    /// from 1. A downgrade that a later claim has overtaken is ignored, because the owner may rely on the stronger mode again.
+    /// Weakens the owner's locks of these rows to `mode`, and ends its waits for them. `number` counts the owner's
+    /// downgrades from 1. A downgrade that arrives after a later lock request is ignored, because the owner may rely on
+    /// the stronger mode again.
     pub fn downgrade(&mut self, owner: Timestamp, keys: &[Bytes], mode: RowLockMode, number: u64) -> Vec<Grant> {
         let mut grants = Vec::new();
         if self.owners.get(&owner).is_none_or(|entry| entry.downgrades >= number) {
@@ -281,7 +284,7 @@ impl RowLocks {
         grants
     }
 
-    /// Grants a waiting claim out of turn, if it conflicts with no holder.
+    /// Grants a waiting lock request ahead of the rest of the queue, if it conflicts with no holder.
     pub fn jump_queue(&mut self, owner: Timestamp, key: &Bytes) -> Option<Grant> {
         let row = self.rows.get_mut(key)?;
         let claim = *row.queue.iter().find(|part| part.owner == owner && !row.is_blocked_by_holder(part))?;
@@ -457,7 +460,7 @@ impl RowLocks {
         }
     }
 
-    /// Grants the row's claims that can be granted, and removes the row if it has no holders or waiters.
+    /// Grants the row's waiting requests that no longer conflict, and removes the row if it has no holders or waiters.
     fn settle(&mut self, key: &Bytes, grants: &mut Vec<Grant>) {
         let Some(row) = self.rows.get_mut(key) else { return };
         grants.extend(row.grant().into_iter().map(|owner| Grant { owner, key: key.clone() }));
@@ -475,7 +478,8 @@ impl RowLocks {
         self.swept = now;
         let dead = |entry: &&Owner| entry.until <= now;
         let keys: BTreeSet<Bytes> = self.owners.values().filter(dead).flat_map(|entry| entry.keys.clone()).collect();
-        // Skip rows with a live waiter: it refreshes the row itself, and grants made here would not reach it.
+        // Skip rows with a live waiter: its next poll removes the expired locks, and a grant made here would not wake
+        // it.
         let waited_for = |key: &Bytes| {
             self.rows.get(key).is_some_and(|row| row.queue.iter().any(|part| self.is_alive(part.owner, now)))
         };
@@ -510,7 +514,7 @@ impl Row {
             Some(waiting) => waiting.mode = waiting.mode.max(mode),
             None => self.queue.push(claim),
         }
-        // Adding a claim to the queue cannot make any other claim grantable.
+        // Adding a request to the queue cannot make any other request grantable.
         if !is_blocked && self.grant().contains(&owner) { AcquireOutcome::Held } else { AcquireOutcome::Waits }
     }
 
@@ -518,7 +522,7 @@ impl Row {
         self.holders.iter().any(|part| part.owner == waiting.owner)
     }
 
-    /// Moves all grantable claims from the queue to the holders, and returns their owners.
+    /// Moves all grantable lock requests from the queue to the holders, and returns their transactions.
     fn grant(&mut self) -> Vec<Timestamp> {
         let mut granted = Vec::new();
         let mut passed: Vec<LockHolder> = Vec::new();
@@ -537,7 +541,7 @@ impl Row {
         granted
     }
 
-    /// Moves a claim from the queue to the holders.
+    /// Moves a lock request from the queue to the holders.
     fn admit(&mut self, mut claim: LockHolder) {
         self.queue.retain(|part| part.owner != claim.owner);
         // An upgraded lock retains the region and term of the original grant.

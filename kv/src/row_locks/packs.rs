@@ -11,9 +11,9 @@ use raftstore::Instant;
 use super::{LockHolder, LockScope, RowLocks, conflicts};
 use crate::latch::hash;
 
-/// Maximum number of packed rows on one store: 128 MiB of hashes.
+/// Maximum number of rows in all `LockPack`s of one store: 128 MiB of key hashes.
 const MAX_PACKED_ROWS: usize = 1 << 24;
-/// Maximum number of packs on one store. Each claim checks them all.
+/// Maximum number of `LockPack`s on one store. Each row lock request checks them all.
 const MAX_PACKS: usize = 4096;
 
 #[derive(Debug)]
@@ -34,8 +34,9 @@ impl LockPack {
 }
 
 impl RowLocks {
-    /// Replaces the owner's locks of the ascending `keys` by a pack. Idempotent. Returns `false` and changes nothing
-    /// unless all of them have been held in `mode` since they were granted at `place`, and the pack limits allow it.
+    /// Replaces the owner's shared locks of the ascending `keys` by a compact `LockPack`, represented by a lock on
+    /// `anchor`. Idempotent. Returns `false` and changes nothing unless all keys have been held in `mode` since they
+    /// were granted at `place`, and the limits on packs allow it.
     pub fn pack(
         &mut self,
         owner: Timestamp,
@@ -64,7 +65,7 @@ impl RowLocks {
         self.owners.entry(owner).and_modify(|entry| _ = entry.keys.insert(anchor.clone()));
         self.packs.push(LockPack { owner, mode, anchor, range, hashes });
         for key in keys {
-            // Waiters must not be granted the row. They repeat their claims, and then wait for the anchor.
+            // Waiters must not be granted the row. They repeat their requests, and then wait for the pack's lock.
             let queue = self.rows.get_mut(key).map(|row| std::mem::take(&mut row.queue)).unwrap_or_default();
             queue.iter().for_each(|waiter| drop(self.give_up(waiter.owner, key)));
         }
@@ -72,7 +73,8 @@ impl RowLocks {
         true
     }
 
-    /// Returns the owner and the anchor of another transaction's pack that has `key` and conflicts with `mode`.
+    /// Finds another transaction's `LockPack` that contains `key` and conflicts with `mode`. Returns its owner and its
+    /// anchor, the key whose lock represents the pack.
     pub fn blocking_pack(
         &self,
         key: &[u8],
@@ -86,12 +88,12 @@ impl RowLocks {
         Some((pack.owner, &pack.anchor))
     }
 
-    /// The transactions that may have packed a row of `range`.
+    /// Returns the transactions whose `LockPack`s may contain a row of `range`.
     pub fn pack_owners(&self, range: &KeyRange) -> impl Iterator<Item = Timestamp> {
         self.packs.iter().filter(|pack| pack.range.intersect(range).is_some()).map(|pack| pack.owner)
     }
 
-    /// Drops the packs of `owner` whose anchors it has lost.
+    /// Drops the packs of `owner` whose representative lock (the anchor) it no longer holds.
     pub(super) fn drop_packs(&mut self, owner: Timestamp) {
         let is_anchored =
             |pack: &LockPack| self.owners.get(&owner).is_some_and(|entry| entry.keys.contains(&pack.anchor));

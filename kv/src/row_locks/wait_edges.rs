@@ -14,7 +14,7 @@ pub struct WaitEdge {
     pub waiter: Timestamp,
     /// The transaction that is waited for: it holds the row, or is ahead in its queue.
     pub holder: Timestamp,
-    /// The row's key. Empty for the waits between twins that [`RowLocks::reported`] adds.
+    /// The row's key. Empty for the edges that [`RowLocks::reported`] adds between two transactions of one client.
     pub key: Bytes,
     /// The waiter's statement.
     pub label: Bytes,
@@ -54,15 +54,15 @@ impl RowLocks {
         parts.take(limit).map(status).collect()
     }
 
-    /// Returns the wait-for edges of all waiters. A waiter's edges stop at the nearest earlier claim that is at least
-    /// as strong, because that claim waits for all the others.
+    /// Returns the wait-for edges of all waiters. A waiter's edges stop at the nearest earlier request that is at least
+    /// as strong, because that request already waits for everything ahead of it.
     pub fn waits(&self) -> Vec<WaitEdge> {
         let mut waits = self.waits_behind();
         for (key, row) in first_in_key_order(self.rows.iter().filter(|(_, row)| !row.queue.is_empty()), usize::MAX) {
             let mut order: Vec<_> = row.queue.iter().collect();
             order.sort_by_cached_key(|part| !row.is_upgrade(part));
-            // The position of the first claim in each mode. The search for earlier claims stops at the first
-            // conflicting one.
+            // The queue position of the first request in each mode. The search for conflicting earlier requests need
+            // not go further back than that.
             let mut firsts = BTreeMap::new();
             for (at, claim) in order.iter().enumerate() {
                 let label = self.owners.get(&claim.owner).map(|entry| entry.label.clone()).unwrap_or_default();
@@ -92,9 +92,9 @@ impl RowLocks {
         waits
     }
 
-    /// Returns the waits to report to the deadlock detector: those with an active request, plus a wait of each waiter's
-    /// twin for that waiter. A queue entry outlives its request, for example when its owner has moved on to a new
-    /// leader. A cycle through such an entry is no deadlock, and has no request to abort.
+    /// Returns the waits to report to the deadlock detector: those with an active request, plus an edge to each waiter
+    /// from its client's other transaction, if any. A queue entry outlives its request, for example when its owner has
+    /// moved on to a new leader. A cycle through such an entry is no deadlock, and has no request to abort.
     pub fn reported(&self, asks: impl Fn(Timestamp, &Bytes) -> bool) -> Vec<WaitEdge> {
         let mut waits = self.waits();
         waits.retain(|wait| asks(wait.waiter, &wait.key));

@@ -1,4 +1,4 @@
-//! Scans that read and build column blocks: the driver of [`crate::blocks`].
+//! Serves scans from cached column blocks, and builds missing blocks. [`crate::blocks`] has the logic without I/O.
 
 use std::sync::Arc;
 
@@ -41,8 +41,8 @@ impl Call<'_> {
             .then(|| Watch { cache, id: cache.lock().watch(range) })
     }
 
-    /// Builds the block at the start of `range`, if memory is spare. The reply has no rows, so any replica may answer,
-    /// even a lagging one.
+    /// Builds the column block at the start of `range`, if the cache has spare memory. The reply has no rows, so any
+    /// replica may answer, even a lagging one.
     pub(super) async fn build_block(&self, range: &KeyRange, request: &ScanRequest) -> Result<Reply, RegionError> {
         let read_ts = Timestamp(request.read_ts);
         if !self.inner.caches.blocks.lock().has_spare_room() {
@@ -66,7 +66,8 @@ impl Call<'_> {
         Ok(Reply { chunk: None, ..self.page_through_blocks(watch, &snapshot, range, request) })
     }
 
-    /// Returns the first page of `range`: from a column block if there is a `watch`, otherwise from the row store.
+    /// Returns the first page of scan results for `range`: from a column block if there is a `watch`, otherwise from
+    /// the row store.
     pub(super) fn page_through_blocks(
         &self,
         watch: Option<Watch<'_>>,
@@ -76,13 +77,14 @@ impl Call<'_> {
     ) -> Reply {
         match watch.map_or(Ok(None), |watch| self.block_page(&watch, snapshot, range, request)) {
             Ok(Some(page)) => page,
-            // A block may have columns that the request does not ask for. A value there that does not decode must not fail the request.
+            // Fall back to the row store: the block may have failed to decode a column that the request does not need.
             Ok(None) | Err(MvccError::Pushdown(_)) => self.page(snapshot, range, request),
             Err(fault) => scan_refused(fault.into()),
         }
     }
 
-    /// Reads a page from a column block, building it if needed. Returns `None` if the row store has to answer.
+    /// Reads one page of scan results from a column block, building the block if needed. Returns `None` if the row
+    /// store has to answer.
     fn block_page(
         &self,
         watch: &Watch<'_>,

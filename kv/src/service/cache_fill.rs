@@ -22,11 +22,12 @@ use crate::{
 
 /// Maximum number of queued misses. Further ones are dropped: a frequently read key will miss again.
 const MAX_QUEUED: usize = 64;
-/// Maximum number of rows or spans of one request that may cause a fill.
+/// Maximum number of cache misses of one request that may cause keys to be loaded into the row cache.
 pub(super) const MISSES_OF_A_REQUEST: usize = 4;
-/// Segments that are read ahead for one miss: about a millisecond of work.
+/// The number of row cache segments that are read ahead for one miss: about a millisecond of work.
 const READ_AHEAD_SEGMENTS: usize = 32;
-/// Maximum number of segments filled for one miss. Enough for the deleted rows that one page of a scan can step over.
+/// Maximum number of row cache segments loaded for one miss. Enough for the deleted rows that one scan request can step
+/// over.
 const MAX_SEGMENTS: usize = 2048;
 
 /// Keys that a read has not found in the row cache.
@@ -38,7 +39,7 @@ struct CacheMiss {
     read_ts: Timestamp,
 }
 
-/// The misses of a store, oldest first.
+/// The row cache misses of a store whose keys are still to be loaded, oldest first.
 #[derive(Default)]
 pub(super) struct FillQueue {
     misses: VecDeque<CacheMiss>,
@@ -47,14 +48,14 @@ pub(super) struct FillQueue {
 }
 
 impl Call<'_> {
-    /// Queues fills after a read of single keys that may be missing from the row cache. Each key comes with the length
-    /// of its value, or 0 if it has no row.
+    /// Queues keys to be loaded into the row cache, after a point read that may have missed it. Each key comes with the
+    /// length of its value, or 0 if it has no row.
     pub(super) fn cache_rows<'r>(&self, rows: impl Iterator<Item = (&'r Bytes, usize)>) {
         let small = rows.filter(|(_, bytes)| *bytes <= LARGEST_VALUE_BYTES);
         small.take(MISSES_OF_A_REQUEST).for_each(|(key, _)| self.cache_span(key, key, Timestamp::ZERO));
     }
 
-    /// Queues a fill after a short scan of the row store from `first` to `last`.
+    /// Queues the keys from `first` to `last` to be loaded into the row cache, after a short scan of the row store.
     pub(super) fn cache_span(&self, first: &[u8], last: &[u8], read_ts: Timestamp) {
         let caches = &self.inner.caches;
         let cache = caches.rows.read();
@@ -93,7 +94,7 @@ fn drain(caches: &Caches, store: &dyn RegionStore) {
     }
 }
 
-/// The fill for one miss. An engine error ends it silently: reads that hit the same error report it.
+/// Loads the keys of one miss into the row cache. An engine error ends it silently: reads report the same error.
 struct CacheFill<'a> {
     caches: &'a Caches,
     store: &'a dyn RegionStore,
@@ -102,7 +103,7 @@ struct CacheFill<'a> {
 }
 
 impl CacheFill<'_> {
-    /// Fills segments from the start of the gap that holds the first missed key, within that key's index.
+    /// Caches segments from the start of the uncached range around the first missed key, within that key's index.
     fn read_ahead(&self) -> Option<()> {
         let (cache, first) = (&self.caches.rows, &self.miss.first);
         let (space, table, index, _) = keyspace::split_prefix(first)?;
@@ -137,7 +138,7 @@ impl CacheFill<'_> {
         Segment::start_in(&*snapshot.engine, &gap, most_rows).ok()
     }
 
-    /// Fills one segment, and returns its end.
+    /// Loads one segment from `start` on into the row cache, and returns its end key.
     fn segment_from(&self, start: Bytes) -> Option<Bytes> {
         let mut cache = self.caches.rows.write();
         let ((watch, gap), most_rows) = (cache.watch(start), cache.limits().rows);

@@ -1,4 +1,4 @@
-//! The two caches over a store's state, and reads through the row cache: the driver of [`crate::row_cache`].
+//! A store's row cache and column block cache, and the reads that use the row cache ([`crate::row_cache`]).
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -77,7 +77,8 @@ fn extent(ops: &[WriteOp]) -> Option<(&[u8], &[u8])> {
 pub(super) type CachedValues = Vec<Option<Option<Bytes>>>;
 
 impl Call<'_> {
-    /// Returns the row cache's values of `keys` at `ts`. Call it after announcing the read and checking the lease.
+    /// Returns the row cache's values of `keys` at `ts`. Call it after `announce_read` and after checking the leader
+    /// lease.
     pub(super) fn cached_values(&self, keys: &[Bytes], ts: Timestamp) -> CachedValues {
         let ts = if self.inner.plant.has(Planted::CachedFromTheFuture) { Timestamp::MAX } else { ts };
         self.inner.caches.rows.read().values_at(keys, ts).collect()
@@ -89,8 +90,8 @@ impl Call<'_> {
         let states = keys.iter().zip(cache.latest_of_each(keys));
         let mut known = Vec::from_iter(states.filter_map(|(key, latest)| latest.map(|latest| (key.clone(), latest))));
         drop(cache);
-        // Use the cached state only under the lease of the snapshot's term: a later leader writes without these
-        // latches.
+        // Use the cached state only while this store has the leader lease in the snapshot's term. A later leader could
+        // write these keys without taking this store's latches.
         if !known.is_empty() && self.inner.store.leased(&Target { term: Some(snapshot.term), ..self.target }).is_none()
         {
             known.clear();

@@ -1,4 +1,4 @@
-//! Fences off delayed writes from processes that have ended.
+//! Rejects delayed writes from gateway processes that have ended.
 //!
 //! Only one process at a time locks a store's data directory, and each start has a larger boot id. So a later boot id
 //! proves that the earlier process has ended. Its requests may still be in transit, or wait here for latches.

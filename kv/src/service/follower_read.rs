@@ -36,8 +36,8 @@ use super::{
     read::{get_refused, reply, scan_refused, seen},
 };
 
-/// How far the timestamp published for follower reads lags behind PD's time. The lag keeps recent in-flight writes from
-/// being delayed or pushed to later timestamps.
+/// How far the timestamp published for follower reads lags behind PD's time. Without the lag, publishing it would push
+/// concurrent writes to later timestamps.
 const LAG: Duration = Duration::from_secs(1);
 /// The interval at which the timestamp for follower reads is published.
 const EVERY: Duration = Duration::from_millis(500);
@@ -124,7 +124,7 @@ impl Call<'_> {
         Ok(reply)
     }
 
-    /// Like [`Self::get_past`], for a page of a scan.
+    /// Like [`Self::get_past`], for a scan request.
     pub(super) async fn scan_past(
         &self,
         range: &KeyRange,

@@ -15,8 +15,8 @@ use crate::{Reply, mvcc::Reader};
 
 use super::{Call, read::reply};
 
-/// Maximum number of records of the lock column family that are examined. Regions beyond them are not reported as
-/// clear.
+/// Maximum number of records of the lock column family that are examined. Regions beyond them are not reported as free
+/// of old locks.
 const MAX_LOCKS_VISITED: usize = 100_000;
 
 impl Call<'_> {

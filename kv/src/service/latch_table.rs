@@ -1,4 +1,4 @@
-//! Waiting for latches: the driver of `latch.rs`.
+//! Lets commands wait asynchronously for key latches. `latch.rs` has the queueing logic.
 
 use std::{collections::BTreeMap, sync::Arc};
 

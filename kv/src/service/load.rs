@@ -1,6 +1,7 @@
 //! Bulk loads on the leader. A large run becomes one sorted file, which every replica ingests from one log entry.
 //!
-//! Loads take no latches, and their versions may lie below reads that were served. No other client uses their range yet.
+//! Loads take no latches, and their versions may lie below reads that were served. No other client uses their range
+//! yet.
 
 use bytes::Bytes;
 use proto::{
@@ -28,8 +29,8 @@ impl Call<'_> {
             return answer(Some(MvccError::corrupt(&[], "a load has no rows").into()));
         };
         self.throttle(request.run.len()).await;
-        // Register with the safe point: a late load must not restore rows that were deleted and garbage-collected
-        // since.
+        // Register the write with the GC safe point, so that a delayed load cannot restore rows that have since been
+        // deleted and garbage-collected.
         let begun = self.inner.safe_point.begin_write(ts);
         let snapshot = self.snapshot().await?;
         check_keys(&snapshot.region, [first, last])?;

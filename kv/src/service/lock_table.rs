@@ -1,4 +1,5 @@
-//! The driver of the row lock table: wakes waiters when they are granted, and reports waits to the deadlock detector.
+//! Wraps the row lock table for requests: wakes waiters whose locks are granted, and reports waits to the deadlock
+//! detector.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -39,7 +40,8 @@ struct State {
     locks: RowLocks,
     waiting: BTreeMap<(Timestamp, Bytes), WaiterHandle>,
     next: u64,
-    /// Regions whose leadership is about to move (`quiesce.rs`), with the youngest transaction that may still claim a row there.
+    /// Regions whose leadership is about to move (`quiesce.rs`), each with the youngest transaction that may still lock
+    /// a row there.
     gates: BTreeMap<RegionId, Timestamp>,
 }
 
@@ -57,19 +59,19 @@ pub(super) enum WakeReason {
     Deadlock(wire::Deadlock),
 }
 
-/// The result of a claim.
+/// The result of a row lock request.
 pub(super) enum LockAttempt {
     Held,
     Waits(LockWaiter),
     Full,
-    /// The region's leadership is about to move.
+    /// The lock is refused for now, because the region's leadership is about to move.
     Gated,
-    /// The claim conflicts with the pack that has this anchor.
+    /// The request conflicts with a `LockPack` of shared locks. The caller must wait for the lock on this key instead.
     Packed(Bytes),
 }
 
-/// A request that waits in a row's queue. Dropping it leaves the claim queued, so a repeated request keeps its position
-/// until the claim expires.
+/// A request that waits in a row's lock queue. Dropping it leaves the queue entry, so a repeated request keeps its
+/// position until the entry expires.
 pub(super) struct LockWaiter {
     rows: Arc<RowLockTable>,
     name: (Timestamp, Bytes),
@@ -105,7 +107,7 @@ impl RowLockTable {
         result
     }
 
-    /// Claims a row.
+    /// Requests the lock of a row, and queues the request if it has to wait.
     pub(super) fn claim(self: &Arc<Self>, key: &Bytes, place: LockScope, claim: LockRequest) -> LockAttempt {
         let now = self.clock.now();
         let name = (claim.owner, key.clone());
@@ -123,7 +125,7 @@ impl RowLockTable {
                     let (sender, woken) = oneshot::channel();
                     state.next += 1;
                     let id = state.next;
-                    // This replaces any earlier request for the same claim, whose caller is told to retry.
+                    // This replaces any earlier request of this transaction for the row, whose caller is told to retry.
                     state.waiting.insert(name.clone(), WaiterHandle { id, sender });
                     LockAttempt::Waits(LockWaiter { rows: self.clone(), name, id, woken })
                 }
@@ -144,8 +146,8 @@ impl RowLockTable {
         })
     }
 
-    /// Blocks claims in a region by transactions younger than all its current owners. Returns true if there are no
-    /// owners; all claims are then blocked.
+    /// Refuses new row locks in a region to transactions younger than all current lock owners, so that the locks drain.
+    /// Returns true if no owners are left; all requests are then refused.
     pub(super) fn narrow_gate(&self, region: RegionId, range: &KeyRange) -> bool {
         let mut state = self.state.lock();
         let youngest = state.locks.owners_in(range).last().copied();
@@ -187,7 +189,7 @@ impl RowLockTable {
         Some(WaitEdgeGuard(LockWaiter { rows: self.clone(), name, id, woken }))
     }
 
-    /// Releases the owner's locks and waits on `keys`.
+    /// Releases the owner's locks on `keys`, and cancels its waits for them.
     pub(super) fn release(&self, owner: Timestamp, keys: &[Bytes]) {
         if self.count.load(Ordering::SeqCst) == 0 {
             return;
@@ -205,7 +207,7 @@ impl RowLockTable {
         self.change(|state, grants| *grants = state.locks.downgrade(owner, keys, mode, number));
     }
 
-    /// See [`RowLocks::pack`]. The first key is the anchor.
+    /// Merges the owner's shared locks into one; see [`RowLocks::pack`]. The first of `keys` represents the others.
     pub(super) fn pack(&self, owner: Timestamp, keys: &[Bytes], mode: RowLockMode, granted: LockScope) -> bool {
         let now = self.clock.now();
         keys.split_first().is_some_and(|keys| self.change(|state, _| state.locks.pack(owner, keys, mode, granted, now)))
@@ -313,9 +315,9 @@ impl RowLockTable {
         self.spawn.spawn(report.boxed());
     }
 
-    /// Resolves a deadlock by ending the victim's wait. In a soft deadlock the waiter jumps the queue instead. If it
-    /// waits for a holder that is itself in `wait_behind` on that row, that holder is notified, so that it can release
-    /// the row.
+    /// Resolves a deadlock by ending the victim's wait. If the cycle is caused only by queue order, the waiter jumps
+    /// the queue instead. If it waits for a holder that is itself in `wait_behind` on that row, that holder is
+    /// notified, so that it can release the row.
     fn break_up(&self, deadlock: crate::deadlock::Deadlock) {
         let Some(wait) = deadlock.cycle.first() else { return };
         let soft = wait.soft;
@@ -333,13 +335,13 @@ impl RowLockTable {
 }
 
 impl LockWaiter {
-    /// Completes when the wait is over. Returns `None` if a later request has replaced this one, or the claim was
-    /// released.
+    /// Completes when the wait is over. Returns `None` if a later request has replaced this one, or the transaction has
+    /// released the row.
     pub(super) async fn woken(&mut self) -> Option<WakeReason> {
         (&mut self.woken).await.ok()
     }
 
-    /// Takes the row out of turn. Returns `false` if a holder conflicts with the claim.
+    /// Takes the row lock ahead of earlier waiters. Returns `false` if a current holder conflicts with the request.
     pub(super) fn jump_queue(&self) -> bool {
         let (owner, key) = &self.name;
         self.rows.change(|state, _| state.locks.jump_queue(*owner, key).is_some())
@@ -352,7 +354,7 @@ impl LockWaiter {
     }
 }
 
-/// A holder's wait for other transactions to end. Dropping this unregisters the wait.
+/// Registers a row lock holder's wait for other transactions to end, for deadlock detection, until it is dropped.
 pub(super) struct WaitEdgeGuard(LockWaiter);
 
 impl WaitEdgeGuard {

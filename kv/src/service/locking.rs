@@ -55,16 +55,18 @@ const MAX_LISTED: usize = 10_000;
 /// Maximum number of transactions in one `Await` request. A deadlock with further ones is found once some of these have
 /// ended.
 const MAX_AWAITED: usize = 1_000;
-/// How long a claimant waits in a row's queue for a prewritten lock, before the lock is reported to it.
+/// How long a request waits in a row's queue for a prewritten lock to go away, before that lock is reported to the
+/// client.
 const SOON: Duration = Duration::from_millis(50);
-/// How long the owner of a spilled lock counts as the row's holder. The claimant checks the lock's primary meanwhile.
+/// How long the owner of a spilled (stored) lock counts as the row lock's holder. The waiting client checks that
+/// transaction's status meanwhile.
 const SPILLED_STANDS_IN: Duration = Duration::from_secs(2);
 /// The longest wait of one request. The caller then repeats it.
 const SLICE: Duration = Duration::from_millis(500);
 /// The upper limit on the lock TTL that a caller requests.
 const MAX_TTL: Duration = Duration::from_secs(60);
 
-/// The result of claiming one row.
+/// The result of requesting the lock of one row.
 enum Row {
     Held,
     Skipped,
@@ -76,7 +78,7 @@ enum Row {
 /// Counts of the waits in this store's lock queues since its start.
 #[derive(Debug, Default)]
 pub struct LockWaitCounts {
-    /// Waits that ended with the lock.
+    /// The number of waits that ended with the lock being granted.
     pub granted: AtomicU64,
     /// Waits that ended because the waiter was the victim of a deadlock.
     pub deadlocks: AtomicU64,
@@ -154,14 +156,15 @@ impl Call<'_> {
         self.read_taken(request, place, &unlocked, &own).await
     }
 
-    /// Releases the request's new claims after `key`, which has a spilled lock; the client repeats the request. Those
-    /// rows may have spilled locks too, whose owner would mistake the claimant for an earlier KEY SHARE holder.
+    /// Releases the row locks that this request has just taken after `key`, which has another transaction's spilled
+    /// lock; the client repeats the request. Those rows may have spilled locks too, whose owner would mistake the
+    /// requester for an earlier KEY SHARE holder.
     fn release_behind(&self, request: &LockRowsRequest, key: &Bytes) {
         let new = request.keys.iter().filter(|later| *later > key && request.held.binary_search(later).is_err());
         self.inner.rows.release(Timestamp(request.start_ts), &Vec::from_iter(new.cloned()));
     }
 
-    /// Reads the claimed rows once they have no prewritten lock of another transaction, or reports such a lock.
+    /// Reads the rows just locked, once they have no prewritten lock of another transaction, or reports such a lock.
     async fn read_taken(
         &self,
         request: &LockRowsRequest,
@@ -193,8 +196,8 @@ impl Call<'_> {
         }
     }
 
-    /// Returns the keys on which the transaction already has a spilled lock. It needs no row lock there, and must not
-    /// queue behind its own waiters.
+    /// Returns the keys on which the transaction already has a spilled (stored) lock. It needs no row lock there, and
+    /// must not queue behind transactions that are waiting for it.
     fn spilled_rows(&self, snapshot: &RegionSnapshot, request: &LockRowsRequest) -> Result<BTreeSet<Bytes>, MvccError> {
         let mut own = BTreeSet::new();
         if request.spilled {
@@ -240,8 +243,8 @@ impl Call<'_> {
         Ok(rows)
     }
 
-    /// Waits for the transactions that took KEY SHARE on a row before the caller's spilled lock, which blocks only new
-    /// claims.
+    /// Waits for the transactions that took KEY SHARE on a row before the caller spilled its lock on it. A spilled lock
+    /// blocks only later requests.
     async fn outwait_sharers(
         &self,
         key: &Bytes,
@@ -251,7 +254,8 @@ impl Call<'_> {
         let (rows, owner) = (&self.inner.rows, Timestamp(request.start_ts));
         let row = self.take_row(key, place, request, SLICE).await?;
         let (Row::Held, Some(sharer)) = (&row, rows.blocker(key, owner, request.mode(), place)) else { return Ok(row) };
-        // The caller is a holder despite the conflict, because a waiter has yielded to its spilled lock.
+        // The caller holds the row despite the conflict, because a waiter that found its spilled lock has made it the
+        // holder.
         let who = Waiter { label: request.label.clone(), twin: Timestamp(request.twin) };
         let mut behind = match request.policy() {
             RowLockPolicy::Skip => return Ok(Row::Skipped),
@@ -267,7 +271,8 @@ impl Call<'_> {
         })
     }
 
-    /// Claims a row and waits for it. If the row is in a conflicting pack, waits for that pack's release instead.
+    /// Requests a row lock and waits for it. If the row is in a conflicting `LockPack`, waits for that pack's release
+    /// instead.
     async fn take_row(
         &self,
         key: &Bytes,
@@ -314,7 +319,7 @@ impl Call<'_> {
                 clock.sleep(super::quiesce::POLL).await;
                 return Ok(Row::Waiting);
             }
-            // As in PostgreSQL, only holders block a lock on an existing row. Claims that may lock absent keys keep
+            // As in PostgreSQL, only holders block a lock on an existing row. Requests that may lock absent keys keep
             // strict queue order.
             LockAttempt::Waits(waiting) if !request.absent && waiting.jump_queue() => return Ok(Row::Held),
             LockAttempt::Waits(waiting) => waiting,
@@ -350,8 +355,8 @@ impl Call<'_> {
         })
     }
 
-    /// Reads the newest versions of the claimed rows, after waiting for in-flight writes on them. If a row has another
-    /// transaction's prewritten lock, returns that lock instead, and yields the row to its owner.
+    /// Reads the newest versions of the rows just locked, after waiting for in-flight writes on them. If a row has
+    /// another transaction's prewritten lock, returns that lock instead, and hands the row lock to that transaction.
     async fn read_locked(
         &self,
         request: &LockRowsRequest,
@@ -372,14 +377,16 @@ impl Call<'_> {
         let rows = match read {
             Ok(Ok(rows)) => rows,
             Ok(Err((key, lock))) => {
-                // Yield while still holding the latch, so that the owner's commit comes later and wakes the claimant.
+                // Hand the row lock to the stored lock's owner under the latch, so that its commit comes later and
+                // wakes this request.
                 match (&lock.spilled, request.policy()) {
                     (Some(_), _) => {
                         self.inner.rows.yield_to(lock.start_ts, &key, owner, SPILLED_STANDS_IN);
                         self.release_behind(request, &key);
                     }
                     (None, RowLockPolicy::Wait) => self.inner.rows.yield_to(lock.start_ts, &key, owner, SOON),
-                    // Do not yield: a request that does not wait must find the row free once the lock is resolved.
+                    // Do not hand over the row lock: NOWAIT and SKIP LOCKED must find the row free once the stored lock
+                    // is resolved.
                     (None, RowLockPolicy::Refuse | RowLockPolicy::Skip) => {}
                 }
                 return Ok(Err((key, lock)));
@@ -407,8 +414,8 @@ impl Call<'_> {
         let owner = Timestamp(request.start_ts);
         match request.action() {
             RowLocksAction::Release => {
-                // The owner may have read these rows and committed at a timestamp unknown here. Order their next writer
-                // after it.
+                // The owner may have read these rows and committed at a timestamp unknown here. Count the release as a
+                // read, so that the rows' next writer commits after the owner.
                 request.keys.iter().for_each(|key| self.inner.concurrency.newest().note(key));
                 if self.inner.rows.has_packs(owner) {
                     self.inner.concurrency.newest().note_all();
@@ -499,7 +506,7 @@ fn read_rows(
     Ok(Ok(rows))
 }
 
-/// Adds when and how the row in the caller's snapshot was deleted or moved, if it was.
+/// Adds to `row` when and how the row that the caller's snapshot had under `key` was deleted or moved, if it was.
 fn with_row_end(mut row: LockedRow, reader: &Reader<'_>, key: &[u8], snapshot_ts: u64) -> Result<LockedRow, MvccError> {
     if (1..row.commit_ts).contains(&snapshot_ts)
         && let Some((ended_ts, end)) = reader.row_end(key, Timestamp(snapshot_ts))?

@@ -193,7 +193,7 @@ impl Service {
         self.inner.caches.blocks.lock().bytes()
     }
 
-    /// The range and the push-down of each column block, within `range`.
+    /// Returns the key range and the pushed-down scan spec of each cached column block within `range`.
     pub fn blocks_in(&self, range: &KeyRange) -> Vec<(KeyRange, Bytes)> {
         let blocks = self.inner.caches.blocks.lock().blocks_in(range);
         blocks.iter().filter_map(|block| Some((block.range.intersect(range)?, block.spec.clone()))).collect()
@@ -285,7 +285,7 @@ impl Inner {
         }
         let (deadline, any_replica) = (self.clock.now() + limit, header.any_replica);
         let call = Call { inner: self, target, deadline, any_replica, caller: header.into() };
-        // Box all other futures, so that this one is no larger than a point read needs.
+        // Box all futures except that of `Get`, so that this function's future is no larger than a point read needs.
         let mut reply = match body {
             Body::Get(request) => call.get(request).await,
             Body::Scan(request) => Box::pin(call.scan(request)).await,

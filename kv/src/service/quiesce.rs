@@ -12,11 +12,11 @@ use proto::{Region, RegionId};
 
 use super::{Service, lock_table::RowLockTable};
 
-/// The initial interval between checks of the lock owners, and the retry pause of a transaction at the gate.
+/// The initial interval between checks whether row locks remain, and the retry pause of a refused lock request.
 pub(super) const POLL: Duration = Duration::from_millis(2);
 /// How long to wait for the current lock owners to finish.
 const WATCH: Duration = Duration::from_millis(500);
-/// The longest time that the gate blocks new transactions before the transfer begins.
+/// The longest time for which new transactions are refused row locks before a leadership transfer begins.
 const GATE: Duration = Duration::from_millis(250);
 
 /// A guard for a region without row locks. None are granted until it is dropped.

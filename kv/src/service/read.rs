@@ -22,15 +22,15 @@ use crate::{
 
 use super::{Call, cache_fill::MISSES_OF_A_REQUEST, caches::CachedValues, check_keys};
 
-/// The default size of a page, in bytes.
+/// The default size of one scan response, in bytes.
 const DEFAULT_PAGE_BYTES: u64 = 1 << 20;
-/// The maximum size of a page, in bytes. With its framing it stays below the message size limit.
+/// The maximum size of one scan response, in bytes. Even with its encoding overhead it is below the message size limit.
 const MAX_PAGE_BYTES: u64 = 4 << 20;
 /// Maximum number of keys in a get.
 const MAX_GET_KEYS: usize = 4096;
 /// Maximum number of records of the lock column family that one request examines.
 const MAX_LOCKS_VISITED: usize = 4096;
-/// The size of the buffers that a page's rows are sliced from, so that many rows share one allocation.
+/// The size of the buffers that a scan response's rows are sliced from, so that many rows share one allocation.
 const ARENA_BYTES: usize = 64 << 10;
 
 impl Call<'_> {
@@ -153,8 +153,8 @@ impl Call<'_> {
         page.unwrap_or_else(|fault| scan_refused(fault.into()))
     }
 
-    /// Lists the current locks in a range. If the request has a safe point, first waits for in-flight writes that are
-    /// older.
+    /// Lists the current locks in a range. If the request has a GC safe point, first waits for the in-flight prewrites
+    /// of transactions that started before it.
     pub(super) async fn find_locks(&self, request: FindLocksRequest) -> Result<Reply, RegionError> {
         let range: KeyRange = request.range.unwrap_or_default().into();
         let primaries: KeyRange = request.primaries.unwrap_or_default().into();
@@ -206,8 +206,8 @@ impl Call<'_> {
         Ok(page)
     }
 
-    /// Prepares a read at `read_ts`: makes later one-round commits land above it, and waits for in-flight ones that may
-    /// not.
+    /// Prepares a read at `read_ts`: makes later 1PC and async commits choose a higher timestamp, and waits for
+    /// in-flight ones that may commit at or below it.
     pub(super) async fn announce_read(
         &self,
         read_ts: Timestamp,

@@ -36,8 +36,8 @@ pub(super) struct SafePoint {
     clock: Arc<dyn Clock>,
     refuse_below: AtomicU64,
     collect_below: AtomicU64,
-    /// The end of the lease, in nanoseconds of the monotonic clock. Until then no version visible at `refuse_below` is
-    /// deleted.
+    /// When PD's grant of the safe point expires, in nanoseconds of the monotonic clock. Until then no version visible
+    /// at `refuse_below` is deleted.
     good_until: AtomicU64,
     /// Lets concurrent callers share one request to PD.
     asking: tokio::sync::Mutex<()>,
@@ -117,7 +117,8 @@ impl SafePoint {
         }
     }
 
-    /// Registers a prewrite. Call it before checking its timestamp against the safe point.
+    /// Registers a running prewrite, so that a search for old locks waits for it. Call it before checking its timestamp
+    /// against the safe point.
     pub(super) fn begin_write(&self, start_ts: Timestamp) -> PrewriteGuard {
         *self.writing.begun.lock().entry(start_ts).or_default() += 1;
         PrewriteGuard { writing: self.writing.clone(), start_ts }

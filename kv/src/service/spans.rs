@@ -1,4 +1,4 @@
-//! Scans of spans without a push-down: from the row cache where it has the keys, otherwise from the row store.
+//! Plain scans of key ranges (no push-down): from the row cache where it has the keys, otherwise from the row store.
 //!
 //! An engine snapshot is taken only when the cache cannot answer. The read has raised `max_ts` before, so everything
 //! visible at its timestamp already has a version or a lock, and different keys may be read at different instants.
@@ -33,7 +33,7 @@ const MAX_SPANS: usize = 4096;
 /// The initial capacity of a response's buffer: a few dozen index entries.
 const FIRST_BYTES: usize = 2048;
 
-/// The pages of one request, while they are being built.
+/// The scan results of one request, one page of rows for each key range, while they are being built.
 struct Pages {
     spec: ScanSpec,
     seen: BypassedLocks,
@@ -42,7 +42,7 @@ struct Pages {
     buffer: Vec<u8>,
     /// The bytes of all keys and values read, including values omitted for `keys_only`.
     bytes: u64,
-    /// The number of rows in the current span's page.
+    /// The number of rows returned so far for the current key range.
     rows: u64,
     has_large_value: bool,
     missed_spans: usize,
@@ -96,7 +96,7 @@ impl Call<'_> {
         Ok(reply(Body::ScanSpans(self.spans_as_leader(spans, Pages::new(spec, seen, false)).await?)))
     }
 
-    /// Reads a page of a scan that has neither a push-down nor `changed_after`.
+    /// Serves a scan request that has neither a push-down nor `changed_after`.
     pub(super) async fn plain_scan(&self, range: KeyRange, request: ScanRequest) -> Result<Reply, RegionError> {
         let pages = Pages::new(spec(&request), seen(request.own, request.passed), request.keys_only);
         let ScanSpansResponse { rows, mut pages, error } = self.spans_as_leader(vec![range], pages).await?;
@@ -175,8 +175,8 @@ impl Call<'_> {
         })
     }
 
-    /// Reads a page of `rest`, and removes from `rest` what the cache has answered. Returns `None` if it needs a
-    /// snapshot to continue.
+    /// Reads one page of rows from `rest`, and shrinks `rest` by what the cache has answered. Returns `None` if it
+    /// needs an engine snapshot to continue.
     fn read_span(
         &self,
         rest: &mut KeyRange,
@@ -222,8 +222,8 @@ impl Call<'_> {
         Ok(Some(PageEnd::Done))
     }
 
-    /// Reads a gap of the cache from the row store. Returns `None` if it has removed the gap from `rest`, and the cache
-    /// can continue.
+    /// Reads the uncached start of `rest` from the row store. Returns `None` if that part was removed from `rest`, and
+    /// the scan can continue in the cache.
     fn scan_gap(
         &self,
         rest: &mut KeyRange,
@@ -245,7 +245,8 @@ impl Call<'_> {
         Ok(None)
     }
 
-    /// Reads the remainder of a page from the row store. A short page also fills the row cache.
+    /// Reads the remaining rows of the response from the row store. If they are few, also queues them for the row
+    /// cache.
     fn scan_row_store(
         &self,
         rest: &KeyRange,

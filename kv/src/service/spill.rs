@@ -1,5 +1,5 @@
-//! Handles the requests of spilled transactions: writing parts as locks, rolling them back to a savepoint, and finding
-//! them by range.
+//! Handles the requests of transactions too large for their gateway's memory: stores batches of their writes as locks
+//! (spilling), rolls those back to a savepoint, and finds them by range.
 
 use bytes::Bytes;
 use proto::{
@@ -30,7 +30,7 @@ const MAX_LOCKS: usize = 1024;
 const MAX_VISITED: usize = 16_384;
 
 impl Call<'_> {
-    /// Writes a spilled part as locks. `stage` holds the latches of `keys`.
+    /// Stores a batch of a large transaction's uncommitted writes as locks. `stage` holds the latches of `keys`.
     pub(super) async fn spill(
         &self,
         request: PrewriteRequest,

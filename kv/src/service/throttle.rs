@@ -13,7 +13,7 @@ use crate::flow_control::{FlowControl, LARGE_WRITE_BYTES};
 /// Maximum number of concurrent requests. Further ones are refused, so that they wait at the client and not in this
 /// store's memory.
 const MAX_IN_FLIGHT: usize = 10_000;
-/// The shortest delay that timers support. A shorter one accumulates in its queue, and delays a later write.
+/// The shortest delay that timers support. Shorter delays add up until they are applied to a later write.
 const LEAST_DELAY: Duration = Duration::from_millis(1);
 
 /// A store's count of running requests, and its flow control.

@@ -1,4 +1,4 @@
-//! The driver of [`crate::tickets`].
+//! Handles requests for tickets: sequence values that a leader hands out from memory. See [`crate::tickets`].
 
 use proto::{
     Timestamp,
@@ -27,8 +27,8 @@ impl Call<'_> {
                 }
                 (response.left, response.value) = (tickets.take(&key, commit_ts, tag, take), value);
             }
-            // Hand out no tickets for an absent or locked key: the lock may belong to a newer version that is already
-            // committed.
+            // Hand out no cached sequence values for an absent or locked key: the lock may belong to a newer version
+            // that is already committed.
             Ok(_) => {}
             Err(fault) => response.error = Some(fault.into()),
         }

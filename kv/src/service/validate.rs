@@ -44,7 +44,7 @@ impl Call<'_> {
                 return Err(RegionError::key_not_in_region(&span.start, &snapshot.region));
             }
         }
-        // A deletion since the transaction's start may already have been garbage-collected.
+        // Refuse a transaction below the GC safe point: a deletion that it missed may already be garbage-collected.
         if let Err(refused) = self.check_age(Timestamp(request.start_ts)).await? {
             return Ok(refuse(refused));
         }
@@ -54,14 +54,16 @@ impl Call<'_> {
         })
     }
 
-    /// Hands the notice of a reordered transaction to this node's client.
+    /// Passes the announced writes of a transaction that wants to be serialized before its commit timestamp to this
+    /// node's conflict tracker, which may refuse them.
     pub(super) fn reorder(&self, request: ReorderRequest) -> Reply {
         let accepted = self.inner.node.conflicts.get().is_some_and(|conflicts| conflicts.receive(request));
         reply(Body::Reorder(ReorderResponse { accepted }))
     }
 
     /// Runs a 1PC that commits only if the transaction's reads, all in this region, are unchanged. `stage` holds the
-    /// latches. The writes are published first, then the reads are validated at the chosen commit timestamp.
+    /// latches. The written keys are first locked in memory, then the reads are validated at the chosen commit
+    /// timestamp.
     pub(super) async fn prewrite_read(
         &self,
         request: PrewriteRequest,

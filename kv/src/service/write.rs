@@ -1,4 +1,4 @@
-//! Writes: latches, snapshot, evaluate, propose.
+//! Handles write requests: takes latches and a snapshot, computes the batch, and proposes it to Raft.
 
 use bytes::Bytes;
 use proto::{
@@ -33,7 +33,7 @@ const MAX_NEIGHBOURS: u32 = 4096;
 pub(super) struct LatchedSnapshot {
     pub(super) turn: LatchGuard,
     pub(super) snapshot: RegionSnapshot,
-    /// A prewrite's registration with the safe point.
+    /// For a prewrite: makes searches for locks below the GC safe point wait until it has finished.
     begun: Option<PrewriteGuard>,
     writes: WriteGuard,
 }
@@ -49,7 +49,8 @@ impl Call<'_> {
         if let Err(refused) = self.check_timestamp(newest).await? {
             return Ok(answer(txn::prewrite_failed(refused)));
         }
-        // Cache speculatively written rows here, because no lock request has done so.
+        // Rows that the gateway read from a follower had no lock request, which would have cached them. Cache them
+        // here.
         for write in request.mutations.iter_mut().filter(|write| write.is_speculative) {
             self.cache_rows([(&write.key, write.value.len())].into_iter());
             if self.inner.plant.has(Planted::TrustSpeculativeRead) {
@@ -97,7 +98,7 @@ impl Call<'_> {
         }
     }
 
-    /// Takes the commit's lower bound from PD on behalf of the gateway.
+    /// Takes the lower bound of the commit timestamp from PD, on behalf of the gateway.
     async fn take_floor(&self, request: &mut PrewriteRequest) -> Result<(), RegionError> {
         request.newest_reads = self.inner.concurrency.newest().told();
         if !self.inner.plant.has(Planted::SkipLeaderFloor) {
@@ -135,8 +136,8 @@ impl Call<'_> {
         Ok((Some(commit_ts), published))
     }
 
-    /// Returns the transaction whose row lock conflicts with a write. Returns zero for a guarded write that has lost
-    /// its own lock, because any transaction may have held the row since.
+    /// Returns the transaction whose row lock conflicts with a write. Returns zero if the write requires an unbroken
+    /// row lock (`guard`) but has lost it, because any transaction may have held the row since.
     pub(super) fn write_blocker(
         &self,
         write: &Mutation,
@@ -153,9 +154,9 @@ impl Call<'_> {
         !self.inner.plant.has(Planted::ForgetNewestReads) && published.was_read_since(known)
     }
 
-    /// Returns the lower bound of a commit timestamp. That is `floor`, which PD issued after this store reported
-    /// `known`, unless the newest version of one of the keys was read since. Then it is a new timestamp from PD,
-    /// because the write must follow that read and everything that ended before it.
+    /// Returns the lower bound of a commit timestamp: `floor`, unless one of the keys was read without a timestamp
+    /// since this store reported the read count `known`. In that case it is a new timestamp from PD, because the write
+    /// must follow that read and everything that ended before it. PD must have issued `floor` after that report.
     pub(super) async fn floor_above_reads(
         &self,
         published: &MemoryLockGuard,
@@ -243,7 +244,8 @@ impl Call<'_> {
         Ok(reply(Body::Resolve(ResolveResponse { resume_key, ..response })))
     }
 
-    /// Adds following locks of the same transaction to the request. They are checked again under latches.
+    /// Adds the same transaction's locks on the following keys to the request, to resolve them in one batch. They are
+    /// checked again under latches.
     async fn add_neighbours(&self, request: &mut ResolveRequest) -> Result<Result<(), MvccError>, RegionError> {
         let Some(last) = request.keys.last() else { return Ok(Ok(())) };
         let snapshot = self.snapshot().await?;
@@ -269,8 +271,8 @@ impl Call<'_> {
         if range.is_empty() {
             return Ok(reply(Body::UnsafeDeleteRange(UnsafeDeleteRangeResponse {})));
         }
-        // Latch all keys: an already evaluated commit would otherwise move values that are deleted by the time it
-        // applies.
+        // Latch all keys. A concurrent commit copies values from its locks when its batch is applied, and would find
+        // those locks deleted.
         let turn = self.within("waiting for latches", self.inner.turns.take_all()).await?;
         let snapshot = self.snapshot().await?;
         if !snapshot.region.range.covers(&range) {
@@ -333,8 +335,8 @@ impl Call<'_> {
         let LatchedSnapshot { turn, snapshot, begun, writes } = stage;
         let planted = self.inner.plant.has(Planted::FreeUnapplied);
         let then = move |applied| {
-            // Release in this order: the next latch holder must not find this write in flight, and the next row lock
-            // owner must find the latches free.
+            // Release the in-memory locks, then the latches, then the row locks: the next latch holder must not find
+            // this write in flight, and the next row lock owner must find the latches free.
             drop(published);
             drop(turn);
             // A refused write, for example after a split, is retried, so it must keep its row locks.
@@ -374,8 +376,8 @@ pub(super) fn row_lock_of(kind: MutationKind) -> RowLockMode {
     }
 }
 
-/// Checks that `keys` are sorted and distinct. A duplicate would be evaluated twice against the same snapshot, and
-/// could have its lock moved twice.
+/// Checks that `keys` are sorted and distinct. A duplicate would be evaluated twice against the same snapshot, so a
+/// commit would try to turn its lock into a version twice.
 fn check_order(keys: &[Bytes]) -> Result<(), MvccError> {
     match keys.windows(2).find(|pair| pair[0] >= pair[1]) {
         Some(pair) => Err(MvccError::corrupt(&pair[1], "the keys of a request are not sorted, or not distinct")),

@@ -25,7 +25,7 @@ pub struct Stamp {
 }
 
 impl Stamp {
-    /// The next stamp of a store after `self`, at `wall_ms` if that is later.
+    /// Returns the store's next stamp after `self`. It uses `wall_ms` if that is later, and otherwise counts up.
     pub fn next(self, wall_ms: u64, store: StoreId) -> Stamp {
         if wall_ms > self.wall_ms {
             return Stamp { wall_ms, count: 0, store };
@@ -37,7 +37,7 @@ impl Stamp {
     }
 }
 
-/// A write with its stamp.
+/// A write with its timestamp, which decides last-writer-wins conflicts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StampedWrite {
     /// When and where the write was accepted.

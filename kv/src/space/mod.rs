@@ -40,9 +40,9 @@ pub const VALUE_BYTES_MAX: usize = 1 << 20;
 pub const BATCH_KEYS_MAX: usize = 1000;
 /// Maximum bytes of keys and values in one request.
 pub const BATCH_BYTES_MAX: usize = 8 << 20;
-/// Maximum number of rows in one page, and the default limit.
+/// Maximum number of rows in one scan response, and the default limit.
 pub const PAGE_ROWS_MAX: usize = 1000;
-/// A page ends with the row that passes this many bytes.
+/// A scan response ends with the row that takes it past this many bytes.
 pub const PAGE_BYTES_ABOUT: usize = 4 << 20;
 
 /// Why an operation on a namespace did not succeed.
@@ -77,22 +77,22 @@ pub struct ScanQuery {
     pub start: Bytes,
     /// The exclusive end key; empty scans to the end.
     pub end: Bytes,
-    /// Maximum number of rows in the page, up to [`PAGE_ROWS_MAX`]; 0 means that maximum.
+    /// Maximum number of rows in the response, up to [`PAGE_ROWS_MAX`]; 0 means that maximum.
     pub limit: usize,
     /// Whether to scan from the end to the start.
     pub reverse: bool,
     /// Leave the values out.
     pub keys_only: bool,
-    /// The token of the previous page; empty for the first page.
+    /// The continuation token from the previous response of this scan; empty for the first request.
     pub token: Bytes,
 }
 
-/// A page of a scan.
+/// One page of a scan's results.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SpacePage {
     /// The keys and values in scan order. For eventual namespaces, the values are undecoded records.
     pub rows: Vec<(Bytes, Bytes)>,
-    /// The token for the next page; empty if the scan has ended.
+    /// The continuation token for the next request; empty if the scan has ended.
     pub token: Bytes,
 }
 
@@ -297,7 +297,7 @@ impl Namespaces {
         Ok(Ok(()))
     }
 
-    /// Returns a page of a scan. All pages of one scan read the same snapshot.
+    /// Returns one page of a scan's results. All pages of one scan read the same snapshot.
     pub async fn scan(&self, namespace: &Namespace, query: &ScanQuery) -> Result<SpacePage> {
         let mut page = self.scan_stored(namespace, query).await?;
         if !query.keys_only {
@@ -369,7 +369,8 @@ impl Namespaces {
         Ok((range, token.read_ts))
     }
 
-    /// Merges stamped writes into an eventual namespace. A write that is older than the stored one has no effect.
+    /// Merges timestamped writes into an eventually consistent namespace. A write older than the stored one has no
+    /// effect.
     pub async fn merge(&self, keyspace: u32, writes: &[(Bytes, StampedWrite)]) -> Result<()> {
         let mut retry = self.client.retry();
         loop {

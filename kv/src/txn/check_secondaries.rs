@@ -9,9 +9,9 @@ use crate::mvcc::{MvccError, Reader};
 
 use super::keep_out;
 
-/// Evaluates a check. A key with neither lock nor version gets a rollback record, so that the transaction can never
-/// commit. A plain two-phase lock shows that the transaction has fallen back to two-phase commit, so only its primary
-/// decides.
+/// Checks whether an async commit has locked all of the given keys. A key with neither lock nor version gets a rollback
+/// record, so that the transaction can never commit. A plain two-phase lock shows that the transaction has fallen back
+/// to two-phase commit, so only its primary decides.
 pub fn check_secondaries(
     reader: &Reader<'_>,
     request: &CheckSecondariesRequest,

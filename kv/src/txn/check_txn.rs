@@ -12,8 +12,8 @@ use crate::mvcc::{Lock, MvccError, Reader};
 
 use super::{keep_out, key_error};
 
-/// Evaluates a check. A transaction whose TTL has expired at `current_ts` is rolled back, unless it is an async commit.
-/// That may already be committed, so the caller has to check its secondaries.
+/// Determines a transaction's status from its primary key. Rolls it back if its TTL has expired at `current_ts`, unless
+/// it is an async commit. That may already be committed, so the caller has to check its secondaries.
 pub fn check_txn(reader: &Reader<'_>, request: &CheckTxnRequest) -> Result<(Batch, CheckTxnResponse), MvccError> {
     let (start_ts, now) = (Timestamp(request.start_ts), Timestamp(request.current_ts));
     let primary = &request.primary;

@@ -9,7 +9,8 @@ use crate::mvcc::{MvccError, Reader};
 
 use super::{commit_lock, key_error};
 
-/// Evaluates a commit. Keys that are already committed, by any client, count as a success.
+/// Returns the batch that turns the transaction's locks into versions. Keys that are already committed, by any client,
+/// count as a success.
 pub fn commit(reader: &Reader<'_>, request: &CommitRequest) -> Result<(Batch, CommitResponse), MvccError> {
     let (start_ts, commit_ts) = (Timestamp(request.start_ts), Timestamp(request.commit_ts));
     let mut batch = Batch::default();

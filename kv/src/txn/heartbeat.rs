@@ -9,7 +9,7 @@ use crate::mvcc::{Lock, MvccError, Reader};
 
 use super::key_error;
 
-/// Evaluates a heartbeat. A TTL never gets shorter.
+/// Returns the batch that extends the primary lock's TTL. A TTL never gets shorter.
 pub fn heartbeat(
     reader: &Reader<'_>,
     request: &HeartbeatTxnRequest,

@@ -1,6 +1,7 @@
 //! Load: the rows of a sorted run become versions, all at one timestamp. PURE.
 //!
-//! No other client writes in the run's range, so there is no write conflict. A repeated load writes the same versions again.
+//! No other client writes in the run's range, so there is no write conflict. A repeated load writes the same versions
+//! again.
 
 use bytes::Bytes;
 use proto::{
@@ -26,7 +27,7 @@ pub fn check_distinct(reader: &Reader<'_>, run: &SortedRun, ts: Timestamp) -> Re
     Ok(taken.map(|key| key_error(Kind::AlreadyExists(AlreadyExists { key }))))
 }
 
-/// Hands the engine's records of a run to `put`, in key order.
+/// Passes each row of `run` to `put` as an engine key and a version record at `ts`, in key order.
 pub fn records<E>(run: &SortedRun, ts: Timestamp, mut put: impl FnMut(&[u8], &[u8]) -> Result<(), E>) -> Result<(), E> {
     let (mut versioned, mut record) = (Vec::new(), version::record(WriteKind::Put, ts, &[]).to_vec());
     run.rows().try_for_each(|(key, value)| {
@@ -37,7 +38,7 @@ pub fn records<E>(run: &SortedRun, ts: Timestamp, mut put: impl FnMut(&[u8], &[u
     })
 }
 
-/// Returns a run's records as a batch of puts, for a run that is too small for a file.
+/// Returns the rows of `run` as a batch of puts, for a bulk load that is too small to be ingested as an SST file.
 pub fn puts(run: &SortedRun, ts: Timestamp) -> Batch {
     let mut batch = Batch::default();
     let Ok(()) = records::<std::convert::Infallible>(run, ts, |key, record| {

@@ -58,10 +58,11 @@ fn key_error(kind: Kind) -> wire::KeyError {
     wire::KeyError { kind: Some(kind) }
 }
 
-/// A batch with at least this many keys is large: the lookups for moving its values would delay the store's loop.
+/// From this many keys on, a commit batch counts as large: reading each value from its lock while the batch is applied
+/// would delay the store's loop.
 const LARGE_BATCH_KEYS: usize = 64;
-/// A large batch carries values of up to this many bytes again instead of moving them. That costs each replica less
-/// than a lookup.
+/// A large commit batch includes values of up to this many bytes, instead of having each replica copy them from the
+/// locks. That is cheaper than the lookups.
 const SHORT_VALUE_BYTES: usize = 512;
 
 /// Adds the operations that turn a lock into a version. `keys` is the number of keys in the batch.

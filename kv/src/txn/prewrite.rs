@@ -50,8 +50,8 @@ pub(super) enum PrewriteConflict {
 /// Returns the transaction whose row lock conflicts with a mutation, if any.
 pub type RowBlocker<'a> = &'a dyn Fn(&Mutation) -> Option<Timestamp>;
 
-/// Evaluates a prewrite. Returns the commit timestamp if the transaction is already committed, because an earlier
-/// attempt succeeded and its response was lost.
+/// Checks a prewrite for conflicts, and returns its batch and response. The response has the commit timestamp if an
+/// earlier attempt, whose response was lost, has already committed the transaction.
 pub fn prewrite(
     reader: &Reader<'_>,
     request: &PrewriteRequest,
@@ -127,7 +127,7 @@ pub fn prewrite_failed(error: KeyError) -> PrewriteResponse {
     PrewriteResponse { errors: vec![error], ..Default::default() }
 }
 
-/// Returns the obstacle to a mutation, if there is one. `lock` is the lock on its key.
+/// Returns the reason why a mutation cannot be prewritten, if there is one. `lock` is the existing lock on its key.
 pub(super) fn obstacle(
     reader: &Reader<'_>,
     request: &PrewriteRequest,
@@ -168,7 +168,7 @@ pub(super) fn obstacle(
         let conflict = WriteConflict { key: key.clone(), start_ts: start_ts.0, conflict_start_ts, conflict_commit_ts };
         Ok(Some(PrewriteConflict::Error(Kind::Conflict(conflict))))
     };
-    // The follower may have returned a row whose deletion the leader has already garbage-collected.
+    // A speculative write is based on a follower's row, which the leader may have deleted and garbage-collected since.
     if mutation.is_speculative && newest.is_none_or(|newest| newest.commit_ts.0 < mutation.seen_ts) {
         return conflict((Timestamp::ZERO, Timestamp::ZERO));
     }

@@ -9,7 +9,8 @@ use crate::mvcc::{MvccError, Reader};
 
 use super::{commit_lock, roll_back_lock};
 
-/// Evaluates a resolve. Keys without a lock of the transaction are skipped: another client has already resolved them.
+/// Returns the batch that commits or rolls back a finished transaction's locks. Keys without such a lock are skipped:
+/// another client has already resolved them.
 pub fn resolve(reader: &Reader<'_>, request: &ResolveRequest) -> Result<(Batch, ResolveResponse), MvccError> {
     let (start_ts, commit_ts) = (Timestamp(request.start_ts), Timestamp(request.commit_ts));
     let mut batch = Batch::default();

@@ -9,7 +9,8 @@ use crate::mvcc::{MvccError, Reader};
 
 use super::{keep_out, roll_back_lock};
 
-/// Evaluates a rollback. If one of the keys is committed, changes nothing and returns the commit timestamp.
+/// Returns the batch that rolls back the keys. If one of them is committed, changes nothing and returns the commit
+/// timestamp.
 pub fn rollback(reader: &Reader<'_>, request: &RollbackRequest) -> Result<(Batch, RollbackResponse), MvccError> {
     let start_ts = Timestamp(request.start_ts);
     let mut batch = Batch::default();

@@ -31,7 +31,8 @@ use super::{
     prewrite_failed,
 };
 
-/// Evaluates a spill.
+/// Returns the batch that stores some of a large transaction's uncommitted writes as locks, after checking for
+/// conflicts.
 pub fn spill(
     reader: &Reader<'_>,
     request: &PrewriteRequest,
@@ -68,7 +69,8 @@ pub fn spill(
     Ok((batch, PrewriteResponse::default()))
 }
 
-/// Evaluates a rollback to a savepoint: undoes the spilled writes of `keys` above the generation `request.keep`.
+/// Returns the batch for a rollback to a savepoint. It undoes the spilled writes of `keys` after generation
+/// `request.keep`.
 pub fn drop_generations(
     reader: &Reader<'_>,
     request: &DropGenerationsRequest,
@@ -132,7 +134,8 @@ fn over(
             return Ok(OwnLockAction::Refused(Kind::AlreadyExists(AlreadyExists { key: key.clone() })));
         }
     }
-    // Retain the first row end: a later one concerns a row that the transaction itself has inserted.
+    // Retain the first deletion or move of the key's row: a later one concerns a row that this transaction has
+    // inserted.
     let deleted = (own.kind == WriteKind::Delete)
         .then(|| Box::new(RowEnd { generation: spilled.generation, ..RowEnd::default() }));
     let row_end = own.row_end.clone().or(deleted).or_else(|| mutation.row_end.clone());

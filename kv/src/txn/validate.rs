@@ -33,7 +33,7 @@ pub enum Validity {
     Refused(KeyError),
 }
 
-/// Evaluates a validation request.
+/// Checks whether a serializable transaction's reads are unchanged, or with `find_first` finds their earliest change.
 pub fn validate(reader: &Reader<'_>, request: &ValidateRequest) -> Result<ValidateResponse, MvccError> {
     let spans: Vec<KeyRange> = request.spans.iter().cloned().map(KeyRange::from).collect();
     if request.find_first {

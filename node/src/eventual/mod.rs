@@ -1,4 +1,5 @@
-//! Eventual namespaces on this node: writes are accepted locally, and merged into the regions in the background.
+//! Eventually consistent namespaces: this node accepts writes locally, and merges them into the regions in the
+//! background.
 //!
 //! ```text
 //!   write ──▶ stamp ──▶ queue, synced here ──▶ answer            get ──▶ the later of: queue, this store's replica
@@ -35,7 +36,7 @@ use queue::{Queue, QueueFull};
 /// The pause between attempts to merge writes into unreachable regions.
 const AGAIN_AFTER: Duration = Duration::from_millis(200);
 
-/// This node's durable queue of eventual writes, and the reads and writes that use it.
+/// This node's durable queue of writes to eventually consistent namespaces, and the reads and writes that use it.
 pub struct EventualWriter {
     engine: Arc<dyn Engine>,
     store: StoreHandle,
@@ -77,7 +78,8 @@ impl EventualWriter {
     /// Accepts `changes`. They are durable on this node when the call returns.
     pub fn write(&self, namespace: &Namespace, changes: &[Change]) -> Result<(), SpaceError> {
         space::check_changes(changes)?;
-        // Sync while holding the lock, so that readers see only durable writes, and records are written in stamp order.
+        // Sync while holding the lock, so that readers see only durable writes, and records are written in timestamp
+        // order.
         let mut queue = self.queue.lock();
         let stamped = queue.stamp(namespace.keyspace, changes, self.clock.wall_ms(), self.store.store());
         let full =
@@ -128,7 +130,7 @@ impl EventualWriter {
         }
     }
 
-    /// Returns a page of a scan. It has only the writes that have reached the regions.
+    /// Returns one page of a scan's results. Writes that are still in this node's queue are not included.
     pub async fn scan(&self, namespace: &Namespace, query: &space::ScanQuery) -> Result<space::SpacePage, SpaceError> {
         // Always read the values, because deletions are stored in them.
         let records = space::ScanQuery { keys_only: false, ..query.clone() };

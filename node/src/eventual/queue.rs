@@ -1,4 +1,4 @@
-//! The durable queue of accepted eventual writes: its in-memory state and its record format. PURE.
+//! The durable queue of writes to eventually consistent namespaces: its in-memory state and its record format. PURE.
 //!
 //! ```text
 //! 'N' 'q' ‖ number u64   1u8 ‖ keyspace u32 ‖ length of key u32 ‖ key ‖ stamped write (see `kv::space::lww`)
@@ -19,9 +19,9 @@ const NUMBERED: [u8; 2] = *b"Nq";
 pub const QUEUE_BYTES_MAX: usize = 64 << 20;
 /// Approximate memory overhead of an entry, in addition to its key and value.
 const ENTRY_BYTES: usize = 128;
-/// Maximum number of keys merged into the regions in one batch.
+/// Maximum number of queued keys that are written to the regions in one transaction.
 const CARRIED_KEYS: usize = 256;
-/// Maximum bytes merged into the regions in one batch.
+/// Maximum bytes of queued writes that are written to the regions in one transaction.
 const CARRIED_BYTES: usize = 4 << 20;
 
 /// A namespace's keyspace id, and a key in it.
@@ -40,7 +40,7 @@ pub fn record_keys() -> (Bytes, Bytes) {
     (Bytes::from_static(&NUMBERED), Bytes::from_static(b"Nr"))
 }
 
-/// Key of the last stamp's record.
+/// Returns the key under which the last issued write timestamp (`Stamp`) is stored.
 pub fn stamp_key() -> Bytes {
     Bytes::from_static(b"Nt")
 }
@@ -86,7 +86,7 @@ pub struct Queue {
     last: Stamp,
 }
 
-/// A batch of queued writes that is being merged into the regions.
+/// A batch of queued writes that is being written to the replicated regions.
 #[derive(Debug, Default)]
 pub struct FlushBatch {
     /// The keyspace id of the writes' namespace.
@@ -116,7 +116,7 @@ impl Queue {
         Ok(())
     }
 
-    /// Loads the record of the last stamp at startup.
+    /// Loads the last issued write timestamp at startup, so that timestamps keep growing across restarts.
     pub fn found_stamp(&mut self, record: Bytes) -> Result<(), String> {
         let stamp = StampedWrite::decode(record).ok_or("the last stamp of eventual writes does not decode")?.stamp;
         self.last = self.last.max(stamp);
@@ -136,8 +136,8 @@ impl Queue {
         }
     }
 
-    /// Stamps changes of a namespace. The caller makes the returned records durable, then passes them to
-    /// [`Queue::accept`].
+    /// Assigns write timestamps to changes of a namespace. The caller makes the returned records durable, then passes
+    /// them to [`Queue::accept`].
     pub fn stamp(
         &mut self,
         keyspace: u32,
@@ -199,8 +199,8 @@ impl Queue {
         Some(carried)
     }
 
-    /// Removes a batch that has reached the regions. Returns the keys of the records to delete, and the last stamp's
-    /// record, which must be written before they are deleted.
+    /// Removes a batch that has reached the regions. Returns the keys of its records, to be deleted, and the record of
+    /// the last issued timestamp, which must be written first.
     pub fn arrived(&mut self, carried: FlushBatch) -> (Vec<Bytes>, Bytes) {
         for (key, write) in carried.writes {
             let place = (carried.keyspace, key);
@@ -215,7 +215,7 @@ impl Queue {
     }
 }
 
-/// A stamped write whose record is not durable yet.
+/// A write that has its timestamp, but whose queue record is not durable yet.
 #[derive(Debug)]
 pub struct AcceptedWrite {
     /// Key and value of its record.
@@ -250,7 +250,7 @@ mod tests {
         let mut queue = Queue::default();
         write(&mut queue, "a", "1", 10);
         write(&mut queue, "b", "1", 10);
-        // The clock goes backwards, but stamps must not.
+        // The wall clock goes backwards, but the writes' timestamps must not.
         write(&mut queue, "a", "2", 5);
         assert_eq!(value(&queue, "a"), Some(b("2")));
         let carried = queue.some().unwrap();

@@ -33,40 +33,40 @@ use record::{Founder, Proposal};
 /// The results of one round of probes: each address, with its answer or the reason for the failure.
 pub type Answers = Vec<(String, Result<ProbeResponse, String>)>;
 
-/// The action that follows a round of probes.
+/// The next action of a node that is bootstrapping a cluster, after a round of probing the other nodes.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
     /// Probe again after a pause. The text tells the user what is missing.
     Wait(String),
-    /// Sync this record to disk, call [`FoundingState::synced`], and start the next round at once.
+    /// Sync this founding record to disk, call [`FoundingState::synced`], and probe again at once.
     Sync(FoundingRecord),
-    /// Send the held record to these addresses, then probe again. The text tells the user what is missing.
+    /// Send this node's founding record to these addresses, then probe again. The text tells the user what is missing.
     Hand(Vec<String>, String),
-    /// Founding is done: mark the store as started and run.
+    /// The cluster is bootstrapped: mark the store as started and run.
     Start(StoreId),
-    /// This data directory is not a founder's. Register it with the cluster's PD as a new store.
+    /// This data directory is not one of the cluster's initial members. Register it with PD as a new store.
     Join(FoundingRecord),
     /// The founding cannot continue without an administrator, for this reason.
     Fail(String),
 }
 
-/// The founding state machine of one node.
+/// One node's state machine for bootstrapping (founding) a cluster.
 #[derive(Clone, Debug)]
 pub struct FoundingState {
     me: Founder,
     /// The addresses of `--join`, sorted and deduplicated. All founders must have the same list.
     founders: Vec<String>,
-    /// The cluster id to use if this node composes the record.
+    /// The cluster id and settings to use if this node is the one that creates the founding record.
     proposal: Proposal,
     held: Option<FoundingRecord>,
     started: bool,
-    /// Set once another founder has probed with a conflicting list or UUID. It is remembered, because that founder may
-    /// have exited since.
+    /// The error from another founder's probe that had a conflicting `--join` list or UUID. It is remembered, because
+    /// that founder may have exited since.
     conflict: Option<String>,
 }
 
 impl FoundingState {
-    /// Creates the state machine from the node's durable state: the record that it holds, and whether its store has
+    /// Creates the state machine from the node's durable state: its founding record, if any, and whether its store has
     /// started.
     pub fn new(me: Founder, join: &[String], proposal: Proposal, held: Option<FoundingRecord>, started: bool) -> Self {
         let mut founders = join.to_vec();
@@ -75,7 +75,7 @@ impl FoundingState {
         FoundingState { me, founders, proposal, held, started, conflict: None }
     }
 
-    /// The addresses to ask in a round.
+    /// Returns the addresses of the other nodes to probe.
     pub fn targets(&self) -> Vec<String> {
         let all: Vec<_> = match &self.held {
             Some(record) if !self.started => record.founders.iter().map(|f| f.address.clone()).collect(),
@@ -113,8 +113,8 @@ impl FoundingState {
         } else {
             String::new()
         };
-        // A conflict between founders stops both, whichever probed first. A node outside the list only gets the
-        // refusal.
+        // A conflict between two nodes of the `--join` list stops both, whichever probed first. A node outside the list
+        // only gets the refusal.
         if !refusal.is_empty() && self.founders.contains(&asked.address) {
             self.conflict = Some(refusal.clone());
         }
@@ -129,8 +129,8 @@ impl FoundingState {
         }
     }
 
-    /// Checks a record that another founder has sent. `Ok(true)`: sync it, then call [`FoundingState::synced`].
-    /// `Ok(false)`: this node already holds it.
+    /// Checks a founding record that another founder has sent. On `Ok(true)`, the caller must sync it and call
+    /// [`FoundingState::synced`]. `Ok(false)` means that this node already holds it.
     pub fn accept(&self, record: &FoundingRecord) -> Result<bool, String> {
         let me = &self.me.address;
         if let Some(held) = &self.held {
@@ -164,11 +164,11 @@ impl FoundingState {
         self.started = true;
     }
 
-    /// Takes the other nodes' answers of one round, and returns the next step.
+    /// Takes the other nodes' answers to one round of probes, and returns the next step.
     pub fn round(&self, answers: &Answers) -> Step {
         for (address, answer) in answers {
             match answer {
-                // Refusals no longer matter to a node that already holds a record.
+                // Refused probes no longer matter to a node that already holds a founding record.
                 Ok(a) if !a.refusal.is_empty() && self.held.is_none() => {
                     return Step::Fail(format!("{address} refuses: {}", a.refusal));
                 }
@@ -237,7 +237,7 @@ impl FoundingState {
         Step::Sync(record::compose(proposal, &self.all_empty(answers)))
     }
 
-    /// All founders with the UUIDs of this round, in order of address.
+    /// Returns all founders with the UUIDs that they have just reported, in order of address.
     fn all_empty(&self, answers: &Answers) -> Vec<Founder> {
         let uuid_at = |address: &String| match answers.iter().find(|(a, _)| a == address) {
             Some((_, Ok(answer))) => answer.uuid.clone(),
@@ -267,8 +267,8 @@ impl FoundingState {
                     }
                     None => to_hand.push(founder.address.clone()),
                 },
-                // Another data directory answers at this address, so the founder's is gone, with any record that it
-                // held.
+                // Another data directory answers at this address. The founder's own is lost, with any founding record
+                // in it, so do not wait for it.
                 Some(Ok(_)) => {}
                 Some(Err(reason)) => waiting.push(format!("{} ({reason})", founder.address)),
                 None => waiting.push(founder.address.clone()),

@@ -10,10 +10,10 @@ use proto::{
 pub const RECORD_FORMAT: u32 = 1;
 /// The number of replicas of each initial region, if there are that many founders.
 pub const REPLICAS: usize = 3;
-/// Maximum number of user regions at founding. More are created by splits.
+/// Maximum number of user regions in a new cluster. More are created by splits.
 pub const MAX_USER_REGIONS: u32 = 10_000;
 
-/// One founder, as the record names it.
+/// A founder: one of the initial members of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Founder {
     /// The address as it appears in every founder's `--join`.
@@ -22,7 +22,7 @@ pub struct Founder {
     pub uuid: Bytes,
 }
 
-/// The cluster that a node would found, if it is the one that composes the record.
+/// The settings of the new cluster, used if this node is the one that creates the founding record.
 #[derive(Clone, Copy, Debug)]
 pub struct Proposal {
     /// The cluster's id: random, and not 0.
@@ -78,12 +78,12 @@ fn ranges(user_regions: u32) -> Vec<KeyRange> {
     std::iter::once(pd.clone()).chain(user).collect()
 }
 
-/// The store id a record gives to the directory with this UUID.
+/// Returns the store id that the founding record assigns to the data directory with this UUID.
 pub fn store_of(record: &FoundingRecord, uuid: &[u8]) -> Option<StoreId> {
     record.founders.iter().find(|f| f.uuid == uuid).map(|f| StoreId(f.id))
 }
 
-/// Returns a record's regions. Fails if the record is invalid, or has a format that this version does not know.
+/// Returns the initial regions of a founding record. Fails if the record is invalid, or has an unknown format.
 pub fn regions(record: &FoundingRecord) -> Result<Vec<Region>, String> {
     if record.format != RECORD_FORMAT {
         return Err(format!("founding record of format {}, this program knows {RECORD_FORMAT}", record.format));

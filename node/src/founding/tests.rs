@@ -50,7 +50,7 @@ impl World {
         &mut self.hosts.get_mut(of).expect("a known node").founding
     }
 
-    /// Performs a step as the real driver does.
+    /// Performs a founding step as `Membership` does in production.
     fn follow(&mut self, of: &str, step: &Step) -> Vec<String> {
         match step {
             Step::Sync(record) => self.me(of).synced(record.clone()),
@@ -123,7 +123,7 @@ impl Runner for World {
                 let answers = self.answers(&at);
                 self.hosts[&at].founding.stray(&answers).unwrap_or("at home".into())
             }
-            // Delivers a delayed record that was composed long ago.
+            // Delivers a delayed founding record that was created long ago.
             "late" => {
                 let cluster = u64::from_str_radix(args.take_key("cluster").ok_or("cluster=")?, 16)?;
                 let uuids = args.take_key("uuids").ok_or("uuids=")?.split(',');
@@ -147,7 +147,7 @@ enum Event {
     Toggle(usize),
     /// A node's directory is lost.
     Wipe(usize),
-    /// A record somebody composed earlier arrives at a node.
+    /// A founding record that some node created earlier arrives late at a node.
     Late(usize, usize),
 }
 

@@ -10,8 +10,8 @@ use crate::pd::role::{PdRole, now};
 
 /// The interval between checks for a new safe point.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The timeout of one search for locks below a safe point, which then starts again. A transaction may keep its lock, or
-/// PD may have moved. Ten thousand regions take a few minutes.
+/// The timeout of one search for locks below a GC safe point. Ten thousand regions take a few minutes. The search then
+/// starts again, because a live transaction may be blocking it, or PD may have moved.
 const PATIENCE: Duration = Duration::from_secs(20 * 60);
 
 /// The task that advances the safe point while this node is PD.

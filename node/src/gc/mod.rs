@@ -38,10 +38,10 @@ use raftstore::{
 
 /// The interval between checks for regions to sweep.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The limits of a page, which takes a few milliseconds to read. Its deletions are one entry of the log.
+/// The limits of one step of a GC sweep, which takes a few milliseconds to read. Its deletions are one Raft log entry.
 const PAGE: PageLimit = PageLimit { records: 4_096, goes: 1_024 };
 
-/// The state of a region at its last sweep by this store.
+/// The state of a region when this store last scanned it for garbage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct SweepRecord {
     version: u64,
@@ -115,7 +115,7 @@ impl OldVersions {
         self.service.safe_point_granted(asked, grant);
     }
 
-    /// Sweeps until the node stops.
+    /// Deletes obsolete versions in the regions that this store leads, until the node stops.
     pub async fn run(self: Arc<Self>) {
         // The store's change counter and the safe point at the last pass that left nothing to do.
         let mut done = None;
@@ -217,7 +217,8 @@ impl OldVersions {
         let (mut from, mut proposals) = (start.clone(), 0);
         loop {
             let Page { goes, resume } = job.batch(async { page(&*self.engine.snapshot(), &from) }).await?;
-            // Propose a whole page at once. The planted bug needs one proposal for each record to become visible.
+            // Propose all deletions of a step at once. Only the planted bug needs one proposal per record, to be
+            // observable.
             let part = if self.plant.has(Planted::GcMarkerFirst) { 1 } else { goes.len().max(1) };
             for part in goes.chunks(part) {
                 job.batch(self.propose(target, part)).await?;

@@ -43,7 +43,7 @@ const ATTEMPT: Duration = Duration::from_secs(2);
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 /// The longest pause between attempts. Short compared with an election, so that a new PD is found soon.
 const MAX_PAUSE: Duration = Duration::from_millis(160);
-/// The deadline of a report of row lock waits, which would soon be out of date.
+/// The deadline for reporting row lock waits to PD. It is short, because a report is soon out of date.
 const REPORT_DEADLINE: Duration = Duration::from_millis(500);
 /// How long one request asks PD to wait for the gateways to acknowledge a catalog version.
 const PUBLISH_WAIT_MS: u64 = 5_000;
@@ -52,7 +52,7 @@ const PUBLISH_DEADLINE: Duration = Duration::from_secs(60);
 
 /// The number of extra timestamps that each request to a remote PD fetches, beyond those that callers wait for.
 const SPARE_TIMESTAMPS: u32 = 32;
-/// How long a spare timestamp stays usable after it was requested: far less than any retention of old versions.
+/// How long a prefetched timestamp stays usable after it was requested: far less than any retention of old versions.
 const SPARE_LIFETIME: Duration = Duration::from_millis(50);
 
 /// The network, clock and task spawner of a [`PdClient`].
@@ -81,18 +81,18 @@ struct Inner {
     local: RwLock<Option<(StoreId, Arc<PdRole>)>>,
     /// The boot id of this process.
     boot_id: AtomicU64,
-    /// Whether all requests of this store's earlier processes are fenced off.
+    /// Whether all stores have confirmed that they reject requests from this node's earlier processes.
     outlived: AtomicBool,
     target: Mutex<Target>,
     timestamps: Mutex<Queue>,
-    /// Wakes pending calls, in order, when this node sees a new leader of region 1.
+    /// Wakes pending calls, in order, when this node sees a new leader of region 1, and so a new PD.
     moved: Notify,
 }
 
 /// The state of the search for PD.
 #[derive(Default)]
 struct Target {
-    /// Stores with a peer of region 1.
+    /// The stores that may run PD: those with a peer of region 1.
     candidates: Vec<StoreId>,
     /// The store that answered last, or that a leader hint has named.
     leader: Option<StoreId>,
@@ -153,8 +153,8 @@ impl PdClient {
         }));
     }
 
-    /// Records that all requests of this store's earlier processes are fenced off. Every later lease request tells PD
-    /// so.
+    /// Records that all stores reject requests from this node's earlier processes. Every later catalog lease request
+    /// tells PD so, which lets it end their leases early.
     pub fn has_outlived(&self) {
         self.inner.outlived.store(true, Ordering::Relaxed);
     }
@@ -167,7 +167,7 @@ impl PdClient {
         old != target.candidates
     }
 
-    /// The store to ask now.
+    /// Returns the store to try next as PD: the last known one, or else the next peer of region 1.
     fn pick(&self) -> Option<StoreId> {
         let mut target = self.inner.target.lock();
         if target.leader.is_some() {
@@ -358,7 +358,7 @@ impl PdClient {
         }
     }
 
-    /// Cancels an operator.
+    /// Cancels an operator: a change to a region that PD is executing.
     pub async fn cancel_operator(&self, id: u64) -> Result<CancelOperatorResponse, PdError> {
         match self.call(Body::CancelOperator(CancelOperatorRequest { id }), self.deadline()).await? {
             Out::CancelOperator(ended) => Ok(ended),
@@ -414,7 +414,7 @@ impl PdClient {
                 (waiting.len() as u32 + SPARE_TIMESTAMPS, SPARE_TIMESTAMPS, self.inner.drivers.clock.now());
             let answer = match self.call(Body::Timestamp(TimestampRequest { count, spare }), self.deadline()).await {
                 Ok(Out::Timestamp(t)) if t.count == count && t.last >= u64::from(count) => {
-                    // The callers get the newest timestamps, and the oldest become spares.
+                    // The callers get the newest timestamps. The oldest are kept for `spare_timestamp`.
                     let (first, spare) = (t.last - u64::from(count) + 1, u64::from(spare));
                     self.inner.timestamps.lock().spare = (first..first + spare, asked);
                     Ok(first + spare - 1)

@@ -45,7 +45,7 @@ const BEAT: Duration = Duration::from_secs(1);
 const FULL: Duration = Duration::from_secs(30);
 /// The pause after a failed heartbeat.
 const RETRY: Duration = Duration::from_millis(100);
-/// How long PD may hold a long poll for steps before it answers.
+/// How long PD may hold a long poll for operator steps before it answers.
 const LISTEN: Duration = Duration::from_secs(2);
 
 /// The size and free space of the store's disk.
@@ -57,20 +57,20 @@ pub struct DiskSpace {
     pub available_bytes: u64,
 }
 
-/// The state of a led region as it was reported to PD.
+/// The state of a region that this store leads, as it was last reported to PD.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct ReportedRegion {
     epoch: Epoch,
     term: Term,
     applied: LogIndex,
-    /// The peers that have caught up. PD waits for a learner to appear here.
+    /// The peers that have caught up with the log. PD waits for a learner to appear here before it promotes it.
     following: Vec<PeerId>,
-    /// Whether the region's affinity has changed since the report.
+    /// Whether the region's affinity (the gateway that uses it most) has changed since the report.
     is_outdated: bool,
 }
 
 impl ReportedRegion {
-    /// Returns the fields whose change is reported at once.
+    /// Returns the fields whose change triggers an immediate heartbeat to PD.
     fn matters(&self) -> (Epoch, Term, &[PeerId], bool) {
         (self.epoch, self.term, &self.following, self.is_outdated)
     }
@@ -112,7 +112,7 @@ struct Reporter {
     /// The store's change counter at which everything was last reported.
     settled: Option<u64>,
     leaders: usize,
-    /// The led regions as last reported to the PD of `pd_term`.
+    /// The regions that this store leads, as last reported to the PD leader of `pd_term`.
     reported: BTreeMap<RegionId, ReportedRegion>,
     pd_term: u64,
     last: Option<Instant>,
@@ -146,7 +146,7 @@ fn told(replica: &ReplicaStatus) -> ReportedRegion {
 }
 
 impl Reporter {
-    /// Makes a region due for a report, although its replica's status is unchanged.
+    /// Includes a region in the next heartbeat to PD, even if its replica's status is unchanged.
     fn outdate(&mut self, region: RegionId) {
         if let Some(told) = self.reported.get_mut(&region) {
             (told.is_outdated, self.settled) = (true, None);
@@ -277,7 +277,7 @@ impl Heartbeat {
                     continue;
                 }
             }
-            // Wake early if PD has changed or a step has ended.
+            // Wake early if PD's leader has changed or an operator step has finished.
             let news = select(Box::pin(region_one.changed()), Box::pin(ended.changed()));
             let pause = if soon > 0 { SOON } else { POLL };
             soon = match select(news, self.clock.sleep(pause)).await {
@@ -287,7 +287,7 @@ impl Heartbeat {
         }
     }
 
-    /// Waits for steps until the node stops.
+    /// Long-polls PD for operator steps and starts them, until the node stops.
     pub async fn listen(self: Arc<Self>) {
         loop {
             let request = HeartbeatRequest {
@@ -355,8 +355,8 @@ impl Heartbeat {
         }
     }
 
-    /// Stops the node because PD reports that its store was removed. Its data, if any, exists elsewhere, and the store
-    /// id is never used again.
+    /// Returns the error message for a node that must stop because PD reports its store as removed. Its data, if any,
+    /// exists elsewhere, and the store id is never used again.
     fn removal_reason(&self) -> String {
         format!(
             "store {} was removed from the cluster: this node ends. With an empty data directory it joins as a new store",

@@ -26,17 +26,18 @@ use tokio::sync::watch;
 use super::region_one::RegionOne;
 use crate::load::LoadMeter;
 
-/// The interval at which PD checks its timestamp window: a few times within [`pd::tso::REFRESH_BELOW_MS`].
+/// How often PD checks whether to extend its persisted timestamp limit: a few times within
+/// [`pd::tso::REFRESH_BELOW_MS`].
 const TICK: Duration = Duration::from_millis(250);
 /// The pause between attempts to start PD while region 1 can't be read.
 const RETRY: Duration = Duration::from_millis(100);
-/// How long a PD that has replaced another has no affinity, and so is not moved. Each new PD restarts the timers of GC
-/// and merges.
+/// After PD has moved to this node, how long it ignores which gateway uses it most, so that it does not move again.
+/// Each move restarts the timers of GC and merges.
 const STAYS_FOR: Duration = Duration::from_secs(600);
 /// The longest wait of a long-polling call, in milliseconds. Callers then repeat it.
 pub const MAX_WAIT_MS: u64 = 10_000;
 
-/// The initial data of a PD, besides the state in region 1.
+/// The data that PD needs at startup, besides its persisted state in region 1.
 #[derive(Clone, Debug)]
 pub struct PdBootstrap {
     /// The cluster.
@@ -69,7 +70,7 @@ pub struct PdRole {
     other_pd_seen: Mutex<Option<Instant>>,
 }
 
-/// Returns this node's monotonic and wall clock times, in the form that PD's cores take.
+/// Returns this node's monotonic and wall clock times, in the form that PD's state machines take as input.
 pub fn now(clock: &dyn Clock) -> ClockReading {
     ClockReading { monotonic_ms: clock.now().0.as_millis() as u64, wall_ms: clock.wall_ms() }
 }
@@ -199,8 +200,8 @@ impl PdRole {
         Some(last)
     }
 
-    /// Like `try_timestamps`, for one spare timestamp. It does not count for PD's affinity, because a remote gateway
-    /// gets spares as cheaply.
+    /// Like `try_timestamps`, for one start timestamp that need not be fresh. It does not count towards moving PD to
+    /// the busiest gateway, because remote gateways prefetch such timestamps at no cost.
     pub fn try_spare_timestamp(&self) -> Option<Timestamp> {
         self.running.read().as_ref()?.try_timestamps(now(&*self.clock), 1)
     }
@@ -255,8 +256,8 @@ impl PdRole {
         }
     }
 
-    /// Adds a store's waits to the deadlock detector. No leadership check is needed, because the reported waits are
-    /// real either way.
+    /// Adds a store's row lock waits to the deadlock detector. No leadership check is needed, because the reported
+    /// waits are real even if this node is no longer PD.
     fn waits_reported(&self, report: wire::ReportWaitsRequest) -> PdResponse {
         let waits = report.waits.into_iter().map(Into::into).collect();
         let found = self.deadlocks.lock().report(report.store_id, waits, self.clock.now());
@@ -265,7 +266,7 @@ impl PdRole {
         PdResponse { body, ..PdResponse::default() }
     }
 
-    /// Holds a store's long poll until there is a step for it, or the poll times out.
+    /// Holds a store's long poll until PD has an operator step for that store, or the poll times out.
     async fn listen(&self, service: &Service, request: &HeartbeatRequest) -> Result<HeartbeatResponse, MetaError> {
         let until = self.clock.now() + Duration::from_millis(request.listen_ms.min(MAX_WAIT_MS));
         let mut changes = service.changes();

@@ -35,7 +35,7 @@ use raftstore::{
 use crate::identity::Identity;
 pub use plan::{FORMAT, RecoveryOptions};
 
-/// Why a store could not be surveyed, or a plan not applied.
+/// Why an unsafe recovery could not inspect a store, or apply its plan.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum RecoveryError {
     /// The problem needs an administrator.
@@ -56,7 +56,7 @@ fn refused<T>(why: impl Into<String>) -> Result<T, RecoveryError> {
     Err(RecoveryError::Refused(why.into()))
 }
 
-/// The data directory of a stopped store, opened for a survey or a recovery.
+/// The data directory of a stopped store, opened to list its replicas or to apply an unsafe recovery.
 pub struct StoppedStore {
     engine: Arc<dyn Engine>,
     log: Arc<dyn LogEngine>,
@@ -75,7 +75,7 @@ impl StoppedStore {
         }
     }
 
-    /// Returns a survey of the store's replicas, and of the stores that it knows.
+    /// Returns the store's survey: its replicas and the stores that it knows, as input for planning an unsafe recovery.
     pub fn survey(&self) -> Result<RecoverySurvey, RecoveryError> {
         let found = remains(&*self.engine, &*self.log)?;
         let founders = self.identity.record.iter().flat_map(|r| &r.founders).map(|s| s.id);
@@ -104,7 +104,8 @@ impl StoppedStore {
         })
     }
 
-    /// Checks that the plan includes this store, and that the store has not run since its survey.
+    /// Checks that the recovery plan includes this store, and that the store has not run since it was surveyed for the
+    /// plan.
     fn check(&self, plan: &RecoveryPlan) -> Result<(), RecoveryError> {
         if plan.format != FORMAT {
             return refused(format!("a plan of format {}, this program knows {FORMAT}", plan.format));
@@ -205,12 +206,12 @@ impl StoppedStore {
         Ok(go_on_alone(&self.engine, &*self.log, self.store, region, floor, also)?)
     }
 
-    /// Recovers the regions created by splits in a survivor's log. No survey could show them, and they lack a quorum
-    /// like their parents.
+    /// Recovers the regions that were created by applying splits in a surviving replica's log. The plan cannot know
+    /// them, and they lack a quorum like their parents.
     fn born(&self, plan: &RecoveryPlan) -> Result<Vec<Region>, RecoveryError> {
         let lost = plan.lost_stores.iter().map(|id| StoreId(*id)).collect();
         let found = remains(&*self.engine, &*self.log)?;
-        // A newly split region has applied nothing, and was not in the survey.
+        // A region just created by a split has applied nothing, and is unknown to the plan.
         let born = found.into_iter().filter(|r| r.applied == INITIAL && !plan.known_regions.contains(&r.region.id.0));
         let mut regions = Vec::new();
         for remains in born {

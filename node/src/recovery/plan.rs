@@ -12,7 +12,7 @@ use proto::{
     wire::{RecoveryPlan, RecoverySite, RecoverySurvey, ReplicaRemains, Rescue},
 };
 
-/// Format of surveys and plans that this version writes and reads.
+/// The format version of the store reports (surveys) and plans of an unsafe recovery.
 pub const FORMAT: u32 = 1;
 /// Added to `conf_ver`, to skip any membership changes that only the lost stores saw. Far more than a region has in
 /// days.
@@ -20,14 +20,14 @@ const CONF_VERS_SKIPPED: u64 = 100_000;
 /// Added to the term, to skip any elections that the lost stores held among themselves.
 const TERMS_SKIPPED: u64 = 100_000;
 
-/// A region's replicas on the surveyed stores.
+/// The replicas of one region that were found on the surviving stores.
 struct KnownReplicas<'a> {
     /// The region according to the replica with the newest epoch.
     region: Region,
     replicas: Vec<(StoreId, &'a ReplicaRemains, Region)>,
 }
 
-/// The administrator's input to a plan, besides the surveys.
+/// The administrator's input to a recovery plan.
 pub struct RecoveryOptions<'a> {
     /// Stores that never come back.
     pub lost: &'a [StoreId],
@@ -37,7 +37,8 @@ pub struct RecoveryOptions<'a> {
     pub plan_id: u64,
 }
 
-/// Makes the plan, or says why there is none.
+/// Makes a recovery plan from the surviving stores' reports (`surveys`). Fails with the reason if there is no safe
+/// plan.
 pub fn make(surveys: &[RecoverySurvey], wishes: &RecoveryOptions<'_>) -> Result<RecoveryPlan, String> {
     let lost: BTreeSet<StoreId> = wishes.lost.iter().copied().collect();
     check_stores(surveys, &lost)?;
@@ -84,7 +85,7 @@ fn names<'a>(stores: impl IntoIterator<Item = &'a StoreId>) -> String {
     stores.into_iter().map(|s| s.0.to_string()).collect::<Vec<_>>().join(", ")
 }
 
-/// Checks that every known store is either surveyed or lost, and that all surveys are from one cluster.
+/// Checks that every known store has either supplied a survey or is declared lost, and that all belong to one cluster.
 fn check_stores(surveys: &[RecoverySurvey], lost: &BTreeSet<StoreId>) -> Result<(), String> {
     let Some(first) = surveys.first() else { return Err("no survey: at least one store must be left".into()) };
     let mut surveyed = BTreeSet::new();
@@ -182,8 +183,8 @@ fn rescue(known: &KnownReplicas<'_>, lost: &BTreeSet<StoreId>) -> Result<Rescue,
     })
 }
 
-/// Narrows a recovered region so that it overlaps no other. If its survivor has missed a split or merge, it retains
-/// only the keys that no newer region has.
+/// Narrows a recovered region so that it overlaps no other. If its surviving replica has missed a split or merge, the
+/// region retains only the keys that no newer region has.
 fn narrow(regions: &[&KnownReplicas<'_>], rescue: &mut Rescue) -> Result<(), String> {
     let Some(region) = rescue.region.clone().and_then(|r| Region::try_from(r).ok()) else { return Ok(()) };
     let mut keeps = vec![region.range.clone()];

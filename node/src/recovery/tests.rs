@@ -1,4 +1,5 @@
-//! Golden scripts of plans (`node/testscripts/recovery`), and plans that are carried out on stores in memory.
+//! Tests of unsafe recovery: golden scripts for planning (`node/testscripts/recovery`), and plans applied to in-memory
+//! stores.
 
 use std::error::Error;
 
@@ -45,7 +46,7 @@ impl Surveys {
             epoch: Epoch { conf_ver: conf_ver.parse()?, version: version.parse()? },
             peers: peers(key("peers")?)?,
         };
-        // term/applied/last
+        // Parse `log=TERM/APPLIED_INDEX/LAST_INDEX`.
         let log = key("log")?.split('/').map(str::parse).collect::<Result<Vec<u64>, _>>()?;
         let [term, applied, last] = log[..] else { return Err("term/applied/last".into()) };
         let remains = ReplicaRemains {

@@ -1,4 +1,5 @@
-//! A store's side of a replica comparison: proposes a mark in a region that it leads, and reports its replica's hash.
+//! A store's side of a replica comparison. As leader, it proposes a *mark*: a log entry at which all replicas hash
+//! their data. It also reports its own replica's hash.
 
 use std::sync::Arc;
 
@@ -20,7 +21,8 @@ pub async fn answer(store: &StoreHandle, request: &VerifyRequest) -> VerifyRespo
     let (region, mark) = (RegionId(request.region_id), request.mark);
     if let Some(epoch) = request.begin {
         let target = Target { region, epoch: epoch.into(), term: None };
-        // An unknown outcome is no refusal: the mark may have been applied, which the requests for hashes will show.
+        // An unknown outcome is no refusal: the hashing entry may have been applied, as later requests for hashes will
+        // show.
         let refusal = match store.mark(&target, mark).await {
             Err(raftstore::ProposeError::Region(error)) => error.to_string(),
             Ok(()) | Err(raftstore::ProposeError::Unknown(_)) => String::new(),

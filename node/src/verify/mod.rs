@@ -37,9 +37,9 @@ use crate::{AddressBook, NodeRpc, PdClient};
 const WAIT_MAX: Duration = Duration::from_secs(5);
 /// The interval between polls for the replicas' hashes.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
-/// The number of attempts to mark a region. Its leader or epoch may change between the lookup and the request.
+/// The number of attempts to start a region's comparison. Its leader or epoch may change between lookup and request.
 const BEGIN_ATTEMPTS: u32 = 10;
-/// The pause between attempts to mark a region. An election takes several such pauses.
+/// The pause between attempts to start a region's comparison. An election takes several such pauses.
 const BEGIN_AGAIN: Duration = Duration::from_millis(200);
 
 /// Compares the replicas of a region by asking their stores for hashes.
@@ -77,7 +77,7 @@ impl Verifier {
                     said.insert(peer.store, self.ask(peer.store, id, mark, false).await);
                 }
             }
-            // Any replica that has applied the mark knows the region's peers at that point.
+            // A replica that has returned its hash also knows the region's peers at the log index that was hashed.
             let marked = said.values().find_map(|s| s.as_ref().ok()?.as_ref()?.region.clone());
             if let Some(marked) = marked.and_then(|r| Region::try_from(r).ok())
                 && marked.peers != region.peers
@@ -99,7 +99,8 @@ impl Verifier {
         found.region.ok_or_else(|| PdError::Refused(format!("no region {}", region.0)))
     }
 
-    /// Makes the region's leader propose a new mark. Returns the mark's id and the region.
+    /// Makes the region's leader propose a mark: a log entry at which all replicas hash their data. Returns the mark's
+    /// id and the region.
     async fn begin(&self, id: RegionId) -> Result<(u64, Region), PdError> {
         let mut trouble = String::new();
         for attempt in 0..BEGIN_ATTEMPTS {
@@ -112,7 +113,7 @@ impl Verifier {
                 trouble = "it has no leader".into();
                 continue;
             };
-            // A timestamp serves as the mark's unique id.
+            // A timestamp serves as the unique id of this comparison.
             let mark = self.pd.timestamp().await?.0;
             let request = VerifyRequest { begin: Some(region.epoch.into()), ..self.request(id, mark, false) };
             match self.call(StoreId(leader.store_id), request).await {
@@ -187,7 +188,7 @@ impl Verifier {
         let trees = a.and_then(answer::tree).and_then(|a| Ok((a, b.and_then(answer::tree)?)));
         difference.ranges = match trees {
             Ok((a, b)) => differences(&a, &b).iter().map(Into::into).collect(),
-            // A tree is no longer available, so report the region's whole range as different.
+            // One replica's Merkle tree is no longer available, so report the region's whole range as different.
             Err(_) if expected.root != other.root => other.region.iter().filter_map(|r| r.range.clone()).collect(),
             Err(_) => vec![],
         };

@@ -39,7 +39,7 @@ pub struct VerifyCounts {
 pub struct PeriodicVerifier {
     /// Runs the comparisons.
     pub verifier: Arc<Verifier>,
-    /// The check runs only while this role is active.
+    /// This node's PD role. The check runs only while this node is PD.
     pub role: Arc<PdRole>,
     /// The pause between two regions.
     pub every: Duration,

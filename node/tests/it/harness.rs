@@ -1,4 +1,4 @@
-//! Drivers for a handful of nodes: clock, tasks, and a network of direct calls.
+//! The test environment for a few in-process nodes: clock, tasks, and a network of direct calls.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -135,7 +135,7 @@ impl NodeRpc for TestRpc {
 impl FrameSender for TestRpc {
     fn send(&self, address: &str, frame: RaftFrame) {
         if let Ok(node) = self.reach(address) {
-            // A refused frame is dropped; the node logs the reason itself.
+            // Refused Raft messages are dropped; the node logs the reason itself.
             let _ = node.raft(frame);
         }
     }

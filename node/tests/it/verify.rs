@@ -22,7 +22,7 @@ async fn verify(host: &Host, region_id: u64) -> VerifyRegionResponse {
     host.node.verifier().verify(&request).await.expect("it is marked")
 }
 
-/// The sum of one of the nodes' counts: PD may be on any of them.
+/// Returns the sum of one verification counter over all nodes, because PD may run on any of them.
 fn count(hosts: &[Host], of: fn(&node::verify::periodic::VerifyCounts) -> &AtomicU64) -> u64 {
     hosts.iter().map(|h| of(&h.node.verify_counts().expect("runs")).load(Ordering::Relaxed)).sum()
 }

@@ -1,5 +1,5 @@
-//! Merges two adjacent regions that are small and idle. It never merges across a table boundary, which would be needed
-//! again, or across two placement policies.
+//! Merges two adjacent regions that are small and idle. It never merges across a table boundary, because the region
+//! would probably be split there again, or across two placement policies.
 
 use proto::{KeyRange, PD_REGION, StoreId, keyspace};
 

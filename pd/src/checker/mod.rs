@@ -32,6 +32,6 @@ pub const CHECKERS: &[Checker] = &[
     merge_regions::check,
 ];
 
-/// The checkers that may preempt a scheduler's running operator. Other checkers would mistake that operator's
-/// intermediate state for a fault, such as its learner for an orphan.
+/// The checkers that may preempt a running operator (a multi-step region change) of a scheduler. Other checkers would
+/// mistake the operator's intermediate state for a fault, for example its new learner for a leftover one.
 pub const URGENT: &[Checker] = &[store_down::check];

@@ -1,4 +1,4 @@
-//! Handles a learner whose operator is gone: promotes it if a voter is missing, and removes it otherwise.
+//! Handles a learner left behind by an unfinished replica move: promotes it if a voter is missing, else removes it.
 
 use super::{replica_count::wanted, store_down::is_lost};
 use crate::{

@@ -56,11 +56,11 @@ fn too_few(survey: &SchedulingView<'_>, view: &RegionView, missing: usize) -> Op
 }
 
 /// Plans the removal of one surplus voter. It picks a dead or disallowed store first and avoids the last preferred
-/// store; then it picks the most crowded location, a follower, and the heaviest store. Draining stores are left to
-/// `store_leaving`, which never lowers the count.
+/// store; then it picks the failure domain with the most replicas, a follower, and the store with the most data.
+/// Draining stores are left to `store_leaving`, which never lowers the count.
 fn too_many(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     let (wanted, eligibility) = (wanted(survey, view), survey.eligibility(view));
-    // Do not shrink just because usable stores are scarce: the region would lose a copy for nothing.
+    // Do not remove a voter just because few stores are usable at present: the region would lose a copy for nothing.
     if wanted < eligibility.replicas {
         return None;
     }

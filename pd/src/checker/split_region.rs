@@ -1,6 +1,7 @@
 //! Splits a region that is too large or too busy. The leader's store chooses the split keys.
 //!
-//! A region that affinity binds to a store is not split by load, because both halves would stay on that store.
+//! A region whose leader is pinned to one store by its affinity (the SQL gateway that uses it most) is not split by
+//! load, because both halves would stay on that store.
 
 use proto::PD_REGION;
 

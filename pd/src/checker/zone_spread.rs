@@ -7,14 +7,14 @@ use crate::{
     scheduling_view::{SchedulingView, StoreStats},
 };
 
-/// Plans the replica move that reduces the region's crowding most, if there is one.
+/// Plans the replica move that most reduces the number of replicas sharing a failure domain, if there is one.
 pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     if !view.is_settled() {
         return None;
     }
     let stores = SchedulingView::stores_of(&view.region);
     let (now, eligibility) = (crowding(survey, stores.iter().copied()), survey.eligibility(view));
-    // With fewer zones than replicas every region is crowded, so skip the search if no better spread exists.
+    // With fewer zones than replicas, some replicas always share a zone. Skip the search if no better spread exists.
     let is_usual = || {
         stores.len() == eligibility.replicas
             && stores.iter().all(|s| survey.site(*s).is_some_and(StoreStats::takes_replicas))

@@ -7,8 +7,8 @@ use proto::{
 
 use crate::ClockReading;
 
-/// A learner that lags by at most this many entries counts as caught up. That is about a second of writes, which it
-/// receives while the operator's next step is being sent.
+/// A learner that lags by at most this many log entries counts as caught up. That is about a second of writes, which
+/// the learner receives while PD sends the command to promote it.
 pub const CAUGHT_UP_ENTRIES: u64 = 256;
 
 /// A peer as the region's leader sees it.
@@ -37,12 +37,12 @@ pub struct Load {
     pub write_bytes: u64,
 }
 
-/// Bytes that count as much as one request, in [`Load::score`]: a page of a few rows.
+/// The number of bytes that count as one request in [`Load::score`]: about the size of a response with a few rows.
 const BYTES_A_REQUEST: u64 = 4 << 10;
 /// A new leader's load is a moving average, which understates the real load for this long.
 const LOAD_IS_KNOWN_AFTER_MS: u64 = 15_000;
-/// How long an affinity is kept after its last report. Otherwise a leader would move away during a pause in the load,
-/// and return to cold caches.
+/// How long PD remembers a region's affinity (which gateway or regions its requests are tied to) after the last report
+/// of it. Otherwise a leader would move away during a pause in the load, and return to cold caches.
 const AFFINITY_KEPT_MS: u64 = 600_000;
 
 impl Load {
@@ -79,7 +79,7 @@ pub struct RegionView {
     pub region: Region,
     /// The region's leader, if known.
     pub leader: Option<Peer>,
-    /// The leader's term; 0 if the region is known only from the founding record and has not been reported to this PD.
+    /// The leader's term; 0 for one of the cluster's initial regions that has not been reported to this PD yet.
     pub term: Term,
     /// The leader's applied index.
     pub applied_index: u64,
@@ -95,8 +95,8 @@ pub struct RegionView {
     pub load: Load,
     /// The previous leader's load, and when the leader changed (monotonic clock, ms).
     pub load_before: (Load, u64),
-    /// The gateway or regions that the region's short requests are tied to. Kept across leader changes and idle
-    /// periods.
+    /// The SQL gateway that sends most of the region's short requests, or the regions that it commits with. PD moves
+    /// the leader near them. The value is kept across leader changes and idle periods.
     pub affinity: Option<wire::Affinity>,
     /// When reports stopped including an affinity (monotonic clock, ms), if `affinity` is kept from an earlier report.
     pub affinity_unreported_ms: Option<u64>,
@@ -105,7 +105,7 @@ pub struct RegionView {
 }
 
 impl RegionView {
-    /// Creates the view of a region from the founding record, before any report of it.
+    /// Creates the view of one of the cluster's initial regions, before any leader has reported it.
     pub fn founded(region: Region) -> Self {
         RegionView {
             region,
@@ -189,7 +189,7 @@ impl RegionView {
     pub fn progress_of(&self, peer: PeerId) -> Option<&Progress> {
         self.progress.iter().find(|p| p.peer == peer)
     }
-    /// Whether the peer has (nearly) all that is committed: it may be promoted, or asked to lead.
+    /// Whether the peer has (nearly) all committed log entries, so that it may be promoted or made leader.
     pub fn is_caught_up(&self, peer: &Peer) -> bool {
         self.leader.is_some_and(|l| l.id == peer.id)
             || self.progress_of(peer.id).is_some_and(|p| {

@@ -79,8 +79,8 @@ proptest! {
             cluster.observe_region(ClockReading::default(), index.get(&reports).clone());
             check_picture(&cluster)?;
         }
-        // Finally every region is reported twice, from a random start: a parent's stale entry may hide a child at
-        // first.
+        // Finally every region is reported twice, starting at a random one: the first report of a region created by a
+        // split may be ignored because of its parent's stale entry.
         let start = last.index(truth.len());
         for at in (0..truth.len() * 2).map(|i| (start + i) % truth.len()) {
             cluster.observe_region(ClockReading::default(), (&truth[at]).into());

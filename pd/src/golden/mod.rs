@@ -1,4 +1,5 @@
-//! Golden scripts of the pure cores: `pd/testscripts/<core>/*`. `UPDATE_GOLDENFILES=1 cargo test -p pd` rewrites them.
+//! Golden-script tests of PD's pure state machines, in `pd/testscripts/<name>/*`.
+//! `UPDATE_GOLDENFILES=1 cargo test -p pd` rewrites the expected output.
 
 mod plans;
 

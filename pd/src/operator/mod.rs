@@ -68,7 +68,7 @@ pub enum Step {
     AddLearner {
         /// The store that gets the learner.
         store: StoreId,
-        /// The learner's peer id, assigned when the plan is admitted.
+        /// The learner's peer id, assigned when PD starts to execute the plan.
         peer: PeerId,
     },
     /// Promotes learners and demotes voters through one joint state (a single change needs none). With both lists
@@ -93,7 +93,7 @@ pub enum Step {
     Split {
         /// How the split keys are chosen.
         by: SplitBy,
-        /// The ids for the new regions, assigned when the plan is admitted. Some may stay unused.
+        /// The ids for the new regions, assigned when PD starts to execute the plan. Some may stay unused.
         ids: Vec<ChildIds>,
     },
     /// Merges the region into a neighbour, which takes over its range.
@@ -108,7 +108,7 @@ pub enum Step {
 pub struct Plan {
     /// The region to change.
     pub region: RegionId,
-    /// The region's epoch at planning time. The plan is refused if the epoch differs at admission.
+    /// The region's epoch at planning time. The plan is refused if the epoch has changed when PD is about to start it.
     pub epoch: Epoch,
     /// The plan's priority.
     pub kind: Kind,
@@ -200,20 +200,20 @@ impl SplitBy {
     }
 }
 
-/// An admitted plan that is being executed.
+/// A plan that PD has accepted and is executing step by step.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Operator {
     /// The operator's id.
     pub id: OperatorId,
     /// The plan being executed.
     pub plan: Plan,
-    /// The stores of the region's peers at admission, sorted.
+    /// The stores of the region's peers when the operator started, sorted.
     pub(crate) stores: Vec<StoreId>,
-    /// Stores on which an in-flight step of a replaced operator may still add or remove a learner.
+    /// Stores on which an operator that this one preempted may still add or remove a learner, by a step already sent.
     pub(crate) loose: Vec<StoreId>,
     /// The first step that is not done.
     pub(crate) at: usize,
-    /// The time of admission, on PD's monotonic clock.
+    /// When the operator started, on PD's monotonic clock.
     pub(crate) since_ms: u64,
     /// When step `at` became the current step.
     pub(crate) step_since_ms: u64,

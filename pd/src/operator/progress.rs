@@ -5,8 +5,8 @@ use proto::{PeerId, PeerRole, StoreId};
 use super::{Operator, Step};
 use crate::cluster::{Cluster, RegionView};
 
-/// Returns a step's timeout in ms. The values follow the service levels: a minute for a split or merge, five minutes
-/// for a move.
+/// Returns a step's timeout in ms. The values follow the service-level targets: a minute for a split or merge, five
+/// minutes for a replica move.
 pub fn limit_ms(step: &Step) -> u64 {
     match step {
         Step::AddLearner { .. } => 300_000,
@@ -15,7 +15,7 @@ pub fn limit_ms(step: &Step) -> u64 {
     }
 }
 
-/// An operator's progress.
+/// The progress of an operator, a multi-step change that PD is making to a region.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OperatorProgress {
     /// This many steps are done.

@@ -18,7 +18,8 @@ use crate::{
 pub const HISTORY: usize = 1_000;
 /// A step that has had no effect for this long is sent again, because the store may have restarted.
 pub const RESEND_MS: u64 = 1_000;
-/// After an operator fails or times out, its rule skips the region for this long (a sixth of it for repairs).
+/// After an operator fails or times out, the checker or scheduler that created it skips the region for this long (a
+/// sixth of this for repairs).
 const COOL_DOWN_MS: u64 = 60_000;
 /// An operator fails after this many refusals of a step. One is not enough: a leader also refuses a step that merely
 /// comes too early, when its view of a learner lags.
@@ -36,10 +37,10 @@ pub struct PlanRejection(pub String);
 pub struct Operators {
     next: u64,
     running: BTreeMap<OperatorId, Operator>,
-    /// The operator that holds each region, including the targets of merges.
+    /// The operator that is running on each region. A merge also occupies its target region.
     holders: BTreeMap<RegionId, OperatorId>,
     finished: VecDeque<FinishedOperator>,
-    /// The number of finished operators, by rule and outcome.
+    /// The number of finished operators, by the checker or scheduler that created them and by outcome.
     ended: BTreeMap<(&'static str, &'static str), u64>,
     /// Skips the safety check of steps, for `Planted::RemovalBelowQuorum`.
     #[cfg(feature = "planted-bugs")]
@@ -90,7 +91,7 @@ impl Operators {
         }
     }
 
-    /// Returns whether the plan would be refused because its rule recently failed on the same region.
+    /// Returns whether the plan would be refused because its checker or scheduler recently failed on the same region.
     pub fn is_cooling(&self, now: ClockReading, plan: &Plan) -> bool {
         let pause = if plan.kind == Kind::Repair { COOL_DOWN_MS / 6 } else { COOL_DOWN_MS };
         self.finished.iter().rev().take_while(|f| now.monotonic_ms.saturating_sub(f.at_ms) < pause).any(|f| {
@@ -210,7 +211,8 @@ impl Operators {
         })
     }
 
-    /// Records that a store could not execute a step. With `again`, the failure is transient and counts as no refusal.
+    /// Records that a store could not execute a step. With `again`, the failure is transient and does not count towards
+    /// `REFUSALS_MAX`.
     pub fn step_failed(&mut self, now: ClockReading, id: OperatorId, index: usize, reason: String, again: bool) {
         let Some(op) = self.running.get_mut(&id).filter(|op| op.at == index) else { return };
         op.trouble.clone_from(&reason);
@@ -246,15 +248,15 @@ impl Operators {
     pub fn finished(&self) -> impl DoubleEndedIterator<Item = &FinishedOperator> {
         self.finished.iter()
     }
-    /// The number of operators finished under this PD, by rule and outcome.
+    /// Returns the number of operators finished under this PD, by originating checker or scheduler and by outcome.
     pub fn ended_by_rule(&self) -> &BTreeMap<(&'static str, &'static str), u64> {
         &self.ended
     }
-    /// Returns the running operator that holds the region.
+    /// Returns the operator that is running on the region, or that merges another region into it.
     pub fn of_region(&self, region: RegionId) -> Option<&Operator> {
         self.holders.get(&region).and_then(|id| self.running.get(id))
     }
-    /// Returns whether a running operator holds the region.
+    /// Returns whether an operator is running on the region, or merges another region into it.
     pub fn holds(&self, region: RegionId) -> bool {
         self.holders.contains_key(&region)
     }

@@ -25,7 +25,7 @@ type Transfers<'a> = BTreeMap<StoreId, Vec<&'a RegionView>>;
 /// Plans leader transfers until the stores' leader counts are even or a limit is reached.
 pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     let (mut survey, mut plans) = (survey.clone(), Vec::new());
-    // A round looks at a store's regions once, however many it moves.
+    // Cache each store's possible transfers, so that a round scans its regions once however many leaders it moves.
     let (mut transfers, mut taken) = (BTreeMap::new(), BTreeSet::new());
     while let Some(plan) = one(&survey, &mut transfers, &taken) {
         survey.count(&plan);
@@ -68,7 +68,7 @@ fn one<'a>(
 ) -> Option<Plan> {
     let sites = sites(survey);
     for from in sites.iter().rev() {
-        // A gap of less than two would only be reversed by the transfer.
+        // With leader counts less than two apart, a transfer would only reverse the imbalance.
         for to in sites.iter().take_while(|to| to.leaders + 2 <= from.leaders) {
             let own = transfers.entry(from.store).or_insert_with(|| transfers_of(survey, from.store));
             let Some(views) = own.get(&to.store) else { continue };

@@ -1,4 +1,4 @@
-//! Replicas move from the heaviest stores to the lightest, as long as that evens out more than it costs.
+//! Moves replicas from the stores with the most data to those with the least, while the gain outweighs the cost.
 //!
 //! A store's weight is its bytes, and an empty region has a minimum weight, so that an empty cluster is balanced too. A
 //! move never makes the target heavier than the source, so no replica moves back.
@@ -28,16 +28,16 @@ const TRIES_A_PAIR_MIN: usize = 16;
 /// The movable regions on each store.
 type Replicas<'a> = BTreeMap<StoreId, Vec<&'a RegionView>>;
 
-/// The state of one round.
+/// The state of one planning round of the replica balancer.
 struct Balance<'a> {
     survey: SchedulingView<'a>,
     replicas: Replicas<'a>,
     taken: BTreeSet<RegionId>,
-    /// The stores for whose replicas this round has found no target.
+    /// The stores for whose replicas this planning round has found no target store.
     exhausted: BTreeSet<StoreId>,
 }
 
-/// Plans replica moves until the stores' weights are even or a limit is reached.
+/// Plans replica moves until the stores hold similar amounts of data, or a concurrency limit is reached.
 pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     let (sites, mut plans) = (sites(survey), Vec::new());
     let lightest = sites.iter().find(|site| survey.may_arrive(site)).map_or(u64::MAX, |site| site.weight);
@@ -52,7 +52,7 @@ pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     plans
 }
 
-/// The stores that give or take replicas, the lightest first.
+/// Returns the stores that may give or take replicas, those with the least data first.
 fn sites<'a>(survey: &'a SchedulingView<'_>) -> Vec<&'a StoreStats> {
     let mut sites: Vec<&StoreStats> = survey.sites().filter(|s| s.takes_replicas() || s.live && s.full).collect();
     sites.sort_by_key(|s| (s.weight, s.store));
@@ -85,7 +85,8 @@ impl<'a> Balance<'a> {
             if self.exhausted.contains(&from.store) {
                 continue;
             }
-            // With a smaller gap, moving even an empty region would make the target the heavier store.
+            // With a smaller difference in data size, moving even an empty region would leave the target store with
+            // more data.
             let lighter = sites.iter().take_while(|to| to.weight + 2 * EMPTY_REGION_BYTES <= from.weight);
             let plans = lighter.filter(|to| survey.may_arrive(to)).map(|to| self.best_move(from, to, tries));
             match plans.flatten().find(|plan| survey.has_room(plan)) {
@@ -106,7 +107,8 @@ impl<'a> Balance<'a> {
                 && !self.taken.contains(&view.id())
                 && may_move(survey, view, from.store, to.store)
         };
-        // Followers first: a leader's replica costs a transfer more. Then the heaviest, for fewer moves.
+        // Prefer followers, because moving a leader's replica needs a leader transfer too. Then prefer the largest
+        // region, so that fewer moves are needed.
         let view = sample.iter().filter(fits).min_by_key(|v| (v.is_led_by(from.store), Reverse(weight(v)), v.id()))?;
         let steps = placement::replace(survey, view, &[to.store], &[from.store])?;
         let score = |weight: u64| format!("{}M", weight >> 20);
@@ -125,7 +127,8 @@ impl<'a> Balance<'a> {
     }
 }
 
-/// Returns whether moving the replica from `from` to `to` obeys the placement policy and does not increase crowding.
+/// Returns whether moving the replica from `from` to `to` obeys the placement policy and does not put more replicas
+/// into one failure domain.
 pub(super) fn may_move(survey: &SchedulingView<'_>, view: &RegionView, from: StoreId, to: StoreId) -> bool {
     if view.is_on(to) {
         return false;

@@ -17,7 +17,7 @@ use crate::{
 /// The scheduler's name.
 pub const RULE: &str = "colocate-leader";
 
-/// Plans leader transfers for the regions that are not led on the store that their affinity names.
+/// Plans leader transfers that bring each region's leader to the gateway or the other regions that it works with most.
 pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     let (mut survey, mut plans) = (survey.clone(), Vec::new());
     let (users, pd): (Vec<_>, Vec<_>) =

@@ -1,7 +1,8 @@
 //! Moves the regions that one gateway uses to the same stores: the gateway's own store and the next ones by id.
 //!
-//! `colocate-leader` can then make the gateway's requests local. And commits that span these regions need the same followers, so they
-//! share frames and log syncs, however large the cluster is. Such a group of stores is a copyset (Cidon et al., USENIX ATC 2013).
+//! `colocate-leader` can then make the gateway's requests local. Commits that span these regions also need the same
+//! followers, so they share network messages and log syncs, however large the cluster is. Such a group of stores is a
+//! copyset (Cidon et al., USENIX ATC 2013).
 //!
 //! Balance has priority: no replica moves to a store that is much heavier than the mean, and `balance-region` may move
 //! any replica off a store that has become heavier still.
@@ -24,12 +25,14 @@ pub const RULE: &str = "colocate-replica";
 const STEADY_MS: u64 = 10_000;
 /// A region is worth moving if it gets at least one request per second for each this many bytes of its size.
 const BYTES_A_REQUEST: u64 = 1 << 20;
-/// A store receives replicas up to this weight, in percent of the mean, plus twice the region's weight.
+/// A store receives colocated replicas until its data reaches this percentage of the mean, plus twice the region's
+/// size.
 const ARRIVE_PERCENT: u64 = 125;
-/// A store keeps such replicas up to this weight, in percent of the mean. The gap prevents moves back and forth.
+/// A store keeps colocated replicas until its data reaches this percentage of the mean. The gap to `ARRIVE_PERCENT`
+/// prevents moves back and forth.
 const STAY_PERCENT: u64 = 150;
 
-/// The copysets of one round of planning.
+/// The copysets of one planning round. A copyset is the group of stores that should hold one gateway's regions.
 pub(super) struct Copysets {
     /// The copysets computed so far, by the gateway's store and the placement policy.
     known: BTreeMap<(StoreId, usize), Vec<StoreId>>,
@@ -42,7 +45,8 @@ impl Copysets {
         Copysets { known: BTreeMap::new(), mean_weight: weights.iter().sum::<u64>() / weights.len().max(1) as u64 }
     }
 
-    /// The stores that should hold the region, its gateway's first. Empty for a region without a gateway that may lead it.
+    /// Returns the stores that should hold the region, starting with the store of the gateway that uses it. Empty if
+    /// there is no such gateway, or its store may not lead the region.
     fn of(&mut self, survey: &SchedulingView<'_>, view: &RegionView) -> &[StoreId] {
         let gateway = view.affinity.as_ref().and_then(|affinity| survey.site(StoreId(affinity.gateway_store)));
         let eligibility = survey.eligibility(view);
@@ -64,7 +68,7 @@ impl Copysets {
         })
     }
 
-    /// Whether `balance-region` has to leave the region's replica on that store.
+    /// Whether `balance-region` must leave the region's replica on this store, to keep it near the region's gateway.
     pub(super) fn keeps(&mut self, survey: &SchedulingView<'_>, view: &RegionView, site: &StoreStats) -> bool {
         site.weight <= self.limit(STAY_PERCENT, view) && self.of(survey, view).contains(&site.store)
     }
@@ -73,7 +77,7 @@ impl Copysets {
         self.mean_weight / 100 * percent + 2 * weight(view)
     }
 
-    /// Plans one move towards the region's copyset.
+    /// Plans one replica move towards the group of stores that should hold the region (its copyset).
     fn next_move(&mut self, survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
         let limit = self.limit(ARRIVE_PERCENT, view);
         let copyset = self.of(survey, view);
@@ -84,8 +88,8 @@ impl Copysets {
         let from = strays.filter(|from| may_move(survey, view, *from, to)).min_by_key(|from| view.is_led_by(*from))?;
         let reason =
             format!("the gateway of {gateway} sends most of its requests, and its regions gather on the same stores");
-        // A standalone leader transfer waits for row locks. One within a move would abort their owners with SQLSTATE
-        // 40001.
+        // Transfer the leader in a plan of its own, which waits until row locks are released. A transfer within a
+        // replica move would abort the locks' owners with SQLSTATE 40001.
         let steps = match view.is_led_by(from) && view.region.peers.len() > 1 {
             true => vec![Step::TransferLeader { to: placement::best_leader(survey, view, &[from])? }],
             false => placement::replace(survey, view, &[to], &[from])?,
@@ -94,7 +98,7 @@ impl Copysets {
     }
 }
 
-/// Plans moves towards their copysets for the regions that one gateway uses steadily and often enough.
+/// Plans replica moves that gather the regions which one gateway uses steadily and often on the same group of stores.
 pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     let (mut survey, mut plans) = (survey.clone(), Vec::new());
     let (mut copysets, now) = (Copysets::new(&survey), survey.now);

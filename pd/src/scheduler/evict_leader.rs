@@ -10,7 +10,7 @@ use crate::{
 
 const RULE: &str = "evict-leader";
 
-/// Plans a leader transfer for each region that is led on such a store, within the limits.
+/// Plans leader transfers off stores that are draining, removed, stopping, slow or full, within the concurrency limits.
 pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     let (mut survey, mut plans) = (survey.clone(), Vec::new());
     for view in survey.cluster.views() {

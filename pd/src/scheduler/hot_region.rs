@@ -1,5 +1,5 @@
-//! Leaderships of busy regions move from busy stores to idle ones. A region that is too busy for any store is split
-//! (`checker::split_region`). A region that its affinity binds to a store stays (`colocate_leader`).
+//! Moves the leaders of busy regions from busy stores to idle ones. A region that is too busy for any store is split
+//! instead (`checker::split_region`). A leader that `colocate_leader` keeps near its clients is not moved.
 
 use crate::{
     cluster::RegionView,

@@ -15,7 +15,7 @@ pub struct Scheduler {
     pub name: &'static str,
     /// A one-line description for administrators.
     pub does: &'static str,
-    /// Returns the scheduler's plans, within the survey's limits.
+    /// Returns the scheduler's plans, within the limits on concurrent operators.
     pub plan: fn(&SchedulingView<'_>) -> Vec<Plan>,
 }
 

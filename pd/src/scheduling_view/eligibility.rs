@@ -1,4 +1,4 @@
-//! A placement policy applied to the stores of one survey.
+//! Evaluates a placement policy against the stores of one planning round.
 
 use proto::{StoreId, placement::PlacementPolicy};
 
@@ -9,7 +9,7 @@ use crate::{Cluster, Rules, placement::IsolationScore};
 pub struct Eligibility {
     /// The number of voters that a region should have, if there are enough stores.
     pub replicas: usize,
-    /// The lowest crowding achievable on the allowed stores that can take replicas.
+    /// The least sharing of failure domains (zone, rack, …) achievable on the allowed stores that can take replicas.
     pub least_crowding: IsolationScore,
     /// The stores that match the constraints, sorted. `None`: all.
     allowed: Option<Vec<StoreId>>,

@@ -1,4 +1,4 @@
-//! Serves catalog lease requests, and lets a DDL statement wait until its version is settled.
+//! Serves catalog lease requests, and lets a DDL statement wait until no gateway can commit under an older version.
 //!
 //! PD passes the journal entry of the published version on to the gateways, which saves each gateway a read.
 //! The version number is persisted only if some gateway has not acknowledged it and may ask the next PD for a lease.
@@ -22,7 +22,8 @@ use crate::{
 };
 
 impl State {
-    /// Records that `process` has outlived its store's earlier processes. Returns whether that ended any lease.
+    /// Records that the earlier processes of `process`'s store have ended. Returns whether that ended any catalog
+    /// lease.
     fn outlived(&mut self, process: Process, granted: Option<LeaseGrant>) -> bool {
         let over = self.gateways.outlived(process);
         self.catalog.end(&over);
@@ -35,7 +36,8 @@ impl State {
         knows_all || !over.is_empty()
     }
 
-    /// Whether a gateway of every store has acknowledged `version`. A later process of a store loads the catalog from the store.
+    /// Whether a gateway of every store has acknowledged catalog `version`. A gateway that restarts later loads the
+    /// catalog from storage, so it cannot have an older version.
     fn is_known_everywhere(&self, version: u64) -> bool {
         let gateways = self.catalog.working_with(version);
         let stores = BTreeSet::from_iter(gateways.filter_map(|gateway| self.gateways.store_of(gateway)));
@@ -82,7 +84,7 @@ impl Service {
         GatewayAliveResponse { alive: self.state.lock().gateways.is_alive(gateway, now.monotonic_ms) }
     }
 
-    /// Lists the gateways that may still commit (by timestamp leases) or believe in their lease (by monotonic clock).
+    /// Lists the gateways whose catalog lease is unexpired, by PD's timestamps or by the gateway's monotonic clock.
     pub(super) async fn live_gateways(&self, now: ClockReading) -> Result<LiveGatewaysResponse, Failure> {
         let at = self.allocate(now, 1).await?;
         let state = self.state.lock();

@@ -46,7 +46,7 @@ impl Service {
         })
     }
 
-    /// Serves a store's long poll for steps. Returns `None` while there is neither a due step nor a refusal.
+    /// Serves a store's long poll for operator steps. Returns `None` while no step is due and the store is not refused.
     pub async fn listen(
         &self,
         now: ClockReading,

@@ -1,4 +1,4 @@
-//! Plans become operators here: ids are made durable, then the plan is admitted.
+//! Turns plans into running operators: persists the ids that a plan needs, then starts it.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ use crate::{
 
 /// The interval between planning rounds. Stores report once a second.
 const PLAN_EVERY_MS: u64 = 1_000;
-/// An unchanged cluster is still planned this often, because regions become old enough to merge.
+/// PD plans this often even if the cluster is unchanged, because regions become old enough to merge.
 const LOOK_AGAIN_MS: u64 = 10_000;
 /// Format of the settings this version writes and reads.
 const SETTINGS_FORMAT: u32 = 1;

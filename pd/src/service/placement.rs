@@ -1,4 +1,4 @@
-//! Placement rules: gateways send them, and the newest are durable.
+//! Receives placement rules from the gateways, and persists those of the newest catalog version.
 
 use std::collections::BTreeMap;
 

@@ -9,8 +9,8 @@ use crate::{
 };
 
 impl Service {
-    /// Records a node's report and returns its grant. Call it before [`crate::MetaStore::confirm`]: a grant is valid
-    /// only if this PD was still leader after making it.
+    /// Records a node's GC report and returns the safe points that the node may rely on. Call it before
+    /// [`crate::MetaStore::confirm`]: the result is valid only if this PD was still leader after computing it.
     pub(super) fn safe_point_reported(
         &self,
         now: ClockReading,

@@ -17,7 +17,7 @@ const MAX_STORES: usize = 1_000;
 /// Length of a data directory's UUID.
 const UUID_LEN: usize = 16;
 
-/// Reads all store records from PD's durable records. In a new cluster there are none, so it writes the founders'.
+/// Reads all store records from PD's durable records. In a new cluster there are none, so it writes `founders`.
 pub(super) async fn load_or_found(
     meta: &dyn MetaStore,
     durable: &BTreeMap<Bytes, Bytes>,

@@ -422,7 +422,7 @@ async fn a_version_is_active_only_after_every_store_has_synced_it() {
     report_build(&first, 3, 2, 1).await;
     assert_eq!(finalize(&first).await.body, Some(pd_response::Body::FinalizeUpgrade(finalizing)));
 
-    // The next PD goes on with the second phase.
+    // The next PD continues with the upgrade's second phase, which activates the version.
     let second = lead(&region, 6, now(0)).await;
     report_build(&second, 1, 2, 2).await;
     assert_eq!(report_build(&second, 2, 2, 2).await.version, Some(finalizing));

@@ -1,4 +1,4 @@
-//! Serves timestamps: allocates within the window, extends the window durably, and confirms leadership afterwards.
+//! Serves timestamps: allocates them below a persisted bound, raises that bound, and then confirms PD's leadership.
 
 use proto::{Timestamp, wire::TimestampResponse};
 
@@ -24,8 +24,8 @@ impl TimestampOracle {
 }
 
 impl Service {
-    /// The fast path: allocates `count` timestamps and returns the last, if the window has room and the leader lease is
-    /// valid. On `None`, use [`Service::call`].
+    /// The fast path: allocates `count` timestamps and returns the last, if they fit below the persisted bound and the
+    /// leader lease is valid. On `None`, use [`Service::call`].
     pub fn try_timestamps(&self, now: ClockReading, count: u32) -> Option<Timestamp> {
         if !(1..=MAX_COUNT).contains(&count) || self.has_failed() {
             return None;
@@ -43,7 +43,7 @@ impl Service {
         Ok(TimestampResponse { last: last.0, count })
     }
 
-    /// Allocates timestamps, extending the window if necessary. The caller must confirm PD's leadership afterwards.
+    /// Allocates timestamps, persisting a higher bound if necessary. The caller must then confirm PD's leadership.
     pub(super) async fn allocate(&self, now: ClockReading, count: u32) -> Result<Timestamp, Failure> {
         loop {
             let shortage = match self.oracle.lock().allocate(now, count) {
@@ -60,7 +60,7 @@ impl Service {
         }
     }
 
-    /// Extends the window ahead of time if timestamps are being requested. Call it several times per
+    /// Raises the persisted timestamp bound ahead of time if timestamps are being requested. Call it several times per
     /// [`crate::tso::REFRESH_BELOW_MS`].
     pub async fn tick(&self, now: ClockReading) -> Result<(), MetaError> {
         let wanted = {

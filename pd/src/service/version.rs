@@ -9,7 +9,7 @@ use proto::wire::ClusterVersion;
 use super::{Failure, Service};
 use crate::{ClockReading, MetaError, keys, upgrade};
 
-/// Returns the stored version, or `founded` if no upgrade has changed it.
+/// Returns the persisted cluster version, or `founded` (the version at cluster creation) if no upgrade has changed it.
 pub(super) fn load(durable: &BTreeMap<Bytes, Bytes>, founded: u32) -> Result<ClusterVersion, MetaError> {
     let key = keys::cluster_version();
     let Some(value) = durable.get(&key) else { return Ok(ClusterVersion::at(founded)) };
@@ -34,7 +34,7 @@ impl Service {
         Ok(raised)
     }
 
-    /// Activates the target version if the last store has just synced it.
+    /// Activates the upgrade's target cluster version once every store has synced that version to its data directory.
     pub(super) async fn activate_version(&self) -> Result<(), MetaError> {
         let activated = || {
             let state = self.state.lock();
@@ -50,7 +50,7 @@ impl Service {
         }
     }
 
-    /// The caller holds `writer`.
+    /// Persists a new cluster version. The caller must hold the `writer` lock.
     async fn set_version(&self, version: ClusterVersion) -> Result<(), MetaError> {
         self.write(vec![(keys::cluster_version(), Some(version.encode_to_vec().into()))]).await?;
         tracing::info!(active = version.active, target = version.target, "the cluster version has changed");

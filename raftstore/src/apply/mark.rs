@@ -1,4 +1,5 @@
-//! Applies marks: writes everything applied so far and takes an engine snapshot, before any later entry is applied.
+//! Applies marks, the log entries at which replicas are hashed for comparison: writes everything applied so far and
+//! takes an engine snapshot, before any later entry is applied.
 
 use std::sync::Arc;
 
@@ -13,14 +14,15 @@ use crate::{
 };
 
 impl Applier {
-    /// Returns the snapshots taken at marks since the last call, to be hashed.
+    /// Returns the engine snapshots taken for replica comparison since the last call, to be hashed.
     pub fn take_marked(&self) -> Vec<HashTask> {
         std::mem::take(&mut *self.marked.lock())
     }
 }
 
 impl ApplyBatch<'_> {
-    /// Takes an engine snapshot for the marks of the entry at `position`, which must be completely applied.
+    /// Takes an engine snapshot for each replica comparison that the entry at `position` requests. The entry must be
+    /// completely applied.
     pub(super) fn views(&mut self, region: &Arc<Region>, position: Position) -> Result<(), EngineError> {
         if self.marks.is_empty() {
             return Ok(());

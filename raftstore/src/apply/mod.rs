@@ -4,8 +4,8 @@
 //! depends only on the log and the state. Any other failure is nondeterministic or means corruption, and stops the
 //! store.
 //!
-//! The applier learns of region changes first: the next entry already sees the change, while the core learns of it
-//! through [`ApplyResult`] and may still send tasks with the old metadata.
+//! The applier learns of region changes first: the next entry already sees the change, while the store's Raft state
+//! machine (the core) learns of it through [`ApplyResult`] and may still send tasks with the old metadata.
 //!
 //! - `region_change`: entries that split the region or change its peers.
 //! - `ingest`: entries with sorted files.
@@ -44,7 +44,8 @@ use crate::{
 
 pub(crate) use destroy::{burial, destruction};
 
-/// The metadata of regions whose latest applied change the core has not seen yet. It catches up within a turn or two.
+/// The metadata of regions whose latest applied change the store's Raft state machine has not seen yet. Entries stay
+/// for only a turn or two of its event loop.
 type PendingRegionStates = BTreeMap<RegionId, Arc<Region>>;
 
 /// Applies the committed entries of all regions of a store.
@@ -52,10 +53,10 @@ pub struct Applier {
     engine: Arc<dyn Engine>,
     store: StoreId,
     ahead: Mutex<PendingRegionStates>,
-    /// The engine snapshots taken at marks that have not been collected yet.
+    /// The engine snapshots taken for replica comparison that have not been collected for hashing yet.
     marked: Mutex<Vec<HashTask>>,
-    /// The regions merged away on this store; tasks that the core still sends for them are ignored. Region ids are
-    /// never reused, and the set grows by only one per merge.
+    /// The regions merged away on this store; apply tasks that still arrive for them are ignored. Region ids are never
+    /// reused, and the set grows by only one per merge.
     absorbed: Mutex<BTreeSet<RegionId>>,
     torn: bool,
     trusts_any_epoch: bool,
@@ -98,8 +99,8 @@ impl Applier {
             self.marked.lock().extend(marked);
         }
         // A tombstone must be durable before the log is deleted, or the replica could return as a voter that forgot its
-        // votes. A split must be durable before the new replica sends messages: its promises are in a new log, and
-        // after a crash a snapshot of the parent could skip the split.
+        // votes. A split must be durable before the new replica sends messages: its votes and acknowledgements are in a
+        // new log, and after a crash a snapshot of the parent could skip the split.
         let to_be_durable = |done: &ApplyResult| match done {
             ApplyResult::Destroyed(_) => true,
             ApplyResult::Entries { outcomes, .. } => self.syncs_births && outcomes.iter().any(gives_birth),
@@ -147,7 +148,7 @@ struct ApplyBatch<'a> {
     /// Ranges that `ops[..seen]` delete.
     deleted: Vec<(Cf, Bytes, Bytes)>,
     seen: usize,
-    /// The mark ids of the entry that is being applied.
+    /// The ids of the replica comparisons that the entry being applied requests.
     marks: Vec<u64>,
     files: Vec<(Cf, wire::Ingest)>,
     marked: Vec<HashTask>,
@@ -213,7 +214,7 @@ impl<'a> ApplyBatch<'a> {
         self.ops.push(WriteOp::Put(Cf::Meta, keys::apply_key(region.id), keys::encode_apply(state)));
     }
 
-    /// Writes the operations so far. They must end with their applied index.
+    /// Writes the batch's operations so far to the engine. They must end with the update of their applied index.
     fn write_so_far(&mut self) -> Result<(), EngineError> {
         self.engine.write(WriteBatch { ops: std::mem::take(&mut self.ops) })?;
         // Later reads must see what was just written, so drop the cached state.
@@ -342,7 +343,8 @@ impl<'a> ApplyBatch<'a> {
                     self.pending.insert((*cf, k.clone()), None);
                 }
                 WriteOp::DeleteRange(cf, start, end) => {
-                    // Keys of the range that are only in the engine: see `range_deleted`.
+                    // Mark this batch's earlier writes in the range as deleted. `range_deleted` covers keys that are
+                    // only in the engine.
                     self.pending
                         .iter_mut()
                         .filter(|((c, k), _)| c == cf && k >= start && (end.is_empty() || k < end))

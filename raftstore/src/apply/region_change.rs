@@ -147,7 +147,8 @@ mod tests {
             let value = self.engine.snapshot().get(Cf::Meta, &keys::region_key(RegionId(region))).unwrap()?;
             Some(keys::decode_region(&value).unwrap())
         }
-        /// Applies entries in a task that carries the region's original metadata, as a lagging core would.
+        /// Applies entries in a task that carries the region's original metadata, as if the store had not seen later
+        /// changes.
         fn apply(&self, entries: Vec<Entry>) -> Vec<EntryOutcome> {
             let task = ApplyTask { region: Arc::new(region()), work: ApplyWork::Entries(entries) };
             match self.applier.run(vec![task]).unwrap().remove(0) {
@@ -195,7 +196,8 @@ mod tests {
         assert_eq!(bed.stored(7).unwrap().range, KeyRange::new("g", "m"));
         let apply = bed.engine.snapshot().get(Cf::Meta, &keys::apply_key(RegionId(7))).unwrap().unwrap();
         assert_eq!(keys::decode_apply(&apply).unwrap().applied, INITIAL);
-        // The core may not know of the split yet, so its next task still carries the old metadata.
+        // The store's Raft state machine may not know of the split yet, so its next task still carries the old
+        // metadata.
         let outcomes = bed.apply(vec![put(9, after, "h"), split(10, before, "d", 8)]);
         assert!(outcomes[0].proposals[0].is_err(), "outside by now");
         assert!(matches!(outcomes[1].change, Some(Err(_))), "of an epoch that is over");

@@ -1,4 +1,5 @@
-//! The thread that hashes marked regions, one at a time. A failure is reported in the result and never stops the store.
+//! The thread that hashes regions for replica comparison, one at a time. A failure is reported in the result and never
+//! stops the store.
 
 use std::{
     sync::mpsc::{self, SyncSender, TrySendError},
@@ -53,7 +54,7 @@ impl Drop for Hasher {
     fn drop(&mut self) {
         self.queue = None;
         if let Some(thread) = self.thread.take() {
-            // A panic was printed by the thread itself.
+            // Ignore a panic: the thread has already printed it.
             let _ = thread.join();
         }
     }

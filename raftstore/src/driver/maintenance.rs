@@ -15,13 +15,13 @@ use crate::{Event, StoreHandle};
 /// How often free disk space is checked. A disk cannot fill half of its reserve faster than this.
 const DISK_EVERY: Duration = Duration::from_millis(250);
 
-/// Owns the upkeep thread. Dropping it ends the thread.
+/// Owns the maintenance thread. Dropping it ends the thread.
 pub(super) struct MaintenanceThread {
     starter: Option<MaintenanceTrigger>,
     thread: Option<JoinHandle<()>>,
 }
 
-/// Starts a round of upkeep.
+/// Asks the maintenance thread to sync the state engine and purge the log.
 #[derive(Clone)]
 pub(super) struct MaintenanceTrigger(SyncSender<MaintenanceCommand>);
 
@@ -31,7 +31,7 @@ enum MaintenanceCommand {
 }
 
 impl MaintenanceTrigger {
-    /// Requests a round. The channel is never full, because the core requests one round at a time.
+    /// Requests a sync and purge. The channel is never full, because the store requests only one at a time.
     pub(super) fn start(&self) {
         if self.0.try_send(MaintenanceCommand::Round).is_err() {
             debug!("the upkeep thread has ended");

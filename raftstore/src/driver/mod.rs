@@ -1,4 +1,4 @@
-//! The threads that drive a store core in production.
+//! The threads that run a `StoreCore`, the store's I/O-free state machine, in production, and do its I/O.
 //!
 //! ```text
 //!  store loop   inbox ─► turn ─► answers, sends ─► apply ─► turn ─► answers ─► log write + fdatasync ─► turn …
@@ -46,26 +46,28 @@ use crate::{
 
 use time_slice::{DEFAULT_SLICE_NS, SHORT_SLICE_NS, set_slice};
 
-/// The approximate byte limit of one frame of messages passed to the transport. A single message may exceed it.
+/// The approximate byte limit of one batch of Raft messages passed to the transport. A single message may exceed it.
 const FRAME_BYTES_ABOUT: usize = 4 << 20;
 
-/// A worker's turn that takes longer than this has hit a write stall or a large tick.
+/// If a worker thread needs longer than this for one `StoreCore::turn`, it has hit a write stall or a tick of many
+/// regions.
 const SLOW_TURN: Duration = Duration::from_millis(20);
-/// After a slow turn on a worker, only the store loop takes turns for this long.
+/// After a worker thread was slow in `StoreCore::turn`, only the store loop's own thread calls that for this long.
 const AFTER_SLOW_TURN: Duration = Duration::from_secs(1);
 
 thread_local! {
     static IS_WORKER: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Declares the calling thread a worker: it mostly waits, has ordinary priority, and holds no lock while it calls a store.
-/// A worker gets short time slices, and takes turns of parked stores.
+/// Declares the calling thread a worker: it mostly waits, has ordinary priority, and holds no lock while it calls a
+/// store. A worker gets short scheduler time slices, and processes a store's events itself while the store loop sleeps.
 pub fn become_worker() {
     set_slice(SHORT_SLICE_NS);
     IS_WORKER.set(true);
 }
 
-/// Undoes [`become_worker`] for a CPU-bound thread, which the kernel might preempt for long in the middle of a turn.
+/// Undoes [`become_worker`] for a CPU-bound thread, which the kernel might preempt for long while it processes a
+/// store's events.
 pub fn cease_to_be_worker() {
     set_slice(DEFAULT_SLICE_NS);
     IS_WORKER.set(false);
@@ -152,7 +154,7 @@ impl RunningStore {
         self.stopping.store(true, Ordering::Release);
         if let Some(thread) = self.store_loop.take() {
             thread.thread().unpark();
-            // A panic was reported by the loop itself.
+            // Ignore a panic: the store loop has already reported it.
             let _ = thread.join();
         }
         drop(self.snapshots.take());
@@ -177,10 +179,11 @@ fn caught<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     std::panic::catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(panic_message(&*panic)))
 }
 
-/// Runs the store loop's thread. The loop is in `shared` only while parked, so a worker never finds one that has ended.
+/// Runs the store loop's thread. The `StoreLoop` is lent to worker threads through `shared` only while this thread is
+/// parked, so a worker never finds one that has ended.
 fn run(shared: &Mutex<Option<StoreLoop>>, held: &mut Option<StoreLoop>, stopping: &AtomicBool) -> Result<(), String> {
-    // Take a first turn at once, so that committed entries are applied and a sole voter leads without waiting for a
-    // tick.
+    // Run the first iteration at once, so that committed entries are applied and a sole voter becomes leader without
+    // waiting for a tick.
     let mut is_first = true;
     loop {
         *held = shared.lock().take();
@@ -209,17 +212,17 @@ fn run(shared: &Mutex<Option<StoreLoop>>, held: &mut Option<StoreLoop>, stopping
     }
 }
 
-/// The state shared between the parked store loop and the workers that take its turns.
+/// The state shared between the parked store loop and the worker threads that process events in its place.
 #[derive(Default)]
 struct Workers {
     /// When the parked loop will wake by itself; `None` before it first parks.
     loop_wakes_at: Option<Instant>,
-    /// Workers take no turns before this time.
+    /// Worker threads must not process the store's events before this time.
     not_before: Option<Instant>,
     failure: Option<String>,
 }
 
-/// The store core, together with the drivers that execute its effects.
+/// The store's state machine, together with the engines and transport that execute its effects.
 struct StoreLoop {
     core: StoreCore,
     handle: StoreHandle,
@@ -233,7 +236,7 @@ struct StoreLoop {
     stopping: Arc<AtomicBool>,
     /// The log writes that have not started yet, in order.
     writes: Vec<LogWrite>,
-    /// The apply tasks deferred by one turn, in order.
+    /// The apply tasks deferred to the next loop iteration, in order.
     applies: Vec<ApplyTask>,
     workers: Workers,
 }
@@ -243,7 +246,7 @@ impl StoreLoop {
         self.writes.is_empty() && self.applies.is_empty() && self.workers.failure.is_none()
     }
 
-    /// Takes the waiting events on the calling thread. Returns whether the loop may stay parked.
+    /// Processes the queued events on the calling worker thread. Returns whether the store loop may stay parked.
     fn turn_on_worker(&mut self) -> bool {
         let begun = self.clock.now();
         if self.workers.loop_wakes_at.is_none() || !self.is_at_rest() || Some(begun) < self.workers.not_before {
@@ -264,7 +267,7 @@ impl StoreLoop {
         self.is_at_rest() && self.workers.loop_wakes_at <= Some(self.core.next_turn())
     }
 
-    /// Runs turns and log writes until no completion or write is pending.
+    /// Alternates event processing and log writes until no completion event or write is pending.
     fn finish(&mut self, mut completed: Vec<Event>) -> Result<(), String> {
         while (!completed.is_empty() || !self.writes.is_empty()) && !self.stopping.load(Ordering::Acquire) {
             // Respond for applied entries before blocking on the disk.
@@ -279,7 +282,7 @@ impl StoreLoop {
         Ok(())
     }
 
-    /// Runs one turn of the core, and applies entries unless that can wait. Returns the completion events.
+    /// Passes events to the state machine, and applies entries unless that can wait. Returns the completion events.
     fn turn(&mut self, events: Vec<Event>) -> Result<Vec<Event>, String> {
         // A follower writes and acknowledges first, because the commit waits for that but not for the follower's apply.
         let was_put_off = !self.applies.is_empty();
@@ -287,7 +290,8 @@ impl StoreLoop {
         if may_wait || self.applies.is_empty() { Ok(Vec::new()) } else { self.apply() }
     }
 
-    /// Runs one turn of the core and its non-blocking effects. Returns whether a leader has entries to apply.
+    /// Passes events to the state machine and executes its non-blocking effects. Returns whether a leader has entries
+    /// to apply.
     fn decide(&mut self, events: Vec<Event>) -> bool {
         let mut effects: Effects = self.core.turn(self.clock.now(), events);
         self.handle.answer(&mut effects);
@@ -352,7 +356,7 @@ impl StoreLoop {
     }
 }
 
-/// Splits the messages for one store into frames, because a peer that catches up gets more than one frame should hold.
+/// Splits the messages for one store into size-limited batches, because a peer that catches up gets very many at once.
 fn in_frames(messages: Vec<RaftMessage>, mut send: impl FnMut(Vec<RaftMessage>)) {
     let mut frame = Vec::with_capacity(messages.len());
     let mut bytes = 0;

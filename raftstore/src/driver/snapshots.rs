@@ -21,7 +21,7 @@ pub(super) struct SnapshotWorkers {
     queues: Option<Queues>,
 }
 
-/// The threads' task queues. They need no bound: the core issues only a few tasks per snapshot, and limits snapshots.
+/// The threads' task queues. They need no bound: the store issues few tasks per snapshot, and limits its snapshots.
 #[derive(Clone)]
 pub(super) struct Queues {
     giving: Sender<SnapshotTask>,
@@ -82,7 +82,7 @@ impl Drop for SnapshotWorkers {
     fn drop(&mut self) {
         self.queues = None;
         for thread in self.threads.drain(..) {
-            // A panic was reported by the thread itself.
+            // Ignore a panic: the thread has already reported it.
             let _ = thread.join();
         }
     }

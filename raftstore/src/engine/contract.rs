@@ -130,7 +130,7 @@ fn key_groups_are_found_in_memory_and_in_files(engine: &dyn Engine) {
     let whole = ["a", "b", "c", "d", "f"].map(|name| group(&format!("{name}-00000000"), &format!("{name}-99999999.")));
     assert_eq!(whole, ["2", "234", "1", "", ""]);
     assert_eq!(group("b-00000003", "b-00000004"), "3");
-    // An ordinary cursor ignores key groups, even if it starts in an empty one.
+    // Unlike `group_cursor`, an ordinary cursor crosses key prefixes, even if it starts at a prefix without keys.
     assert_eq!(
         keys(&mut *snapshot.cursor(Cf::Data, b"aa00000000", b"")),
         ["b-00000002", "b-00000003", "b-00000004", "c-00000001", "e"]
@@ -147,7 +147,7 @@ fn sizes_grow(engine: &dyn Engine) {
     assert!(engine.approximate_size(b"k", b"l").unwrap() > engine.approximate_size(b"x", b"").unwrap());
 }
 
-/// Copies a folder's parts from one engine's files to another's.
+/// Copies the exported snapshot files in `folder` from one engine to another.
 pub(crate) fn carry(from: &dyn Engine, to: &dyn Engine, folder: &str, parts: &[Part]) {
     to.files().create(folder).unwrap();
     for at in 0..parts.len() {

@@ -191,7 +191,7 @@ impl State {
 
 impl Engine for MemoryEngine {
     fn snapshot(&self) -> Arc<dyn Snapshot> {
-        // Under the state's lock, so that no write collects what this snapshot is about to pin.
+        // Register the snapshot under the state's lock, so that no concurrent write drops versions that it needs.
         let state = self.shared.state.read();
         *self.shared.live.lock().entry(state.sequence).or_default() += 1;
         Arc::new(MemorySnapshot { shared: self.shared.clone(), sequence: state.sequence })
@@ -291,7 +291,7 @@ impl MemoryEngine {
     }
 }
 
-/// A part writer whose format is a sequence of length-prefixed keys and values.
+/// Writes a snapshot file as a sequence of length-prefixed keys and values.
 struct Records<'a> {
     files: &'a MemoryFiles,
     folder: String,

@@ -53,7 +53,8 @@ pub struct WriteBatch {
     pub ops: Vec<WriteOp>,
 }
 
-/// Keys of the data family that differ only in this many final bytes form a key group, such as one row's versions.
+/// Keys of the data column family that differ only in this many final bytes form a key group, such as one row's
+/// versions.
 pub const GROUP_SUFFIX_LEN: usize = 8;
 
 /// A callback that receives one record's key and value.
@@ -95,10 +96,10 @@ pub trait Engine: Send + Sync + 'static {
 
     /// Returns the folders that `export` writes to and `ingest` reads from.
     fn files(&self) -> &dyn Files;
-    /// Exports the user data and locks of `range` in `snapshot` as new parts in `folder`. It reads the whole range, so
-    /// never call it on the store loop.
+    /// Exports the user data and locks of `range` in `snapshot` as new sorted files in `folder`. It reads the whole
+    /// range, so never call it on the store loop.
     fn export(&self, snapshot: &dyn Snapshot, range: &KeyRange, folder: &str) -> Result<Vec<Part>, EngineError>;
-    /// Ingests one column family's parts over the existing data, and keeps the part files. The result is visible on
+    /// Ingests one column family's exported files over the existing data, and keeps the files. The result is visible on
     /// return and durable even if earlier writes are not, so each attempt must first delete any data to be replaced.
     fn ingest(&self, folder: &str, parts: &[Part], cf: Cf) -> Result<(), EngineError>;
     /// Builds a file for the data family that any engine of this kind accepts in [`Engine::ingest_file`]. Changes no
@@ -112,7 +113,7 @@ pub trait Engine: Send + Sync + 'static {
 pub trait Snapshot: Send + Sync {
     /// The value of a key.
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
-    /// A cursor over `lower..upper` (empty `upper`: no border). It starts invalid: seek first.
+    /// Returns a cursor over `lower..upper`; an empty `upper` means no upper bound. It starts invalid: seek first.
     fn cursor<'a>(&'a self, cf: Cf, lower: &[u8], upper: &[u8]) -> Box<dyn Cursor + 'a>;
     /// A cursor over the data family that supports only [`Cursor::seek`] and [`Cursor::next`]. The range and every seek
     /// must stay in one key group ([`GROUP_SUFFIX_LEN`]), so that the engine may skip files without that group.

@@ -30,8 +30,8 @@ impl ObserverSlot {
         self.0.read().iter().for_each(|observer| observer.written(ops));
     }
 
-    /// Notifies the observer of an ingestion. The ingesting caller must do this, because the engine does not know the
-    /// keys.
+    /// Notifies the observer that files with keys of `range` were ingested. The code that ingests must call this,
+    /// because the engine does not know the files' keys.
     pub fn ingested(&self, range: &KeyRange) {
         self.0.read().iter().for_each(|observer| observer.ingested(range));
     }

@@ -7,8 +7,8 @@ use super::{Cf, EngineError, Files, Snapshot};
 
 /// The families that hold users' records, in the order in which they are exported and ingested.
 pub const PART_FAMILIES: [Cf; 2] = [Cf::Data, Cf::Lock];
-/// A part is closed when its records reach this size: small enough that a broken transfer costs seconds, and big enough
-/// that a region needs few files.
+/// An exported file is closed when its records reach this size: small enough that a broken transfer costs seconds, and
+/// big enough that a region needs few files.
 const PART_BYTES_ABOUT: usize = 8 << 20;
 /// The read size for computing a checksum.
 const BLOCK_BYTES: usize = 1 << 20;
@@ -24,21 +24,21 @@ pub struct Part {
     pub checksum: u32,
 }
 
-/// The name of the part at a place in the list of parts, from 0.
+/// Returns the name of an exported range's file number `at`, counted from 0.
 pub fn part_name(at: usize) -> String {
     format!("{at:04}.sst")
 }
 
-/// Writes one part.
+/// Writes one sorted file of an exported key range.
 pub(super) trait PartWriter {
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), EngineError>;
     fn finish(self: Box<Self>) -> Result<(), EngineError>;
 }
 
-/// A new part's writer, or the error from creating it.
+/// The writer of a new exported file, or the error from creating it.
 type OpenPartResult<'w> = Result<Box<dyn PartWriter + 'w>, EngineError>;
 
-/// Exports `range` of `snapshot` as parts. `open` creates the writer for a part's file name.
+/// Exports `range` of `snapshot` as sorted files. `open` creates the writer for a file name.
 pub(super) fn export<'w>(
     files: &dyn Files,
     snapshot: &dyn Snapshot,

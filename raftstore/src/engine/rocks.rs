@@ -165,8 +165,8 @@ fn table_options() -> BlockBasedOptions {
     table
 }
 
-/// The SST options for `cf`. The data family's filters hold key groups instead of whole keys. With `None`, filters hold
-/// both, so that the file suits any family.
+/// The SST options for `cf`. The data family's Bloom filters hold keys without their version suffix instead of whole
+/// keys. With `None`, filters hold both, so that the file suits any column family.
 fn file_options(mut table: BlockBasedOptions, cf: Option<Cf>) -> Options {
     let mut options = Options::default();
     if cf == Some(Cf::Data) {
@@ -198,7 +198,7 @@ fn family_options(cf: Cf, memtable_bytes: usize, cache: &Cache) -> Options {
     family.add_compact_on_deletion_collector_factory(DELETIONS_WINDOW, DELETIONS_IN_WINDOW, DELETIONS_PART);
     match cf {
         Cf::Data => {
-            // Most rows have no version in the memtable.
+            // Give the memtable a Bloom filter, because most rows have no version in it.
             family.set_memtable_prefix_bloom_ratio(0.02);
             family.set_write_buffer_size(memtable_bytes);
         }
@@ -362,7 +362,7 @@ impl Engine for RocksEngine {
     }
 }
 
-/// A part writer that builds an SST file.
+/// Writes one exported file in RocksDB's SST format.
 struct SstFile<'a>(SstFileWriter<'a>);
 
 impl PartWriter for SstFile<'_> {

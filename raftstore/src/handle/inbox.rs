@@ -16,8 +16,8 @@ thread_local! {
     static LATER: RefCell<Option<Vec<Waker>>> = const { RefCell::new(None) };
 }
 
-/// Runs `send`, and wakes the stores that it queued events for only when it returns. Requests to several regions then
-/// share one turn of the store, one log sync and one message to each peer.
+/// Runs `send`, and wakes the stores that it queued events for only when it returns. Requests to several regions are
+/// then processed as one batch, with one log sync and one message to each peer.
 pub fn together<T>(send: impl FnOnce() -> T) -> T {
     /// A guard that calls the deferred wakers on drop, even if `send` panics.
     struct WakeGuard;
@@ -61,7 +61,7 @@ struct Queue {
     closed: bool,
 }
 
-/// The queue in front of a store core.
+/// The queue of events that wait for the store loop.
 pub(crate) struct Inbox {
     queue: Mutex<Queue>,
     limits: Limits,

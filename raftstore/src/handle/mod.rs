@@ -1,8 +1,8 @@
 //! The handle through which any thread uses a store. Reads under a lease bypass the store loop.
 //!
-//! The core and the handles share an inbox, the table of pending requests, and each replica's state as of the last
-//! turn. The core's driver connects them: it takes the queued events, and publishes a turn's results
-//! ([`StoreHandle::answer`]) before it sends that turn's messages.
+//! The store's state machine (`StoreCore`) and the handles share an inbox, the table of pending requests, and each
+//! replica's last published state. The store loop connects them: it takes the queued events, and publishes the results
+//! ([`StoreHandle::answer`]) before it sends the resulting messages.
 
 mod inbox;
 mod receive;
@@ -56,7 +56,7 @@ pub struct StoreHandle {
     shared: Arc<Shared>,
 }
 
-/// A guard owned by the core, which fails all pending requests when the core is dropped.
+/// A guard owned by `StoreCore`, which fails all pending requests when it is dropped.
 pub(crate) struct CloseGuard(Arc<Shared>);
 
 impl Drop for CloseGuard {
@@ -66,7 +66,7 @@ impl Drop for CloseGuard {
 }
 
 impl StoreHandle {
-    /// Creates a handle to a store with these replicas, and the `CloseGuard` for the core.
+    /// Creates a handle to a store with these replicas, and the `CloseGuard` for its `StoreCore`.
     pub(crate) fn new(
         config: Arc<StoreConfig>,
         engine: Arc<dyn Engine>,
@@ -155,7 +155,7 @@ impl StoreHandle {
         }
         let applied = replica.applied();
         let engine = self.shared.engine.snapshot();
-        // The replica may have been destroyed meanwhile, in which case its last view proves nothing.
+        // The replica may have been destroyed meanwhile, in which case its last published state proves nothing.
         let here = self.shared.replicas.get(target.region).is_some_and(|now| Arc::ptr_eq(&now, &replica));
         let view = replica.view();
         check(&self.shared.config, &view, &pinned)?;
@@ -188,8 +188,8 @@ impl StoreHandle {
         }
         let applied = replica.applied();
         let engine = self.shared.engine.snapshot();
-        // Check that the replica was not removed or overwritten by a snapshot meanwhile. Both are published before they
-        // start.
+        // Check that the replica was not removed or overwritten by a Raft snapshot meanwhile. Either change is
+        // published before it touches the engine.
         let here = self.shared.replicas.get(target.region).is_some_and(|now| Arc::ptr_eq(&now, &replica));
         let after = replica.view();
         let unchanged = after.restorations == before.restorations || config.has(Planted::ReadRestoring);
@@ -284,7 +284,8 @@ impl StoreHandle {
         }
     }
 
-    /// Queues a frame from another store. Returns `false` if it was dropped because the inbox is full; Raft resends.
+    /// Queues a batch of Raft messages from another store. Returns `false` if it was dropped because the inbox is full;
+    /// Raft then resends.
     pub fn deliver(&self, frame: wire::RaftFrame) -> bool {
         frame.messages.is_empty() || self.shared.inbox.push(Event::Received(frame.messages)).is_ok()
     }
@@ -299,7 +300,7 @@ impl StoreHandle {
         let replicas = self.statuses();
         if let Err(reason) = receive::check(&content, self.shared.config.store, &replicas) {
             if receive::is_here(&content, &replicas) {
-                // The leader does not know that the replica is this far, so let the core respond to the message.
+                // The leader does not know that the replica already has this state, so let Raft respond to the message.
                 let _ = self.shared.inbox.push(Event::Received(vec![message]));
             }
             return Err(reason);
@@ -318,20 +319,20 @@ impl StoreHandle {
         receiving
     }
 
-    /// Proposes a mark, at which every replica hashes the region. This store must lead the region, and the caller picks
-    /// `id` at random. On `Ok` the mark is applied locally. See [`crate::verify`].
+    /// Proposes a log entry (a mark) at which every replica hashes the region, for comparison. This store must lead the
+    /// region, and the caller picks `id` at random. On `Ok` the entry is applied locally. See [`crate::verify`].
     pub async fn mark(&self, target: &Target, id: u64) -> Result<(), ProposeError> {
         let mut batch = Batch::default();
         batch.mark(id);
         self.propose(target, batch).await
     }
 
-    /// Returns the local replica's hashing result for a mark; `None` if it is not ready yet or was discarded.
+    /// Returns the local replica's hashes for the comparison `id`; `None` if they are not ready yet or were discarded.
     pub fn verified(&self, region: RegionId, id: u64) -> Option<HashedReplica> {
         self.shared.kept.of(region, id)
     }
 
-    /// For drivers: stores the result of hashing a marked region.
+    /// Stores a region's hashes for a replica comparison. Called by the code that runs the store.
     pub fn keep_verified(&self, verified: HashedReplica) {
         self.shared.kept.keep(verified);
     }
@@ -366,7 +367,7 @@ impl StoreHandle {
         self.shared.metrics.compaction_debt.get().clamp(0, 100) as u32
     }
 
-    /// For drivers: returns the metrics without updating the gauges.
+    /// Returns the metrics without updating the gauges, for the store's own threads to count into.
     pub(crate) fn counters(&self) -> &Metrics {
         &self.shared.metrics
     }
@@ -456,7 +457,7 @@ impl StoreHandle {
         self.shared.replicas.watch(region)
     }
 
-    // The methods below are for drivers.
+    // The methods below are for the code that runs the store: the production threads, or the simulator.
 
     /// Sets the callback for when the inbox becomes non-empty. Only the first call has an effect.
     pub fn set_waker(&self, waker: impl Fn() + Send + Sync + 'static) {
@@ -473,14 +474,14 @@ impl StoreHandle {
         self.shared.inbox.drain()
     }
 
-    /// Queues the completion of an effect.
+    /// Queues the event that reports finished background work, such as a snapshot task.
     pub fn complete(&self, event: Event) {
         // A stopping store does not need the event.
         let _ = self.shared.inbox.push(event);
     }
 
-    /// Publishes a turn's changes and delivers its answers. Call it before sending the turn's messages, because a lease
-    /// must end before TimeoutNow is sent.
+    /// Publishes the replica changes in `effects` and delivers the answers. Call it before sending the Raft messages in
+    /// `effects`, because a lease must end before TimeoutNow is sent.
     pub fn answer(&self, effects: &mut Effects) {
         for seen in effects.seen.drain(..) {
             self.shared.replicas.publish(seen);

@@ -11,7 +11,7 @@ pub(super) fn is_here(content: &SnapshotMeta, replicas: &[ReplicaStatus]) -> boo
     replicas.iter().find(of_it).is_some_and(|replica| content.position.index <= replica.applied)
 }
 
-/// Rejects a useless snapshot early, to save the transfer. The core checks again once the snapshot has arrived.
+/// Rejects a useless snapshot early, to save the transfer. The store checks again once the snapshot has arrived.
 pub(super) fn check(content: &SnapshotMeta, store: StoreId, replicas: &[ReplicaStatus]) -> Result<(), String> {
     let region = &content.region;
     if region.peer_on(store).is_none() {

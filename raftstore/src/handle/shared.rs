@@ -1,4 +1,4 @@
-//! The state shared by the handles and the store core: the inbox, the pending requests, and the replicas' views.
+//! The state shared by `StoreHandle` and `StoreCore`: the inbox, the pending requests, and the replicas' states.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -68,7 +68,7 @@ pub(crate) struct ReplicaShared {
 }
 
 impl ReplicaShared {
-    /// The replica at the end of its last turn.
+    /// Returns the replica's last published state.
     pub(crate) fn view(&self) -> Arc<ReplicaView> {
         Arc::clone(&self.view.read())
     }
@@ -92,7 +92,7 @@ impl ReplicaShared {
         (resolved.readable(epoch, applied), resolved.latest())
     }
 
-    /// How far every peer is, when this replica leads.
+    /// Returns every peer's replication progress, if this replica is the leader.
     pub(crate) fn progress(&self) -> Vec<PeerProgress> {
         self.progress.lock().clone()
     }
@@ -107,7 +107,7 @@ impl ReplicaShared {
         LogIndex(self.committed.load(Ordering::Acquire))
     }
 
-    /// Publishes the replica's state at the end of a turn, before the turn's messages are sent. Returns whether
+    /// Publishes the replica's state after a batch of events, before the resulting messages are sent. Returns whether
     /// anything other than the lease changed.
     fn publish(&self, ReplicaObservation { view, applied, committed, progress }: ReplicaObservation) -> bool {
         let applies = self.applied.swap(applied.0, Ordering::AcqRel) != applied.0;
@@ -220,7 +220,7 @@ impl Replicas {
         self.changes.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Publishes a replica's state at the end of a turn, adding the replica if it is new.
+    /// Publishes a replica's state after a batch of events, adding the replica if it is new.
     pub(crate) fn publish(&self, seen: ReplicaObservation) {
         let region = seen.view.region.id;
         let awake = is_led_awake(&seen.view);
@@ -233,7 +233,7 @@ impl Replicas {
                     led.remove(&region)
                 };
             }
-            // PD's region changes all the time, so it does not count.
+            // PD's region changes all the time, so it does not advance the change counter.
             if known.publish(seen) && region != PD_REGION {
                 self.changed();
             }
@@ -326,7 +326,7 @@ fn shard(region: RegionId) -> usize {
     region.0 as usize % SHARDS
 }
 
-/// The state shared by the handles and the core.
+/// The state shared by all `StoreHandle`s of a store and its `StoreCore`.
 pub(crate) struct Shared {
     pub(crate) config: Arc<StoreConfig>,
     pub(crate) engine: Arc<dyn Engine>,
@@ -338,7 +338,7 @@ pub(crate) struct Shared {
     /// The number of snapshots being received.
     pub(crate) receiving: AtomicUsize,
     pub(crate) metrics: Metrics,
-    /// The hash trees of recent marks.
+    /// The hash trees of recent replica comparisons.
     pub(crate) kept: RecentHashes,
 }
 

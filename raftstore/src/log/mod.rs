@@ -80,8 +80,8 @@ pub struct LogState {
 pub trait LogEngine: Send + Sync + 'static {
     /// Loads a region's log state; `None` if its log was never written.
     fn load(&self, region: RegionId) -> Result<Option<LogState>, LogError>;
-    /// Appends to `into` the entries `low..high` of a region, at least one and then as many as fit `max_bytes`.
-    /// An index that is cut off or not there yet is an error.
+    /// Appends to `into` the entries `low..high` of a region, at least one and then as many as fit `max_bytes`. An
+    /// index that is truncated or not written yet is an error.
     fn entries(
         &self,
         region: RegionId,

@@ -129,8 +129,8 @@ impl Replica {
         }
     }
 
-    /// Returns whether Raft's readies must wait for a snapshot installation. The installation itself starts only once
-    /// the replica's log writes and apply tasks have finished, because none may run concurrently with it.
+    /// Returns whether handling raft-rs's `Ready` must wait for a snapshot installation. The installation starts only
+    /// once the replica's log writes and apply tasks have finished, because none may run concurrently with it.
     pub(super) fn waits_for_snapshot(&mut self, out: &mut Outbox) -> bool {
         let still = self.applied.index == self.writes.applying && self.writes.held <= self.writes.persisted;
         let (raft, own) = (self.node.raft.hard_state(), &self.region);
@@ -158,8 +158,8 @@ impl Replica {
         self.snapshots.end_with(ending);
     }
 
-    /// Returns the replicas that were to be destroyed with a snapshot, which is dropped because this replica is
-    /// removed.
+    /// Returns the merged-away replicas that a pending snapshot would have destroyed. That snapshot is dropped, because
+    /// this replica is being removed.
     pub(crate) fn abandon_ending(&mut self) -> Vec<EndingReplica> {
         self.snapshots.abandon_ending()
     }
@@ -169,7 +169,8 @@ impl Replica {
         self.applied.index == self.writes.applying && !self.snapshots.incoming()
     }
 
-    /// Handles raft-rs's ready for the installed snapshot: restarts the log after it and adopts its metadata.
+    /// Handles raft-rs's `Ready` for the installed snapshot: restarts the log after the snapshot and adopts its
+    /// metadata.
     pub(super) fn restart_log(&mut self, number: u64) {
         let SnapshotMeta { position, region, merges, .. } = self.snapshots.ready(number);
         info!(
@@ -186,7 +187,7 @@ impl Replica {
         self.restore_merges(merges);
     }
 
-    /// Tells raft-rs that the snapshot is applied, once the log writes up to its ready are durable.
+    /// Tells raft-rs that the snapshot is applied, once the log writes up to the snapshot's `Ready` are durable.
     pub(super) fn snapshot_persisted(&mut self, number: u64) {
         if let Some(position) = self.snapshots.persisted(number) {
             (self.applied, self.writes.applying) = (position, position.index);
@@ -212,8 +213,8 @@ impl Replica {
         [Some(least(false)), away, anyone].into_iter().flatten().max().unwrap_or_default()
     }
 
-    /// Refuses a MsgSnapshot that arrives in an ordinary frame, without its files. A stale snapshot is let through,
-    /// because raft-rs merely responds with this replica's position.
+    /// Refuses a MsgSnapshot that arrives among ordinary Raft messages, without its files. A stale snapshot is let
+    /// through, because raft-rs merely responds with this replica's position.
     pub(super) fn refuse_in_frame(&self, message: &Message) -> Result<(), DroppedMessage> {
         if message.get_msg_type() != MessageType::MsgSnapshot {
             return Ok(());
@@ -231,7 +232,7 @@ impl Replica {
         self.snapshots.arriving()
     }
 
-    /// Returns whether the driver is installing a snapshot. The replica cannot be destroyed until that is done.
+    /// Returns whether a snapshot is being installed. The replica cannot be destroyed until that is done.
     pub(crate) fn is_taking_snapshot(&self) -> bool {
         self.snapshots.busy()
     }

@@ -108,7 +108,7 @@ impl Changes {
         self.under_way = Some(PendingChange::Merge { ticket, into, position: None });
     }
 
-    /// The target of a merge that is not proposed yet.
+    /// Returns the target region of a requested merge whose PrepareMerge entry is not proposed yet.
     pub(super) fn merge_waits(&self) -> Option<&Region> {
         match &self.under_way {
             Some(PendingChange::Merge { into, position: None, .. }) => Some(into),
@@ -316,8 +316,8 @@ impl Replica {
             term: self.term().0,
             peers: peers.into_iter().map(Into::into).collect(),
         };
-        // Proposing also sends it, so that nobody waits for a heartbeat. A refusal (leadership is being handed over, the
-        // log's tail is full) is tried again with the next turn.
+        // Proposing also sends the entry, so that followers need not wait for a heartbeat. If Raft refuses it (during a
+        // leader transfer, or with too many uncommitted entries), the next loop iteration retries.
         let proposed = self.node.propose_conf_change(context.encode_to_vec(), change);
         if let Err(error) = &proposed {
             debug!(region = self.region.id.0, term = self.term().0, %error, "Raft dropped a change of the membership");
@@ -498,7 +498,7 @@ impl Replica {
                 Err(refused(format!("{to} on {store} does not answer or does not catch up"))),
                 out,
             ),
-            // Raft gives up by itself, within an election timeout.
+            // raft-rs aborts the transfer by itself, within an election timeout.
             Stage::HandedToRaft => {}
             Stage::Resigned => {
                 let why = "this store leads no more, and does not know yet who does";

@@ -17,15 +17,15 @@ use raft::StateRole;
 
 use crate::keys::INITIAL;
 
-/// The voters' campaign slots are spread over about this many tenths of an election timeout.
+/// Each voter campaigns in its own time slot. The slots are spread over about this many tenths of an election timeout.
 const SPREAD_TENTHS: u32 = 6;
 
-/// The Raft state that a replica's campaign slot depends on.
+/// The Raft state that determines when a replica campaigns, relative to the other voters.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) struct ElectionState {
     pub(super) term: Term,
     pub(super) role: StateRole,
-    /// The term's leader. It gets no slot, because an election means that it is dead.
+    /// The term's leader. It is left out of the campaign order, because an election means that it is dead.
     pub(super) leader: Option<PeerId>,
 }
 
@@ -39,7 +39,8 @@ pub(super) struct Election {
     drawn_for: Option<(ElectionState, Epoch)>,
     /// The remaining ticks during which the replica neither votes nor campaigns.
     silent_ticks: u32,
-    /// Whether this replica was chosen as the first leader of a founding region. It then campaigns at every tick.
+    /// Whether this replica is the designated first leader of one of a new cluster's regions. It campaigns at every
+    /// tick.
     eager: bool,
     /// The number of consecutive ticks for which the replica has postponed its campaign.
     waited: u32,
@@ -67,7 +68,7 @@ impl Election {
         }
     }
 
-    /// Counts down the no-vote period.
+    /// Counts down the period after a restart in which the replica must not vote.
     pub(super) fn tick(&mut self) {
         self.silent_ticks = self.silent_ticks.saturating_sub(1);
     }
@@ -78,22 +79,22 @@ impl Election {
         self.silent_ticks > 0
     }
 
-    /// Returns whether to campaign without waiting for a timeout, which a founding region's first leader does until
-    /// elected.
+    /// Returns whether to campaign without waiting for a timeout. In a new cluster, each region's designated first
+    /// leader does so until elected.
     pub(super) fn stands_eagerly(&mut self, term: Term, role: StateRole, leader_known: bool) -> bool {
         self.eager &= term <= INITIAL.term && !leader_known;
         self.eager && matches!(role, StateRole::Follower | StateRole::PreCandidate)
     }
 
-    /// Returns whether a replica that should not lead postpones a campaign that is `due`. It does for one election
-    /// timeout.
+    /// Returns whether a replica on a store that is unfit to lead should still postpone a campaign that is `due`. It
+    /// postpones for one election timeout.
     pub(super) fn waits_for_others(&mut self, due: bool) -> bool {
         self.waited = if due { self.waited + 1 } else { 0 };
         due && self.waited <= self.ticks
     }
 
-    /// Returns the ticks until the replica campaigns: one election timeout plus its slot. This replaces raft-rs's own
-    /// random timeout, which would cause collisions and make runs unrepeatable.
+    /// Returns the ticks until the replica campaigns: one election timeout plus an offset that differs between voters.
+    /// This replaces raft-rs's own random timeout, which would cause split votes and make runs unrepeatable.
     pub(super) fn timeout(&mut self, region: &Region, own: PeerId, standing: ElectionState) -> usize {
         if self.drawn_for != Some((standing, region.epoch)) {
             self.drawn_for = Some((standing, region.epoch));
@@ -106,8 +107,8 @@ impl Election {
     }
 }
 
-/// Returns the ticks from the end of the election timeout to a voter's slot. Where there is room, slots are at least
-/// two ticks apart, because stores tick at different moments.
+/// Returns the ticks from the end of the election timeout until this voter campaigns. If the timeout is long enough,
+/// voters are at least two ticks apart, because stores tick at different moments.
 fn turn(region: &Region, own: PeerId, standing: ElectionState, ticks: u32, random: u64) -> u32 {
     let place = |peer: PeerId| mix(mix(region.id.0 ^ standing.term.0.rotate_left(32)) ^ peer.0);
     let may_stand = |peer: &&Peer| peer.role != PeerRole::Learner && Some(peer.id) != standing.leader;
@@ -115,7 +116,7 @@ fn turn(region: &Region, own: PeerId, standing: ElectionState, ticks: u32, rando
     let rank = voters().filter(|peer| (place(*peer), peer.0) < (place(own), own.0)).count() as u32;
     let voters = voters().count().max(1) as u32;
     let gap = (ticks * SPREAD_TENTHS / 10).div_ceil(voters);
-    // Add jitter, so that a store's thousands of rank-0 replicas do not all campaign in one tick.
+    // Add jitter, so that a store's thousands of replicas that are first in line do not all campaign in one tick.
     let within = random % u64::from(gap.saturating_sub(1).max(1));
     rank * gap + within as u32
 }

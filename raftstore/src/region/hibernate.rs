@@ -72,7 +72,7 @@ impl Replica {
         self.hibernation.end();
     }
 
-    /// Whether this leader has just woken, and does not know yet who is alive.
+    /// Whether this leader has just left hibernation, and does not know yet which peers are alive.
     pub(super) fn has_just_woken(&self) -> bool {
         self.hibernation.grace_ticks > 0
     }
@@ -118,7 +118,7 @@ impl Replica {
         self.hibernation.idle_ticks >= IDLE_ELECTIONS * self.config.election_ticks
     }
 
-    /// Returns the `sleeps` flag for an outgoing message of this type.
+    /// Returns whether an outgoing message of this type should ask for, or confirm, hibernation (its `sleeps` flag).
     pub(super) fn says_sleep(&self, kind: MessageType) -> bool {
         match kind {
             MessageType::MsgHeartbeat => self.leads() && self.wants_sleep(),
@@ -143,7 +143,8 @@ impl Replica {
         }
     }
 
-    /// Hibernates after a heartbeat with `sleeps`, if this follower is caught up and idle; otherwise wakes it.
+    /// Handles a heartbeat that asks for hibernation: hibernates if this follower is caught up and idle, or else wakes
+    /// it.
     pub(super) fn sleep_if_level(&mut self, now: Instant, commit: u64) {
         let follows = !self.leads() && self.node.raft.leader_id != raft::INVALID_ID && !self.election.silent();
         let level = self.node.raft.raft_log.last_index() == commit && self.is_idle();
@@ -174,7 +175,8 @@ impl Replica {
         let Some(since) = self.hibernation.quiet_since.filter(|_| leader.store == store) else { return false };
         info!(region = self.region.id.0, peer = self.peer.id.0, store = store.0, "woken: the leader's store is lost");
         let quiet = now.since(since).as_nanos() / self.config.tick.as_nanos().max(1);
-        // Cap the elapsed time at one election timeout, so that the replica still waits for its campaign slot.
+        // Cap the elapsed time at one election timeout, so that voters still campaign one after another, not all at
+        // once.
         let quiet = usize::try_from(quiet).unwrap_or(usize::MAX).min(self.config.election_ticks as usize);
         self.node.raft.election_elapsed = self.node.raft.election_elapsed.max(quiet);
         self.wake();

@@ -77,7 +77,7 @@ impl Replica {
             return false;
         }
         if self.is_asleep() {
-            // Wake up first: only the peers' responses show which of them are caught up.
+            // Leave hibernation first: only the peers' responses show which of them are caught up.
             let wakes = self.other_voters().any(|peer| able(peer.store));
             if wakes {
                 self.wake();

@@ -90,7 +90,7 @@ impl LogStorage {
         self.wants_snapshot.take()
     }
 
-    /// Sets or withdraws the snapshot that raft-rs gets when it asks for one.
+    /// Sets or withdraws the snapshot that raft-rs gets when it asks for one to send to a peer.
     pub(crate) fn offer(&mut self, snapshot: Option<Snapshot>) {
         self.offered = snapshot;
     }
@@ -189,7 +189,7 @@ impl Storage for LogStorage {
         }
         let max_bytes = max_size.into().unwrap_or(u64::MAX);
         let Some(first) = self.cache.front().map(|e| e.index).filter(|&first| first <= low) else {
-            // A short answer is fine: raft-rs asks again for the rest.
+            // Returning fewer entries than requested is fine: raft-rs asks again for the rest.
             let cached_from = self.cache.front().map_or(high, |e| e.index.min(high));
             return self.read(low, cached_from, max_bytes);
         };

@@ -88,7 +88,7 @@ impl MergeState {
     }
 }
 
-/// A replica's in-memory merge state, with the persisted `record` and any entries held back from apply.
+/// A replica's in-memory merge state, with the persisted `record` and any committed entries whose apply must wait.
 #[derive(Default)]
 pub(super) struct MergeProgress {
     pub(super) record: MergeState,
@@ -112,7 +112,7 @@ struct DeferredEntries {
     commit: wire::CommitMerge,
 }
 
-/// The condition that a held-back CommitMerge waits for.
+/// The condition that a committed CommitMerge entry waits for before it is applied.
 #[derive(Debug, PartialEq)]
 pub(crate) enum CommitMergeWait {
     /// Earlier entries are not applied yet.
@@ -218,12 +218,12 @@ impl Replica {
         self.changes.merging.becomes(record);
     }
 
-    /// Returns the prepared merge, if this region is a source that waits for its target.
+    /// Returns the merge that this region has prepared, if it waits for a neighbour to take it over.
     pub(crate) fn prepared(&self) -> Option<&PreparedMerge> {
         self.changes.merging.record.prepared.as_deref()
     }
 
-    /// Returns whether the region serves no requests, because it is a prepared merge source.
+    /// Returns whether the region serves no requests, because it has applied PrepareMerge and waits to be merged away.
     pub(super) fn is_silenced(&self) -> bool {
         self.changes.merging.is_prepared()
     }
@@ -325,7 +325,8 @@ impl Replica {
         if !self.leads() || !self.node.raft.apply_to_current_term() || self.changes.merging.rollback == Some(term) {
             return;
         }
-        // A newer target has not committed this merge, or this replica would have been destroyed in the same batch.
+        // If the target's epoch has advanced, it has not committed this merge: CommitMerge would have destroyed this
+        // replica in the same write batch.
         let gone_on = target.is_some_and(|target| moved_on(target.epoch, prepared.into.epoch));
         if gone_on || self.changes.merging.never {
             let kind = wire::region_change::Kind::RollbackMerge(wire::RollbackMerge {});
@@ -363,7 +364,8 @@ impl Replica {
         }
     }
 
-    /// Handles a source's request on the target's leader. `source` is the source's local replica, if it is prepared.
+    /// Handles, on the merge target's leader, a request to commit or abandon the merge. `source` is the source region's
+    /// local replica, if it has applied PrepareMerge.
     pub(crate) fn asked_to_merge(&mut self, ask: wire::MergeAsk, source: Option<(&Region, &PreparedMerge)>) {
         self.wake();
         if self.check_quiet().is_err() {
@@ -404,7 +406,7 @@ impl Replica {
         fits && raft.prs().iter().all(|(_, progress)| level(progress.matched))
     }
 
-    /// Records the target's verdict that the merge prepared in `source_epoch` will never commit.
+    /// Records the target region's answer that the merge prepared in `source_epoch` will never commit.
     pub(crate) fn never_merged(&mut self, source_epoch: Epoch) {
         self.changes.merging.never |= self.is_silenced() && self.region.epoch == source_epoch;
     }
@@ -425,8 +427,8 @@ impl Replica {
         self.merged_away().is_some_and(into_it)
     }
 
-    /// Holds back the first CommitMerge among the committed entries, and all after it. Returns the entries to apply
-    /// now.
+    /// Holds back the first CommitMerge among the committed entries, and all after it, until the source region's local
+    /// replica has caught up. Returns the entries to apply now.
     pub(super) fn hold_back(&mut self, mut committed: Vec<Entry>, out: &mut Outbox) -> Vec<Entry> {
         if let Some(held) = &mut self.changes.merging.held {
             held.entries.extend(committed);
@@ -440,7 +442,7 @@ impl Replica {
         committed
     }
 
-    /// Returns what the held-back CommitMerge waits for; `None` if there is none.
+    /// Returns what a committed but deferred CommitMerge entry waits for; `None` if there is no such entry.
     pub(crate) fn gate(&self) -> Option<CommitMergeWait> {
         let held = self.changes.merging.held.as_ref()?;
         let first = &held.entries[0];
@@ -456,7 +458,7 @@ impl Replica {
         })
     }
 
-    /// Releases the held-back CommitMerge for apply, with the following entries up to the next CommitMerge.
+    /// Passes the deferred CommitMerge entry to the applier, with the following entries up to the next CommitMerge.
     pub(crate) fn open_gate(&mut self, out: &mut Outbox) {
         let Some(DeferredEntries { mut entries, .. }) = self.changes.merging.held.take() else { return };
         let rest = entries.split_off(1);
@@ -508,7 +510,7 @@ impl Replica {
         self.is_silenced() || self.changes.absorbs() || !self.node.raft.apply_to_current_term()
     }
 
-    /// Answers this source's pending requests after the target has taken the region over.
+    /// Answers this region's pending requests after it has been merged into `target`.
     pub(crate) fn absorbed_by(&mut self, target: &Region, out: &mut Outbox) {
         let error = self.epoch_mismatch();
         // Proposals that are not applied by now follow PrepareMerge, and never will be.

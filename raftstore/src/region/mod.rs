@@ -1,4 +1,4 @@
-//! One replica: raft-rs, and the logic that raft-rs leaves to its user. A pure core: events in, effects out.
+//! One replica: raft-rs, and the logic that raft-rs leaves to its user. A pure state machine: events in, effects out.
 //!
 //! ```text
 //!            Received  Propose  Read  Tick  Persisted  Applied
@@ -104,11 +104,11 @@ pub(crate) struct Replica {
 /// The replica's log writes and apply tasks in flight.
 #[derive(Default)]
 struct PendingWrites {
-    /// Number of the last ready that waits for a log write.
+    /// The number of the last raft-rs `Ready` that waits for a log write.
     held: u64,
-    /// Number of the last ready known to be written.
+    /// The number of the last raft-rs `Ready` known to be written to the log.
     persisted: u64,
-    /// Number of the last ready that changed the term or vote.
+    /// The number of the last raft-rs `Ready` that changed the term or vote.
     voted: u64,
     /// Entries up to here were handed to the applier.
     applying: LogIndex,
@@ -134,7 +134,8 @@ impl Replica {
             check_quorum: true,
             pre_vote: true,
             batch_append: true,
-            // Followers learn of a commit with the next append or heartbeat; no current read depends on them.
+            // Followers learn of a commit with the next append or heartbeat. That is soon enough, because they serve no
+            // linearizable reads.
             skip_bcast_commit: true,
             max_committed_size_per_ready: APPLY_BYTES_AT_ONCE,
             ..Config::default()
@@ -147,8 +148,8 @@ impl Replica {
         let fresh = unled || config.has(Planted::VoteAfterRestart);
         // Learners count too: one may have been demoted while it led, with a lease that rests on this voter.
         let alone = region.peers.len() == 1;
-        // Only founding regions elect a leader early. For a region created by a split, the parent's leader may still
-        // hold a lease that covers it.
+        // Only a new cluster's initial regions elect a leader early. For a region created by a split, the parent's
+        // leader may still hold a lease that covers its keys.
         let founded = region.epoch == Epoch { conf_ver: 1, version: 1 };
         let preferred = founded && region.peers.first().is_some_and(|first| first.id == peer.id);
         let mut replica = Replica {
@@ -337,7 +338,8 @@ impl Replica {
                 out.needed.push(from.store);
             }
             MessageType::MsgRequestVoteResponse if current && message.reject && role == StateRole::Candidate => {
-                // The voter is alive and chose another candidate, so wait only for the next slot, not a whole timeout.
+                // The voter is alive and chose another candidate, so retry after this replica's short campaign offset,
+                // not after a whole election timeout.
                 let raft = &mut self.node.raft;
                 raft.election_elapsed = raft.election_elapsed.max(self.config.election_ticks as usize);
             }
@@ -444,7 +446,7 @@ impl Replica {
         }
     }
 
-    /// Records that the log writes up to this ready are complete.
+    /// Records that the log writes up to the raft-rs `Ready` with this number are complete.
     pub(crate) fn persisted(&mut self, number: u64) {
         self.writes.persisted = self.writes.persisted.max(number);
         self.node.on_persist_ready(number);
@@ -541,7 +543,8 @@ impl Replica {
         self.node.raft.set_randomized_election_timeout(timeout);
     }
 
-    /// Turns the queued requests and Raft's readies into effects. Call it once after a turn's events.
+    /// Turns the queued requests and raft-rs's `Ready`s into messages, log writes and apply tasks. Call it once after
+    /// each batch of events.
     pub(crate) fn collect(&mut self, now: Instant, out: &mut Outbox) {
         self.notice_changes(now, out);
         self.propose_waiting(out);
@@ -600,7 +603,8 @@ impl Replica {
             storage.set_hard_state(hard_state.clone());
         }
         if ready.must_sync() {
-            // A ready that only advances the commit index is not written, since the apply state records that index too.
+            // A `Ready` that only advances the commit index is not written, since the apply state records that index
+            // too.
             let mut hard_state = storage.hard_state().clone();
             if self.config.has(Planted::ForgetVote) {
                 hard_state.vote = 0;

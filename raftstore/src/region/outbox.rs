@@ -1,4 +1,4 @@
-//! Collects the output of a turn's replicas, before the store converts it to effects.
+//! Collects what the replicas produce for one batch of events, before the store converts it to `Effects`.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,12 +18,12 @@ pub(crate) type AddressedMessage = (StoreId, wire::RaftMessage);
 #[derive(Debug, Default)]
 pub(crate) struct MessagesAfterPersist {
     pub(crate) region: RegionId,
-    /// The number of the raft-rs ready that the messages belong to.
+    /// The number of the raft-rs `Ready` that the messages belong to.
     pub(crate) number: u64,
     pub(crate) messages: Vec<AddressedMessage>,
 }
 
-/// The combined output of all dirty replicas in one turn.
+/// The combined output of all replicas for one batch of events (one `StoreCore::turn`).
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     pub(crate) seen: Vec<ReplicaObservation>,
@@ -42,13 +42,13 @@ pub(crate) struct Outbox {
     /// Log creations and deletions, which must precede the same region's other changes in the batch.
     begun: BTreeMap<RegionId, RegionLog>,
     pub(crate) snapshots: SnapshotOrders,
-    /// The regions whose replica was removed in this turn.
+    /// The regions whose replica was removed while this batch of events was processed.
     pub(crate) gone: Vec<RegionId>,
     /// The (source, target) pairs of the regions in `gone` that were merged away.
     pub(crate) merged: Vec<(RegionId, RegionId)>,
     /// The replicas that must be removed.
     pub(crate) removed: Vec<Removal>,
-    /// The regions whose replica has started to hold back a CommitMerge.
+    /// The regions whose replica has started to defer a CommitMerge entry until the merge's source has caught up.
     pub(crate) gated: Vec<RegionId>,
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct Removal {
 }
 
 impl Outbox {
-    /// Creates the outbox of one turn, with the store's current snapshot budget.
+    /// Creates an empty outbox, with the store's current budget of outgoing snapshots.
     pub(crate) fn new(snapshots: SnapshotOrders) -> Self {
         Outbox { snapshots, ..Outbox::default() }
     }
@@ -79,7 +79,7 @@ impl Outbox {
         &mut self.batch.regions.last_mut().expect("one was pushed").1
     }
 
-    /// Adds entries and a hard state to the turn's log write, and makes that write synced.
+    /// Adds entries and a hard state to the pending log batch, and marks that batch as needing a sync.
     pub(crate) fn log(&mut self, region: RegionId, entries: Vec<Entry>, hard_state: HardState) {
         self.sync = true;
         let change = self.change(region);
@@ -90,12 +90,12 @@ impl Outbox {
         change.hard_state = Some(hard_state);
     }
 
-    /// Makes `first` the start of the region's log change in this turn. Call it before the replica is collected.
+    /// Makes `first` the start of the region's changes in the pending log batch. Call it before `Replica::collect`.
     pub(crate) fn begin_log(&mut self, region: RegionId, first: RegionLog) {
         self.begun.insert(region, first);
     }
 
-    /// Takes the turn's complete log batch.
+    /// Takes the complete log batch of all replicas.
     pub(crate) fn take_batch(&mut self) -> LogBatch {
         self.batch.regions.extend(std::mem::take(&mut self.begun));
         std::mem::take(&mut self.batch)
@@ -106,7 +106,7 @@ impl Outbox {
         self.change(region).truncated = Some(at);
     }
 
-    /// Holds a ready's messages until this turn's log write, or an earlier one in flight, is done.
+    /// Holds the messages of a raft-rs `Ready` until the pending log write, or an earlier one in flight, is done.
     pub(crate) fn hold(&mut self, region: RegionId, number: u64, messages: Vec<AddressedMessage>) {
         self.held.push(MessagesAfterPersist { region, number, messages });
     }

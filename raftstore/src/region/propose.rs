@@ -58,7 +58,7 @@ pub(super) struct NextEntry {
     bytes: usize,
 }
 
-/// The answers of a turn, with the tickets of their requests.
+/// Answers to deliver to callers, each with the id of its request.
 pub(crate) type Replies = Vec<(RequestId, RequestOutcome)>;
 
 pub(crate) fn answer(replies: &mut Replies, ticket: RequestId, result: Result<(), ProposeError>) {
@@ -121,7 +121,8 @@ impl Proposals {
         entry.tickets.into_iter().for_each(|t| answer(replies, t, Err(error.clone().into())));
     }
 
-    /// Handles the loss of leadership: queued proposals fail with `error`, and those in flight become in doubt.
+    /// Handles the loss of leadership: queued proposals fail with `error`. Those already in the log may still commit,
+    /// so they wait up to `doubt_ticks` for their outcome.
     pub(super) fn leadership_lost(&mut self, error: &RegionError, doubt_ticks: u32, replies: &mut Replies) {
         for waiting in self.waiting.drain(..) {
             self.bytes -= waiting.bytes;
@@ -147,7 +148,8 @@ impl Proposals {
         }
     }
 
-    /// Counts down the entries in doubt, and reports an unknown outcome for those that time out.
+    /// Counts down the entries proposed under an earlier leadership, and reports an unknown outcome for those that time
+    /// out.
     pub(super) fn tick(&mut self, replies: &mut Replies) {
         self.in_doubt.iter_mut().for_each(|(ticks, _)| *ticks = ticks.saturating_sub(1));
         for (_, entry) in self.in_doubt.extract_if(.., |(ticks, _)| *ticks == 0).collect::<Vec<_>>() {

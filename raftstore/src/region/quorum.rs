@@ -21,8 +21,8 @@ impl Replica {
             && others.filter(|(_, progress)| progress.matched >= index).count() < needed
     }
 
-    /// Returns whether the follower on `store` is spare: voters of a lower `rank` form a quorum without it. No follower
-    /// is spare during a region change.
+    /// Returns whether the follower on `store` is spare, so that its appends may be delayed: voters of a lower `rank`
+    /// form a quorum without it. No follower is spare during a region change.
     pub(crate) fn is_spare(&self, store: StoreId, rank: impl Fn(StoreId) -> usize) -> bool {
         let is_steady = self.leads()
             && self.node.raft.lead_transferee.is_none()

@@ -50,8 +50,8 @@ impl ReadIndexQueue {
         self.waiting.len() + self.rounds.iter().map(|r| r.tickets.len()).sum::<usize>()
     }
 
-    /// Starts a round for all queued reads, and returns its id as the context for raft-rs. Ids are unique while the
-    /// replica runs; rounds from before a restart belong to an older term.
+    /// Starts one ReadIndex request for all queued reads, and returns its id as the context for raft-rs. Ids are unique
+    /// while the replica runs; requests from before a restart belong to an older term.
     pub(super) fn start_round(&mut self, limit_ticks: u32) -> Vec<u8> {
         self.last_id += 1;
         let tickets = std::mem::take(&mut self.waiting);
@@ -59,7 +59,7 @@ impl ReadIndexQueue {
         self.last_id.to_be_bytes().to_vec()
     }
 
-    /// Records the read index of the round with this context, which a quorum has confirmed.
+    /// Records the read index that a quorum has confirmed for the ReadIndex request with this context.
     pub(super) fn confirmed(&mut self, context: &[u8], index: LogIndex) {
         let Ok(id) = context.try_into().map(u64::from_be_bytes) else { return };
         if let Some(round) = self.rounds.iter_mut().find(|r| r.id == id) {

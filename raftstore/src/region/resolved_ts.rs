@@ -1,4 +1,4 @@
-//! Resolved timestamps for follower reads: up to which timestamp a replica has every write. A pure core.
+//! Resolved timestamps for follower reads: up to which timestamp a replica has every write. A pure state machine.
 //!
 //! ```text
 //!   leader     `kv` keeps later writes above R ─► under the lease, every write visible at R is applied by index i
@@ -21,15 +21,15 @@ use proto::{Epoch, LogIndex, Timestamp};
 /// A resolved timestamp: a replica that has applied up to `index` in `epoch` has every write visible at `ts`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResolvedTsMark {
-    /// The region's epoch in which the mark is valid.
+    /// The region's epoch in which the resolved timestamp is valid.
     pub epoch: Epoch,
     /// The resolved timestamp.
     pub ts: Timestamp,
-    /// The applied index that a replica needs.
+    /// The applied index that a replica needs before it may serve reads at `ts`.
     pub index: LogIndex,
 }
 
-/// One replica's latest reached mark, and its pending one.
+/// A replica's resolved timestamps: the latest whose log index it has applied, and one whose index it has not yet.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ResolvedTsState {
     reached: Option<ResolvedTsMark>,
@@ -37,7 +37,7 @@ pub struct ResolvedTsState {
 }
 
 impl ResolvedTsState {
-    /// Records a mark from the leader. `applied` is this replica's applied index.
+    /// Records a resolved timestamp from the leader. `applied` is this replica's applied index.
     pub fn told(&mut self, mark: ResolvedTsMark, applied: LogIndex) {
         self.advance(applied);
         let is_news =
@@ -57,7 +57,7 @@ impl ResolvedTsState {
         self.reached.filter(|mark| mark.epoch == epoch).map(|mark| mark.ts)
     }
 
-    /// Returns the timestamp of the newest recorded mark, reached or not.
+    /// Returns the newest recorded resolved timestamp, whether or not the replica has applied its log index.
     pub fn latest(&self) -> Option<Timestamp> {
         self.coming.or(self.reached).map(|mark| mark.ts)
     }
@@ -89,10 +89,11 @@ mod tests {
         known.told(mark(1, 100, 7), LogIndex(7));
         known.told(mark(1, 200, 9), LogIndex(7));
         assert_eq!((readable(&mut known, 8), known.latest()), (Some(100), Some(Timestamp(200))));
-        // A newer mark must not replace the pending one, or a replica that always lags would never reach any.
+        // A newer resolved timestamp must not replace the pending one, or a replica that always lags would never reach
+        // any.
         known.told(mark(1, 300, 11), LogIndex(8));
         assert_eq!(readable(&mut known, 9), Some(200));
-        // A delayed, older mark is ignored.
+        // A delayed, older resolved timestamp is ignored.
         known.told(mark(1, 150, 8), LogIndex(9));
         assert_eq!(readable(&mut known, 9), Some(200));
     }

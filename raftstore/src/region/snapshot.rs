@@ -22,7 +22,7 @@ use crate::{
     snapshot::{InstallTask, KEPT_AT_MOST, SnapshotMeta},
 };
 
-/// The snapshot tasks that replicas issue in a turn, and (`room`) how many more snapshots the store may keep.
+/// The snapshot tasks that replicas have issued, and (`room`) how many more outgoing snapshots the store may keep.
 #[derive(Debug)]
 pub(crate) struct SnapshotOrders {
     pub(crate) room: usize,
@@ -76,11 +76,11 @@ struct RetainedSnapshot {
 enum IncomingSnapshotState {
     /// Accepted by raft-rs; waiting for pending log writes and apply tasks to finish.
     Accepted(SnapshotMeta, String, Vec<EndingReplica>),
-    /// The driver is installing the snapshot.
+    /// The snapshot is being written to the state engine in the background.
     Taking(SnapshotMeta, Vec<RegionId>),
-    /// Installed in the state engine; raft-rs's ready for it comes next.
+    /// Installed in the state engine; raft-rs's `Ready` for the snapshot comes next.
     Taken(SnapshotMeta),
-    /// The ready with this number is waiting for its log write.
+    /// The raft-rs `Ready` with this number is waiting for its log write.
     Persisting(u64, Position),
 }
 
@@ -106,8 +106,8 @@ impl Snapshots {
         Snapshots { region, linger_ticks, kept: None, incoming: None, taken: 0 }
     }
 
-    /// Starts building a snapshot, because raft-rs needs one and none on offer is suitable. The new one will include at
-    /// least `applied`. Returns whether the old offer must be withdrawn.
+    /// Starts building a snapshot, because raft-rs needs one and the existing one, if any, is unsuitable. The new one
+    /// will include at least `applied`. Returns whether the old one must be withdrawn from raft-rs.
     pub(super) fn wanted(&mut self, applied: LogIndex, orders: &mut SnapshotOrders) -> bool {
         let stale = match &self.kept {
             Some(kept) if !kept.offered || !kept.sending.is_empty() => return false,
@@ -134,7 +134,7 @@ impl Snapshots {
         self.kept.iter_mut().for_each(|kept| kept.outdated = true);
     }
 
-    /// Records the built snapshot's index, or `None` if building failed. Returns whether the snapshot may be offered.
+    /// Records the built snapshot's index, or `None` if building failed. Returns whether raft-rs may send the snapshot.
     pub(super) fn made(&mut self, id: SnapshotId, made: Option<LogIndex>, orders: &mut SnapshotOrders) -> bool {
         match (&mut self.kept, made) {
             (Some(kept), Some(index)) if kept.id == id && !kept.outdated => {
@@ -152,7 +152,7 @@ impl Snapshots {
         }
     }
 
-    /// Issues a task to send the offered snapshot to a peer. Returns `false` if none is on offer any more.
+    /// Issues a task to send the built snapshot to a peer. Returns `false` if that snapshot is no longer available.
     pub(super) fn send(
         &mut self,
         peer: PeerId,
@@ -174,7 +174,8 @@ impl Snapshots {
         }
     }
 
-    /// Discards an idle outgoing snapshot that has expired or is outdated. Returns whether its offer must be withdrawn.
+    /// Discards an idle outgoing snapshot that has expired or is outdated. Returns whether it must be withdrawn from
+    /// raft-rs.
     pub(super) fn tick(&mut self, orders: &mut SnapshotOrders) -> bool {
         let Some(kept) = self.kept.as_mut().filter(|kept| kept.offered && kept.sending.is_empty()) else {
             return false;
@@ -203,7 +204,7 @@ impl Snapshots {
         self.incoming.is_some()
     }
 
-    /// See [`super::ReplicaView::restorations`].
+    /// Returns a counter that is odd while a snapshot is being installed; see [`super::ReplicaView::restorations`].
     pub(super) fn restorations(&self) -> u64 {
         2 * self.taken + u64::from(self.incoming())
     }
@@ -220,7 +221,7 @@ impl Snapshots {
         }
     }
 
-    /// Records that raft-rs has accepted a snapshot, whose parts are in `folder`.
+    /// Records that raft-rs has accepted a snapshot, whose files are in `folder`.
     pub(super) fn accepted(&mut self, content: SnapshotMeta, folder: String) {
         debug_assert!(self.incoming.is_none());
         self.incoming = Some(IncomingSnapshotState::Accepted(content, folder, Vec::new()));
@@ -243,8 +244,8 @@ impl Snapshots {
         }
     }
 
-    /// Returns whether raft-rs's readies must wait. If the replica is `still` (no log write or apply task is pending),
-    /// it also hands an accepted snapshot to the driver.
+    /// Returns whether handling raft-rs's `Ready` must wait for a snapshot. If the replica is `still` (no log write or
+    /// apply task is pending), it also issues the task that installs an accepted snapshot.
     pub(super) fn blocks(
         &mut self,
         still: bool,
@@ -262,7 +263,7 @@ impl Snapshots {
         matches!(self.incoming, Some(IncomingSnapshotState::Accepted(..) | IncomingSnapshotState::Taking(..)))
     }
 
-    /// Records that the driver has installed the snapshot. Returns the merged-away regions destroyed with it.
+    /// Records that the snapshot has been installed. Returns the merged-away regions destroyed with it.
     pub(super) fn taken(&mut self) -> Vec<RegionId> {
         let (incoming, ended) = match self.incoming.take() {
             Some(IncomingSnapshotState::Taking(content, ended)) => (Some(IncomingSnapshotState::Taken(content)), ended),
@@ -272,7 +273,7 @@ impl Snapshots {
         ended
     }
 
-    /// Records the number of raft-rs's ready for the installed snapshot, and returns the snapshot's content.
+    /// Records the number of raft-rs's `Ready` for the installed snapshot, and returns the snapshot's metadata.
     pub(super) fn ready(&mut self, number: u64) -> SnapshotMeta {
         let Some(IncomingSnapshotState::Taken(content)) = self.incoming.take() else {
             panic!("{}: a snapshot in a ready that was never taken", self.region);
@@ -281,8 +282,8 @@ impl Snapshots {
         content
     }
 
-    /// Records that readies up to `number` are durable. Returns the snapshot's position if that completes its
-    /// installation.
+    /// Records that the raft-rs `Ready`s up to `number` are durable. Returns the snapshot's position if that completes
+    /// its installation.
     pub(super) fn persisted(&mut self, number: u64) -> Option<Position> {
         match self.incoming {
             Some(IncomingSnapshotState::Persisting(mine, position)) if mine <= number => {
@@ -294,8 +295,8 @@ impl Snapshots {
         }
     }
 
-    /// Discards both snapshots when the replica is removed. A running installation cannot be stopped; see
-    /// [`Snapshots::busy`].
+    /// Discards the outgoing and incoming snapshots when the replica is removed. A running installation cannot be
+    /// stopped; see [`Snapshots::busy`].
     pub(super) fn close(&mut self, orders: &mut SnapshotOrders) {
         if let Some(kept) = self.kept.take() {
             orders.discard(kept.id);
@@ -305,7 +306,7 @@ impl Snapshots {
         }
     }
 
-    /// Returns whether the driver is installing a snapshot.
+    /// Returns whether a background task is installing a snapshot.
     pub(super) fn busy(&self) -> bool {
         matches!(self.incoming, Some(IncomingSnapshotState::Taking(..)))
     }

@@ -85,7 +85,8 @@ impl Replica {
         Ok(from)
     }
 
-    /// Tells a removed peer that requests votes or `asks` of its removal. Returns whether the message is fully handled.
+    /// Tells a removed peer of its removal when it requests votes or asks whether it is still a member. Returns whether
+    /// the message is fully handled.
     pub(crate) fn answer_stranger(&mut self, envelope: &wire::RaftMessage, out: &mut Outbox) -> bool {
         let Ok((from, epoch)) = sender_of(envelope) else { return envelope.asks };
         let behind = match epoch.conf_ver {
@@ -111,13 +112,14 @@ impl Replica {
             return true;
         }
         if envelope.asks && self.region.peer(from.id).is_some() {
-            // The asker may be a learner, which never campaigns, so wake up to find out whether there is a leader.
+            // The sender may be a learner, which never campaigns, so leave hibernation to find out whether there is a
+            // leader.
             self.wake();
         }
         envelope.asks
     }
 
-    /// Handles a `gone` message: removes this replica if `now` is a newer membership without it.
+    /// Handles a removal notice from another peer: removes this replica if `now` is a newer membership without it.
     pub(crate) fn told_of_removal(&self, now: Region, out: &mut Outbox) {
         let newer = now.id == self.region.id && now.epoch.conf_ver > self.region.epoch.conf_ver;
         if newer && now.peer(self.peer.id).is_none() {

@@ -19,7 +19,7 @@ use crate::{config::LogBounds, log::Position};
 
 /// The factor by which the log may exceed its limits for a live peer that is catching up while writes continue.
 pub(super) const CATCHING_UP_TIMES: u64 = 4;
-/// The number of points, per byte limit's worth of log, at which the log's cumulative size is recorded.
+/// How many samples of the log's cumulative size are recorded while the log grows by its byte limit.
 const MILESTONES: u64 = 64;
 
 /// The cumulative bytes appended to the log, recorded at some indexes.

@@ -42,7 +42,7 @@ impl fmt::Display for Role {
     }
 }
 
-/// A replica at the end of a turn.
+/// A replica's state, as published after each batch of events.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ReplicaView {
     /// Range, epoch, peers.
@@ -59,7 +59,7 @@ pub struct ReplicaView {
     pub leader: Option<Peer>,
     /// Whether the replica leads and has applied an entry of its own term, and so everything committed before.
     pub serves: bool,
-    /// Whether the region is a prepared merge source, which serves no requests until the merge commits or rolls back.
+    /// Whether the region is being merged into a neighbour, and serves no requests until that commits or rolls back.
     pub merging: bool,
     /// Whether the region is known to be merged away, while the target's local replica has not applied the merge yet.
     pub merged_away: bool,
@@ -69,7 +69,7 @@ pub struct ReplicaView {
     pub asleep: bool,
     /// A counter that grows when a snapshot installation starts and again when it ends, so it is odd during one.
     pub restorations: u64,
-    /// The replica led until no quorum answered, and knows of no other leader.
+    /// Whether the replica stepped down as leader because no quorum responded, and knows of no other leader.
     pub lost_quorum: bool,
 }
 

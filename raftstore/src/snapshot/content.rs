@@ -18,7 +18,7 @@ use crate::{
 
 /// Format of the contents this version writes and reads.
 const FORMAT: u32 = 1;
-/// The maximum number of parts in one snapshot, which is hundreds of times what a normal region needs.
+/// The maximum number of files in one snapshot, which is hundreds of times what a normal region needs.
 const PARTS_AT_MOST: usize = 4096;
 
 /// A snapshot's metadata: its log position, the region at that position, and the files that hold its records.
@@ -102,7 +102,7 @@ impl SnapshotMeta {
         wire::RaftMessage { region_id: self.region.id.0, message: bytes.into(), ..wire::RaftMessage::default() }
     }
 
-    /// The total size of the snapshot's parts.
+    /// The total size of the snapshot's files, in bytes.
     pub fn bytes(&self) -> u64 {
         self.parts.iter().map(|part| part.bytes).sum()
     }

@@ -1,4 +1,4 @@
-//! Executes a store core's snapshot tasks off the store loop, and reports their completion as events.
+//! Executes a store's snapshot tasks outside the store loop, and reports their completion as events.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -101,7 +101,7 @@ impl SnapshotDriver {
         None
     }
 
-    /// Reports to the core that an installation has finished its last step.
+    /// Reports to the store that a snapshot installation has finished its last step.
     pub fn taken(&self, taking: &SnapshotInstaller) {
         self.handle.complete(Event::SnapshotTaken(taking.region()));
     }

@@ -41,9 +41,9 @@ pub struct InstallTask {
     pub content: SnapshotMeta,
     /// The replica's term and vote, with the snapshot's index as the commit index.
     pub hard_state: HardState,
-    /// The folder with the snapshot's parts.
+    /// The folder with the snapshot's files.
     pub folder: String,
-    /// The key ranges whose records are deleted before the parts are ingested.
+    /// The key ranges whose records are deleted before the snapshot's files are ingested.
     pub cleared: Vec<KeyRange>,
     /// The merged-away replicas that the installation destroys.
     pub merged_away: Vec<MergedSource>,
@@ -151,7 +151,7 @@ pub struct SnapshotInstaller {
 }
 
 impl SnapshotInstaller {
-    /// Starts an installation at its first step. `unmarked` skips the marker, for a planted bug.
+    /// Starts a snapshot installation at its first step. `unmarked` skips the crash-recovery marker, for a planted bug.
     pub(super) fn new(engine: Arc<dyn Engine>, log: Arc<dyn LogEngine>, task: InstallTask, unmarked: bool) -> Self {
         SnapshotInstaller { engine, log, task, next: if unmarked { Step::Cut } else { Step::Mark } }
     }

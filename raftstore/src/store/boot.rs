@@ -211,7 +211,8 @@ fn replica(
     Ok(replica)
 }
 
-/// Checks that log and apply state are consistent, or raft-rs would panic. Returns the commit index to start with.
+/// Checks that the Raft log agrees with the applied index, or raft-rs would panic. Returns the commit index to start
+/// with.
 pub(super) fn check_log(log: &LogState, apply: &ApplyState) -> Result<LogIndex, String> {
     let commit = apply.commit.0.max(log.hard_state.commit);
     if apply.applied.index < log.truncated.index {

@@ -16,7 +16,7 @@ use proto::{StoreId, wire::RaftMessage};
 
 use crate::clock::Instant;
 
-/// Held bytes for one store at most. A larger frame would save nothing more.
+/// The maximum bytes of delayed appends for one store. A larger batch would save nothing more.
 const HELD_BYTES_AT_MOST: usize = 64 << 10;
 
 /// The unsent messages for one store.
@@ -24,11 +24,11 @@ const HELD_BYTES_AT_MOST: usize = 64 << 10;
 struct StoreQueue {
     held: Vec<RaftMessage>,
     bytes: usize,
-    /// The time until which appends for a spare follower are held.
+    /// The time until which appends are delayed for a follower that the quorum does not need.
     pause_ends: Option<Instant>,
 }
 
-/// The ranking of the other stores, and the messages held for each.
+/// The delayed appends for each other store, and the stores' order by how recently a quorum needed them.
 #[derive(Default)]
 pub(super) struct DeferredAppends {
     /// Stores whose acknowledgement was needed for a quorum, the latest first.
@@ -50,7 +50,7 @@ impl DeferredAppends {
         self.order.iter().position(|known| *known == store).unwrap_or(usize::MAX)
     }
 
-    /// Queues a message. `may_wait` marks an append for a spare follower.
+    /// Queues a message. `may_wait` marks an append for a follower that the quorum does not need.
     pub(super) fn push(&mut self, store: StoreId, message: RaftMessage, may_wait: bool) {
         let lane = self.lanes.entry(store).or_default();
         lane.bytes += message.message.len();
@@ -67,7 +67,7 @@ impl DeferredAppends {
         self.lanes.iter_mut().filter(|(_, lane)| is_due(lane)).map(|(store, lane)| (*store, take(lane).held)).collect()
     }
 
-    /// When the next held message is due.
+    /// Returns when the next delayed message must be sent.
     pub(super) fn next_due(&self) -> Option<Instant> {
         self.lanes.values().filter(|lane| !lane.held.is_empty()).filter_map(|lane| lane.pause_ends).min()
     }

@@ -1,4 +1,4 @@
-//! Handles a disk that is full or hangs: the store moves its leaders away and reports its state. A pure core.
+//! Handles a disk that is full or hangs: the store moves its leaders away and reports its state. Does no I/O itself.
 //!
 //! ```text
 //!   free          ▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁ reserve ▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁ a quarter of it ▁▁▁▁▁▁▁▁▁▁▁▁▁▁ 0
@@ -24,9 +24,11 @@ use tracing::{info, warn};
 use super::StoreCore;
 use crate::{clock::Instant, region::membership};
 
-/// Appends stop below the reserve divided by this. The rest is for flushing memtables, about 80 MiB.
+/// Log appends stop when free space is below the disk reserve divided by this. That rest, about 80 MiB, is for flushing
+/// memtables.
 const LAST_PART: u64 = 4;
-/// Hysteresis: a level is left only with an extra reserve divided by this, because each change moves leaders.
+/// Hysteresis: a low disk space level ends only when free space exceeds its limit by the reserve divided by this,
+/// because each change of level moves leaders.
 const RETURN_PART: u64 = 8;
 /// The backoff suggested to a client while the leadership moves to another store.
 const BACKOFF_MS: u64 = 20;
@@ -46,7 +48,7 @@ fn judge(before: DiskRoom, free: u64, reserve: u64) -> DiskRoom {
 }
 
 impl StoreCore {
-    /// Updates the disk space level from the driver's measurement.
+    /// Updates the disk space level from a new measurement of the free bytes.
     pub(super) fn disk_free(&mut self, free: u64) {
         let (store, reserve) = (self.config.store.0, self.config.disk_reserve);
         let room = judge(self.room, free, reserve);
@@ -89,8 +91,8 @@ impl StoreCore {
         if store == self.config.store { self.room } else { self.beats.room(store) }
     }
 
-    /// Returns whether this store has disk space and no sync has been pending for an election timeout. With a driver
-    /// that syncs on the core's thread, a hanging disk instead silences the store, and the others elect a leader.
+    /// Returns whether this store has disk space and no log sync has been pending for an election timeout. Where the
+    /// store loop itself syncs, a hanging disk instead silences the store, and the others elect a leader.
     pub(super) fn may_lead(&self, now: Instant) -> bool {
         let waits = self.writes.waiting_since().map_or(Duration::ZERO, |since| now.since(since));
         self.room == DiskRoom::Enough && waits < self.config.election_timeout()

@@ -297,7 +297,7 @@ impl Script {
         Ok(())
     }
 
-    /// Moves the clock by ticks; the named stores (all, if none is) get a turn at each.
+    /// Advances the clock by `n` ticks, and runs the named stores (all, if none is named) after each tick.
     fn tick(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
         let times: u64 = args.take_key("n").unwrap_or("1").parse()?;
         let settle = args.take_key("settle").is_none_or(|s| s == "yes");
@@ -350,7 +350,7 @@ impl Script {
     }
 
     fn carry_out(&mut self, id: u64, effects: Effects) -> Outcome {
-        // Runs of equal answers are one line.
+        // Print consecutive equal answers as one line.
         for run in effects.replies.chunk_by(|a, b| a.1 == b.1) {
             let (first, last) = (run[0].0.0, run[run.len() - 1].0.0);
             let tickets = if first == last { format!("#{first}") } else { format!("#{first}..#{last}") };
@@ -555,7 +555,7 @@ impl Script {
         Ok(())
     }
 
-    /// `propose s1 r1 a=1 b=2` makes proposals in one turn. With `r0`, each goes to the region of its key.
+    /// `propose s1 r1 a=1 b=2` makes proposals in one batch of events. With `r0`, each goes to the region of its key.
     fn propose(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
         let (id, region) = replica(args)?;
         let version = args.take_key("version").map(str::parse).transpose()?;
@@ -614,7 +614,7 @@ impl Script {
         Ok(())
     }
 
-    /// `pace` prints each store's slow score.
+    /// `pace` prints how slow each store's log disk is, from 0 to 100.
     fn pace(&mut self) -> Outcome {
         for (id, node) in &self.nodes {
             let Some(life) = &node.life else { continue };

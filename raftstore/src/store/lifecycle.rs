@@ -97,7 +97,7 @@ impl StoreCore {
             return;
         }
         let region = RegionId(envelope.region_id);
-        // Hibernate only if the sender's store sends beats; otherwise its failure would go unnoticed.
+        // Hibernate only if the sender's store sends store-level heartbeats; otherwise its failure would go unnoticed.
         envelope.sleeps &= envelope.from.is_some_and(|from| self.beats.lives(StoreId(from.store_id)));
         let to = envelope.to.and_then(|p| Peer::try_from(p).ok());
         let Some(replica) = self.replicas.get_mut(&region) else {
@@ -116,7 +116,7 @@ impl StoreCore {
             return out.removed.push(Removal { region, epoch, reason, merged: None });
         }
         if let Some(gone) = &envelope.gone {
-            // Check the peer id, because the store may have been added again since its old peer asked.
+            // Check that the removal notice is for this peer id, because the store may have rejoined the region since.
             if let (Ok(gone), true) = (Region::try_from(gone.clone()), to.is_some_and(|to| to.id == own)) {
                 replica.told_of_removal(gone, out);
             }
@@ -244,7 +244,8 @@ impl StoreCore {
             }
             replica.end(out);
             let tombstone = Tombstone { peer: peer.id, epoch: epoch.max(replica.region().epoch), merged };
-            // Drop the replica's held messages. Its state is deleted after the apply tasks that are already queued.
+            // Drop the replica's messages that wait for a log write. Its state is deleted after the apply tasks that
+            // are already queued.
             self.writes.forget(region);
             self.absent.dying.insert(region, replica.region().clone());
             self.absent.tombstones.insert(region, tombstone);

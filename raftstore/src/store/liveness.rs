@@ -18,7 +18,7 @@ use proto::{
 use super::StoreCore;
 use crate::{clock::Instant, config::Planted, region::outbox::Outbox};
 
-/// What the beats of another store have reported.
+/// What another store has reported in its store-level heartbeats.
 struct RemoteStore {
     boot_id: u64,
     heard: Instant,
@@ -59,7 +59,7 @@ impl StoreLiveness {
         now.since(self.synced) >= election / 2
     }
 
-    /// Returns whether beats from the store are arriving.
+    /// Returns whether store-level heartbeats are arriving from the store.
     pub(super) fn lives(&self, store: StoreId) -> bool {
         self.neighbours.get(&store).is_some_and(|neighbour| !neighbour.silent)
     }
@@ -74,12 +74,12 @@ impl StoreLiveness {
         self.full.is_empty()
     }
 
-    /// Stores whose disks are below their reserve.
+    /// Returns the other stores whose free disk space is below their reserve.
     pub(super) fn full(&self) -> Arc<BTreeSet<StoreId>> {
         Arc::clone(&self.full)
     }
 
-    /// Records another store's beat. Returns whether that store is new or has restarted.
+    /// Records another store's heartbeat. Returns whether that store is new or has restarted.
     fn heard(&mut self, now: Instant, beat: wire::StoreBeat) -> bool {
         let (store, room) = (StoreId(beat.store_id), beat.room());
         let neighbour = RemoteStore { boot_id: beat.boot_id, heard: now, silent: false, room };
@@ -109,7 +109,7 @@ impl StoreLiveness {
 }
 
 impl StoreCore {
-    /// Detects silent stores and sends this store's beats. Call it every tick.
+    /// Detects silent stores and sends this store's own heartbeats. Call it every tick.
     pub(super) fn beat(&mut self, now: Instant, out: &mut Outbox) {
         let election = self.config.election_timeout();
         for store in self.beats.fallen_silent(now, election) {
@@ -130,7 +130,7 @@ impl StoreCore {
         out.messages.extend(self.beats.targets.iter().map(|store| (*store, message.clone())));
     }
 
-    /// Handles another store's beat, and wakes the affected regions if that store has restarted.
+    /// Handles another store's heartbeat, and wakes the affected hibernating regions if that store has restarted.
     pub(super) fn heard_beat(&mut self, now: Instant, beat: wire::StoreBeat) {
         if self.beats.heard(now, beat) {
             self.lost_store(now, StoreId(beat.store_id));

@@ -38,7 +38,7 @@ impl StoreCore {
         self.replicas.get(&into).filter(|target| target.is_initialised()).map(|target| target.region().clone())
     }
 
-    /// Releases each held-back CommitMerge whose source replica has caught up.
+    /// Lets each deferred CommitMerge entry be applied, once the local replica of the merge's source has caught up.
     pub(super) fn open_gates(&mut self, out: &mut Outbox) {
         for id in std::mem::take(&mut self.gated) {
             let Some(gate) = self.replicas.get(&id).and_then(|target| target.gate()) else { continue };
@@ -103,7 +103,7 @@ impl StoreCore {
         }
     }
 
-    /// Delivers the turn's messages that are addressed to this store itself, which happens in merges.
+    /// Delivers the outgoing messages that are addressed to this store itself, which happens in merges.
     pub(super) fn talk_to_itself(&mut self, now: Instant, out: &mut Outbox) {
         let own = self.config.store;
         let (here, away): (Vec<_>, Vec<_>) = std::mem::take(&mut out.messages).into_iter().partition(|m| m.0 == own);
@@ -181,7 +181,7 @@ impl StoreCore {
         out.removed.push(Removal { region: source, epoch, reason, merged: Some(merged) });
     }
 
-    /// Sends a MergeVerdict to a replica of a merged-away region that requests votes or `asks` about its membership.
+    /// Tells a replica of a merged-away region about the merge, when it requests votes or asks about its membership.
     pub(super) fn answer_orphan(&self, region: RegionId, from: Peer, envelope: &wire::RaftMessage, out: &mut Outbox) {
         let Some(buried) = self.absent.tombstones.get(&region) else { return };
         let (Some((into, version)), Some(own)) = (buried.merged, envelope.to.and_then(|p| Peer::try_from(p).ok()))

@@ -1,5 +1,6 @@
-//! All replicas of a process. One turn takes the pending events of all regions, and returns one log write, one batch of
-//! messages per store, and the committed entries. A pure core, with no thread, clock or disk of its own.
+//! All replicas of a process. One call of `turn` takes the pending events of all regions, and returns one log write,
+//! one batch of messages per store, and the committed entries. A pure state machine, with no thread, clock or disk of
+//! its own.
 //!
 //! ```text
 //!  handles, transport, completions ──► Inbox ──► turn(now, events) ──► Effects
@@ -67,7 +68,7 @@ pub struct StoreCore {
     _closer: CloseGuard,
     log: Arc<dyn LogEngine>,
     replicas: BTreeMap<RegionId, Replica>,
-    /// The replicas that may have output to collect in this turn.
+    /// The replicas that may have output to collect after the current batch of events.
     dirty: BTreeSet<RegionId>,
     /// The replicas that were awake when last checked. A tick skips all others, which may be thousands.
     awake: BTreeSet<RegionId>,
@@ -80,7 +81,7 @@ pub struct StoreCore {
     spares: DeferredAppends,
     /// The free space on this store's disk.
     room: DiskRoom,
-    /// The replicas that hold back a CommitMerge.
+    /// The replicas that defer a CommitMerge entry until the merge's source has caught up.
     gated: BTreeSet<RegionId>,
 }
 
@@ -124,18 +125,18 @@ impl StoreCore {
         &self.config
     }
 
-    /// When the next turn is due even if nothing happens.
+    /// Returns when `turn` must be called next, even if no event arrives.
     pub fn next_turn(&self) -> Instant {
         let tick = self.last_tick + self.config.tick;
         self.holds_appends_until().map_or(tick, |due| due.min(tick))
     }
 
-    /// When appends for a spare follower are due; `None` while none are held.
+    /// Returns when the delayed appends for followers outside the quorum must be sent; `None` if there are none.
     pub fn holds_appends_until(&self) -> Option<Instant> {
         self.spares.next_due()
     }
 
-    /// Runs one turn: processes the events and returns the effects. `now` must be read beforehand, and never go back.
+    /// Processes a batch of events and returns the I/O to perform. `now` must be read beforehand, and never go back.
     pub fn turn(&mut self, now: Instant, events: Vec<Event>) -> Effects {
         let (mut out, mut slow_score) = (Outbox::new(self.snapshots.orders(self.beats.full())), None);
         for event in events {
@@ -217,7 +218,7 @@ impl StoreCore {
                 Some(replica) => replica.read(ticket, &target, out),
                 None => out.replies.push(no_region_to_read(ticket, target.region)),
             },
-            // Changes by earlier events are published before replies are delivered, so no more is needed.
+            // Replica states are published before any reply is delivered, so the reply alone is enough.
             Event::Look(ticket) => out.replies.push((ticket, RequestOutcome::Seen)),
             Event::Admin(request) => self.admin(now, request, out),
             Event::Campaign(region) => {

@@ -91,7 +91,7 @@ fn stored(engine: &dyn Engine, region: RegionId) -> Result<Region, BootError> {
     Ok(keys::decode_region(&value).map_err(|e| EngineError::Corrupt(e.to_string()))?)
 }
 
-/// Applies all entries in the log of a stopped store's replica. A merge's source must be done before its target;
+/// Applies all entries in the log of a stopped store's replica. Call it for a merge's source region before its target;
 /// otherwise the call fails for the target, and can be repeated afterwards.
 pub fn catch_up(
     engine: &Arc<dyn Engine>,
@@ -104,7 +104,7 @@ pub fn catch_up(
 }
 
 /// Durably makes a stopped store's peer the only member of its region; the writes from `also` join the same batch. Safe
-/// to repeat after a crash: it does nothing if the region already has one peer and is above the floor.
+/// to repeat after a crash: it does nothing if the region already has one peer and an epoch above `floor`.
 pub fn go_on_alone(
     engine: &Arc<dyn Engine>,
     log: &dyn LogEngine,

@@ -1,4 +1,4 @@
-//! The log disk's slow score, which is reported to PD so that it moves leaders off a slow store. A pure core.
+//! The log disk's slow score, which is reported to PD so that it moves leaders off a slow store. Does no I/O itself.
 //!
 //! ```text
 //!   log writes   ▁▁▁▁▁▁▁▁▁▁▁▁████▁███████████▁▁▁▁▁▁▁▁▁▁▁▁▁▁      █ takes a tenth of an election timeout or more
@@ -27,7 +27,7 @@ const SLOW_PART: u32 = 10;
 /// for a slow disk.
 const STALL_MAX: Duration = Duration::from_secs(3);
 
-/// The slow score of one disk.
+/// Rates how slow one disk is, from 0 (healthy) to 100.
 #[derive(Debug)]
 pub(super) struct SlowScore {
     slow_from: Duration,

@@ -16,12 +16,13 @@ use crate::{
     },
 };
 
-/// The store's snapshot state that persists between turns.
+/// The store-wide state of Raft snapshots: the outgoing budget, and work that waits for or on an installation.
 #[derive(Debug, Default)]
 pub(super) struct Snapshots {
     room: Option<usize>,
     last_number: u64,
-    /// Installation tasks, each waiting for the log write with this sequence, because the driver writes the log itself.
+    /// Snapshot installations, each waiting for the log write with this sequence number. They must not overlap with it,
+    /// because an installation writes the region's log too.
     waiting: Vec<(u64, SnapshotTask)>,
     /// Removals deferred until the replica's snapshot is installed, since nothing else may write its state meanwhile.
     deferred: Vec<Removal>,
@@ -33,14 +34,15 @@ impl Snapshots {
         self.deferred.push(removal);
     }
 
-    /// Returns a turn's snapshot budget. `full` are the stores whose disks are too full for a snapshot.
+    /// Returns the budget of outgoing snapshots for one batch of events. `full` are the stores whose disks are too full
+    /// to receive one.
     pub(super) fn orders(&self, full: Arc<BTreeSet<StoreId>>) -> SnapshotOrders {
         let fresh = SnapshotOrders::default();
         SnapshotOrders { room: self.room.unwrap_or(fresh.room), full, last_number: self.last_number, ..fresh }
     }
 
-    /// Returns the tasks that may start after a turn. `last` is the latest log write, `first_open` the first unfinished
-    /// one.
+    /// Returns the snapshot tasks that may start now. `last` is the sequence number of the latest log write,
+    /// `first_open` that of the oldest unfinished one.
     pub(super) fn tasks(&mut self, orders: SnapshotOrders, last: u64, first_open: Option<u64>) -> Vec<SnapshotTask> {
         (self.room, self.last_number) = (Some(orders.room), orders.last_number);
         let (taking, mut due): (Vec<_>, Vec<_>) =
@@ -84,7 +86,8 @@ impl StoreCore {
     }
 
     /// Returns the merged-away replicas that a snapshot of `region` replaces, or an error if another replica overlaps
-    /// it. A source's own earlier sources go first: its PrepareMerge proves that those merges are committed.
+    /// it. If a merged-away replica has earlier merges of its own to apply, it applies them first: its PrepareMerge
+    /// entry proves that they are committed.
     fn make_room(&self, region: &Region) -> Result<Vec<RegionId>, String> {
         let ends = |other: &&Replica| {
             let overlaps = other.id() != region.id && other.region().range.intersect(&region.range).is_some();

@@ -1,4 +1,4 @@
-//! The log writes in flight, and the messages that wait for them. A pure core.
+//! Tracks the Raft log writes in flight, and the messages that must wait for them. Does no I/O itself.
 
 use std::collections::VecDeque;
 
@@ -20,7 +20,7 @@ struct InFlightWrite {
 pub(super) struct InFlightWrites {
     open: VecDeque<InFlightWrite>,
     last_sequence: u64,
-    /// The disk's slow score.
+    /// The rating of how slow the log's disk is, computed from these writes.
     pub(super) pace: SlowScore,
 }
 
@@ -76,7 +76,7 @@ impl InFlightWrites {
         Some(CompletedWrite { held, synced })
     }
 
-    /// Drops the held messages of a removed replica.
+    /// Drops a removed replica's messages that wait for a log write.
     pub(super) fn forget(&mut self, region: RegionId) {
         self.open.iter_mut().for_each(|writing| writing.held.retain(|held| held.region != region));
     }

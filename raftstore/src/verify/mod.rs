@@ -34,29 +34,29 @@ use crate::{
 pub(crate) use recent_hashes::RecentHashes;
 pub use tree::{MerkleTree, differences};
 
-/// The maximum number of marks queued for hashing. Each holds an engine snapshot, which keeps old files alive.
+/// The maximum number of regions queued for hashing. Each holds an engine snapshot, which keeps old files alive.
 pub const WAITING_AT_MOST: usize = 4;
 
-/// A region at a mark, to be hashed.
+/// A region's state at a mark (the log entry at which all replicas are compared), to be hashed.
 pub struct HashTask {
-    /// The mark's id.
+    /// The id of the replica comparison.
     pub id: u64,
-    /// The region's metadata at the mark's entry.
+    /// The region's metadata at the log entry that requested the comparison.
     pub region: Arc<Region>,
-    /// The position of the mark's entry.
+    /// The position of the log entry that requested the comparison.
     pub position: Position,
     /// An engine snapshot taken right after the entry was applied.
     pub snapshot: Arc<dyn Snapshot>,
 }
 
-/// A replica's hashing result for a mark.
+/// One replica's hashes for a replica comparison.
 #[derive(Clone, Debug)]
 pub struct HashedReplica {
-    /// The mark's id.
+    /// The id of the replica comparison.
     pub id: u64,
-    /// The region as of the entry.
+    /// The region's metadata at the log entry that requested the comparison.
     pub region: Arc<Region>,
-    /// The index of the mark's entry.
+    /// The index of the log entry that requested the comparison.
     pub index: LogIndex,
     /// The hash tree, or the reason why the region was not hashed.
     pub tree: Result<Arc<MerkleTree>, String>,

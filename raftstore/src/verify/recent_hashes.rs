@@ -11,14 +11,14 @@ use super::HashedReplica;
 /// KiB ([`super::tree::NODES_KEPT`]).
 const KEPT_AT_MOST: usize = 32;
 
-/// The results of recent marks. The oldest are evicted first.
+/// The hashes of recent replica comparisons. The oldest are evicted first.
 #[derive(Default)]
 pub(crate) struct RecentHashes(Mutex<VecDeque<HashedReplica>>);
 
 impl RecentHashes {
     pub(crate) fn keep(&self, verified: HashedReplica) {
         let mut kept = self.0.lock();
-        // A mark that is replayed after a restart, or hashed again, counts once.
+        // Replace an earlier result of the same comparison, whose entry may be replayed after a restart.
         kept.retain(|old| old.id != verified.id || old.region.id != verified.region.id);
         if kept.len() == KEPT_AT_MOST {
             kept.pop_front();

@@ -18,11 +18,12 @@ use bytes::Bytes;
 use proto::{Cf, KeyRange};
 use sha2::{Digest, Sha256};
 
-/// The number of zero bits between adjacent levels, which gives a node 4 children on average.
+/// A node starts at each key whose CRC-32 ends in enough zero bits. Each level needs this many more than the one below,
+/// which gives a node 4 children on average.
 const STEP_BITS: u32 = 2;
-/// The zero bits of the lowest level, which gives a leaf 16 records on average.
+/// A leaf starts at each key whose CRC-32 ends in this many zero bits, which gives it 16 records on average.
 const LOWEST_BITS: u32 = 4;
-/// The zero bits of the highest possible level: the width of a CRC-32.
+/// The most trailing zero bits that a tree level can require of a key's checksum: the width of a CRC-32.
 const HIGHEST_BITS: u32 = 32;
 /// A level with more nodes is dropped, unless it is the only one.
 pub const NODES_KEPT: usize = 4096;

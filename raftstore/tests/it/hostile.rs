@@ -133,7 +133,7 @@ enum Step {
         context: Vec<u8>,
     },
     Bytes(Vec<u8>),
-    /// The arrival of a snapshot that has no parts.
+    /// The arrival of a snapshot that has no data files.
     Snapshot {
         from: u64,
         numbers: [u64; 6],

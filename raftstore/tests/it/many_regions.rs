@@ -63,7 +63,8 @@ impl Cluster {
         let store = |id| {
             let (engine, log) = (Arc::new(MemoryEngine::new()), Arc::new(MemoryLog::new()));
             bootstrap(&*engine, &*log, StoreId(id), &regions).unwrap();
-            // The clock moves only by ticks, so held appends would count for the next step.
+            // Do not delay appends: the clock moves only by ticks, so delayed ones would be counted in the test's next
+            // step.
             let config = StoreConfig { spare_pause: Duration::ZERO, ..StoreConfig::new(StoreId(id), id) };
             let applier = Applier::new(engine.clone(), &config);
             let (core, handle) = StoreCore::open(config, engine, log.clone(), clock.clone()).unwrap();
@@ -119,7 +120,7 @@ fn a_thousand_regions_share_a_store() {
     assert_eq!(led.iter().map(Vec::len).sum::<usize>() as u64, REGIONS, "every region has one leader");
     assert!(led.iter().all(|regions| regions.len() as u64 >= REGIONS / 3), "spread as the first peers are");
 
-    // One write to every region a store leads: one turn, one log write there, one each on the others.
+    // One batch of writes to every region that a store leads costs one log write there, and one on each other store.
     cluster.log_writes = 0;
     let propose = |(ticket, &id): (usize, &RegionId)| {
         let target = Target { region: id, epoch: region(id.0).epoch, term: None };
@@ -141,7 +142,7 @@ fn a_thousand_regions_share_a_store() {
     assert!(cluster.messages <= heartbeats * REGIONS as usize + beats, "{} messages in ten ticks", cluster.messages);
     assert!(cluster.log_writes <= 3 * 2, "{} log writes", cluster.log_writes);
 
-    // After a while all regions but PD's hibernate, and only its heartbeats and the stores' beats remain.
+    // After a while all regions but PD's hibernate, and only its Raft heartbeats and the store-level heartbeats remain.
     (0..20).for_each(|_| cluster.tick());
     cluster.messages = 0;
     (0..10).for_each(|_| cluster.tick());

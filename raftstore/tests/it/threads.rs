@@ -104,7 +104,7 @@ fn start(directories: &[tempfile::TempDir], regions: &[Region]) -> Cluster {
 
 impl Cluster {
     fn open(&self, store: StoreId, directory: &Path, regions: &[Region]) -> (RunningStore, StoreHandle) {
-        // The test's own thread then takes turns of parked stores, as a session does.
+        // Let the test's own thread process the events of a sleeping store loop, as a SQL session's thread does.
         raftstore::driver::become_worker();
         let options = RocksOptions { block_cache_bytes: 1 << 20, memtable_bytes: 1 << 20, background_jobs: 1 };
         let engine = Arc::new(RocksEngine::open(&directory.join("state"), options).unwrap());
@@ -302,11 +302,12 @@ async fn a_store_that_was_away_for_long_catches_up_by_a_snapshot_while_others_wr
     assert!(std::fs::read_dir(directories[at].path().join("state/snapshots")).unwrap().next().is_none());
 }
 
-/// The number of marks to try, because a replica that skips a mark by a snapshot has no result for it.
+/// How many replica comparisons to try, because a replica that skips the comparison's entry by a snapshot has no
+/// result.
 const MARKS: u64 = 10;
 const MARK_PATIENCE: Duration = Duration::from_secs(10);
 
-/// Proposes a new mark, and returns every store's hash tree for it.
+/// Starts a new replica comparison, and returns every store's hash tree for it.
 async fn verified(cluster: &Cluster, region: &Region, id: u64) -> Vec<Arc<MerkleTree>> {
     for id in (id * MARKS..).take(MARKS as usize) {
         cluster.leader(region.id).await.mark(&target(region), id).await.unwrap();

@@ -1,6 +1,7 @@
 //! The threads for long-running work, which leave the main runtime to Raft, leases, timestamps and short statements.
 //!
-//! - [`bulk_runtime`]: the pages, spills and columnar operators of large statements, other nodes' large requests, and background jobs.
+//! - [`bulk_runtime`]: the scans, spills and columnar operators of large statements, other nodes' large requests, and
+//!   background jobs.
 //! - [`runtime`]: the same at low priority, for large scans while other sessions are busy (`columnar::engine::Limits::background`).
 //!
 //! At low priority alone, scans would still run in every gap between short statements, which would then find cold
@@ -16,11 +17,11 @@ use tokio::runtime::{Builder, Handle, Runtime};
 /// The background threads' nice value, which gives them a sixth of an ordinary thread's CPU share. With less, one that
 /// is preempted while holding a store lock could keep it for longer than an election timeout.
 const NICENESS: i32 = 8;
-/// A pause lasts this many times as long as the thread has waited for a core.
+/// A background scan pauses this many times as long as its thread has waited for a CPU core.
 const PAUSE_PER_WAIT: u32 = 3;
-/// A pause lasts at most this many times as long as the thread has run, so that a scan always advances.
+/// A background scan pauses at most this many times as long as its thread has run, so that it always advances.
 const PAUSE_PER_RUN: u32 = 15;
-/// The longest pause for one page, which limits how long a slow page holds up the thread's other scans.
+/// The longest pause after one batch of rows, which limits how long a slow batch holds up the thread's other scans.
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 
 thread_local! {
@@ -70,7 +71,8 @@ impl Throttle {
     }
 }
 
-/// Returns the pause before a scan's next page. `None` on a non-background thread, and for less than a millisecond.
+/// Returns how long a scan should pause before its next batch of rows, to leave the CPU to short statements. `None` on
+/// a non-background thread, and for less than a millisecond.
 pub fn pause(now: Instant) -> Option<Duration> {
     let pause = PACE.with_borrow_mut(|known| {
         let (file, pace) = known.as_mut()?;
@@ -85,7 +87,7 @@ static BULK: OnceLock<Runtime> = OnceLock::new();
 pub fn runtime(stack_bytes: usize) -> std::io::Result<Handle> {
     static BACKGROUND: OnceLock<Runtime> = OnceLock::new();
     started(&BACKGROUND, "background", stack_bytes, || {
-        // Other systems would lower the priority of the whole process.
+        // Lower the thread's priority only on Linux; other systems would lower that of the whole process.
         if cfg!(target_os = "linux") {
             if let Err(error) = rustix::process::nice(NICENESS) {
                 tracing::debug!(%error, "a background thread keeps its priority");

@@ -23,7 +23,8 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a ping may go unanswered before the connection is closed. See [`KEEP_ALIVE_INTERVAL`].
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The HTTP/2 stream window. With the default 64 KiB, every large Raft frame or scan page would wait for its reader.
+/// The HTTP/2 stream window. With the default 64 KiB, every large Raft batch or scan response would wait for its
+/// reader.
 pub const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 /// The HTTP/2 connection window, enough for several full stream windows.
 pub const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;

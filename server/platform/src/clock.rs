@@ -11,7 +11,7 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::Handle;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// CLOCK_BOOTTIME for leases, the wall clock for PD's physical part, tokio's timer for sleeps.
+/// The real clocks: CLOCK_BOOTTIME for leases, the wall clock for PD's timestamps, and tokio's timer for sleeps.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemClock;
 
@@ -118,7 +118,7 @@ impl kv::Spawn for Tasks {
     }
 
     fn spawn_bulk(&self, task: BoxFuture<'static, ()>) {
-        // A scan spawns one task per page, so this is where it is throttled.
+        // A scan spawns one task per batch of rows, so this is where it is throttled.
         let task = match crate::background::pause(SystemClock.now()) {
             Some(pause) => kv::Clock::sleep(&SystemClock, pause).then(|()| task).boxed(),
             None => task,

@@ -19,7 +19,7 @@ use anyhow::{Context, bail};
 use proto::wire::{Build, ClusterVersion};
 use rustix::fs::{FlockOperation, flock};
 
-/// A locked data directory. The lock goes with the process, however it ends.
+/// A locked data directory. The lock is released when the process ends, even by a crash.
 #[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
@@ -49,11 +49,11 @@ impl DataDir {
             .with_context(|| format!("data directory {} is not writable", path.display()))?;
         if flock(&lock, FlockOperation::NonBlockingLockExclusive).is_err() {
             let mut owner = String::new();
-            // Only for the message: a lock file without a pid is still locked.
+            // The pid is only for the error message, so a failure to read it does not matter.
             let _ = lock.read_to_string(&mut owner);
             bail!("data directory {} is in use by another flaredb process (pid {})", path.display(), owner.trim());
         }
-        // The last owner of the lock may have raised the version meanwhile.
+        // Check again under the lock: its previous owner may have raised the cluster version meanwhile.
         check()?;
         let written =
             lock.rewind().and_then(|()| lock.set_len(0)).and_then(|()| writeln!(lock, "{}", std::process::id()));

@@ -18,7 +18,7 @@ use tokio::runtime::Handle;
 
 type Task = BoxFuture<'static, ()>;
 
-/// Rounds of polling in one call at most. A frame needs two: its body's task, then the connection's.
+/// The maximum polling rounds in one call. Sending a message needs two: the request body's task, then the connection's.
 const ROUNDS: usize = 4;
 
 /// The waker of all tasks.
@@ -108,7 +108,7 @@ impl InlineTasks {
         self.hand_over();
     }
 
-    /// Passes any unhandled wake-up on to the task on the runtime.
+    /// Wakes the task on the runtime if a wake-up arrived that inline polling has not handled.
     fn hand_over(&self) {
         if self.signal.is_woken.load(SeqCst) {
             self.signal.wake_by_ref();

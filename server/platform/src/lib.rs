@@ -25,8 +25,8 @@ pub mod stubs {
 /// All services' descriptors, for server reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/flaredb.bin"));
 
-/// The maximum size of a message between nodes: the largest Raft entry, scan page or prewrite, plus overhead. FlareDB
-/// never produces a larger one.
+/// The maximum size of a message between nodes: the largest Raft entry, scan response or prewrite, plus overhead.
+/// FlareDB never produces a larger one.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
 /// Default of `--listen`, and of `--endpoint` in the commands that call a node.

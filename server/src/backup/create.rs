@@ -19,11 +19,11 @@ use super::{
     nodes::service,
 };
 
-/// Ranges that are exported at once.
+/// The number of key ranges that are exported concurrently.
 const WORKERS: usize = 2;
 /// While SQL clients are busy, a worker sleeps this many times as long as its last export took.
 const REST_FACTOR: u32 = 9;
-/// The cap on the export time used for that sleep. A longer export was waiting for a lock or an election.
+/// The cap on the export time that `REST_FACTOR` multiplies. A longer export was waiting for a lock or an election.
 const WORK_MAX: Duration = Duration::from_millis(400);
 /// The interval between checks of the SQL clients' activity.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -31,7 +31,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 const BUSY_STATEMENTS: u64 = 25;
 /// The interval between renewals of the hold that keeps the snapshot readable: a sixth of its lifetime.
 const RENEW_EVERY: Duration = Duration::from_secs(session::backup_hold::TERM.as_secs() / 6);
-/// A node that does not renew in this time is skipped.
+/// A node that does not renew the backup snapshot's protection from garbage collection in this time is skipped.
 const RENEW_PATIENCE: Duration = Duration::from_secs(3);
 
 struct BackupJob<'a> {
@@ -53,7 +53,7 @@ pub async fn take(nodes: &Nodes, storage: &Storage, full_speed: bool) -> anyhow:
         never = taking.keep_hold() => match never {},
         never = taking.watch_clients(), if !full_speed => match never {},
     };
-    // A hold that is not released lapses by itself.
+    // Ignore a failure: the snapshot's protection from garbage collection expires by itself.
     let _ = timeout(RENEW_PATIENCE, nodes.call(None, async |node| service(node).end_backup(hold).await)).await;
     Ok((taken?, taking.written.get()))
 }
@@ -86,7 +86,8 @@ impl BackupJob<'_> {
         let exports = stream::iter(pieces).map(|piece| self.export(piece)).buffer_unordered(WORKERS);
         let mut files: Vec<FileEntry> = exports.inspect(|_| progress.inc(1)).try_concat().await?;
         files.sort_by(|a, b| a.start.cmp(&b.start));
-        // A successful renewal proves that the hold never lapsed, so no dropped table has lost its rows meanwhile.
+        // A successful renewal proves that the snapshot was protected from garbage collection throughout, so no dropped
+        // table has lost its rows meanwhile.
         self.nodes.call(None, async |node| service(node).renew_backup(self.hold).await).await?;
         let manifest = Manifest {
             format: FORMAT,
@@ -126,7 +127,8 @@ impl BackupJob<'_> {
         Ok(entry)
     }
 
-    /// Keeps renewing the hold on every node, so that the snapshot survives the failure of any one.
+    /// Keeps renewing the snapshot's protection from garbage collection on every node, so that it survives the failure
+    /// of any one.
     async fn keep_hold(&self) -> Infallible {
         loop {
             for mut node in self.nodes.each() {

@@ -17,7 +17,8 @@ use sha2::{Digest, Sha256};
 pub const FORMAT: u32 = 1;
 /// Zstandard's fastest standard level: a backup shares the processors with clients.
 const LEVEL: i32 = 1;
-/// The size limit of a decompressed run. Runs of rows have about 16 MiB, but the whole catalog is a single run.
+/// The size limit of a decompressed backup file. Files of rows have about 16 MiB, but the whole catalog is a single
+/// file.
 const RUN_BYTES_MAX: u64 = 256 << 20;
 
 /// The description of one complete backup, independent of any other manifest.
@@ -127,7 +128,7 @@ impl FileEntry {
 /// Compresses a sorted run into a backup file.
 pub fn pack(run: &SortedRun) -> std::io::Result<BackupFile> {
     let mut compressor = zstd::bulk::Compressor::new(LEVEL)?;
-    // The frame's checksum also protects the transfer between a node and the command.
+    // Zstandard's checksum also protects the transfer between a node and the backup command.
     compressor.include_checksum(true)?;
     Ok(BackupFile {
         content: compressor.compress(run.bytes())?.into(),

@@ -20,7 +20,8 @@ use proto::{
 };
 use tonic::{Code, Response, Status, transport::Channel};
 
-/// How long a call is retried. That covers elections and restarts, and is shorter than the backup's snapshot hold.
+/// How long a call is retried. That covers elections and restarts, and is shorter than the time for which the backup's
+/// snapshot is protected from garbage collection.
 const PATIENCE: Duration = Duration::from_secs(90);
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -109,7 +110,8 @@ impl Nodes {
         }
     }
 
-    /// Returns up to `limit` regions from `start` on, as PD knows them. A `limit` of 0 returns a full page.
+    /// Returns up to `limit` regions from `start` on, as PD knows them. A `limit` of 0 returns as many as fit one
+    /// response.
     pub(super) async fn regions(&self, start: &[u8], limit: u32) -> anyhow::Result<Vec<RegionStatus>> {
         let request = ScanRegionsRequest { range: Some((&KeyRange::new(start.to_vec(), Bytes::new())).into()), limit };
         Ok(self.call(None, async |node| AdminClient::new(node).list_regions(request.clone()).await).await?.regions)

@@ -157,7 +157,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         let outside_transaction = self.session.status() == TransactionStatus::Idle;
         let cancel = self.session.cancel_token();
         let over = |phase: &Phase| *phase == Phase::Closing || (*phase == Phase::Draining && outside_transaction);
-        // On its own thread a session may never wait for its client, so the `select!` below may never see the shutdown.
+        // A session on a dedicated thread may never yield while it waits for its client, so the `select!` below may
+        // never see the shutdown.
         if session::thread::is_dedicated() && over(&self.phase.borrow()) {
             return Err(MessageError::Statement(SqlError::terminated()));
         }
@@ -243,7 +244,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
             | PgWireFrontendMessage::CopyDone(_)
             | PgWireFrontendMessage::CopyFail(_) => {}
             PgWireFrontendMessage::Terminate(_) => return Err(MessageError::Left),
-            // The only other message that a frame can hold is a password, which is not expected here.
+            // The only other message type that passes validation is a password, which is not expected here.
             _ => return Err(WireError::from(BadFrame::UnknownType(b'p')).into()),
         }
         Ok(())

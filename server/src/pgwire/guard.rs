@@ -63,7 +63,7 @@ pub const NEWEST: ProtocolVersion = ProtocolVersion::PROTOCOL3_2;
 #[derive(Debug, PartialEq)]
 pub struct Frame(BytesMut);
 
-/// A framing error, after which no further message can be read. It is FATAL.
+/// An invalid message header (type or length), after which no further message can be read. It is FATAL.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub enum BadFrame {
     /// A type byte the protocol does not have.
@@ -86,7 +86,7 @@ pub enum MalformedMessage {
     /// Text must be UTF-8; these are the bytes that are not.
     #[error("invalid byte sequence for encoding \"UTF8\": {0}")]
     NotUtf8(String),
-    /// `F`, which FlareDB does not have.
+    /// A FunctionCall message (`F`), which FlareDB does not support.
     #[error("a function call by oid (message F)")]
     FunctionCall,
 }
@@ -109,8 +109,8 @@ pub enum BadStartup {
 }
 
 impl Frame {
-    /// Splits the next frame off `buffer`; `None` while it is incomplete. The type byte is checked as soon as it
-    /// arrives.
+    /// Splits the next protocol message off `buffer`; `None` while it is incomplete. The type byte is checked as soon
+    /// as it arrives.
     pub fn cut(buffer: &mut BytesMut) -> Result<Option<Frame>, BadFrame> {
         let Some(kind) = buffer.first() else { return Ok(None) };
         let is_short = SHORT_KINDS.contains(kind);
@@ -161,7 +161,7 @@ fn expecting(encryption: bool, startup: bool) -> DecodeContext {
     context
 }
 
-/// Returns the declared size of the frame at the start of `buffer`; 0 while its header is incomplete.
+/// Returns the declared size of the message at the start of `buffer`; 0 while its header is incomplete.
 pub fn announced(buffer: &[u8]) -> usize {
     buffer.get(1..HEADER_BYTES).map_or(0, |l| u32::from_be_bytes(l.try_into().expect("four bytes")) as usize + 1)
 }

@@ -48,7 +48,7 @@ const PROTOCOL: &[u8] = b"postgresql";
 /// The longest that a client which does not read its last message can delay the shutdown.
 const CLOSING_GRACE: Duration = Duration::from_secs(5);
 
-/// The interval between probes of whether a statement could start.
+/// The interval between readiness probes, which check that admission control would let a statement start.
 const PROBE_PAUSE: Duration = Duration::from_secs(1);
 /// The node is not ready if no probe has succeeded for this long.
 const PROBE_AGE_MAX: Duration = Duration::from_secs(6);
@@ -104,7 +104,7 @@ pub struct SqlListener {
     phase: watch::Sender<Phase>,
     tasks: Tasks,
     counters: Counters,
-    /// When a probe last got a slot and a thread.
+    /// When a readiness probe last got an admission control slot and a thread.
     probed_at: Mutex<Instant>,
 }
 
@@ -171,7 +171,7 @@ impl SqlListener {
         }
     }
 
-    /// Tries once a second whether a statement could start, until draining starts.
+    /// Checks once a second, for the readiness endpoint, whether a statement could start. Ends when draining starts.
     pub async fn probe(self: Arc<Self>) {
         while self.phase() == Phase::Serving {
             if SessionThread::new(&ADMISSION).probe().await.is_ok() {

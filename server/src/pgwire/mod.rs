@@ -2,10 +2,10 @@
 //! bytes.
 //!
 //! ```text
-//!  door ── accepts, bounds ──▶ greeting ── startup, keys ──▶ connection ── one message after another
+//!  listener ─ accepts, limits ─▶ startup ── login, keys ───▶ connection ── one message after another
 //!                                 │                              │
 //!                                 └────────── wire: socket and buffers ──────────┘
-//!                                          guard (PURE)   │   backend (PURE)
+//!                                          guard (no I/O) │   backend (no I/O)
 //!                                            decoders and encoders of pgwire
 //! ```
 //!

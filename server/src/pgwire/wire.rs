@@ -26,7 +26,7 @@ pub const OUTPUT_BYTES_HIGH: usize = 64 << 10;
 /// First size of the read buffer; most messages of most clients are shorter.
 const INPUT_BYTES: usize = 8 << 10;
 
-/// Above this a message counts against the budget of all sessions together.
+/// A message above this size counts against the memory budget that all sessions share.
 const LONG_MESSAGE_BYTES: usize = 256 << 10;
 
 /// A buffer that has grown beyond this is freed once it is empty.
@@ -52,7 +52,7 @@ pub enum WireError {
     /// The client or the network failed.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// The client sent an invalid frame.
+    /// The client sent an invalid message type or length.
     #[error(transparent)]
     Frame(#[from] BadFrame),
     /// The client sent an invalid startup packet.

@@ -58,7 +58,7 @@ pub struct BatchCalls {
     channels: Arc<Channels>,
     tasks: Tasks,
     lanes: usize,
-    /// The streams by address, with one slot for each of the `lanes`.
+    /// The streams to each address: up to `lanes` of them, opened on first use.
     streams: RwLock<HashMap<String, Vec<Option<Arc<BatchStream>>>>>,
 }
 
@@ -132,8 +132,8 @@ impl BatchCalls {
         answer.await.unwrap_or_else(|_| Err(CallError::Lost(format!("{address}: this node is stopping"))))
     }
 
-    /// Returns the calling thread's stream to `address`. A thread always uses one, so that a commit's calls stay
-    /// together.
+    /// Returns the calling thread's stream to `address`. A thread always uses the same stream, so that a commit's calls
+    /// are batched together.
     fn stream(&self, address: &str) -> Result<Arc<BatchStream>, CallError> {
         thread_local! {
             static HASH: usize = BuildHasherDefault::<DefaultHasher>::default().hash_one(std::thread::current().id()) as usize;
@@ -216,8 +216,8 @@ impl StreamCalls {
     }
 }
 
-/// The server side of a stream. The calls run in their own task, so a caller that stops reading cannot stall latch
-/// holders.
+/// The server side of a stream. The calls run in their own task, so a caller that stops reading responses cannot stall
+/// calls that hold key latches.
 pub fn answer_batches<F>(
     tasks: &Tasks,
     mut batches: impl Stream<Item = Result<KvRequestBatch, Status>> + Send + Unpin + 'static,

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Calls to the services Kv and Pd travel on streams that stay open (`call_streams`); short kv calls share one (`batch_calls`).
-//! Raft's frames have a connection of their own, which the store loop writes to itself (`platform::inline`).
+//! Batches of Raft messages have a connection of their own, which the store loop writes to itself (`platform::inline`).
 //!
 //! A node's calls to itself bypass this module and are not serialised. Retries and routing are up to the caller: a call
 //! returns either a response or an error that says whether the request may have been sent.

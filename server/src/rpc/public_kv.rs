@@ -44,7 +44,8 @@ impl Services {
     /// Returns the privileges of a request's caller on a namespace. Certificates of admins and nodes have all of them.
     fn privileges<T>(&self, request: &Request<T>, namespace: &str) -> Result<NamespaceGrant, Status> {
         let caller = request.extensions().get::<Arc<Subject>>().ok_or_else(|| Status::internal("an unknown caller"))?;
-        // Before that version no privilege can be granted, and the nodes of the earlier release check none.
+        // Until the cluster version allows namespace grants, none can exist, and nodes of the earlier release check
+        // none.
         if caller.role >= CertificateRole::Admin || !self.node.version().current().allows(Feature::NamespaceGrants) {
             return Ok(NamespaceGrant { select: true, update: true, ..NamespaceGrant::default() });
         }
@@ -126,7 +127,7 @@ fn status(error: SpaceError) -> Status {
             Error::CommitUnknown(_) => Status::unknown(text),
             Error::Unavailable(_) => Status::unavailable(text),
             Error::DiskFull(_) | Error::TooLarge(_) => Status::resource_exhausted(text),
-            // A bad timestamp can only come from the caller's page token.
+            // A bad timestamp can only come from the caller's pagination token.
             Error::BadTimestamp(_) => Status::invalid_argument(text),
             // The scan started too long ago, and the caller has to restart it.
             Error::SnapshotTooOld { .. } => Status::out_of_range(text),

@@ -1,4 +1,4 @@
-//! The service through which other nodes fetch this node's samples for the console's charts.
+//! The service through which other nodes fetch this node's metric samples for the web console's charts.
 
 use tonic::{Request, Response, async_trait};
 use web_console::wire::{ListSamplesRequest, ListSamplesResponse, samples_server::Samples};

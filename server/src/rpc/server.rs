@@ -29,7 +29,7 @@ const STREAMS_PER_CONNECTION: u32 = 10_000;
 /// the timeouts of a busy node's sessions would fail all its other calls.
 const CANCELLED_STREAMS: usize = 1_000;
 
-/// Founding and admin messages are small: a few addresses and region pages.
+/// The message limit of the cluster bootstrap and admin services, which send only addresses and short region lists.
 const SMALL_MESSAGE_BYTES: usize = 4 << 20;
 
 /// The message limit of the public KV service: the largest write, plus encoding overhead.

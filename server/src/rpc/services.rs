@@ -48,7 +48,7 @@ pub struct Services {
     pub node: Arc<Node>,
     /// The SQL port, which holds the gateway once SQL is served.
     pub sql_listener: Arc<SqlListener>,
-    /// Has the samples for the console's charts.
+    /// The web console, which holds the metric samples for its charts.
     pub console: Arc<crate::console::Console>,
     /// The tasks in which kv calls run.
     pub tasks: platform::clock::Tasks,

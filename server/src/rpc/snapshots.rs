@@ -26,8 +26,8 @@ use tonic::Streaming;
 /// The number of blocks read ahead, so that one is sent while the next is read.
 const BLOCKS_AHEAD: usize = 2;
 
-/// A transfer's timeout is this plus `TRANSFER_TIMES` its rate-limited duration. A slower one would block a scarce
-/// slot.
+/// A snapshot transfer's timeout is this plus `TRANSFER_TIMES` its rate-limited duration. A slower transfer would block
+/// one of the few that a store may run at once.
 const TRANSFER_AT_LEAST: Duration = Duration::from_secs(30);
 /// See [`TRANSFER_AT_LEAST`].
 const TRANSFER_TIMES: u32 = 4;

@@ -37,14 +37,16 @@ use tonic::{Status, transport::Channel};
 
 use super::snapshots;
 
-/// The maximum frames queued per stream: a second of traffic under load. Anything older would be useless.
+/// The maximum number of Raft message batches queued per stream: a second of traffic under load. Anything older would
+/// be useless.
 const QUEUE_FRAMES: usize = 4096;
 
-/// Queued messages are merged into one frame up to this size, which amortises framing and is far below the message
-/// limit.
+/// Queued Raft messages are merged into one `RaftFrame` up to this size, which amortises the per-message overhead and
+/// is far below the gRPC limit.
 const FRAME_BYTES: usize = 1 << 20;
 
-/// A larger frame is left to the runtime: the store loop would spend too long on its copies and its encryption.
+/// A larger batch of Raft messages is sent by the runtime, not inline: the store loop would spend too long copying and
+/// encrypting it.
 const INLINE_BYTES: usize = 64 << 10;
 
 /// The pause between attempts to open a stream. It is short, because an election may be waiting.
@@ -59,7 +61,7 @@ struct Queue {
     connection: Arc<InlineTasks>,
 }
 
-/// Streams to other nodes, opened with the first frame for an address.
+/// The Raft streams to other nodes. Each is opened with the first message for its address.
 pub struct RaftStreams {
     channels: Arc<Channels>,
     tasks: Tasks,
@@ -158,7 +160,7 @@ impl PeerStream {
     }
 }
 
-/// The frames of one stream. When the stream breaks, the queued frames go to the next one.
+/// The outgoing message batches of one Raft stream. When the stream breaks, the queued ones go to the next stream.
 struct Frames {
     introduced: bool,
     waiting: Arc<Mutex<mpsc::Receiver<RaftFrame>>>,

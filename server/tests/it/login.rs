@@ -132,7 +132,7 @@ async fn nothing_is_done_for_who_does_not_answer() {
     }
 }
 
-/// Begins an exchange as `ann`, with the same first message each time. Returns the server's challenge.
+/// Begins a SCRAM exchange as `ann`, with the same first message each time. Returns the server's challenge.
 async fn challenged(port: &Port, first: &[u8]) -> (Client, Vec<u8>) {
     let mut client = port.socket().await;
     client.startup(&[("user", "ann"), ("database", "postgres")]).await;

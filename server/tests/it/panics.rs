@@ -44,6 +44,6 @@ async fn a_panic_fails_the_transaction_and_keeps_the_session() {
         session.query("COMMIT").await;
         assert_eq!(session.rows("SELECT 1 WHERE current_user = 'guest'").await.len(), 1);
     }
-    // The row and its lock are gone.
+    // The panicked transaction's row and its lock are gone, so the same key can be inserted.
     port.session().await.run("INSERT INTO t VALUES (1)").await;
 }

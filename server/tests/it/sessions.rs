@@ -58,7 +58,7 @@ async fn a_statement_can_be_cancelled_from_outside() {
         let mut canceller = port.socket().await;
         canceller.send(&[&(request.len() as u32 + 4).to_be_bytes()[..], &request].concat()).await;
         assert!(canceller.until_closed().await.is_empty(), "a canceller is told nothing");
-        // A request that came before the statement began has no effect.
+        // A cancel request that arrives before the statement begins has no effect, so it is repeated.
         if let Ok(answer) = tokio::time::timeout(Duration::from_millis(50), session.until_ready()).await {
             break answer;
         }

@@ -53,7 +53,7 @@ struct Bundle {
     errors: Vec<String>,
 }
 
-/// Runs a verb. A node that does not answer is named in the archive; it is an error only if nothing answers.
+/// Runs a `debug` subcommand. A node that does not answer is named in the archive; it is an error only if none answers.
 pub async fn run(options: DebugOptions) -> anyhow::Result<String> {
     let (remote, Verb::Bundle { out }) = (&options.remote, &options.verb);
     ensure!(!out.exists(), "{} exists already", out.display());
@@ -144,7 +144,7 @@ pub fn region(status: &RegionStatus) -> Value {
     })
 }
 
-/// An operator as JSON, without its texts, which may name split keys.
+/// Converts a PD operator (a region change) to JSON, without its descriptions, which may contain split keys.
 fn operator(status: &OperatorStatus) -> Value {
     json!({
         "id": status.id,

@@ -5,7 +5,7 @@ use std::time::Duration;
 pub use indicatif::ProgressBar;
 use indicatif::{ProgressFinish, ProgressStyle};
 
-/// The elapsed time is redrawn so often while no step ends.
+/// The interval at which the elapsed time is redrawn while there is no other progress.
 const REDRAW: Duration = Duration::from_millis(250);
 
 /// Shows a bar of `total` steps, such as `bar("restoring", 120, "files")`. It is erased when it is dropped.

@@ -157,7 +157,7 @@ impl Acl {
         self.items.iter().position(|item| (item.grantee, item.grantor) == (like.grantee, like.grantor))
     }
 
-    /// Adds privileges without any check.
+    /// Adds the privileges of `new` to the list, without the grant option checks that `grant` makes.
     pub fn add(&mut self, new: AclItem) {
         match self.place(&new) {
             Some(at) => {

@@ -22,12 +22,12 @@ const MAX_KEPT: NonZeroUsize = NonZeroUsize::new(1024).expect("not zero");
 /// catalog and every catalog change makes them stale.
 const MAX_WIDE: NonZeroUsize = NonZeroUsize::new(32).expect("not zero");
 
-/// The cache key: everything that a `AnalyzerCatalog` is built from. Shared descriptors are compared by pointer first.
+/// The cache key: all inputs of an `AnalyzerCatalog`. Shared descriptors are compared by pointer first.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Sources {
     /// Each table, and whether its full definition is needed rather than only its columns.
     pub tables: Vec<(Table, bool)>,
-    /// The ids of the tables that are treated as having no parents.
+    /// The ids of the tables that are analysed as if they had no inheritance or partition parents.
     pub detached: Vec<u32>,
     pub objects: Vec<Object>,
     pub sequences: Vec<Sequence>,
@@ -79,7 +79,7 @@ pub(super) fn of(
         return Ok(Arc::clone(known));
     }
     let kept = Arc::new(CachedAnalyzerCatalog { names: Arc::new(make()?), rows: Mutex::default() });
-    // The displaced entry is freed outside of the lock.
+    // Keep the evicted entry in a variable, so that it is freed after the cache's mutex is released.
     let _displaced = cache.lock().push(sources, Arc::clone(&kept));
     Ok(kept)
 }

@@ -31,7 +31,8 @@ use crate::{
     usage::tables_using,
 };
 
-/// Returns the kind of object that a word such as `regtype` or `to_regtype` can refer to without naming it.
+/// Returns the kind of object that an SQL word such as `regtype` or `to_regtype` looks up at run time. A statement with
+/// such a word may need any object of that kind.
 fn spoken_kind(word: &str) -> Option<ObjectKind> {
     match word.strip_prefix("to_").unwrap_or(word) {
         "regtype" | "regclass" | "format_type" => Some(ObjectKind::Type),
@@ -52,19 +53,19 @@ struct RequestedObjects<'a> {
     named: BTreeSet<u32>,
     objects: BTreeMap<u32, &'a Object>,
     sequences: BTreeSet<u32>,
-    /// The schema and name of each possible system table that the crate `pg` does not know.
+    /// The (schema, name) pairs that may refer to a system table which the crate `pg` does not define itself.
     system: BTreeSet<(&'static str, String)>,
-    /// Texts whose words are still to be looked up.
+    /// The queue of SQL texts that have yet to be scanned for the names of catalog objects.
     texts: Vec<String>,
     /// The statement may modify rows, so triggers and rules are needed.
     writes: bool,
     /// The statement may refer to any relation without naming it, for example through `regclass`.
     speaks: bool,
-    /// The statement creates or alters objects, so checks and indexes that call functions are needed.
+    /// The statement is DDL, so the analyser also needs the CHECK constraints and indexes that call functions.
     constraints: bool,
     /// The statement will be executed, so function bodies are needed.
     runs: bool,
-    /// A PL/pgSQL EXECUTE is assumed to reference all tables.
+    /// If set, a PL/pgSQL EXECUTE is assumed to reference all tables, since its SQL is unknown until run time.
     dynamic: bool,
 }
 
@@ -75,7 +76,7 @@ pub fn of(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalo
     wanted.names()
 }
 
-/// Returns the locks that a dynamic statement takes before analysis: on the views and tables that it may reference.
+/// Returns the locks to take before dynamic SQL is analysed: one on each view and table that `sql` may reference.
 pub fn table_locks(sql: &str, snapshot: &CatalogSnapshot) -> Vec<(u32, Mode)> {
     let mut wanted = RequestedObjects { dynamic: false, ..RequestedObjects::new("", snapshot) };
     wanted.text(sql);
@@ -101,8 +102,8 @@ pub fn for_routines(
     wanted.names()
 }
 
-/// Returns words that, added to a statement's text, select all objects except tables that the statement `dynamic`
-/// needs. The order is deterministic.
+/// Returns the names of the objects, other than tables, that the dynamic SQL `dynamic` needs, in a deterministic order.
+/// Appending them to another statement's text brings those objects into its analyser catalog.
 pub fn needed_by(dynamic: &str, snapshot: &CatalogSnapshot) -> Vec<String> {
     let mut wanted = RequestedObjects::new(dynamic, snapshot);
     wanted.follow();
@@ -134,7 +135,8 @@ pub struct Group {
     pub kept: Arc<CachedAnalyzerCatalog>,
 }
 
-/// The width of one group's id range. The time to build an analyser catalog grows at least quadratically with its size.
+/// The number of consecutive ids that one `Group` covers. Groups are small, because the time to build an analyser
+/// catalog grows at least quadratically with its size.
 const GROUP_IDS: u32 = 32;
 
 /// Splits ascending object or table ids into groups by id range, so that a new object changes only one group. Operators
@@ -214,8 +216,8 @@ pub fn with_users(ids: impl IntoIterator<Item = u32>, snapshot: &CatalogSnapshot
     closure(ids, |id| snapshot.users_of(id).map(|user| user.id))
 }
 
-/// Returns the analyser catalog for a DDL statement that [needs no dependent
-/// objects](pg::ParsedStatement::stands_alone).
+/// Returns the analyser catalog for DDL that can be analysed [without the
+/// dependents](pg::ParsedStatement::stands_alone) of the objects that it names.
 pub fn for_definition(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
     // The string of a COMMENT statement references no objects, so cut it off.
     let text = sql.split_once('\'').filter(|(head, _)| is_comment(sql) && head.matches('"').count() % 2 == 0);
@@ -291,7 +293,7 @@ impl<'a> RequestedObjects<'a> {
         }
     }
 
-    /// Starts a collection for a statement that creates or alters objects. It includes all schemas.
+    /// Starts collecting the catalog objects that the DDL statement `sql` needs. All schemas are included.
     fn defining(sql: &str, snapshot: &'a CatalogSnapshot) -> Self {
         let schemas = snapshot.of_kind(ObjectKind::Schema).map(|schema| (schema.id, schema));
         RequestedObjects {
@@ -443,7 +445,7 @@ impl<'a> RequestedObjects<'a> {
         }
     }
 
-    /// Returns true if execution must not treat the table as a child: it is another session's temporary table.
+    /// Returns true for another session's temporary child table, which a running statement on its parent must skip.
     fn is_detached(&self, table: &TableDescriptor) -> bool {
         self.runs && !table.family.parents.is_empty() && self.snapshot.is_other_temporary(table)
     }
@@ -523,7 +525,7 @@ struct AnalyzerCatalogBuilder<'a> {
     wanted: &'a RequestedObjects<'a>,
 }
 
-/// Adds the names of all relations that are not there yet.
+/// Adds the names of all relations in `snapshot` that the analyser catalog `names` still lacks.
 fn with_relations(mut names: AnalyzerCatalog, snapshot: &CatalogSnapshot) -> SqlResult<AnalyzerCatalog> {
     for table in snapshot.tables() {
         names.add_name(oids::of(table.id), &table.schema, &table.name)?;
@@ -615,8 +617,8 @@ fn add_rows(names: &mut AnalyzerCatalog, table: &TableDescriptor) -> SqlResult<(
     Ok(names.add_table(table.id, (&table.schema, &table.name), &columns, &[])?)
 }
 
-/// Returns an analyser catalog with a partitioned table, its descendants and its ancestors. The table `apart` is left
-/// unattached.
+/// Returns an analyser catalog with a partitioned table, its descendants and its ancestors. The table `apart` is
+/// included, but not attached to its parent.
 pub fn tree(snapshot: &CatalogSnapshot, table: u32, apart: Option<u32>) -> SqlResult<AnalyzerCatalog> {
     let above: Vec<&Table> =
         std::iter::successors(snapshot.partitioned(table), |table| snapshot.partitioned(table.id)).collect();

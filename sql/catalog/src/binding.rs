@@ -16,14 +16,16 @@ use crate::{
 };
 
 impl ColumnDescriptor {
-    /// Returns the `TextKind` of the column's default or generation expression: an assignment to the column's type.
+    /// Returns the `TextKind` of the column's default or generation expression, which gets an assignment cast to the
+    /// column's type.
     pub fn assignment(&self) -> TextKind {
         TextKind::Assignment(self.column_type.pg_type.oid(), self.column_type.type_mod)
     }
 }
 
 impl TableDescriptor {
-    /// Returns the table's bound SQL texts. Omits defaults that are a plain `nextval`, which are stored by sequence id.
+    /// Returns the table's stored SQL expressions, for rewriting. Omits defaults that are a plain `nextval`, which are
+    /// stored by sequence id.
     pub fn texts_mut(&mut self) -> Vec<(TextKind, &mut String)> {
         let mut texts = Vec::new();
         for column in self.columns.iter_mut().filter(|column| column.sequence.is_none()) {
@@ -53,21 +55,22 @@ impl TableDescriptor {
 }
 
 impl ObjectDescriptor {
-    /// Returns true if this object's statements are subject to binding. Those of an extension are not: its script is
-    /// analysed with the extension's schema as the search path.
+    /// Returns true if the names in this object's statements get bound (pinned to the objects that they resolve to). An
+    /// extension's statements do not: its script is analysed with the extension's schema as the search path.
     pub fn is_bindable(&self) -> bool {
         use ObjectKind::{Condition, Function, Operator, Query, Rule, Trigger, Type, View};
         self.extension.is_none()
             && matches!(self.kind, View | Query | Condition | Type | Function | Operator | Trigger | Rule)
     }
 
-    /// Returns the search path for analysing the statements. It is empty once they are bound.
+    /// Returns the search path for analysing the object's statements. It is empty if their names are bound (already
+    /// resolved and qualified).
     pub fn statement_path(&self) -> &[String] {
         if self.is_bound { &[] } else { &self.path }
     }
 
-    /// Binds the object's statements, plus `further`. `names[0]` resolves the names, and `names[1]` supplies the new
-    /// ones.
+    /// Binds the names in the object's statements, and in the additional statement `further`. They are resolved in the
+    /// catalog `names[0]`, and written as they are spelled in `names[1]`, which differs after a rename.
     pub fn bind(
         &self,
         further: Option<(&str, &SessionSnapshot)>,
@@ -88,7 +91,7 @@ impl ObjectDescriptor {
         Ok(old.bind_object(self.id, &Vec::from_iter(statements), new, mode)?)
     }
 
-    /// Returns a copy with the statements of `bound` and an unchanged version number.
+    /// Returns a copy of this descriptor with the statements of `bound`, and the same version number.
     pub fn with_bound(&self, bound: &BoundObject) -> ObjectDescriptor {
         let remade = self.remade(bound.object.clone(), bound.statements.clone());
         ObjectDescriptor { is_bound: true, version: self.version, ..Arc::unwrap_or_clone(remade) }
@@ -96,7 +99,8 @@ impl ObjectDescriptor {
 }
 
 impl CatalogSnapshot {
-    /// Binds a new SQL text of a table, which need not be in the catalog yet. Returns any analysis error.
+    /// Binds the names in a new expression of `table`, so that it no longer depends on session settings. The table need
+    /// not be in the catalog yet. Returns any analysis error.
     pub fn bind(&self, table: &TableDescriptor, text: (TextKind, &str), facts: &SessionSnapshot) -> SqlResult<String> {
         let (mut catalog, mut bare) = (self.clone(), table.without_expressions());
         bare.family = self.by_id(table.id).map(|known| known.family.clone()).unwrap_or_default();
@@ -126,7 +130,8 @@ impl CatalogSnapshot {
         })
     }
 
-    /// Returns true if there are unbound definitions for [`Self::upgrade`] to bind.
+    /// Returns true if some definitions were stored by an older FlareDB version with unresolved (unbound) names, which
+    /// [`Self::upgrade`] has to bind.
     pub fn has_unbound(&self) -> bool {
         self.tables().any(|table| table.family.is_unbound)
             || self.objects().any(|own| !own.is_bound && own.is_bindable())
@@ -190,7 +195,8 @@ impl CatalogSnapshot {
         table
     }
 
-    /// Returns the change that binds one object. It is checked separately, so that it cannot fail the whole commit.
+    /// Returns the catalog change that binds the names of one object stored by an older version. The change is checked
+    /// on its own, so that one bad object cannot fail the whole upgrade.
     fn upgraded_object(&self, old: &ObjectDescriptor, now: &SessionSnapshot) -> SqlResult<CatalogChanges> {
         let (names, facts) =
             (analyzer_catalog::about(old.id, self)?, SessionSnapshot { schemas: old.path.clone(), ..now.clone() });

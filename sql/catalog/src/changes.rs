@@ -26,7 +26,7 @@ pub struct CatalogChanges {
     pub put: Vec<Table>,
     /// Dropped tables.
     pub dropped: Vec<Table>,
-    /// Storage ids whose rows become garbage once the change is published.
+    /// The storage ids (key prefixes) whose rows can be deleted once all gateways know the change.
     pub garbage: Vec<u32>,
     /// The storage id and index id of each dropped index whose table is not dropped.
     pub dropped_indexes: Vec<(u32, u32)>,
@@ -40,13 +40,14 @@ pub struct CatalogChanges {
     pub dropped_objects: Vec<u32>,
     /// All roles, when one of them has changed.
     pub roles: Option<Arc<Roles>>,
-    /// The committed roles that `roles` was derived from.
+    /// The committed roles that `roles` was derived from: the base for merging with concurrent role changes.
     pub base_roles: Option<Arc<Roles>>,
     /// Changes of owners, ACLs and policies.
     pub protections: BTreeMap<ProtectionKey, ProtectionChange>,
     /// The ids of sequence counters that are no longer used.
     pub ended_values: Vec<u32>,
-    /// The ids of the [objects with clashing names](CatalogSnapshot::namesakes) that the statements already knew of.
+    /// The ids of [same-named objects](CatalogSnapshot::namesakes), such as overloads, that the transaction has already
+    /// seen. They are not conflicts at commit.
     pub namesakes: BTreeSet<u32>,
     /// Versions of the table descriptors and object descriptors that the changes started from, by id.
     pub expected: BTreeMap<u32, u64>,
@@ -57,7 +58,7 @@ fn conflict(what: &str) -> SqlError {
 }
 
 impl CatalogChanges {
-    /// The formats in these changes that not every cluster version has.
+    /// Returns the stored formats used by these changes that require a minimum cluster version.
     pub fn gated_features(&self) -> Vec<proto::version::Feature> {
         use proto::version::Feature;
         let is_sharded =
@@ -89,8 +90,8 @@ impl CatalogChanges {
             .chain(self.protections.iter().map(|(key, change)| Record::Protection(*key, change.after.clone())))
     }
 
-    /// Merges these role changes with those committed in the meantime. On a conflict it does nothing, and the commit
-    /// fails later.
+    /// Merges this transaction's role changes with those committed in the meantime. On a conflict the changes are left
+    /// as they are, and the commit fails later.
     pub fn rebase_roles(&mut self, newest: &CatalogSnapshot) {
         if let (Some(base), Some(ours)) = (&self.base_roles, &self.roles)
             && base.version < newest.roles().version
@@ -158,7 +159,7 @@ impl CatalogChanges {
         if self.roles.as_ref().is_some_and(|roles| roles.version != newest.roles().version + 1) {
             return Err(conflict("roles"));
         }
-        // A concurrent GRANT must not undo a REVOKE.
+        // Fail if an ACL has changed since it was read: otherwise this GRANT could undo a concurrent REVOKE.
         if self.protections.iter().any(|(key, change)| newest.protections().get(key) != change.before.as_ref()) {
             return Err(conflict("the privileges of the object"));
         }

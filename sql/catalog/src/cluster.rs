@@ -20,7 +20,7 @@ pub enum View {
     Placement,
     /// One row per store.
     Stores,
-    /// The scheduling operators of the placement driver (PD).
+    /// One row per scheduling operation, such as a replica move, of the placement driver (PD).
     Operators,
     /// Row locks.
     Locks,

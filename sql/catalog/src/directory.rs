@@ -10,7 +10,7 @@ pub use pg::lexemes::{is_word_letter, words};
 
 use crate::{ObjectDescriptor, TableDescriptor, shared_map::SharedMap};
 
-/// A lookup key of the directory.
+/// A key of the in-memory index that finds descriptors by name, kind or dependency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum DirectoryKey {
     Word(u64),

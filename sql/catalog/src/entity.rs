@@ -146,7 +146,7 @@ impl CatalogSnapshot {
         }
     }
 
-    /// Returns the object whose owner may alter an entity: the entity itself, or its relation.
+    /// Returns the object that a user must own in order to alter `entity`: the entity itself, or its relation.
     pub fn holder(&self, entity: Entity<'_>) -> SqlResult<Option<Securable>> {
         Ok(match entity {
             Entity::Schema(name) => Some(self.securable_schema(name)?),

@@ -30,7 +30,7 @@ pub struct KeyClauses {
     pub nulls_first: bool,
 }
 
-/// The clauses of a special index that are stored only in its definition text.
+/// The clauses of an expression, partial or non-btree index that are stored only in its CREATE INDEX text.
 #[derive(Clone, Debug, Default)]
 pub struct IndexClauses {
     /// The clauses of each key.
@@ -42,7 +42,7 @@ pub struct IndexClauses {
 }
 
 impl SpecialIndex {
-    /// Reads the clauses from the definition.
+    /// Parses the clauses out of the index's stored CREATE INDEX statement.
     pub fn clauses(&self) -> IndexClauses {
         let Ok(create) = pg::ddl::CreateIndex::parse(&self.definition) else {
             return IndexClauses { keys: vec![KeyClauses::default(); self.keys.len()], ..IndexClauses::default() };

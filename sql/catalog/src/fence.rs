@@ -50,7 +50,8 @@ struct State {
     /// The table lock that the transaction is waiting for.
     wanted: Option<(u32, Mode)>,
     committing: bool,
-    /// The end of the lease, if it expired during the commit. The commit timestamp must stay below it.
+    /// The end of the gateway's catalog lease, if that lease expired during the commit. The commit timestamp must stay
+    /// below it.
     bound: Option<Timestamp>,
 }
 
@@ -99,7 +100,7 @@ impl SchemaFence {
             let stopped =
                 new.iter().find(|(table, mode)| self.barriers.stop(*table, *mode, state.held(*table), self.session));
             if let Some((table, mode)) = stopped {
-                // Wake any locker that started waiting for these uses in the meantime.
+                // Wake any session that began to wait for these table uses while they were briefly registered.
                 self.barriers.use_less();
                 return FenceOutcome::Blocked(*table, *mode);
             }
@@ -107,7 +108,7 @@ impl SchemaFence {
         }
         if current() == planned { FenceOutcome::Yes } else { FenceOutcome::Stale }
     }
-    /// Records that the transaction was granted a strong table lock.
+    /// Records that the transaction was granted a strong table lock (SHARE UPDATE EXCLUSIVE or above).
     pub fn hold(&self, table: u32, mode: Mode) {
         self.state.lock().uses.push((table, mode));
     }
@@ -132,7 +133,8 @@ impl SchemaFence {
         self.state.lock().uses.truncate(place);
         self.barriers.use_less();
     }
-    /// Fails with 40001 if the transaction is doomed: a table that it uses has changed, or may have.
+    /// Fails with 40001 if the transaction is doomed (must abort), because a table that it uses has or may have
+    /// changed.
     pub fn check(&self) -> SqlResult<()> {
         if self.doomed.load(Ordering::Acquire) {
             return Err(SqlError::serialization(
@@ -141,8 +143,8 @@ impl SchemaFence {
         }
         Ok(())
     }
-    /// Marks the start of the commit, unless the transaction is doomed. Schema changes then wait for
-    /// [`SchemaFence::end`].
+    /// Marks the start of the commit, or fails if a schema change has already forced the transaction to abort. Later
+    /// schema changes wait for [`SchemaFence::end`].
     pub fn begin_commit(&self) -> SqlResult<()> {
         let mut state = self.state.lock();
         self.check()?;
@@ -163,8 +165,9 @@ impl SchemaFence {
         drop(state);
         self.barriers.use_less();
     }
-    /// Dooms the transaction if a change in `changed` breaks its use of a table on which it holds no strong lock. If it
-    /// is already committing, returns `true` instead, and the caller must wait for the commit.
+    /// Dooms the transaction (forces it to abort) if a schema change in `changed` breaks its use of a table on which it
+    /// holds no strong lock. If the transaction is already committing, returns `true` instead, and the caller must wait
+    /// for the commit.
     pub fn doom(&self, changed: &[(u32, Change)]) -> bool {
         let state = self.state.lock();
         let is_broken = |(id, change): &(u32, Change)| {
@@ -179,8 +182,9 @@ impl SchemaFence {
         }
         state.committing
     }
-    /// Handles the expiry of the catalog lease at `end`, after which other sessions may have changed tables. Dooms a
-    /// transaction that uses tables. A commit in flight must stay below `end`, even if a new lease is granted.
+    /// Handles the expiry of the catalog lease at `end`, after which other sessions may have changed tables. A
+    /// transaction that uses tables is forced to abort. If it is already committing, its commit timestamp must stay
+    /// below `end`, even if a new lease is granted.
     pub fn lapse(&self, end: Timestamp) {
         let mut state = self.state.lock();
         if state.committing {
@@ -189,8 +193,8 @@ impl SchemaFence {
             self.doomed.store(true, Ordering::Release);
         }
     }
-    /// Returns the upper bound for the commit timestamp: `end`, the end of the current lease, unless a lease expired
-    /// during the commit.
+    /// Returns the upper bound for the commit timestamp: `end`, the end of the current catalog lease, or the end of an
+    /// earlier lease that expired during the commit.
     pub fn bound(&self, end: Timestamp) -> Timestamp {
         self.state.lock().bound.unwrap_or(end)
     }

@@ -21,7 +21,7 @@ pub struct IdAllocator(Mutex<ReservedIds>);
 #[derive(Default)]
 struct ReservedIds {
     left: Range<u32>,
-    /// Ids that were used since another gateway last took some.
+    /// The number of ids that this gateway has used since another gateway last allocated any.
     used: u32,
 }
 

@@ -10,7 +10,7 @@ use pg::{
 use crate::{CatalogSnapshot, snapshot::SearchPathAndRole};
 
 impl SearchPathAndRole {
-    /// Returns true if both search the same schemas in the same order. The users may differ.
+    /// Returns true if `self` and `other` search the same schemas in the same order. Their users may differ.
     pub fn has_same_path(&self, other: &SearchPathAndRole) -> bool {
         (&self.path, &self.temporary, self.temporary_at, self.builtins_at)
             == (&other.path, &other.temporary, other.temporary_at, other.builtins_at)
@@ -69,8 +69,8 @@ impl CatalogSnapshot {
         before != now
     }
 
-    /// Returns this catalog without the objects that have appeared on the search path since `earlier` with the same
-    /// name as one in `used`. Returns `None` if there are no such objects.
+    /// Returns this catalog without the objects that could shadow one in `used`: those with the same name that have
+    /// appeared on the search path since `earlier`. Returns `None` if there are no such objects.
     pub fn without_later_namesakes(&self, earlier: &CatalogSnapshot, used: &BTreeSet<u32>) -> Option<CatalogSnapshot> {
         let mut without = None;
         for (_, name, is_function) in used.iter().filter_map(|oid| self.name_of_id(descriptor_id(*oid)?)) {

@@ -1,14 +1,14 @@
-//! The gateway's copy of the catalog, and its right to use it.
+//! The gateway's cached copy of the catalog, and the lease that allows the gateway to use it.
 //!
-//! PD grants the right for some seconds at a time, up to a timestamp. Three things hang on it: every commit stays
-//! below that timestamp; no statement starts when the lease has run out; no result is sent that was read after
-//! it. So a schema change may count a gateway that was silent until then as gone.
+//! The placement driver (PD) grants the lease for a few seconds at a time, up to an end timestamp. Every commit
+//! timestamp stays below that end, no statement starts after it, and no result that was read after it is sent. So a
+//! schema change need not wait for an unresponsive gateway once that gateway's lease has ended.
 //!
-//! The lease's end by this node's own clock is taken as: the clock *before* a timestamp was asked of PD, plus the
-//! time from that timestamp to the end, less a margin for clocks that run at different speeds.
+//! The lease's end on this node's clock is the local time *before* a timestamp was requested from PD, plus the time
+//! from that timestamp to the lease's end, minus a margin for clock drift.
 //!
 //! The lease implicitly grants the weak lock modes on every table ([`crate::table_locks`]). If it expires before its
-//! renewal, other sessions may have locked tables in the meantime. The gateway then dooms its open transactions and
+//! renewal, other sessions may have locked tables in the meantime. The gateway then aborts its open transactions and
 //! reloads the table locks before it uses the next lease.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -41,7 +41,7 @@ const LONGEST: Duration = Duration::from_secs(8).saturating_add(RENEW_WAIT);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// The lease is shortened locally by 1/20 of its length, to allow for clock drift.
 const DRIFT_DIVISOR: u32 = 20;
-/// How long a statement waits for a lease that has run out before it is refused.
+/// How long a statement waits for the renewal of an expired catalog lease before it fails.
 const LEASE_WAIT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy)]
@@ -92,7 +92,7 @@ impl Catalogs {
     }
 }
 
-/// The cached catalog under its lease.
+/// A gateway's cached catalog, which it may use only while its lease from the placement driver (PD) is valid.
 pub struct LeasedCatalog {
     client: Client,
     pd: Arc<dyn Pd>,
@@ -152,17 +152,18 @@ impl LeasedCatalog {
     pub fn current_version(&self) -> u64 {
         self.current.load().all.version
     }
-    /// Returns the upper bound for the commit timestamp of the fence's transaction. A renewal raises it, unless the
-    /// lease expired first.
+    /// Returns the upper bound for the commit timestamp of the transaction that `fence` tracks: the end of the catalog
+    /// lease. A renewal raises the bound, unless the lease expired first.
     pub fn bound(self: &Arc<Self>, fence: &Arc<SchemaFence>) -> CommitBound {
         let (catalog, fence) = (Arc::clone(self), Arc::clone(fence));
-        // Read the lease before the fence: a lease that follows an expiry is stored only after the fence was notified.
+        // Read the lease's end before the fence's bound. After an expiry, the new lease is stored only once the fences
+        // have recorded the old end, so this order cannot miss the expiry.
         CommitBound::new(move || {
             let end = catalog.lease.load().end;
             fence.bound(end)
         })
     }
-    /// Creates and registers the fence of a new session.
+    /// Creates and registers a new session's `SchemaFence`, which tracks the tables that its transactions use.
     pub fn fence(&self, pid: u32) -> Arc<SchemaFence> {
         let session = SessionId { gateway: self.gateway, pid };
         let fence = Arc::new(SchemaFence::new(session, Arc::clone(&self.barriers)));
@@ -171,7 +172,7 @@ impl LeasedCatalog {
         fences.push(Arc::downgrade(&fence));
         fence
     }
-    /// Returns the strong table locks that this gateway knows of.
+    /// Returns this gateway's copy of the strong table locks (SHARE UPDATE EXCLUSIVE and above) in the cluster.
     pub fn barriers(&self) -> &Arc<Barriers> {
         &self.barriers
     }
@@ -179,14 +180,14 @@ impl LeasedCatalog {
     pub fn uses(&self) -> Vec<TableUse> {
         self.all_fences().iter().flat_map(|fence| fence.uses()).collect()
     }
-    /// Handles a strong lock by `holder` on `table`: blocks new conflicting uses, and waits up to `wait` for existing
-    /// ones to end. Returns the conflicting uses that remain.
+    /// Handles another session's request for a strong lock on `table`: blocks new conflicting uses of the table on this
+    /// gateway, and waits up to `wait` for existing ones to end. Returns the conflicting uses that remain.
     pub async fn called_back(&self, table: u32, holder: Holder, wait: Duration) -> Vec<TableUse> {
         self.barriers.set(table, holder);
         if self.plant.has(Planted::AcknowledgeInUse) {
             return Vec::new();
         }
-        // Sessions created after this point are stopped by the barrier.
+        // Sessions created after this point need no check: the lock recorded above already blocks them.
         let fences = self.all_fences();
         let against = || {
             let stands = fences.iter().filter_map(|fence| fence.against(table, holder.modes, holder.session));
@@ -199,8 +200,8 @@ impl LeasedCatalog {
     fn all_fences(&self) -> Vec<Arc<SchemaFence>> {
         self.fences.lock().iter().filter_map(std::sync::Weak::upgrade).collect()
     }
-    /// Loads the current table locks, then the catalog. In this order, because a schema change releases its locks on
-    /// commit.
+    /// Loads the current table locks, then the catalog. A schema change releases its locks on commit, so in this order
+    /// the gateway sees either the lock or the changed catalog.
     async fn read_locks(&self) -> SqlResult<()> {
         self.barriers.merge(table_locks::read_all(&self.client).await?);
         self.refresh().await.map(drop)
@@ -246,7 +247,7 @@ impl LeasedCatalog {
             }
         }
     }
-    /// Fails with 40001 if the lease has expired. Called after a read.
+    /// Fails with 40001 if the catalog lease has expired. Called after a read, which may then have used a stale schema.
     pub fn check(&self) -> SqlResult<()> {
         if self.holds() { Ok(()) } else { Err(SqlError::serialization("The gateway's catalog lease ran out.")) }
     }
@@ -301,7 +302,8 @@ impl LeasedCatalog {
         Ok(PdTime { asked: self.clock.now(), now: self.pd.timestamp().await? })
     }
 
-    /// Acknowledges a version and takes a new lease. A recent `time` saves a request.
+    /// Tells PD that this gateway uses catalog version `acknowledged`, and takes a new lease. A recent `time` saves
+    /// requesting a timestamp.
     async fn renew(&self, acknowledged: u64, wait: Duration, time: Option<PdTime>) -> SqlResult<CatalogLeaseResponse> {
         let PdTime { asked, now } = match time.filter(|time| self.clock.now().since(time.asked) < RECENT) {
             Some(time) => time,
@@ -315,7 +317,7 @@ impl LeasedCatalog {
                 self.read_locks().await?;
             }
         }
-        // Cap the length, because PD's clock may have jumped forward between the two timestamps.
+        // Cap the lease's length, because PD's clock may have jumped forward between `now` and `end`.
         let length = Duration::from_millis(end.physical_ms().saturating_sub(now.physical_ms())).min(LONGEST);
         self.lease.store(Arc::new(Lease {
             end,

@@ -97,7 +97,7 @@ impl CatalogSnapshot {
         reached
     }
 
-    /// A table, and the partitions below it.
+    /// Returns `table` and its direct and indirect partitions.
     pub fn with_partitions(&self, table: u32) -> Vec<&Table> {
         match self.by_id(table) {
             Some(found) if found.family.partitioned_by.is_some() => self.descendants(table),
@@ -105,7 +105,7 @@ impl CatalogSnapshot {
         }
     }
 
-    /// A table, and the partitioned tables above it.
+    /// Returns `table` and its partitioned ancestors.
     pub fn upwards(&self, table: u32) -> impl Iterator<Item = &Table> {
         std::iter::successors(self.by_id(table), |table| self.partitioned(table.id))
     }
@@ -121,7 +121,7 @@ impl CatalogSnapshot {
         checks.filter(|check| check.name == name && !check.no_inherit).count()
     }
 
-    /// The foreign keys that reference a table or a partitioned table above it, each with its own table.
+    /// Returns the foreign keys that reference `table` or a partitioned ancestor, each with its referencing table.
     pub fn keys_on(&self, table: &TableDescriptor) -> Vec<(&Table, &ForeignKeyDescriptor)> {
         let children = table.family.referrers.iter().filter_map(|id| self.by_id(*id));
         let keys = children.flat_map(|child| child.foreign_keys.iter().map(move |key| (child, key)));

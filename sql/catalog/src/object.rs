@@ -30,9 +30,9 @@ pub struct ObjectDescriptor {
     pub version: u64,
     /// The statements that define the object: the CREATE, followed by later statements such as ALTER or COMMENT.
     pub statements: Vec<String>,
-    /// The search path at creation time. Bound statements do not depend on it.
+    /// The search path at creation time. It is ignored if `is_bound` is set.
     pub path: Vec<String>,
-    /// The statements are [bound](pg::binding).
+    /// The names in the statements are [bound](pg::binding): pinned to their objects, independent of the search path.
     pub is_bound: bool,
     /// The ids of the tables that the object depends on.
     pub tables: Vec<u32>,
@@ -40,7 +40,8 @@ pub struct ObjectDescriptor {
     pub objects: Vec<u32>,
     /// The names of objects created along with this one, such as a range's multirange or an operator's commutator.
     pub others: Vec<String>,
-    /// The table of a rule or trigger, or the materialized view of a stored query. `None` for a view.
+    /// The id of the table that a rule or trigger belongs to, or of a stored query's materialized view. `None` if the
+    /// rule or trigger belongs to a view.
     pub rule_of: Option<u32>,
     /// The id of the extension that created the object.
     pub extension: Option<u32>,
@@ -107,7 +108,7 @@ impl ObjectDescriptor {
     }
 }
 
-/// A shared descriptor.
+/// A reference-counted object descriptor.
 pub type Object = Arc<ObjectDescriptor>;
 
 #[derive(Clone, PartialEq, Message)]

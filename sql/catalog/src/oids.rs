@@ -97,9 +97,9 @@ pub fn rule(view: u32) -> u32 {
 
 /// The first oid for column defaults, above all other oid ranges. Each table gets [`COLUMN_ROOM`] of them.
 const FIRST_DEFAULT: u32 = 3_300_000_000;
-/// A table has at most 1,600 columns.
+/// The number of default oids reserved per table. It exceeds the limit of 1,600 columns.
 const COLUMN_ROOM: u32 = 2048;
-/// Tables whose ids differ by a multiple of this number share the oids of their defaults.
+/// The modulus for table ids in the oids of column defaults: tables whose ids differ by a multiple of it share oids.
 const DEFAULT_TABLES: u32 = 400_000;
 
 /// Returns the oid of a view column's default. It cannot clash with a table's, because both share one id counter.
@@ -157,7 +157,7 @@ pub fn schema_of(snapshot: &CatalogSnapshot, name: &str) -> u32 {
 
 /// The oid of a session's schema for temporary relations.
 pub fn temporary(schema: &str) -> u32 {
-    /// The range lies between the oids of system relations and those of column defaults.
+    /// The oids of temporary schemas lie between those of system relations and those of column defaults.
     const FIRST: u32 = 3_200_000_000;
     const ROOM: u32 = 100_000_000;
     // The schema name ends with the session's process id.
@@ -223,7 +223,7 @@ pub fn relation_name(text: &str) -> pg::TableName {
     (parts.pop(), name)
 }
 
-/// Splits `a."B c".d` at its dots; unquoted parts are folded.
+/// Splits a name such as `a."B c".d` at its dots. Unquoted parts are converted to lower case.
 pub fn split_name(text: &str) -> Vec<String> {
     let mut parts = vec![String::new()];
     let mut quoted = false;

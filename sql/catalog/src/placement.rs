@@ -77,15 +77,15 @@ impl CatalogSnapshot {
         !self.roles().placement.is_empty() || self.tables().any(|table| table.has_placement())
     }
 
-    /// The cluster's policy. 22023 for a stored value that this version does not know.
+    /// Returns the cluster's default placement policy. 22023 for a stored value unknown to this FlareDB version.
     pub fn default_policy(&self) -> SqlResult<PlacementPolicy> {
         let mut policy = PlacementPolicy::default();
         self.roles().placement.iter().try_for_each(|(name, value)| assign(&mut policy, name, value).map(drop))?;
         Ok(policy)
     }
 
-    /// A table's policy under the cluster's `default`. `None` if neither it nor a table above it sets a parameter.
-    /// 22023 for a stored value that this version does not know.
+    /// Returns a table's placement policy, with unset parameters taken from the cluster's `default`. `None` if neither
+    /// the table nor a partitioned ancestor sets a parameter. 22023 for a stored value unknown to this FlareDB version.
     pub fn policy_of(&self, table: u32, default: &PlacementPolicy) -> SqlResult<Option<PlacementPolicy>> {
         let setters = Vec::from_iter(self.upwards(table).filter(|table| table.has_placement()));
         if setters.is_empty() {
@@ -105,7 +105,7 @@ impl CatalogSnapshot {
         let mut ranges = BTreeMap::<PlacementPolicy, Vec<wire::KeyRange>>::new();
         for table in self.tables() {
             if let Some(policy) = self.policy_of(table.id, &default)? {
-                // A partitioned table has no rows.
+                // A partitioned table stores no rows itself, so it has no key range to place.
                 let keys = table.family.partitioned_by.is_none().then(|| table_range(SQL_KEYSPACE, table.storage_id));
                 ranges.entry(policy).or_default().extend(keys.as_ref().map(Into::into));
             }

@@ -7,8 +7,8 @@ pub enum Planted {
     /// Commits are not bounded by the catalog lease, so a gateway with an expired lease can commit against an outdated
     /// schema.
     CommitPastLease,
-    /// A new catalog version, or a new lease after an expiry, does not doom the transactions that depend on the old
-    /// one.
+    /// A new catalog version, or a new catalog lease after an expiry, does not abort the transactions that depend on
+    /// the old one.
     KeepDoomed,
     /// A single statement with an unknown commit outcome is retried like a conflict, so it may be applied twice.
     RepeatUnknown,
@@ -18,12 +18,12 @@ pub enum Planted {
     KeepOldEntry,
     /// Deleting a referenced key relies on its row lock until commit, although a leader change may have lost that lock.
     UnguardedParent,
-    /// The head of an advisory lock's queue gets the lock regardless of the replicated record, although a leader change
-    /// loses the queue.
+    /// The first waiter for an advisory lock gets it without checking the replicated record of holders. That is unsafe,
+    /// because a leader change loses the in-memory wait queue.
     TrustQueue,
     /// A session keeps its advisory locks after its gateway's lease has expired and other nodes presume it dead.
     KeepLostLocks,
-    /// A gateway acknowledges a table lock while transactions of its own still use the table.
+    /// A gateway acknowledges another session's table lock while its own transactions still use the table.
     AcknowledgeInUse,
     /// The check of a deferrable unique value does not lock it, so two concurrent checks can miss each other's row.
     LookAlone,
@@ -37,7 +37,7 @@ pub enum Planted {
     SkipLastCatchUp,
     /// After waiting for a row lock, a statement continues with the row version of its snapshot instead of the newest.
     SkipRecheck,
-    /// A row whose key another transaction has changed counts as deleted.
+    /// A row whose primary key another transaction has updated is treated as deleted, instead of being followed.
     LoseMovedRow,
     /// An UPDATE modifies a row twice if a join returns it twice.
     UpdateTwice,

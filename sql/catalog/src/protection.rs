@@ -10,7 +10,7 @@ use crate::acl::Acl;
 
 /// The id of an object's database, or [`SHARED`], and the object's oid.
 pub type ProtectionKey = (u32, u32);
-/// The records of all databases.
+/// The owner, ACL and policy records of the objects of all databases.
 pub type Protections = BTreeMap<ProtectionKey, Arc<Protection>>;
 
 /// The database id in the [`ProtectionKey`] of an object that is itself a database.

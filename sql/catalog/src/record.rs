@@ -223,7 +223,7 @@ impl TryFrom<SpecialRecord> for SpecialIndex {
             Ok(SpecialKey { expr, column_type: ColumnType { pg_type, type_mod }, order })
         };
         let keys = keys.into_iter().map(key).collect::<SqlResult<_>>()?;
-        // Older records lack the `entries` field, but a unique index always has entries.
+        // Older records lack the `entries` field. A unique index always stores entries, so assume `Values` for it.
         let entries = if unique { Ok(IndexEntryKind::Values) } else { IndexEntryKind::try_from(entries) };
         let entries = entries.map_err(|_| corrupt(format!("index {name} has entries of no known kind")))?;
         Ok(SpecialIndex {

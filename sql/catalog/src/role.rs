@@ -38,7 +38,7 @@ pub const MONITOR: u32 = 3373;
 const READ_ALL_SETTINGS: u32 = 3374;
 const STAT_SCAN_TABLES: u32 = 3377;
 
-/// The predefined roles (manual, 22.5). The record does not hold them.
+/// PostgreSQL's predefined roles (manual, 22.5). They are not stored with the other roles.
 static PREDEFINED: LazyLock<[Role; 12]> = LazyLock::new(|| {
     let names = [
         (DATABASE_OWNER, "pg_database_owner"),
@@ -163,7 +163,7 @@ impl fmt::Debug for Role {
 /// All roles.
 #[derive(Clone, PartialEq)]
 pub struct Roles {
-    /// Incremented by each change. A new cluster starts at 0.
+    /// The version of this record, incremented by each change. A new cluster starts at 0.
     pub version: u64,
     /// A secret shared by the nodes of the cluster. Empty until the first change of a role.
     pub secret: Bytes,
@@ -290,7 +290,7 @@ impl Roles {
         self.is_superuser(member)
             || self.memberships.iter().any(|known| known.admin && known.role == role && reached.contains(&known.member))
     }
-    /// The defaults for a session of a role in a database. The more specific default comes later.
+    /// Returns the default settings for a session of `role` in `database`, ordered from least to most specific.
     pub fn defaults_of(&self, role: u32, database: u32) -> Vec<&SettingDefault> {
         let applies = |known: &&SettingDefault| {
             known.role.is_none_or(|of| of == role) && known.database.is_none_or(|of| of == database)

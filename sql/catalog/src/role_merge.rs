@@ -22,7 +22,8 @@ pub(crate) fn merge(base: &Roles, ours: &Roles, theirs: &Roles) -> Option<Roles>
         login_rules: merge_values(sides.map(|side| side.login_rules.clone()))?,
         database_limits: merge_maps(sides.map(|side| &side.database_limits))?,
         database_comments: merge_maps(sides.map(|side| &side.database_comments))?,
-        // Merged as one value, because each side has validated its parameters in combination.
+        // Merge the placement parameters as one value, not one by one: each side has validated only its own
+        // combination.
         placement: merge_values(sides.map(|side| side.placement.clone()))?,
         system_settings: merge_maps(sides.map(|side| &side.system_settings))?,
         namespace_grants: merge_lists(sides.map(|side| side.namespace_grants.as_slice()), |grant| {

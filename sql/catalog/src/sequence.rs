@@ -18,9 +18,9 @@ use crate::{
 /// The column that owns a sequence (OWNED BY). Dropping the column drops the sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Owner {
-    /// The table.
+    /// The id of the owning column's table.
     pub table: u32,
-    /// The column's id in it.
+    /// The id of the owning column within its table.
     pub column: u32,
 }
 
@@ -41,7 +41,7 @@ pub struct SequenceDescriptor {
     pub pg_type: PgType,
     /// Parameters.
     pub options: Options,
-    /// The first value under `value_id`.
+    /// The value that the sequence starts from while nothing is stored under `value_id` yet.
     pub first: i64,
     /// The owning column (OWNED BY), with which the sequence is dropped.
     pub owner: Option<Owner>,
@@ -66,7 +66,7 @@ pub struct Options {
     pub cycle: bool,
 }
 
-/// A shared descriptor.
+/// A reference-counted sequence descriptor.
 pub type Sequence = Arc<SequenceDescriptor>;
 
 /// The current state of a sequence.

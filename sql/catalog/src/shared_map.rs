@@ -40,8 +40,8 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         (&self.0).into_iter().map(|(_, value)| value)
     }
 
-    /// The keys, ascending. There is no range method, because the crate's own walks all smaller keys
-    /// (`findings/chunkmap_range.sh`).
+    /// Returns the keys in ascending order. `SharedMap` has no range method, because that of `immutable-chunkmap` walks
+    /// all smaller keys (`findings/chunkmap_range.sh`).
     pub fn keys(&self) -> impl Iterator<Item = &K> {
         (&self.0).into_iter().map(|(key, _)| key)
     }

@@ -34,7 +34,7 @@ impl TableHistory {
         self.indexed_at.get(&index).is_some_and(|complete_at| *complete_at > ts)
     }
 
-    /// Returns the descriptor in which only the indexes that are complete at `ts` are public.
+    /// Returns the table's descriptor for a read at `ts`, in which only the indexes complete at `ts` are readable.
     pub(crate) fn readable_at<'a>(&self, table: &'a Table, ts: Timestamp) -> Cow<'a, Table> {
         if self.changed_at <= ts {
             return Cow::Borrowed(table);

@@ -10,7 +10,7 @@ use crate::{CatalogSnapshot, Table};
 
 /// The tables whose columns or expressions may use the table, sequence or object with this id.
 pub fn tables_using(catalog: &CatalogSnapshot, id: u32) -> impl Iterator<Item = &Table> {
-    // A bound text names a type or an operator class with its schema.
+    // Stored expressions refer to a type or an operator class by its schema-qualified name, not by id.
     let is_named = |kind| matches!(kind, ObjectKind::Type | ObjectKind::View | ObjectKind::OperatorClass);
     let object = catalog.object(id).filter(|object| is_named(object.kind));
     let names = object.into_iter().flat_map(|object| object.others.iter().chain([&object.name]));

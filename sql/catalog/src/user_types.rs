@@ -56,8 +56,8 @@ impl DatabaseTypes {
 }
 
 impl Version {
-    /// Builds the types of `catalog`. Reuses the entries of `earlier` for unchanged types, because type rows are
-    /// leaked.
+    /// Builds the user-defined types of `catalog`. Reuses the entries of `earlier` for unchanged types, because each
+    /// new `TypeRow` is leaked to get a `'static` lifetime.
     fn new(catalog: &CatalogSnapshot, earlier: Option<&Version>) -> Self {
         let (mut names, mut objects) = (AnalyzerCatalog::new(), BTreeMap::new());
         for schema in catalog.of_kind(ObjectKind::Schema).filter(|object| !object.is_gone()) {
@@ -114,7 +114,8 @@ fn make(id: u32, catalog: &CatalogSnapshot, names: &mut AnalyzerCatalog, made: &
         return;
     };
     made.insert(id, Object::clone(object));
-    // A type records a dependency on an operator's function, not on the operator, so find the operators from there.
+    // A type records a dependency on an operator's function, not on the operator, so find the operators through those
+    // functions.
     let functions =
         object.objects.iter().filter(|id| catalog.object(**id).is_some_and(|known| known.kind == ObjectKind::Function));
     let operators = functions.flat_map(|id| catalog.users_of(*id)).filter(|user| user.kind == ObjectKind::Operator);

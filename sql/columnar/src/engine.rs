@@ -42,7 +42,7 @@ pub struct Limits {
     pub disk_bytes: u64,
     /// The directory for spill files; `None` for the system's temporary directory.
     pub folder: Option<PathBuf>,
-    /// Threads for the operators; `None` for the runtime on which the engine is made.
+    /// The runtime on which the operators run; `None` for the runtime on which the engine is created.
     pub foreground: Option<Handle>,
     /// Threads of low priority, for queries that scan large tables while other sessions are busy; `None` for no such threads.
     pub background: Option<Handle>,
@@ -107,12 +107,14 @@ fn unless_declined<T, Panic>(outcome: Result<SqlResult<T>, Panic>) -> Option<T> 
 /// A logical plan and the types of its columns.
 type TypedPlan = (Arc<OptimizedPlan>, Vec<ColumnType>);
 
-/// An accepted block. It is bound with its arguments as constants, which choose key ranges, kernels and the order of joins.
+/// A query block that the engine has accepted. Each run binds it with its arguments as constants, so that they can
+/// determine key ranges, kernels and the join order.
 #[derive(Debug)]
 struct BlockPlan {
     engine: Engine,
     block: ColumnarBlock,
-    /// The last plan that depended on no setting, with its serialised arguments.
+    /// The most recent plan that depends on no session setting, with its serialised arguments. A run with equal
+    /// arguments reuses it.
     last: Mutex<Option<(Vec<u8>, TypedPlan)>>,
 }
 

@@ -17,7 +17,8 @@ pub struct SharedPool {
 }
 
 impl SharedPool {
-    /// A run takes at most three quarters of the space, so that other statements still sort in memory.
+    /// Creates the pool of one run. It takes at most three quarters of the node's working memory, so that other
+    /// statements can still sort in memory.
     pub fn new(space: SpillSpace) -> Self {
         SharedPool { shares: FairSpillPool::new(space.limit() / 4 * 3), space }
     }

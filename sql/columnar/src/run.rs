@@ -27,8 +27,8 @@ use crate::{
     scan::store::{from_ipc, to_ipc},
 };
 
-/// A run whose spool file exceeds this size falls back to the row plan, which streams without filling the disk. The
-/// planner has then badly underestimated the result.
+/// If the result that is buffered on disk exceeds this size, the query falls back to the row executor, which streams
+/// without filling the disk. The planner has then badly underestimated the result.
 const MAX_SPOOL_BYTES: u64 = 1 << 30;
 
 /// A physical plan with all that it needs to run once.
@@ -40,7 +40,7 @@ pub struct PlanRun {
     threads: Handle,
     has_started: bool,
     spool: Spool,
-    /// The remaining batches of a streaming plan, which follow those in the spool.
+    /// The remaining batches of a streaming plan, which follow those buffered in the spool.
     stream: Option<SendableRecordBatchStream>,
 }
 

@@ -20,7 +20,8 @@ pub const TARGET_PARTITIONS: usize = 4;
 /// Rows of a batch between operators.
 const BATCH_ROWS: usize = 4096;
 
-/// Optimizer rules that find nothing in the binder's plans. Each would walk every plan, the logical ones up to three times.
+/// Optimizer rules that are disabled because they never apply to the binder's plans. Each would walk every plan, the
+/// logical ones up to three times.
 const IDLE_RULES: [&str; 10] = [
     // The binder makes neither set comparisons nor accesses to fields of structs.
     "rewrite_set_comparison",
@@ -63,7 +64,7 @@ impl PlannerStates {
         // No default functions and file formats: the binder names what it needs, and the rest stays out of the binary.
         let state = SessionStateBuilder::new()
             .with_config(config)
-            // The optimizer asks for these two by name.
+            // DataFusion's optimizer looks up `count` and `sum` by name, so they must be registered.
             .with_aggregate_functions(vec![count_udaf(), sum_udaf()])
             .with_analyzer_rules(Vec::new())
             .with_optimizer_rules(logical)

@@ -51,8 +51,8 @@ impl KeyTable {
     }
 }
 
-/// A set of keys whose lookups can never be deferred. The keys can spill to disk; their hashes and numbers stay in
-/// memory.
+/// A set of keys for callers that need each lookup answered at once, even when memory is full. The keys can spill to
+/// disk; their hashes and numbers stay in memory.
 pub(crate) struct KeySet {
     slots: HashTable<(u64, usize)>,
     hasher: DefaultHashBuilder,

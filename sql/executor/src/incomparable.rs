@@ -30,7 +30,8 @@ struct RowKeys {
     /// The keys that have a field without an order, each encoded up to that field.
     unordered: KeySet,
     shapes: RowShapes,
-    /// The first keys, each with the number of its sort. `None` once two records have had different field types.
+    /// The first keys seen, each with the number of the sort it belongs to. `None` once two records have had different
+    /// field types.
     similar: Option<Vec<(usize, OwnedKey)>>,
     /// Once `similar` is `None`: the prefix of each key before each of its fields, followed by that field's type.
     typed_prefixes: KeySet,

@@ -38,7 +38,7 @@ fn pivot<T>(items: &[T], compare: &impl Fn(&T, &T) -> Ordering) -> usize {
 
 /// Partitions the items around the first one. Returns where the lesser items end and where the greater ones start.
 fn partition<T>(items: &mut [T], compare: &impl Fn(&T, &T) -> Ordering) -> (usize, usize) {
-    // Equal items collect before `front` and from `back` on. The items `low..high` are unseen.
+    // Items equal to the pivot collect before `front` and from `back` on. The items `low..high` are not compared yet.
     let count = items.len();
     let (mut front, mut low, mut high, mut back) = (1, 1, count, count);
     while low < high {

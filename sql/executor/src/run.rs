@@ -17,7 +17,8 @@ use crate::{
 pub struct Executor {
     plan: Arc<Plan>,
     root: Input,
-    /// The demand for the root, until the root has started.
+    /// How many rows the caller will request. It is passed to the root operator when that starts, and is `None`
+    /// afterwards.
     pending_start: Option<Demand>,
     /// The state that the operators share.
     pub state: ExecutionState,
@@ -39,7 +40,7 @@ impl Executor {
     /// Computes the next row, available from [`Executor::row`]. Returns `false` at the end. After an error, drop the
     /// executor.
     pub fn next_row(&mut self, backend: &dyn Backend, runtime: &Runtime<'_>) -> SqlResult<bool> {
-        // Other statements may run between two rows of a cursor.
+        // Forget the cached session settings: other statements may have changed them between two rows of a cursor.
         self.state.memo.forget_settings();
         let mut execution = Execution { plan: &self.plan, backend, runtime, state: &mut self.state };
         if let Some(demand) = self.pending_start.take() {
@@ -48,7 +49,7 @@ impl Executor {
         self.root.next(&self.plan.root, &mut execution)
     }
 
-    /// Adds the operators of the columnar leaves that have not run to the instrumentation, for EXPLAIN. Reads no row.
+    /// For EXPLAIN: records the operators of each columnar node that has not run in the instrumentation. Reads no rows.
     pub fn describe_columnar_leaves(&mut self, backend: &dyn Backend, runtime: &Runtime<'_>) -> SqlResult<()> {
         let mut execution = Execution { plan: &self.plan, backend, runtime, state: &mut self.state };
         for node in self.plan.nodes() {
@@ -67,7 +68,8 @@ impl Executor {
         self.plan.output.iter().map(|column| &self.state.registers[column.index()])
     }
 
-    /// Ends the statement: runs the writing parts of WITH to their ends, then checks and AFTER triggers (PostgreSQL's `ExecutorFinish`).
+    /// Ends the statement: runs data-modifying WITH queries to completion, then constraint checks and AFTER triggers
+    /// (PostgreSQL's `ExecutorFinish`).
     pub fn finish(&mut self, backend: &dyn Backend, runtime: &Runtime<'_>) -> SqlResult<()> {
         let mut execution = Execution { plan: &self.plan, backend, runtime, state: &mut self.state };
         execution.finish_writing_ctes()?;

@@ -13,7 +13,7 @@ use table::spill::{RecordCursor, RecordStore, Reservation, SpillSpace};
 
 /// The number of runs merged at once. Each needs an open file and a buffer.
 const MERGE_ORDER: usize = 32;
-/// A bounded sort collects at least this many records beyond its bound before it drops any.
+/// A top-N sort collects at least this many records beyond N before it discards any.
 const BOUND_SLACK: usize = 64;
 
 /// The maximum number of records for [`Sorter::order_ties_as_postgres`], whose sort is slower.
@@ -36,7 +36,8 @@ pub(crate) struct Sorter {
     buffer: Vec<u8>,
     entries: Vec<Entry>,
     bound: Option<usize>,
-    /// No record with this key or a greater one is among the first `bound`.
+    /// For a top-N sort: records with this key or a greater one are discarded, as they cannot be among the first
+    /// `bound`.
     cutoff: Option<Vec<u8>>,
     /// The sorted runs on disk, oldest first, each with the number of merges that it has been through.
     runs: Vec<(u32, RecordStore)>,
@@ -61,7 +62,8 @@ impl Sorter {
         }
     }
 
-    /// Adds a record, whose bytes `payload` appends if the record is needed. 53100 on a full disk.
+    /// Adds a record. `payload` writes its bytes, and is not called if a top-N sort discards the record. Fails with
+    /// 53100 on a full disk.
     pub fn push(&mut self, key: &[u8], payload: impl FnOnce(&mut Vec<u8>)) -> SqlResult<()> {
         if self.cutoff.as_deref().is_some_and(|cutoff| key >= cutoff) {
             return Ok(());
@@ -81,7 +83,8 @@ impl Sorter {
         Ok(())
     }
 
-    /// Ends the input. A few records without a bound are then sorted as PostgreSQL sorts them, which is not stable.
+    /// Ends the input. A small in-memory sort without a `bound` then uses PostgreSQL's unstable quicksort, so that
+    /// equal keys come out in the same order as there.
     ///
     /// SQL leaves the order of equal keys open, but the tests of applications rely on it.
     pub fn order_ties_as_postgres(&mut self) {
@@ -136,7 +139,8 @@ impl Sorter {
         drop(buffer);
         self.reservation.try_resize(0);
         self.runs.push((0, run));
-        // Only runs of one level are merged, so a record is rewritten a logarithmic number of times.
+        // Merge only runs that have been through equally many merges, so that a record is rewritten a logarithmic
+        // number of times.
         while let Some(first) = self.runs.len().checked_sub(MERGE_ORDER)
             && self.runs[first].0 == self.runs[self.runs.len() - 1].0
         {

@@ -37,7 +37,7 @@ pub struct TriggerQueue {
     /// Positions in `slots`, by the trigger's id, relation, operation and round.
     slot_numbers: BTreeMap<(u32, u32, i16, Option<usize>), u32>,
     rounds: Vec<StatementTriggerScope>,
-    /// The indexes in `rounds` of the rounds that still accept rows, by relation and operation.
+    /// The indexes in `rounds` of the statement trigger scopes that still accept rows, by relation and operation.
     open_rounds: BTreeMap<(u32, i16), usize>,
 }
 
@@ -61,7 +61,8 @@ impl TriggerQueue {
         TriggerQueue { events: EventQueue::new(spill), slots, slot_numbers, rounds, open_rounds }
     }
 
-    /// Registers the start of a write. Returns `true` if it opens a round, and so must fire BEFORE STATEMENT triggers.
+    /// Registers the start of a write. Returns `true` if it opens a new `StatementTriggerScope`, and so must fire the
+    /// BEFORE STATEMENT triggers.
     pub(crate) fn begin_write(&mut self, relation: u32, triggers: &StatementTriggers, spill: &SpillSpace) -> bool {
         let is_first = *self.open_rounds.entry((relation, triggers.operation as i16)).or_insert(self.rounds.len())
             == self.rounds.len();
@@ -146,7 +147,8 @@ pub fn fire_for_statement(triggers: &[Trigger], is_replica: bool, runtime: &Runt
     Ok(())
 }
 
-/// Fires BEFORE ROW or INSTEAD OF triggers. Returns NEW as they leave it, or OLD for a delete; `None` if one has skipped the row.
+/// Fires BEFORE ROW or INSTEAD OF triggers. Returns NEW as modified by them, or OLD for a delete; `None` if a trigger
+/// skipped the row.
 pub(crate) fn fire_for_row(
     triggers: &[Trigger],
     mut rows: TriggerRows,

@@ -1,8 +1,8 @@
 //! PostgreSQL's grammar, types, functions and expressions.
 //!
 //! ```text
-//!   text ── parse ──► Parsed ── analyze ──► Statement ── (the planner) ──► eval::Scalar ── eval ──► Value
-//!                       Names: the catalog that resolves names               Runtime: the session
+//!   text ── parse ──► ParsedStatement ── analyze ──► Statement ── (planner) ──► eval::Scalar ── eval ──► Value
+//!                       AnalyzerCatalog: resolves names                           Runtime: the session
 //! ```
 //!
 //! The `rupg-*` crates ("rupg") supply the grammar, name and type resolution, and the implementations ("kernels") of

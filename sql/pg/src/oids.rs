@@ -103,14 +103,14 @@ pub fn object_of(oid: u32) -> Option<u32> {
 const FIRST_SYSTEM: u32 = 3_100_000_000;
 const SYSTEM_OIDS: u32 = 4;
 
-/// Returns the oid of the system relation at this position. First come rupg's relations, at their `pg_class.oid`, then
-/// added views, then PostgreSQL 15's own relations (from [`OWN`] on).
+/// Returns the internal oid of the system relation with the number `place`. The numbers are: rupg's relations at their
+/// `pg_class.oid`, then FlareDB's views, then the relations redefined as in PostgreSQL 15 (from [`OWN`] on).
 pub(crate) fn system(place: u32) -> u32 {
     FIRST_SYSTEM + place * SYSTEM_OIDS
 }
 
-/// The position of the first of PostgreSQL 15's own relations ([`crate::catalog::relations`]) among the system
-/// relations.
+/// The number, as passed to `system`, of the first system relation that FlareDB redefines as in PostgreSQL 15
+/// ([`crate::catalog::relations`]).
 pub(crate) const OWN: u32 = 2 * FIRST_NORMAL_OID;
 
 /// The reverse of [`system`]; `None` for the oid of anything else.

@@ -46,7 +46,7 @@ pub struct Runtime<'a> {
     zone: OnceCell<Rc<dyn TimeZone>>,
     /// The executor of user-defined functions. `None` during analysis, where none may run.
     pub(crate) functions: Option<&'static dyn Functions>,
-    /// The compiled functions, whose type only [`Functions`] knows.
+    /// The cache of compiled user-defined functions. Only the [`Functions`] implementation knows its concrete type.
     pub(crate) routines: OnceCell<Rc<dyn Any>>,
     /// A stack with the search path of each function with a SET clause that is running or being checked. Used only if
     /// there is no session to hold the settings.
@@ -205,7 +205,8 @@ impl<'a> Runtime<'a> {
     /// Returns the shared catalog. 0A000 if this runtime cannot run statements.
     pub(crate) fn shared_names(&self) -> Result<&Arc<AnalyzerCatalog>> {
         match &self.names {
-            // The check of a domain may call functions that read no table.
+            // A runtime for values outside a statement also qualifies: a domain's check may call functions that read no
+            // table.
             NameSource::Shared(names) | NameSource::Types(Some(names)) => Ok(names),
             _ => Err(no_functions()),
         }
@@ -216,7 +217,8 @@ impl<'a> Runtime<'a> {
         self.host
     }
 
-    /// The current user's authority. A function may have changed the user since the statement began.
+    /// Returns the privilege checker for the current user. A function may have changed the user since the statement
+    /// began.
     pub(crate) fn authority(&self) -> Option<Arc<dyn Authority>> {
         self.host.authority().or_else(|| self.facts.user.authority.clone())
     }
@@ -391,8 +393,8 @@ impl rupg_analyze::Env for Runtime<'_> {
     fn input(&self, oid: u32, text: &str, type_mod: i32) -> Result<Value> {
         self.has_read_time.set(self.has_read_time.get() || may_contain_time(oid));
         let value = crate::extensions::base_type::forms::input(oid, &pg15::input_text(oid, text)?, type_mod, self)?;
-        // Skip these checks for stored definitions, which are analysed without a user: they must stay readable after a
-        // domain gains a constraint.
+        // Skip the domain checks for stored definitions, which are analysed without a user: they must stay readable
+        // after a domain gains a constraint.
         if self.facts.user.authority.is_some() {
             crate::compat::nested_domains::check_literal(oid, &value, self)?;
             crate::parse::newer_syntax::check_path(&value)?;

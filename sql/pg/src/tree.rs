@@ -291,8 +291,8 @@ pub(crate) fn with_query(name: &str, query: Query, write: Option<usize>) -> Cte 
     }
 }
 
-/// A marker relation with one row and one column, which is false. A table with row security is joined to a gate, with
-/// its policies as the join condition.
+/// A dummy relation that marks row security conditions for the planner. It has one row and one column, which is false.
+/// A table with row security is joined to it, with the table's policies as the join condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SecurityGate;
 
@@ -300,7 +300,8 @@ impl SecurityGate {
     /// The gate's relation name. It contains a NUL, so no statement can refer to it.
     const NAME: &str = "\0policies";
 
-    /// If a FROM item is a gate, returns it with its position in `relations`.
+    /// If a FROM item is the dummy relation that marks row security conditions, returns it with its position in
+    /// `relations`.
     pub fn of(item: &FromItem, relations: &[Relation]) -> Option<(usize, SecurityGate)> {
         let FromItem::Relation(at) = item else { return None };
         (relations[*at].name == SecurityGate::NAME).then_some((*at, SecurityGate))

@@ -16,11 +16,11 @@ use crate::{
     tree::Volatility,
 };
 
-/// A call with OVER in a plan.
+/// A window function call in a plan.
 #[derive(Clone, Debug, PartialEq)]
 pub struct WindowCall(LazyProgram<WindowFunction>);
 
-/// A compiled call with OVER.
+/// A compiled window function call.
 pub enum WindowFunction {
     /// `row_number()`.
     RowNumber,
@@ -59,7 +59,7 @@ pub enum WindowFunction {
 }
 
 impl WindowCall {
-    /// Wraps a `Window` expression whose columns have been replaced by registers.
+    /// Wraps a `Window` expression whose column references point to the executor's registers (current row values).
     pub fn new(expr: Expr) -> Self {
         WindowCall(LazyProgram::new(expr))
     }
@@ -96,7 +96,7 @@ fn compile(expr: &Expr, frame: &Frame, runtime: &Runtime<'_>) -> Result<WindowFu
             order: Vec::new(),
             distinct: Vec::new(),
         };
-        // Removing a row evaluates its arguments again, so they must not be volatile.
+        // Removing a row from a moving aggregate evaluates its arguments again, so they must not be volatile.
         let may_move = frame.start_bound() != FrameBound::UnboundedPreceding
             && tree::behaviour(expr).0 != Volatility::Volatile
             && expr.find(0, &mut |part, _| matches!(part.kind, ExprKind::SubColumn(_)).then_some(())).is_none();
@@ -153,8 +153,8 @@ pub struct RangeEdge {
 }
 
 impl RangeEdge {
-    /// Whether a row with this sort key comes before the edge. The end of a frame lies after its last row.
-    /// 22013 for a negative offset.
+    /// Returns whether a row with the sort key `key` comes before this edge of the window frame. The end edge lies
+    /// after the frame's last row. 22013 for a negative offset.
     pub fn follows(&self, key: &Value, current: &Value, runtime: &Runtime<'_>) -> Result<bool> {
         match (key.is_null(), current.is_null()) {
             (true, true) => Ok(self.is_end),
@@ -172,7 +172,7 @@ impl RangeEdge {
 }
 
 impl WindowFrame {
-    /// Wraps a frame clause. Its offsets may read only parameters, subplans and outer registers.
+    /// Wraps a window frame clause. Its offsets may read only parameters, subqueries and columns of outer queries.
     pub fn new(frame: Frame) -> Self {
         WindowFrame {
             offsets: [&frame.start, &frame.end].map(|offset| offset.clone().map(Scalar::new)),
@@ -190,7 +190,7 @@ impl WindowFrame {
         self.offsets.iter().flatten().map(Scalar::expr)
     }
 
-    /// Evaluates the start and the end. 22004 for a NULL offset, 22013 for a negative count.
+    /// Evaluates the start and the end of the window frame. 22004 for a NULL offset, 22013 for a negative count.
     pub fn edges(&self, environment: &mut dyn Environment) -> Result<[FrameEdge; 2]> {
         Ok([self.edge(false, environment)?, self.edge(true, environment)?])
     }

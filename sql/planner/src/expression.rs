@@ -29,7 +29,7 @@ pub(crate) fn is_not_null(operand: Expr) -> Expr {
     Expr::new(ExprKind::NullTest(Box::new(operand), false), oid::BOOL)
 }
 
-/// Takes an expression out of its place, for the caller to fill.
+/// Moves an expression out, leaving the constant TRUE as a placeholder for the caller to overwrite.
 pub(crate) fn take(expr: &mut Expr) -> Expr {
     std::mem::replace(expr, boolean(true))
 }
@@ -52,7 +52,8 @@ pub(crate) fn into_conjuncts(condition: Expr) -> Vec<Expr> {
     }
 }
 
-/// Visits the parts of an expression from the top, up to the first error. Where `visit` returns true, it goes no deeper.
+/// Visits an expression top-down, stopping at the first error. If `visit` returns true, that node's operands are
+/// skipped.
 pub(crate) fn try_walk<E>(expr: &mut Expr, mut visit: impl FnMut(&mut Expr) -> Result<bool, E>) -> Result<(), E> {
     let mut failure = None;
     expr.each_mut(0, &mut |part, _| {
@@ -61,7 +62,8 @@ pub(crate) fn try_walk<E>(expr: &mut Expr, mut visit: impl FnMut(&mut Expr) -> R
     failure.map_or(Ok(()), Err)
 }
 
-/// Replaces assigned registers by their expressions. Subplans go on reading the registers.
+/// Replaces each register of `assignments` in `expr` by its expression. Subplans are not rewritten, and still read the
+/// registers.
 pub(crate) fn substitute(expr: &mut Expr, assignments: &[(ColumnId, Expr)]) {
     if assignments.is_empty() {
         return;

@@ -9,7 +9,7 @@ use crate::{
     state::PlannerState,
 };
 
-/// Completes the plan of a statement. Its subplans and WITH queries have had [`resolve_columns`] already.
+/// Completes the plan of a statement. [`resolve_columns`] must already have run on its subplans and WITH queries.
 pub(crate) fn finalize(state: PlannerState, Branch { node: mut root, columns: output }: Branch) -> Plan {
     resolve_columns(&state, &mut root, &output);
     let PlannerState { columns, sublinks, mut ctes, .. } = state;

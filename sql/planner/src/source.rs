@@ -12,18 +12,19 @@ use crate::{
     state::PlannerState,
 };
 
-/// Plans the parts of a write. The statement's WITH is in scope already; `write` and `ctes` of the given queries are ignored.
+/// Plans the query parts of a write statement. The statement's WITH queries are already in scope, so the `write` and
+/// `ctes` fields of the given queries are ignored.
 pub(crate) trait QueryPlanner<'a> {
     fn state(&mut self) -> &mut PlannerState<'a>;
 
-    /// Plans a whole query, such as the rows of INSERT, with one register for each target that is no junk.
+    /// Plans a whole query, such as the rows of INSERT, with one register for each non-junk target.
     fn plan_rows(&mut self, query: &Query) -> SqlResult<Branch>;
 
     /// Plans FROM and WHERE of a write whose table is the relation `target` of `query`.
     fn plan_source(&mut self, query: &Query, target: usize) -> SqlResult<WriteSource>;
 
-    /// Translates a clause over given rows, such as RETURNING. `rows` has the columns of each relation by attribute number.
-    /// Whole rows are built from them, and any other missing column is 0A000.
+    /// Binds a clause, such as RETURNING, that reads given rows. `rows` has the columns of each relation by attribute
+    /// number. Whole-row references are built from them, and any other missing column fails with 0A000.
     fn plan_clause(&mut self, clause: &Query, rows: Vec<BTreeMap<i16, Expr>>) -> SqlResult<Clause>;
 }
 

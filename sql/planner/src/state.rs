@@ -23,7 +23,7 @@ pub struct PlanRequest<'a> {
     pub statement: &'a Statement,
     /// The catalog snapshot that the statement was analysed against.
     pub catalog: &'a Arc<CatalogSnapshot>,
-    /// The transaction's read timestamp, if it is older than the catalog. Indexes built later lack its rows.
+    /// The transaction's read timestamp, if it is older than the catalog. Indexes built after it cannot be read at it.
     pub read_ts: Option<proto::Timestamp>,
     /// Whether the snapshot may have several rows with the same unique key ([`table::dead_rows`]).
     pub has_dead_rows: bool,
@@ -51,7 +51,8 @@ pub(crate) struct PlannerState<'a> {
     pub sublinks: Vec<SubLink>,
     /// The FROM items that are not tables, indexed by the id of [`crate::join::DerivedSource::Subquery`].
     pub derived: Vec<Rc<DerivedTable>>,
-    /// The plans that were made of `derived` so far. Without them, nested subqueries would be planned exponentially often.
+    /// The plans made so far for the entries of `derived`. Without this cache, nested subqueries would be planned
+    /// exponentially often.
     pub derived_paths: Vec<DerivedPath>,
     pub ctes: Vec<CtePlan>,
     /// How often each table alias has been used.

@@ -77,11 +77,11 @@ pub struct Backend {
     pub(crate) cancel: CancelToken,
     client_address: String,
     pub(crate) started_us: u64,
-    /// The ignored settings about which the client has had a notice.
+    /// The settings that FlareDB accepts but ignores, and about which the client has already had a notice.
     pub(crate) noted_settings: Mutex<BTreeSet<String>>,
     /// The LISTEN and NOTIFY actions of the open transaction, which take effect at commit.
     pub(crate) pending: Mutex<PendingNotifications>,
-    /// The notifications, and the signal that there are some.
+    /// The NOTIFY messages queued for the client, and the signal that wakes the session to send them.
     inbox: (Mutex<Inbox>, Notify),
     secret: OnceLock<Bytes>,
     notices: Mutex<Vec<SqlError>>,
@@ -100,7 +100,7 @@ struct Inbox {
 struct Activity {
     state: SessionState,
     query: Vec<u8>,
-    /// The uncut text, which only the session itself sees.
+    /// The statement's untruncated text, which only the session itself sees.
     full_query: String,
     query_started_us: u64,
     state_changed_us: u64,
@@ -171,7 +171,8 @@ impl Backends {
         self.all.lock().values().map(|backend| backend.status()).collect()
     }
 
-    /// The sessions with `log_lock_waits` whose statement began before `time_us`, with their `deadlock_timeout`.
+    /// Returns the sessions with `log_lock_waits` on whose statement began before `time_us`, each with its
+    /// `deadlock_timeout`.
     pub(crate) fn logging_lock_waits(&self, time_us: u64) -> Vec<(SessionStatus, Duration)> {
         let timeout = |backend: &Backend| {
             let activity = backend.activity.lock();
@@ -297,7 +298,7 @@ impl Backend {
         self.activity.lock().query_started_us >= time_us
     }
 
-    /// The running statement begins a COPY or an index build. An id of 0 means none.
+    /// Starts progress reporting for a COPY or an index build. A table or index id of 0 means none.
     pub(crate) fn begins_progress(&self, command: &str, table: u32, index: u32) {
         self.activity.lock().progress = Some(Progress { command: command.to_owned(), table, index, rows: 0, bytes: 0 });
     }

@@ -19,7 +19,8 @@ use proto::{
     keyspace::{SQL_KEYSPACE, index_prefix, index_range},
 };
 
-/// A hold that is not renewed within this time may be removed. Long enough for several failovers.
+/// A backup's hold on dropped tables may be removed if it is not renewed within this time. Long enough for several
+/// failovers.
 pub const TERM: Duration = Duration::from_secs(120);
 
 fn key(id: u64) -> Bytes {
@@ -50,7 +51,7 @@ pub(crate) async fn release(client: &Client, id: u64) -> SqlResult<()> {
     Ok(commit(&txn).await.map(drop)?)
 }
 
-/// Whether a backup holds garbage back. Removes the holds that have lapsed.
+/// Returns whether a running backup forbids deleting dropped tables and indexes. Removes expired holds.
 pub(crate) async fn any(client: &Client) -> SqlResult<bool> {
     let txn = client.begin().await?;
     let mut scan = txn.scan(ScanOptions { range: index_range(SQL_KEYSPACE, BACKUP_HOLDS, 0), ..Default::default() });

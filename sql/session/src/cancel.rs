@@ -71,7 +71,7 @@ impl StatementGuard {
             });
             tokio::select! {
                 biased;
-                // Work that is ready at once registers no waker.
+                // Polled first, so that work that is ready at once never registers a waker for interrupts.
                 done = work => done,
                 error = cancel.cancelled() => Err(error),
                 () = timeout => Err(timed_out()),
@@ -112,7 +112,7 @@ impl StatementGuard {
         if account.is_due(more) { self.run_blocking(self.await_memory(more)) } else { Ok(()) }
     }
 
-    /// Blocks the session's thread for a wait that only a cancel or the timeout ends early.
+    /// Blocks the session's thread until `wait` completes. Only a cancel request or the timeout ends it early.
     #[cold]
     fn run_blocking(&self, wait: MemoryWait) -> SqlResult<()> {
         thread::block_on(self.run_after(Some(wait), std::future::ready(Ok(()))))?
@@ -153,7 +153,7 @@ struct Shared {
     closing: AtomicBool,
     wake: Notify,
     memory: Account,
-    /// An [`AdmissionWait`].
+    /// The statement's current [`AdmissionWait`], as its number.
     admission_wait: AtomicI32,
 }
 
@@ -162,7 +162,7 @@ impl CancelToken {
     pub(crate) fn memory(&self) -> &Account {
         &self.0.memory
     }
-    /// What admission control makes the running statement wait for, as the number of an [`AdmissionWait`].
+    /// Returns the resource that the running statement is queued for, as the number of an [`AdmissionWait`].
     pub(crate) fn admission_wait(&self) -> i32 {
         self.0.admission_wait.load(Ordering::Relaxed)
     }
@@ -185,14 +185,14 @@ impl CancelToken {
     pub(crate) fn reset(&self) {
         self.0.requested.store(self.0.terminated.get().is_some(), Ordering::Release);
     }
-    /// The session is closing. No request, earlier or later, interrupts its cleanup.
+    /// Marks the session as closing, so that no cancel request, earlier or later, interrupts its cleanup.
     pub(crate) fn begin_closing(&self) {
         self.0.closing.store(true, Ordering::Release);
     }
     fn is_requested(&self) -> bool {
         self.0.requested.load(Ordering::Acquire) && !self.0.closing.load(Ordering::Acquire)
     }
-    /// 57014 or 57P01 when a cancel was requested.
+    /// Fails with 57014 if the statement was cancelled, or with 57P01 if the session was terminated.
     pub(crate) fn check(&self) -> SqlResult<()> {
         if self.is_requested() { Err(self.error()) } else { Ok(()) }
     }

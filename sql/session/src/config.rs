@@ -16,7 +16,7 @@ pub struct GatewayConfig {
     pub clock: Arc<dyn kv::Clock>,
     /// Starts background tasks.
     pub spawn: Arc<dyn kv::Spawn>,
-    /// Runs large read-only query blocks. Without it the executor runs everything.
+    /// The columnar engine for large read-only query blocks. If `None`, the row executor runs everything.
     pub columnar: Option<Arc<dyn ColumnarEngine>>,
     /// Memory and files for sorts, hash tables, cursors and trigger queues.
     pub spill: SpillSpace,

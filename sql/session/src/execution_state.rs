@@ -1,4 +1,4 @@
-//! The execution context of a key plan.
+//! The execution context of a key plan: a simple statement compiled to direct key accesses.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use table::{
 
 use crate::{scalar::Env, sequence::Sequences};
 
-/// The context in which one statement runs its key plan.
+/// The context in which a key plan (a statement compiled to direct key accesses) runs.
 pub struct ExecutionState<'a> {
     /// The statement's access to rows, which also buffers its writes.
     pub reader: Reader,
@@ -29,8 +29,8 @@ pub struct ExecutionState<'a> {
     /// Whether the transaction continues after this statement, so that constraint errors must be raised now rather than
     /// at commit.
     pub eager: bool,
-    /// Whether reads may speculate ([`kv::Txn::get_speculative`]). The commit follows at once, and after an error the
-    /// statement reruns without this flag.
+    /// Whether reads may use a possibly stale local replica ([`kv::Txn::get_speculative`]). The commit follows at once
+    /// and validates them; after an error the statement reruns without this flag.
     pub may_speculate: bool,
     /// How rows are locked before they are changed. `None` means no locks: the commit follows at once and detects
     /// conflicts.
@@ -41,12 +41,12 @@ pub struct ExecutionState<'a> {
     pub row_ids: &'a RowIds,
     /// The session's sequences.
     pub sequences: &'a Arc<Sequences>,
-    /// The gateway's bug, if a test has planted one.
+    /// The bug that a test has injected into the gateway, if any, to check that the simulator finds it.
     pub plant: PlantedSlot,
 }
 
 impl ExecutionState<'_> {
-    /// Returns how to lock a table's rows. `None` for an unpublished table, which needs no locks.
+    /// Returns how to lock a table's rows. `None` if only this transaction can see the table, so it needs no locks.
     pub fn locking(&self, storage_id: u32) -> Option<&RowLocking> {
         self.locking.as_ref().filter(|_| !self.reader.is_unpublished(storage_id))
     }
@@ -60,7 +60,7 @@ impl ExecutionState<'_> {
         };
         WriteOptions { conflict_check, settings: self.settings, plant: self.plant }
     }
-    /// Enforces foreign keys and deferrable constraints for `count` written rows, which `change` gives by their numbers.
+    /// Enforces foreign keys and deferrable constraints for `count` written rows. `change(i)` returns the i-th change.
     pub async fn enforce_constraints<'r>(
         &self,
         table: &Table,

@@ -143,7 +143,7 @@ impl PendingNotifications {
         !self.notifications.is_empty()
     }
 
-    /// Returns the current position, for a savepoint.
+    /// Returns the current position in the pending NOTIFY and LISTEN actions, for a savepoint.
     pub fn place(&self) -> NotificationSavepoint {
         NotificationSavepoint(self.notifications.len(), self.changes.len())
     }

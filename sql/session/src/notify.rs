@@ -29,7 +29,7 @@ use crate::{
     notification::{Change, Notification, decode, encode, newest_key, number_of, sent_after, sent_key},
 };
 
-/// The polling interval, which bounds the delay if a poke is lost.
+/// How often a gateway polls for new notifications. Bounds the delay if the sender's wake-up message is lost.
 const ASK_EVERY: Duration = Duration::from_millis(500);
 /// How long notifications are stored. A gateway that cannot read for this long may miss some.
 const KEPT: Duration = Duration::from_secs(60);
@@ -122,7 +122,7 @@ impl Channels {
         }
     }
 
-    /// Pokes all gateways after a local session has committed the notifications `first` to `last`. Waits briefly for
+    /// Wakes all gateways after a local session has committed the notifications `first` to `last`. Waits briefly for
     /// local delivery, so that local listeners get them before the COMMIT is answered.
     pub(crate) async fn sent(self: &Arc<Self>, first: u64, last: u64) {
         self.poke();
@@ -156,7 +156,7 @@ impl Channels {
                 txn.commit(CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None }).await
             };
             if let Err(error) = forgotten.await {
-                // The records stay behind. Listeners skip them, because they only read newer numbers.
+                // The old notifications stay stored. That is harmless, because listeners only read newer ones.
                 tracing::warn!(first, last, %error, "old notifications were not deleted");
             }
         };

@@ -40,23 +40,24 @@ use parking_lot::Mutex;
 
 use crate::table_locks::{TableLockRequest, TableLocks, WeakLockRequest};
 
-/// Maximum number of sequences with a pool on one node. Evicting the least recently used pool loses its values.
+/// Maximum number of sequences for which one node keeps reserved values. The least recently used one loses its values.
 const MAX_POOLS: NonZeroUsize = NonZeroUsize::new(10_000).expect("not zero");
 /// Maximum number of values in one reservation. They are held in memory.
 const MAX_RESERVED: u64 = 100_000;
 
-/// A statement starts to reserve ahead after `AHEAD.start` calls. It then reserves as many values as it has used, at
-/// most `AHEAD.end`.
+/// After `AHEAD.start` calls of `nextval`, a statement starts to reserve values in advance. It then reserves as many as
+/// it has used, at most `AHEAD.end`.
 const AHEAD: std::ops::Range<u64> = 32..1024;
 
-/// Values that a busy sequence commits ahead, as many as PostgreSQL logs ahead. They become a gap when the leader changes.
+/// The number of values that a busy sequence commits in advance, like PostgreSQL's `SEQ_LOG_VALS`. They are skipped
+/// when the region's leader changes.
 const SPARE_VALUES: u64 = 32;
-/// A sequence is busy while its leaky bucket on this node holds at least this many reservations.
+/// A sequence counts as busy while this node's leaky-bucket count of its reservations is at least this high.
 const BUSY_RESERVATIONS: u64 = 128;
-/// The bucket leaks one reservation for each whole such interval between two reservations.
+/// The leaky-bucket count of a sequence's reservations drops by one for each such interval between two of them.
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A leaky bucket of reservations.
+/// A leaky bucket that measures how often this node reserves values of a sequence.
 #[derive(Default)]
 struct ReservationRate {
     count: u64,
@@ -103,7 +104,7 @@ impl Pool {
 /// The sequence values that a node has reserved.
 pub struct Pools {
     client: kv::Client,
-    /// The pools by value id and version, so that values reserved before an ALTER SEQUENCE are not used after it.
+    /// The reserved values by sequence (value id, version), so that ALTER SEQUENCE invalidates earlier reservations.
     pools: Mutex<LruCache<(u32, u64), Arc<Pool>>>,
 }
 
@@ -170,7 +171,7 @@ struct SessionValues {
     /// The `currval` of each sequence, by its id.
     values: HashMap<u32, i64>,
     last: Option<i64>,
-    /// The values that the running statement has reserved ahead, by the sequence's id.
+    /// The sequence values that the running statement has reserved in advance, by sequence id.
     ahead: BTreeMap<u32, (Sequence, VecDeque<i64>)>,
 }
 
@@ -209,7 +210,8 @@ impl Sequences {
         *self.lock_timeout.lock() = timeout;
     }
 
-    /// Locks a sequence in a weak mode, and returns its definition under that lock. 40P01, 55P03; 42P01 when it was dropped.
+    /// Takes a non-DDL table lock on a sequence, and returns its definition under that lock. Fails with 40P01, 55P03,
+    /// or 42P01 if it was dropped.
     async fn lock(&self, sequence: &Sequence, mode: Mode) -> SqlResult<Sequence> {
         loop {
             let LockOwner { txn, fence, tables } = {
@@ -240,7 +242,7 @@ impl Sequences {
         self.read_only.store(read_only, Ordering::Relaxed);
     }
 
-    /// 25006 for a change of a permanent sequence in a read-only transaction.
+    /// Fails with 25006 for a change of a permanent sequence in a read-only transaction.
     fn check_writable(&self, sequence: &Sequence, function: &str) -> SqlResult<()> {
         let is_refused = self.read_only.load(Ordering::Relaxed) && !sequence.schema.starts_with(TEMPORARY);
         if is_refused { Err(SqlError::read_only(function)) } else { Ok(()) }
@@ -268,7 +270,8 @@ impl Sequences {
         Ok(values)
     }
 
-    /// nextval in a statement that has called it `calls` times before. [`Sequences::give_back`] has to follow the statement.
+    /// Runs `nextval` for a statement that has already called it `calls` times, and may reserve values in advance. Call
+    /// [`Sequences::give_back`] after the statement.
     pub async fn next_of_many(&self, sequence: &Sequence, calls: u64) -> SqlResult<i64> {
         self.check_writable(sequence, "nextval()")?;
         let sequence = &self.lock(sequence, Mode::RowExclusive).await?;
@@ -281,7 +284,7 @@ impl Sequences {
         self.draw(sequence, 1).await?.pop().ok_or_else(|| SqlError::internal("nothing was drawn"))
     }
 
-    /// Returns the values reserved ahead to their sequences. If that fails or the future is dropped, they remain a gap.
+    /// Gives the values reserved but not used back to their sequences. If that fails or is cancelled, they are skipped.
     pub fn give_back(&self) -> impl Future<Output = ()> {
         let ahead = std::mem::take(&mut self.seen.lock().ahead);
         async move {
@@ -306,7 +309,7 @@ impl Sequences {
         store::current_value(&self.pools.client, sequence).await
     }
 
-    /// Discards the values that an interrupted statement has reserved ahead. Called when a statement begins.
+    /// Discards the sequence values that an interrupted statement reserved in advance. Called when a statement begins.
     pub fn forget_ahead(&self) {
         self.seen.lock().ahead.clear();
     }

@@ -19,8 +19,8 @@ use crate::statement::normalise;
 
 /// The extension that turns the counting on.
 const EXTENSION: &str = "pg_stat_statements";
-/// Maximum number of statements that a gateway tracks; the least recently run is evicted. With their texts they fit
-/// into one message.
+/// Maximum number of statements that a gateway tracks; the least recently run is evicted. With their texts they must
+/// fit into one RPC message.
 const MAX_STATEMENTS: NonZeroUsize = NonZeroUsize::new(2000).expect("not zero");
 /// Maximum bytes of a statement's text that are kept.
 const MAX_TEXT_BYTES: usize = 1024;

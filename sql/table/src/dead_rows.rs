@@ -12,10 +12,11 @@ use kv::{ReinsertedKey, SubstituteSnapshot};
 
 use crate::{reader::Reader, write::Target};
 
-/// The marker that replaces the keyspace prefix in the key of a dead row. Decoders skip it.
+/// The marker that replaces the keyspace prefix in the key of a dead row (one that the snapshot sees, but a read by key
+/// no longer returns). Decoders skip it.
 const DEAD_KEYSPACE: [u8; 4] = [0xff; 4];
 
-/// Returns the marked key under which scans return a dead row.
+/// Returns the specially prefixed key under which scans return a row that only the snapshot still sees.
 pub fn dead_key(key: &[u8]) -> Bytes {
     [&DEAD_KEYSPACE, key.get(DEAD_KEYSPACE.len()..).unwrap_or_default()].concat().into()
 }
@@ -31,14 +32,14 @@ pub struct ExtraRow {
     pub key: Bytes,
     /// The row's stored value.
     pub value: Bytes,
-    /// True for a dead row. False for the transaction's own row that has reused a dead row's key.
+    /// True for a row that only the snapshot still sees. False for the transaction's own row that has reused its key.
     pub is_dead: bool,
 }
 
 /// The rows to add to and remove from the reads of one table, so that a statement sees its snapshot correctly.
 #[derive(Default)]
 pub struct RowCorrections {
-    /// The rows to add. A dead row precedes the transaction's own row with the same key.
+    /// The rows to add to a scan. A row of the snapshot precedes the transaction's own row with the same key.
     pub extra: Vec<ExtraRow>,
     hidden: BTreeSet<Bytes>,
     substitute: Option<Arc<SubstituteSnapshot>>,

@@ -92,7 +92,7 @@ impl fmt::Debug for Expression {
     }
 }
 
-/// Analyses a statement that wraps a stored expression, whose names are already bound.
+/// Analyses a statement that wraps a stored expression, whose names were resolved when it was defined.
 fn analysed(sql: &str, mut names: AnalyzerCatalog) -> SqlResult<Statement> {
     let parsed = pg::parse(sql)?.pop().ok_or_else(|| SqlError::syntax("syntax error at end of input"))?;
     names.add_aliases(sql)?;
@@ -110,8 +110,8 @@ fn result_type(statement: &Statement) -> SqlResult<ColumnType> {
 }
 
 impl Expression {
-    /// Compiles `query`, which returns one value computed from a row of `table`. With `column`, the value is cast as
-    /// for an assignment to it.
+    /// Compiles `query`, which returns one value computed from a row of `table`. With `column`, the value gets the
+    /// assignment cast to that column's type.
     fn new(
         query: String,
         callable: &ReferencedRoutines,

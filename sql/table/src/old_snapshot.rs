@@ -33,19 +33,19 @@ use proto::{KeyRange, Timestamp};
 
 use crate::codec::TableCodec;
 
-/// Number of hash buckets of a comparison, 4 MiB in total. Each changed row brings the other rows of its bucket into
-/// memory.
+/// Number of hash buckets for comparing a table's rows before and after a rewrite, 4 MiB in total. Each changed row
+/// brings the other rows of its bucket into memory.
 const BUCKETS: usize = 1 << 19;
-/// Maximum total size of the rows that a comparison holds in memory to match them.
+/// Maximum total size of the rows held in memory while comparing a table before and after a rewrite.
 const MAX_DIFFERENCE_BYTES: usize = 32 << 20;
 /// Estimated memory overhead of each such row, in bytes.
 const ROW_OVERHEAD: usize = 128;
 
-/// How a transaction reads a table whose storage is newer than its snapshot.
+/// How a transaction reads a table that was created, truncated or rewritten after its snapshot.
 pub struct OldSnapshot {
-    /// The timestamp at which the storage is read, and the rows to skip there.
+    /// The timestamp at which the table is read instead of the snapshot's, and the rows to skip there.
     pub substitute: Arc<SubstituteSnapshot>,
-    /// Keys and values of the snapshot's rows that the storage lacks at the substitute timestamp.
+    /// Keys and values of the rows that the snapshot sees but that the rewritten table lacks.
     pub dead_rows: Vec<(Bytes, Bytes)>,
 }
 
@@ -68,7 +68,7 @@ impl OldSnapshot {
         })
     }
 
-    /// Whether reads at the substitute timestamp need corrections.
+    /// Whether the rewritten table's rows differ from the snapshot's, so that reads must add or skip rows.
     pub fn differs(&self) -> bool {
         !self.dead_rows.is_empty() || !self.substitute.newer_keys().is_empty()
     }
@@ -107,7 +107,7 @@ async fn has_keys(txn: &Txn, range: KeyRange) -> Result<bool, kv::Error> {
 /// preserve.
 type Content = (Bytes, Bytes);
 
-/// One side of a comparison.
+/// A table before or after a rewrite, as one side of the comparison of its rows.
 struct Side<'a> {
     txn: &'a Txn,
     /// A descriptor with this side's storage and key, and with all columns of `table`.

@@ -9,9 +9,10 @@ use crate::{
     old_snapshot::OldSnapshot,
 };
 
-/// The unpublished tables that running statements write or check, by storage id, with the transactions that hold those writes.
+/// The tables that only this transaction sees yet and that running statements write or check, by storage id, each with
+/// the separate KV transaction that holds those writes.
 ///
-/// Such a transaction commits only when its statement ends, so the statement's triggers and functions must read and
+/// Such a KV transaction commits only when its statement ends, so the statement's triggers and functions must read and
 /// write through it.
 #[derive(Clone, Default)]
 pub struct OpenFills(Vec<(u32, kv::Txn)>);
@@ -21,7 +22,7 @@ impl OpenFills {
     pub fn tables(&self) -> &[(u32, kv::Txn)] {
         &self.0
     }
-    /// Adds a table of a statement that reads through `reader`, if the table is unpublished.
+    /// Adds a table with its KV transaction from `reader`, if other transactions cannot see the table yet.
     pub fn include(&mut self, storage_id: u32, reader: &Reader) {
         if reader.is_unpublished(storage_id) && self.txn(storage_id).is_none() {
             self.0.push((storage_id, reader.txn(storage_id).reading_newest()));
@@ -48,7 +49,7 @@ pub struct Reader {
     main: kv::Txn,
     unpublished: Option<(Arc<[u32]>, kv::Txn)>,
     enclosing: OpenFills,
-    /// The storages that are newer than the snapshot of `main`, each with a handle of that transaction.
+    /// The tables rewritten after the snapshot of `main`: storage id, how to read it, and a handle of that transaction.
     old_snapshots: Vec<(u32, Arc<OldSnapshot>, kv::Txn)>,
     counters: Arc<Counters>,
 }
@@ -70,12 +71,12 @@ impl Reader {
     pub fn counting(&self, trips: &kv::RoundTrips) -> Self {
         self.map(|txn| txn.counting(trips))
     }
-    /// Makes the reader read the unpublished tables with these storage ids through `txn`.
+    /// Makes the reader use `txn` for the tables with these storage ids, which other transactions cannot see yet.
     pub fn with_unpublished(mut self, storage_ids: Arc<[u32]>, txn: kv::Txn) -> Self {
         self.unpublished = Some((storage_ids, txn));
         self
     }
-    /// Makes the reader of a nested statement use the open fills of the enclosing statements.
+    /// Makes a nested statement read not yet committed tables through the enclosing statements' KV transactions.
     pub fn within(self, enclosing: &OpenFills) -> Self {
         Reader { enclosing: enclosing.clone(), ..self }
     }
@@ -86,7 +87,7 @@ impl Reader {
             _ => self.old_snapshots.iter().find(|(id, ..)| *id == storage_id).map_or(&self.main, |(.., txn)| txn),
         }
     }
-    /// Registers how to read a storage that is newer than the transaction's snapshot.
+    /// Registers how to read a table that was rewritten or truncated after the transaction's snapshot.
     pub fn add_old_snapshot(&mut self, storage_id: u32, snapshot: &Arc<OldSnapshot>) {
         if self.old_snapshot(storage_id).is_none() {
             self.old_snapshots.push((
@@ -108,14 +109,14 @@ impl Reader {
     pub fn is_unpublished(&self, storage_id: u32) -> bool {
         self.unpublished.as_ref().is_some_and(|(ids, _)| ids.contains(&storage_id))
     }
-    /// Returns a copy of this reader that reads published tables at a fresh snapshot.
+    /// Returns a copy of this reader that reads committed tables at a fresh snapshot.
     pub fn at_fresh_snapshot(&self) -> Self {
         let mut fresh = Reader { main: self.main.at_fresh_snapshot(), ..self.clone() };
         fresh.old_snapshots.iter_mut().for_each(|(.., txn)| *txn = txn.at_fresh_snapshot());
         fresh
     }
-    /// Returns a reader that sees only the transaction's writes so far, so that a statement does not read its own
-    /// writes.
+    /// Returns a reader that sees only the transaction's writes so far, so that a statement does not read the rows that
+    /// it writes itself.
     pub fn as_statement(&self) -> Self {
         self.map(kv::Txn::as_statement)
     }
@@ -136,7 +137,7 @@ impl Reader {
             counters: Arc::clone(&self.counters),
         }
     }
-    /// The transaction of the published tables.
+    /// Returns the session's KV transaction, which reads all tables except those that it has created or rebuilt.
     pub fn main(&self) -> &kv::Txn {
         &self.main
     }

@@ -31,7 +31,7 @@ impl Engine {
         }
     }
 
-    /// Whether this run writes its answers into the script, rather than comparing them.
+    /// Returns whether this run writes the server's answers into the script file, instead of comparing them with it.
     pub fn updates_files(self) -> bool {
         self == Engine::PostgreSql && std::env::var_os("UPDATE_GOLDENFILES").is_some()
     }

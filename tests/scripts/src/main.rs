@@ -70,7 +70,7 @@ fn files(folder: &str, extension: &str) -> Vec<PathBuf> {
 
 /// Runs one script on a fresh server, and returns the answers that differ from those in the file.
 fn run(engine: Engine, suite: Suite, file: &Path) -> Vec<String> {
-    // Three nodes put regions behind gRPC, and the sessions of a schedule on different gateways.
+    // With three nodes, regions are reached over gRPC, and concurrent sessions connect to different nodes.
     let instance = Instance::start(engine, if matches!(suite, Suite::Psql) { 1 } else { 3 });
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime for clients");
     match suite {

@@ -75,7 +75,7 @@ pub async fn run(instance: &Instance, file: &Path) -> Vec<String> {
 /// The prefixes of answer lines that apply to only one engine.
 const ENGINES: [&str; 2] = ["flaredb: ", "postgresql: "];
 
-/// Prose, or a step with its answers.
+/// One block of a schedule file: either prose, or a step with its expected answers.
 struct Block {
     text: String,
     step: Option<String>,

@@ -1,7 +1,7 @@
 //! Random region changes (splits, merges, membership changes, leader transfers), concurrent with faults and load.
 //!
 //! The harness sends each request directly to the leader's store, as a PD operator would, and accepts any outcome:
-//! refused, lost or done. Correctness is checked by the workload, by the referee, and at the end by
+//! refused, lost or done. Correctness is checked by the workload, by the Raft invariant checker, and at the end by
 //! [`RegionChanger::settled`]: every store has exactly the replicas it should, ranges have no gaps, and replicas hold
 //! the same data.
 
@@ -33,13 +33,14 @@ use crate::{
 const PAUSE_MAX: Duration = Duration::from_millis(800);
 /// How long the harness waits for a change. It may still take effect later.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// A leader that transfers leadership may stop receiving messages within this time: about when Raft requests votes.
+/// After starting a leadership transfer, the old leader may be cut off from incoming messages within this time: about
+/// when the new leader requests votes.
 const DEAF_WITHIN_MAX: Duration = Duration::from_millis(4);
-/// How long such a leader receives no messages: about one lease.
+/// How long a leader that is cut off during a leadership transfer receives no messages: about one lease.
 const DEAF_FOR: Duration = Duration::from_millis(300);
 /// No region is split once there are this many: enough for many boundaries, few enough for quick elections.
 const REGIONS_AT_MOST: usize = 16;
-/// The first region or peer id that the harness allocates.
+/// The first region or peer id that the test harness allocates for its splits and membership changes.
 const FIRST_ID: u64 = 10_000;
 
 /// Draws a random split key. The workload supplies it.
@@ -229,8 +230,8 @@ impl RegionChanger {
         self.note("hand-overs", async move { store.transfer_leader(&target, to).await }).await;
     }
 
-    /// Cuts all links to `node` for a while, after the delay `within`. A leader in mid-transfer then misses the
-    /// outcome.
+    /// Drops all messages to `node` for a while, after the delay `within`. A leader that is transferring its leadership
+    /// then misses the outcome.
     async fn deafen(self, node: usize, within: Duration) {
         self.world.sleep(Owner::Harness, within).await;
         let others: Vec<_> = (0..self.stores.nodes()).filter(|other| *other != node).collect();
@@ -254,7 +255,7 @@ impl RegionChanger {
     }
 
     /// Checks, once the cluster is quiet, that every store has the right replicas and data. The outer `Err` says what
-    /// has not settled yet; the inner `Err` is a permanent violation.
+    /// has not converged yet; the inner `Err` is a permanent violation.
     pub fn settled(&self) -> Result<Result<(), String>, String> {
         let mut replicas = BTreeMap::<RegionId, BTreeMap<StoreId, ReplicaStatus>>::new();
         for node in 0..self.stores.nodes() {

@@ -73,7 +73,8 @@ pub enum Fault {
     SlowDisk,
     /// Syncs hang for a while.
     StalledDisk,
-    /// A disk fills up into its store's reserve. Leadership must move away without an election timeout.
+    /// A disk fills up until its free space is below the store's reserve. The store must hand over its leaderships
+    /// without an election timeout.
     FullDisk,
     /// A log write fails, and the store crashes.
     FailedLog,
@@ -174,8 +175,8 @@ const SNAPSHOT_WAIT: Duration = Duration::from_millis(2000);
 const SNAPSHOT_STEPS_MAX: Duration = Duration::from_millis(8);
 /// How long `Fault::HeirDies` waits for a merge.
 const MERGE_WAIT: Duration = Duration::from_millis(4000);
-/// The maximum delay between a merge and the crash: about one log write and sync. The source's log may be deleted by
-/// then, while the state is not synced yet.
+/// The maximum delay between a region merge and the crash: about one log write and sync. The merged-away region's Raft
+/// log may be deleted by then, while the state engine is not synced yet.
 const HEIR_LIVES_MAX: Duration = Duration::from_millis(60);
 /// How long `Fault::Coup` waits for an election.
 const ELECTION_WAIT: Duration = Duration::from_millis(3000);
@@ -186,7 +187,7 @@ const FREE_BYTES: [u64; 2] = [300 << 20, 10 << 20];
 const HAND_OVER_MAX: Duration = Duration::from_secs(4);
 /// The delay before a second check, so that a leadership transfer in progress does not count as a failure.
 const LOOK_AGAIN: Duration = Duration::from_millis(1200);
-/// The maximum time that an election winner lives before it crashes: about one disk write for its first entry.
+/// The maximum time between a node's election win and its injected crash: about one disk write for its first entry.
 const GRACE_MAX: Duration = Duration::from_millis(2);
 
 /// Injects faults of `kinds` until `until`, then heals everything and boots the nodes that are down.

@@ -53,7 +53,8 @@ const MOVING_NODES: usize = 5;
 const SESSIONS: usize = 3;
 /// How long faults are injected: enough for about ten of them.
 const TORMENT: Duration = Duration::from_secs(25);
-/// The same for runs in which gateway leases expire, since each expiry takes about half of [`TORMENT`].
+/// How long faults are injected in runs in which gateways' catalog leases expire. Each expiry takes about half of
+/// [`TORMENT`].
 #[cfg(feature = "sql")]
 const LONG_TORMENT: Duration = Duration::from_secs(40);
 /// The time limit for the cluster to settle (elections, expired locks), before the first fault and after the last.
@@ -105,7 +106,7 @@ pub enum Kind {
     Advisory,
     /// Transfers, with reads at past timestamps from any replica.
     Past,
-    /// [`Kind::Bank`] with transactions that spill their writes to the stores after every step.
+    /// [`Kind::Bank`] with transactions that flush their write buffer to the stores after every step, as large ones do.
     Large,
     /// A SQL index that is rebuilt while gateways are absent for longer than their leases.
     #[cfg(feature = "sql")]

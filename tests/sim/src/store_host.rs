@@ -1,4 +1,4 @@
-//! Drives one store core with simulation events, as `raftstore::driver` does with threads.
+//! Drives one store's state machine (`StoreCore`) with simulation events, as `raftstore::driver` does with threads.
 //!
 //! ```text
 //!   inbox wakes ──► turn ──► answers, messages          (at once)
@@ -36,7 +36,8 @@ use crate::{
 
 /// The maximum delay before the store loop wakes up.
 const WAKE_UP_MAX: Duration = Duration::from_micros(40);
-/// The election timeouts after which every leader knows that a store is dead: two, plus one for clock drift and links.
+/// The number of election timeouts after which every leader knows that a store is dead: two, plus one for clock drift
+/// and network delay.
 const SILENT_ELECTIONS: u32 = 3;
 /// The maximum time that one apply round takes.
 const APPLY_MAX: Duration = Duration::from_micros(300);
@@ -62,7 +63,7 @@ struct HostState {
     turn_is_due: bool,
     writes: Vec<LogWrite>,
     writing: bool,
-    /// Whether a turn is already scheduled for delayed appends.
+    /// Whether a wake-up of the store loop is already scheduled for the Raft appends that the store is delaying.
     has_alarm: bool,
     applies: Vec<ApplyTask>,
     applying: bool,
@@ -93,7 +94,7 @@ pub struct StoreHost {
 }
 
 impl StoreHost {
-    /// Starts running `core`, until its node crashes.
+    /// Starts running the store's state machine `core`, until its node crashes.
     pub fn start(core: StoreCore, handle: StoreHandle, drivers: StoreDrivers) -> Arc<StoreHost> {
         let applier = Applier::new(Arc::new(drivers.machine.engine.clone()), core.config());
         let silence = core.config().election_timeout() * SILENT_ELECTIONS;
@@ -140,7 +141,7 @@ impl StoreHost {
         }
     }
 
-    /// Reports leaders and leases to the referee, and counts elections, hibernations and lease expiries.
+    /// Reports leaders and leases to the Raft invariant checker, and counts elections, hibernations and lease expiries.
     fn observe(&self) {
         let (world, raft_checker, store) = (&self.drivers.world, &self.drivers.raft_checker, self.handle.store());
         let now = self.drivers.machine.clock.now();
@@ -182,7 +183,7 @@ impl StoreHost {
         self.drivers.world.schedule(self.drivers.machine.owner, after, label, detail, move || then(&host));
     }
 
-    /// Schedules a turn after a short random delay, unless one is already due.
+    /// Schedules one iteration of the store loop after a short random delay, unless one is already due.
     fn wake(self: &Arc<Self>) {
         let after = {
             let mut busy = self.busy.lock();
@@ -232,7 +233,7 @@ impl StoreHost {
         }
     }
 
-    /// Schedules a wake-up for delayed appends, which may be due before the next tick.
+    /// Schedules a wake-up for the Raft appends that the store is delaying, which may be due before the next tick.
     fn set_alarm(self: &Arc<Self>) {
         let due = {
             let mut busy = self.busy.lock();
@@ -345,15 +346,15 @@ impl StoreHost {
         self.next_snapshot(thread);
     }
 
-    /// Checks a log write: no existing log may be recreated, and the referee must accept each proposed set of voters
-    /// (which the entry carries in its context).
+    /// Checks a Raft log write: no existing log may be recreated, and the Raft invariant checker must accept each
+    /// proposed set of voters (which the entry carries in its context).
     fn show_writes(&self, write: &LogWrite) {
         let silence = self.silence;
         let (world, raft_checker) = (&self.drivers.world, &self.drivers.raft_checker);
         for (region, change) in &write.batch.regions {
             let begins = change.removed && change.truncated.is_some();
             if begins && self.drivers.machine.log.load(*region).expect("memory does not fail").is_some() {
-                // Recreating a log would forget promised votes and entries.
+                // Recreating an existing Raft log would lose the votes and entries that the replica has acknowledged.
                 world.fail(format!("{region}: {} begins a log anew that exists", self.handle.store()));
             }
             for entry in change.entries.iter().filter(|entry| !entry.context.is_empty()) {

@@ -11,7 +11,7 @@ use crate::{
     runtime::{NodeIndex, World},
 };
 
-/// The receiver's state of a transfer, in the incarnation in which the transfer began.
+/// The receiving node's state of a snapshot transfer. It belongs to the boot of that node in which the transfer began.
 type Slot = Arc<Mutex<Option<SnapshotReceiver>>>;
 
 /// One snapshot transfer.

@@ -17,7 +17,8 @@ pub enum Answer {
     Lost(String),
 }
 
-/// The kind of a difference. Differences of equal class may have the same cause.
+/// The kind of a difference between PostgreSQL's and FlareDB's answers. Differences of equal class may have the same
+/// cause.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Class {
     /// The rows differ, or the number of changed rows does.

@@ -41,7 +41,7 @@ const OPERATORS: [&str; 8] = ["=", "=", "=", "<>", "<", "<=", ">", ">="];
 /// The maximum number of items in an IN list.
 const MAX_LIST: usize = 4;
 
-/// The choices that all holes of one rule share.
+/// The random choices (types and a column) that all placeholders of one grammar rule share.
 struct Shared {
     any: Kind,
     other: Kind,
@@ -120,7 +120,7 @@ impl StatementGenerator<'_> {
         if kind.has_order() { kind } else { Kind::Text }
     }
 
-    /// Generates an expression from `rule` by filling its holes.
+    /// Generates an expression from a grammar rule by filling its placeholders.
     pub fn apply(&mut self, rule: &Rule, kind: Kind, scope: &Scope, depth: usize) -> Tree {
         let any = match rule.gives {
             None => kind,

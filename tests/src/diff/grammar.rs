@@ -9,7 +9,7 @@ use super::kind::{KINDS, Kind};
 pub enum Hole {
     /// An expression of this type.
     Kind(Kind),
-    /// An expression of the type `any`, which is chosen once per use of the rule.
+    /// An expression of a random type, called `any`, which is chosen once per use of the rule.
     Any,
     /// An expression of a second chosen type, `other`.
     Other,
@@ -46,9 +46,9 @@ pub struct Rule {
     pub gives: Option<Kind>,
     /// The relative frequency with which the rule is chosen.
     pub weight: u32,
-    /// The text with `{}` for each hole.
+    /// The SQL text, with `{}` for each placeholder.
     pub template: String,
-    /// The holes.
+    /// The kind of each placeholder in `template`, in order.
     pub holes: Vec<Hole>,
 }
 

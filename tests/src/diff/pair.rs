@@ -65,7 +65,7 @@ impl ServerPair {
     pub async fn judge(&mut self, case: &Case, schema: &Schema) -> Judgement {
         let lines = self.lines(case, schema);
         let judgement = self.compare(lines).await;
-        // Report the lines without the unique comment.
+        // Report the statements without the SQL comment that was added to bypass the plan cache.
         Judgement { lines: case.lines(schema, ""), ..judgement }
     }
 

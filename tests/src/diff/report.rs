@@ -11,7 +11,7 @@ pub struct Report {
     pub statements: u64,
     /// The number of compared statements that failed on PostgreSQL.
     pub refused: u64,
-    /// The cases in which PostgreSQL agrees with FlareDB only under another plan.
+    /// The cases in which PostgreSQL agrees with FlareDB only when forced to use another plan.
     pub open: Vec<Origin>,
     found: BTreeMap<(Class, String), Entry>,
 }
@@ -24,7 +24,7 @@ struct Entry {
 /// Where a difference was found.
 #[derive(Clone, Copy, Debug)]
 pub struct Origin {
-    /// The round's seed.
+    /// The seed of the round (one random schema with its statements).
     pub seed: u64,
     /// The statement's position in the round.
     pub position: u64,
@@ -37,7 +37,7 @@ impl Report {
         entry.map(|entry| entry.count += 1).is_some()
     }
 
-    /// Returns the number of distinct kinds found in a class.
+    /// Returns the number of distinct kinds of difference found in `class`.
     pub fn kinds(&self, class: &Class) -> usize {
         self.found.keys().filter(|(known, _)| known == class).count()
     }

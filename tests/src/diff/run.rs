@@ -20,9 +20,10 @@ use super::{
     statement::{Case, cases},
 };
 
-/// The number of statement positions in a round. Creating the tables costs about as much as ten statements.
+/// The number of statement positions in a round, which uses one random schema. Creating its tables costs about as much
+/// as ten statements.
 const POSITIONS: u64 = 100;
-/// The maximum number of kinds shrunk per class. Further differences are only counted.
+/// The maximum number of distinct differences that are shrunk and reported per `Class`. Further ones are only counted.
 const MAX_KINDS: usize = 60;
 
 /// What to run.
@@ -108,7 +109,8 @@ impl<'a> Work<'a> {
             report.open.extend(is_open.then_some(origin));
             let Some(class) = judgement.class.as_ref().filter(|_| !is_open) else { return Ok(()) };
             let known = class.has_message() && report.kinds(class) > 0;
-            // Limit the kinds per class, since nobody would read more.
+            // Only count a difference that is known already or exceeds the limit for its class, since nobody would read
+            // more.
             if known || report.kinds(class) >= MAX_KINDS {
                 report.add(class.clone(), String::new(), case.tree.sql(0));
                 return Ok(());

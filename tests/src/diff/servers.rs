@@ -25,7 +25,8 @@ pub enum Subject {
     Control,
 }
 
-/// The control's planner settings. PostgreSQL uses a disabled method only if there is no alternative.
+/// The planner settings of the second PostgreSQL in a control run. PostgreSQL uses a disabled method only if there is
+/// no alternative.
 const OTHER_PLANS: &str = "-c enable_hashjoin=off -c enable_hashagg=off -c enable_indexscan=off -c enable_bitmapscan=off \
                            -c enable_mergejoin=off -c enable_material=off -c jit=off \
                            -c plan_cache_mode=force_generic_plan";

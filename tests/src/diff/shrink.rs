@@ -37,7 +37,8 @@ impl ServerPair {
     pub async fn shrink(&mut self, case: Case, schema: &Schema, class: &Class) -> Case {
         let case = self.simplify(case, schema, class).await;
         let case = self.shrink_tree(case, schema, class).await;
-        // Runs, protocol or block that the large statement needed may be unnecessary for the small one.
+        // Simplify again: the shrunk statement may no longer need the repeated runs, the protocol or the transaction
+        // block.
         self.simplify(case, schema, class).await
     }
 

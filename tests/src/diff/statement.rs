@@ -45,7 +45,8 @@ pub struct Case {
     pub protocol: Protocol,
     /// Whether the statement runs in a transaction block.
     pub place: Place,
-    /// For each run, the index of the literal values to use. Later runs reuse the first run's plan.
+    /// For each execution of the statement, the index of the literal values to use. Later executions reuse the first
+    /// one's plan.
     pub runs: Vec<usize>,
     /// For COPY … FROM: the COPY … TO that supplies its data.
     pub source: Option<String>,
@@ -105,7 +106,8 @@ pub fn cases(schema: &Schema, seed: u64, position: u64) -> Vec<Case> {
     for (tree, writes) in statements {
         let place = match maker.below(10) {
             0..3 => Place::Block(changes.clone()),
-            // Restoring the rows takes longer than ROLLBACK.
+            // Prefer a transaction block for writes, because restoring the rows after an autocommit takes longer than
+            // ROLLBACK.
             3..9 if writes.is_some() => Place::Block(vec![]),
             _ => Place::Autocommit,
         };

@@ -57,7 +57,7 @@ pub struct Tree {
     /// The tree's syntactic category.
     pub sort: Sort,
     body: Body,
-    /// The effects of this part. A cut that removes the part removes its facts.
+    /// The recorded effects of this part of the statement. They disappear when shrinking removes the part.
     facts: Vec<Fact>,
     /// A simpler text that shrinking may put in its place.
     fallback: Option<&'static str>,
@@ -83,7 +83,7 @@ impl Tree {
         Tree { sort, body, facts: Vec::new(), fallback: None }
     }
 
-    /// Attaches a fact to this part.
+    /// Attaches a recorded effect to this part of the statement.
     pub fn with(mut self, fact: Fact) -> Tree {
         self.facts.push(fact);
         self
@@ -94,7 +94,7 @@ impl Tree {
         Tree { fallback: Some(fallback), ..Tree::form(Sort::Part, "{}", [self]) }
     }
 
-    /// The facts of this tree and of all its parts.
+    /// Returns the recorded effects of this tree and of all its parts.
     pub fn facts(&self) -> Vec<&Fact> {
         self.facts.iter().chain(self.children().iter().flat_map(Tree::facts)).collect()
     }
@@ -246,7 +246,7 @@ pub enum ShrinkStep {
 const LEAVES: [&str; 3] = ["true", "1", "NULL"];
 
 impl Tree {
-    /// Returns every possible cut, largest first.
+    /// Returns every possible shrinking step, those that remove most first.
     pub fn cuts(&self) -> Vec<ShrinkStep> {
         let mut found = Vec::new();
         self.collect_cuts(&mut Vec::new(), &mut found);

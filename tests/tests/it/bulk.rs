@@ -152,7 +152,8 @@ async fn analyze_builds_blocks_of_the_narrow_columns() {
     assert!((1e6..4e6).contains(&built), "{built}");
     assert_eq!(rows(&client, "SELECT count(*), sum(n) FROM t").await, "50000|150003.0");
     assert_eq!(block_bytes().await, built);
-    // Arrow's decimals have no NaN. A query that does not read that column must still work, although the block has it.
+    // Arrow's decimals have no NaN. A query that does not read that column must still work, although the cached column
+    // block includes it.
     rows(&client, "UPDATE t SET n = 'NaN' WHERE id <= 100").await;
     assert_eq!(rows(&client, "SELECT max(id), count(s) FROM t").await, "50000|50000");
 }
@@ -233,7 +234,7 @@ async fn a_copy_into_a_blank_table_is_a_bulk_load_unless_others_use_the_table() 
         assert_eq!(staged((&client, &other), before, meanwhile).await, outcome, "{before} / {meanwhile}");
         assert_eq!(rows(&other, "SELECT count(*) FROM t").await, count, "{before} / {meanwhile}");
     }
-    // The power fails while the next load is staged.
+    // Cut the power while the next bulk load is in progress and not committed.
     let mut open = std::pin::pin!(client.copy_in("COPY witness FROM STDIN").await.unwrap());
     open.send(Bytes::from("1\n".repeat(12_000))).await.unwrap();
     shows(&other, "SELECT tuples_processed FROM pg_stat_progress_copy", "12000").await;

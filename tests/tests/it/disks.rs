@@ -75,7 +75,7 @@ impl Fixture {
         Ok(())
     }
 
-    /// Waits until `settled` succeeds, stops the writer, and checks its longest pause.
+    /// Waits until `settled` succeeds, stops the writing client, and checks its longest pause between writes.
     async fn end(self, settled: impl Fn(&Fixture) -> Result<()>) -> Cluster {
         wait::until("the others lead", SETTLED_LIMIT, || async { settled(&self) }).await;
         self.stop.store(true, Ordering::Relaxed);

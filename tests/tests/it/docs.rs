@@ -15,7 +15,8 @@ fn script() -> Command {
     command
 }
 
-/// Runs the marked blocks of a file. `ports` pairs each port in the text with the address that stands in for it.
+/// Runs the code blocks that are marked for testing in a documentation file. `ports` maps each port in the text to the
+/// real address that replaces it.
 fn run_blocks(file: &str, ports: &[(u16, String)]) {
     let mut command = script();
     command.args(["run", file]).env("FLAREDB_BIN", cluster::binary());

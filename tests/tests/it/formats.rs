@@ -35,7 +35,7 @@ async fn run(node: &Node, file: &Path) -> String {
     results.join("\n")
 }
 
-/// The lines `FAMILY KEY VALUE` of a stopped node's state engine.
+/// Dumps a stopped node's state engine as lines of `FAMILY KEY VALUE`.
 fn dump_state(data_dir: &Path) -> String {
     let snapshot = RocksEngine::open(&data_dir.join("state"), Default::default()).unwrap().snapshot();
     let mut text = String::new();
@@ -56,7 +56,7 @@ fn log_ends(data_dir: &Path) -> BTreeMap<RegionId, Position> {
     (1..=MAX_REGION_ID).map(RegionId).filter_map(|id| Some((id, log.load(id).unwrap()?.last))).collect()
 }
 
-/// For each region of `starts` the line `log REGION INDEX TERM HARD_STATE ENTRY…`, with the entries after its position.
+/// Dumps each region's Raft log after its position in `starts`, as a line `log REGION INDEX TERM HARD_STATE ENTRY…`.
 fn dump_log(data_dir: &Path, starts: &BTreeMap<RegionId, Position>) -> String {
     let (log, mut text) = (FileLog::open(&data_dir.join("log")).unwrap(), String::new());
     for (id, start) in starts {
@@ -69,7 +69,7 @@ fn dump_log(data_dir: &Path, starts: &BTreeMap<RegionId, Position>) -> String {
     text
 }
 
-/// The lines `file PATH CONTENT` of the files in `directory`, and in the folders below it.
+/// Dumps the files in `directory` and its subdirectories as lines of `file PATH CONTENT`.
 fn dump_files(root: &Path, directory: &Path) -> String {
     let of_path = |path: PathBuf| match path.is_dir() {
         true => dump_files(root, &path),
@@ -78,7 +78,7 @@ fn dump_files(root: &Path, directory: &Path) -> String {
     fs::read_dir(directory).unwrap().map(|entry| of_path(entry.unwrap().path())).collect()
 }
 
-/// Writes what the `dump_` functions have made into a directory.
+/// Recreates a directory from the output of the `dump_` functions.
 fn load(text: &str, directory: &Path) {
     let bytes = |word: &str| Bytes::from(hex::decode(word).expect("hexadecimal digits"));
     let (mut state, mut log) = (WriteBatch::default(), LogBatch::default());
@@ -108,7 +108,8 @@ fn load(text: &str, directory: &Path) {
     }
 }
 
-/// Records the state after `state.sql` with the log after `log.sql`, as a crash would leave them, and a backup.
+/// Records a release's formats: the state engine after `state.sql` and the Raft log after `log.sql`, as a crash would
+/// leave them, plus a backup.
 async fn record(release: &Path) {
     let mut cluster = Cluster::launch(1);
     let (data_dir, place) = (cluster.nodes()[0].data_dir().to_owned(), cluster.dir().join("backup"));

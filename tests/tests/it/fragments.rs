@@ -67,13 +67,14 @@ async fn stores_send_less_and_the_answers_stay() {
             assert_eq!(rows(gateway, query).await, expected, "{query}");
         }
     }
-    // At least one gateway's node leads at most one of the three regions, so it receives mostly partial results.
+    // At least one node leads at most one of the three regions, so a query through it receives mostly partial
+    // aggregates instead of rows.
     let bytes = futures::future::join_all(gateways.iter().map(bytes_read)).await;
     assert!(bytes.iter().any(|bytes| *bytes < 4000 * 8), "{bytes:?}");
     for gateway in &gateways {
         assert_eq!(refusal(gateway, "SELECT sum(n + 1) FROM t").await, "22003");
         assert_eq!(refusal(gateway, "SELECT id FROM t WHERE 1 / kind > 7").await, "22012");
-        // Ranges with the transaction's own writes are read as rows, the others as partial aggregate states.
+        // Key ranges that this transaction has written are read as rows, the others as partial aggregate states.
         rows(gateway, "BEGIN; DELETE FROM t WHERE id = 2; INSERT INTO t (id) VALUES (0), (-1)").await;
         assert_eq!(rows(gateway, "SELECT count(*), sum(id) FROM t").await, "4001|8001997");
         rows(gateway, "ROLLBACK").await;

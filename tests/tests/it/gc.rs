@@ -11,7 +11,8 @@ use tokio_postgres::{Client, SimpleQueryMessage};
 
 use crate::metrics::{scrape, sum};
 
-/// A new PD leader waits for 8 s leases to expire, a safe point takes several heartbeats, and the machine may be busy.
+/// The time limit for GC to run. A new PD leader waits for 8 s leases to expire, advancing the safe point takes several
+/// heartbeats, and the machine may be busy.
 const LIMIT: Duration = Duration::from_secs(90);
 const ROWS: u64 = 200;
 

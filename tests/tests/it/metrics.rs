@@ -12,7 +12,7 @@ use tokio::{
     net::TcpStream,
 };
 
-/// The counters exist as soon as the node serves, but the machine may be busy.
+/// The time limit for the counters to appear. They exist as soon as the node serves, but the machine may be busy.
 const LIMIT: Duration = Duration::from_secs(30);
 
 /// Fetches `/metrics`, and returns the values by sample name, including labels.

@@ -37,7 +37,7 @@ async fn settings_turn_on_the_log_of_statements_and_logins() {
     let (admin, pooled) = (node.connect().await.unwrap(), node.connect().await.unwrap());
     rows(&admin, "CREATE TABLE t (k int PRIMARY KEY, v text); CREATE USER ann; GRANT ALL ON t TO ann").await;
 
-    // A session that is open already follows ALTER SYSTEM.
+    // ALTER SYSTEM also takes effect in a session that is already open.
     for setting in ["log_statement = 'mod'", "log_connections = on", "log_min_duration_statement = '2s'"] {
         rows(&admin, &format!("ALTER SYSTEM SET {setting}")).await;
     }

@@ -278,7 +278,7 @@ async fn stores_that_are_down_get_nothing() {
     })
     .await;
     refused(node, &["region", "transfer-leader", "2", &dead], "does not answer");
-    // Exactly a quorum of voters is left.
+    // Removing one more store must be refused: exactly a quorum of voters is left.
     refused(node, &["store", "remove", "1"], "1 stores would be left for regions of 3 replicas");
 }
 

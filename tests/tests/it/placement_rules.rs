@@ -9,7 +9,7 @@ use tests::{
 };
 use tokio_postgres::Client;
 
-/// Every region needs snapshots and several operator steps, and the machine may be busy.
+/// The time limit for moving regions. Each needs snapshots and several membership changes, and the machine may be busy.
 const MOVE_LIMIT: Duration = Duration::from_secs(120);
 /// The start of a query for the zones of regions' replicas and leaders. It returns rows only once no region violates a
 /// rule.

@@ -24,7 +24,7 @@ use super::placement::store_of;
 
 /// The time limit for an election on a busy machine.
 const CHANGE_LIMIT: Duration = Duration::from_secs(60);
-/// Increments of each client before the split, before the kill, and after it.
+/// The number of increments by each client in each phase: before the split, before the node is killed, and after that.
 const INCREMENTS: usize = 20;
 const ROWS: usize = 1_500;
 

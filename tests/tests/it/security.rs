@@ -201,7 +201,8 @@ fn running_nodes_take_the_certificates_of_a_new_ca() {
     refused(cert(&certs, &["create-ca"]), "never overwritten");
     std::fs::remove_dir_all(&certs).unwrap();
     cert(&certs, &["create-ca"]).and_then(|_| cert(&certs, &["create-node", "127.0.0.1"])).unwrap();
-    // The second node knows only the new CA now, and a commit needs both directions between the two.
+    // After its restart the second node trusts only the new CA. A commit needs connections in both directions between
+    // the two nodes.
     cluster.kill(1);
     cluster.start(1);
     cluster.nodes()[1].ctl(&["cluster", "wait-ready"]).unwrap();

@@ -281,7 +281,8 @@ async fn an_advisory_lock_outlives_its_queues_leader_and_not_its_node() {
     let mut cluster = Cluster::start_ready(3).await;
     let holder = named(&cluster, 0, "holder").await;
     holder.batch_execute("SELECT pg_advisory_lock(7)").await.unwrap();
-    // Kill each of the other nodes in turn. The lock must survive, whichever of them has its queue in memory.
+    // Kill each of the other nodes in turn. The advisory lock must survive, whichever of them holds its wait queue in
+    // memory.
     for node in [1, 2] {
         cluster.kill(node);
         let other = &cluster.nodes()[3 - node];
@@ -363,7 +364,8 @@ async fn notifications_come_with_their_commit_and_in_its_order() {
     }
     assert_eq!(near_saw, far_saw);
 
-    // A listener in a transaction gets notifications when it ends. A session gets its own notifications at its COMMIT.
+    // A listener inside a transaction gets notifications when that transaction ends. A session gets its own
+    // notifications at its COMMIT.
     near.batch_execute("BEGIN; SELECT 1").await.unwrap();
     sender.batch_execute("NOTIFY jobs, 'late'").await.unwrap();
     assert_eq!(next(&mut far_told).await, say("late"));

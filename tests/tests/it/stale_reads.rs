@@ -11,7 +11,7 @@ use tokio_postgres::Client;
 
 use crate::metrics::{scrape, sum};
 
-/// Followers become readable with a lag of a second or two, and the machine may be busy.
+/// The time limit for followers to become readable. They lag by a second or two, and the machine may be busy.
 const LIMIT: Duration = Duration::from_secs(60);
 /// The time limit for a stale read, which needs no election. The metrics prove that no leader was asked.
 const ANSWER_LIMIT: Duration = Duration::from_secs(3);

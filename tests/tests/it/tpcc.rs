@@ -18,7 +18,8 @@ use tokio_postgres::Client;
 const PROGRESS_LIMIT: Duration = Duration::from_secs(90);
 const SMALL: [&str; 4] = ["--items", "100", "--customers", "10"];
 
-/// Each condition of the check, and a statement that violates it. Orders 1 to 7 are loaded as delivered, 8 to 10 as new.
+/// Each TPC-C consistency condition, and a statement that violates it. Orders 1 to 7 are loaded as delivered, 8 to 10
+/// as new.
 const DAMAGES: [(&str, &str); 13] = [
     ("condition 1:", "UPDATE tpcc_district SET d_ytd = d_ytd + 0.01 WHERE d_id = 3"),
     ("condition 2:", "UPDATE tpcc_district SET d_next_o_id = d_next_o_id + 1 WHERE d_id = 3"),

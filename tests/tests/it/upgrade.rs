@@ -1,4 +1,4 @@
-//! Rolling upgrades of real processes. `--cluster-versions` makes this build stand in for its neighbours.
+//! Rolling upgrades of real processes. `--cluster-versions` makes this build act as an older or newer release.
 //!
 //! `./dev faults upgrade` does the same with two real builds.
 
@@ -14,14 +14,14 @@ const OLD: &str = "--cluster-versions=1-1";
 const NEW: &str = "--cluster-versions=1-2";
 const NEXT: &str = "--cluster-versions=2-2";
 
-/// One statement for each format of cluster version 2.
+/// One statement for each storage format that needs cluster version 2.
 const GATED: [&str; 3] = [
     "CREATE INDEX ON t (v) WITH (hash_shards = 4)",
     "ALTER SYSTEM SET log_statement = 'ddl'",
     "GRANT SELECT ON NAMESPACE n TO PUBLIC",
 ];
 
-/// Restarts a node as another build, and writes a row through it.
+/// Restarts a node so that it acts as another release, and writes a row through it.
 async fn restart_as(cluster: &mut Cluster, index: usize, build: &str) {
     assert!(cluster.terminate(index).success());
     cluster.set_extra_args(&[build]);

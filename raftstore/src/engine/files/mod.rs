@@ -13,7 +13,8 @@ pub use memory::MemoryFiles;
 
 use super::EngineError;
 
-/// The folders of a store. Implemented by files and by memory (the simulator); both pass one contract suite.
+/// The directories that hold a store's snapshot files. Implemented on disk and, for the simulator, in memory; both pass
+/// the same test suite.
 pub trait Files: Send + Sync + 'static {
     /// Creates a folder unless it exists.
     fn create(&self, folder: &str) -> Result<(), EngineError>;
@@ -33,7 +34,7 @@ pub trait Files: Send + Sync + 'static {
 mod contract {
     use super::*;
 
-    /// Runs the suite on empty files.
+    /// Runs the test suite on an empty `Files` implementation.
     pub(super) fn check(files: &dyn Files) {
         assert!(files.folders().unwrap().is_empty());
         assert!(files.append("one", "a", b"x").is_err(), "no folder");

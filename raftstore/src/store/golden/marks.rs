@@ -1,4 +1,4 @@
-//! Golden-script commands for marks, at which replicas are hashed and compared.
+//! Golden-script commands for marks: log entries at which replicas are hashed and compared.
 
 use std::{error::Error, fmt::Write};
 
@@ -14,7 +14,7 @@ use crate::{
 };
 
 impl Script {
-    /// `mark s1 r1 id=7` proposes a mark.
+    /// `mark s1 r1 id=7` proposes a log entry at which all replicas hash their data.
     pub(super) fn mark(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
         let (id, region) = replica(args)?;
         let mut target = self.target(region)?;
@@ -25,7 +25,7 @@ impl Script {
         self.turn(id, vec![Event::Propose(ProposeRequest { ticket, target, ops: batch.ops, bytes: 10 })])
     }
 
-    /// Hashes the regions at the marks that store `id` has applied.
+    /// Runs the pending hashing tasks of store `id`, for replica comparison.
     pub(super) fn hash_marked(&mut self, id: u64) {
         let Some(life) = self.nodes.get(&id).and_then(|n| n.life.as_ref()) else { return };
         for marked in life.applier.take_marked() {
@@ -33,7 +33,7 @@ impl Script {
         }
     }
 
-    /// `marks r1 id=7` prints every store's hash at the mark, and the ranges in which two differ.
+    /// `marks r1 id=7` prints every store's hash for that replica comparison, and the ranges in which two differ.
     pub(super) fn marks(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
         let region = args.next_pos().and_then(|r| r.strip_prefix('r')).ok_or("a region is r1, r2, …")?.parse()?;
         let mark = args.take_key("id").ok_or("id=")?.parse()?;

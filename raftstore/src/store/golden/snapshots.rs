@@ -76,7 +76,7 @@ impl Script {
         Ok(true)
     }
 
-    /// Prints a store's queued snapshot events, and passes them to its core.
+    /// Prints a store's queued snapshot events, and passes them to its `StoreCore`.
     fn hear(&mut self, id: u64) -> Result<(), Box<dyn Error>> {
         let Some(life) = self.nodes.get(&id).and_then(|n| n.life.as_ref()) else { return Ok(()) };
         let events = life.handle.take_events();

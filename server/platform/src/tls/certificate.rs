@@ -11,7 +11,7 @@ pub enum CertificateRole {
     Client,
     /// May also use `ctl`, backup and restore, and the HTTP pages.
     Admin,
-    /// May also use the internal services: Raft, PD, the stores' KV and founding.
+    /// May also use the internal services: Raft, PD, the stores' KV and cluster bootstrap.
     Node,
 }
 

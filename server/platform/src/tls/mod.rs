@@ -84,7 +84,7 @@ struct LoadedConfig {
     roots: Arc<RootCertStore>,
 }
 
-/// Inode, bytes, and time of the last change in seconds and nanoseconds.
+/// Identifies a file's version, to detect changes: inode, size, and time of the last change in seconds and nanoseconds.
 type Version = (u64, u64, i64, i64);
 
 /// A connection after the server's side of a handshake.

@@ -184,7 +184,7 @@ async fn carried_out(
         if once || SystemClock.now().since(started) >= patience.limit() {
             bail!("PD has changed, and the new one does not know the operator: look at the region");
         }
-        // The lost operator may have completed some steps and so changed the epoch.
+        // Drop the expected epoch: the operator that the old PD leader ran may have changed it by its completed steps.
         epoch = None;
     }
 }

@@ -29,7 +29,7 @@ use uuid::Uuid;
 use super::hex;
 use crate::output::{Output, Table};
 
-/// The first line of a survey file.
+/// The first line of a survey file, which lists the replicas of a stopped store.
 const SURVEY_HEAD: &[u8] = b"flaredb survey\n";
 /// The first line of a plan file.
 const PLAN_HEAD: &[u8] = b"flaredb recovery plan\n";

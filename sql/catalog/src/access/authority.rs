@@ -24,8 +24,8 @@ impl CatalogSnapshot {
         view.map_or(PUBLIC, |view| self.protection(&view).owner)
     }
 
-    /// Returns the materialized view whose query is stored in the hidden view `view`. Only its owner may read that
-    /// view.
+    /// Returns the materialized view whose query is stored in the hidden view `view`. Only the materialized view's
+    /// owner may read the hidden view.
     fn materialized_view_of(&self, view: u32) -> Option<Securable> {
         let query = self.object(pg::oids::object_of(view)?).filter(|own| own.kind == pg::ObjectKind::Query)?;
         Some(Securable::table(self.by_id(query.rule_of?)?))

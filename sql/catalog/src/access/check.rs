@@ -16,7 +16,7 @@ pub fn denied(message: impl Into<String>) -> SqlError {
     SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
 }
 
-/// A use of a sequence.
+/// The sequence function that is being called, which determines the required privilege.
 #[derive(Clone, Copy, Debug)]
 pub enum SequenceUse<'a> {
     /// `nextval`, in a statement that writes the tables with these ids. Their identity columns need no privilege.
@@ -207,7 +207,8 @@ impl CatalogSnapshot {
             .zip(error.object.table.as_ref())
             .and_then(|(schema, name)| self.table(schema, name));
         let detail = error.detail.as_deref().unwrap_or_default();
-        // A violation on the referenced side names the referencing table, but shows the referenced table's key.
+        // A foreign key violation on the referenced side names the referencing table, but its detail shows the
+        // referenced table's key. So check the privileges on the referenced table.
         let source = match table
             .and_then(|table| table.foreign_keys.iter().find(|key| Some(&key.name) == error.object.constraint.as_ref()))
         {

@@ -83,23 +83,23 @@ impl Securable {
         Securable { class, oid, schema: schema.map(str::to_owned), name: name.to_owned() }
     }
 
-    /// A table or a materialized view.
+    /// Creates the securable for a table or a materialized view.
     pub fn table(table: &TableDescriptor) -> Self {
         let class = if table.family.materialized.is_some() { Class::MaterializedView } else { Class::Table };
         Securable::new(class, oids::of(table.id), Some(&table.schema), &table.name)
     }
 
-    /// An index. It shares the owner, the privileges and the oid of its table.
+    /// Creates the securable for an index, which shares the owner, the privileges and the oid of its table.
     pub fn index(table: &TableDescriptor, name: &str) -> Self {
         Securable::new(Class::Index, oids::of(table.id), Some(&table.schema), name)
     }
 
-    /// A sequence.
+    /// Creates the securable for a sequence.
     pub fn sequence(sequence: &SequenceDescriptor) -> Self {
         Securable::new(Class::Sequence, oids::of(sequence.id), Some(&sequence.schema), &sequence.name)
     }
 
-    /// A database.
+    /// Creates the securable for a database.
     pub fn database(database: &Database) -> Self {
         Securable::new(Class::Database, oids::database(database.id), None, &database.name)
     }

@@ -16,7 +16,7 @@ use crate::{
 /// The maximum number of dependents listed in a message, as in PostgreSQL.
 const MAX_LISTED: usize = 100;
 
-/// How the search reached an entity, combined over all paths.
+/// Flags that record how the DROP's dependency search reached an entity, combined over all paths to it.
 #[derive(Clone, Copy, Default)]
 struct DependencyFlags {
     /// The entity is named in the DROP or is dropped even without CASCADE, so messages do not list it.

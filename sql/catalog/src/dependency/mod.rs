@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   descriptor ── of_table, of_object ──▶ dependencies ──▶ pg_depend
-//!                                              └── Graph ──▶ Closure: objects to drop, their order, RESTRICT errors
+//!                                              └── Graph ──▶ DropClosure: what to drop, the order, RESTRICT errors
 //! ```
 //!
 //! Dependencies are not stored. They are derived from the descriptors, so no statement has to maintain them.
@@ -80,7 +80,7 @@ struct Graph<'a> {
     catalog: &'a CatalogSnapshot,
     /// The ids of the descriptors whose dependencies are loaded.
     read: BTreeSet<u32>,
-    /// The ids of the descriptors whose possible dependents are loaded too.
+    /// The ids of the descriptors for which the descriptors that may depend on them have been loaded too.
     searched: BTreeSet<u32>,
     /// The dependencies, keyed by the referenced object (without the column).
     incoming: BTreeMap<Address, Vec<Dependency>>,

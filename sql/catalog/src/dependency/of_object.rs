@@ -39,7 +39,8 @@ pub(super) fn add<'a>(rows: &mut Rows, catalog: &CatalogSnapshot, objects: impl 
     }
 }
 
-/// Makes an object whose definition no longer analyses depend on its schema and tables, so that CASCADE can drop it.
+/// Fallback for an object whose definition fails analysis: records dependencies on its schema and tables, so that DROP
+/// … CASCADE can still remove it.
 fn add_broken(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object) {
     let tables = object.tables.iter().map(|id| Address::relation(oids::of(*id)));
     rows.add(Address::relation(oids::view(object.id)), Normal, tables.chain([schema_address(catalog, &object.schema)]));
@@ -61,7 +62,7 @@ fn recorded_and_named(object: &Object, names: &AnalyzerCatalog) -> Vec<Dependenc
     else {
         return rows;
     };
-    // Columns are added before their relation, which then needs no dependency of its own.
+    // Add column dependencies first: a relation with a referenced column needs no whole-relation dependency.
     for referenced in bound.references.into_iter().rev() {
         if !rows.iter().any(|row| referenced.covers(row.referenced)) {
             rows.push(Dependency { dependent, referenced, kind: Normal });
@@ -98,7 +99,7 @@ fn add_made(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object, names: 
     }
 }
 
-/// Translates an address reported by the crate `pg` into catalog addresses.
+/// Translates the address of a referenced object from the numbering of the crate `pg` to that of this catalog.
 fn meant(catalog: &CatalogSnapshot, user: &Object, names: &AnalyzerCatalog, referenced: Address) -> Vec<Address> {
     let table = id_of(referenced.oid).and_then(|id| catalog.by_id(id)).filter(|_| referenced.class == PG_CLASS);
     let column =

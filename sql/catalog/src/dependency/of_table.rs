@@ -126,8 +126,8 @@ impl DependencyCollector<'_> {
         }
     }
 
-    /// Makes `part` depend on the objects that its expression references. Skips the analysis if the text cannot name
-    /// one.
+    /// Makes `part` depend on the objects that its expression `text` references. Skips the analysis if the text cannot
+    /// name a user-defined object.
     fn named_in(&mut self, part: Address, kind: TextKind, text: &str) {
         let (catalog, table) = (self.catalog, self.table);
         let is_type = |id: u32| catalog.object(id).is_some_and(|object| object.kind == ObjectKind::Type);

@@ -40,7 +40,7 @@ pub enum AnnotationKind {
 /// The `part` of an annotation on the table itself. Other parts are column, index or check ids, which are never reused.
 pub const WHOLE: u32 = 0;
 
-/// A table's annotations, by topic and part.
+/// A table's annotations, keyed by their kind and the part of the table (column, index, check) that they apply to.
 pub type Annotations = BTreeMap<u64, String>;
 
 fn key(topic: AnnotationKind, part: u32) -> u64 {
@@ -58,8 +58,9 @@ impl TableDescriptor {
         self.annotation(topic, part).into_iter().flat_map(|list| list.split(','))
     }
 
-    /// Returns the storage id from before the latest run of table rewrites that keep the rows visible to older
-    /// snapshots. Two versions of a table have the same origin if only such rewrites lie between them.
+    /// Returns the storage id that the table had before its latest series of snapshot-preserving rewrites, which keep
+    /// the rows visible to older snapshots. Two versions of a table have the same origin if only such rewrites lie
+    /// between them.
     pub fn origin(&self) -> u32 {
         self.annotation(AnnotationKind::Origin, WHOLE).and_then(|id| id.parse().ok()).unwrap_or(self.storage_id)
     }

@@ -9,7 +9,7 @@ use pg::{AnalyzerCatalog, aliases};
 
 use crate::{Sequence, error::SqlResult, name::PUBLIC_SCHEMA, object::Object};
 
-/// The functions, operators and relations that a set of bound expressions references.
+/// The functions, operators and relations that a set of stored expressions, such as a table's defaults, references.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReferencedRoutines {
     pub(crate) database: u32,
@@ -20,7 +20,7 @@ pub struct ReferencedRoutines {
     pub(crate) sequences: Vec<Sequence>,
     /// The oid, schema and name of each table or view in a `regclass` constant.
     pub(crate) relations: Vec<(u32, String, String)>,
-    /// Some expression of the table [needs a session](Self::needs_session).
+    /// Some expression of the table [can be evaluated only in a session](Self::needs_session).
     pub(crate) has_session_expression: bool,
 }
 
@@ -57,8 +57,8 @@ impl ReferencedRoutines {
         self.named.is_empty()
     }
 
-    /// Returns the search path for function bodies given as strings: the path at their creation, because index values
-    /// must not depend on the writing session.
+    /// Returns the search path for function bodies given as strings. It is the path from when the functions were
+    /// created, because index values must not depend on the writing session's path.
     pub fn body_path(&self) -> Vec<String> {
         let named = self.objects.iter().filter(|object| self.named.contains(&object.id));
         let schemas = named.flat_map(|object| object.path.iter().chain([&object.schema])).cloned();
@@ -88,7 +88,7 @@ impl ReferencedRoutines {
         Ok(names)
     }
 
-    /// Adds the relations that `names` lacks.
+    /// Adds the sequences and other relations that the expressions reference to the analyser catalog `names`.
     pub fn add_relations(&self, names: &mut AnalyzerCatalog) -> SqlResult<()> {
         self.sequences.iter().try_for_each(|own| names.add_sequence(own.id, &own.schema, &own.name))?;
         Ok(self.relations.iter().try_for_each(|(oid, schema, name)| names.add_name(*oid, schema, name))?)

@@ -25,11 +25,11 @@ use crate::{
 pub const MAX_COLUMNS: usize = 1600;
 /// The maximum number of columns in a primary key, as in PostgreSQL.
 pub const MAX_KEY_COLUMNS: usize = 32;
-/// The storage parameter that gives an index hash shards.
+/// The storage parameter that spreads an index's keys over several key ranges (shards) by a hash.
 pub const HASH_SHARDS: &str = "hash_shards";
 /// The maximum number of hash shards of an index. A range scan on the first column has to read every shard.
 pub const MAX_HASH_SHARDS: u8 = 128;
-/// The index that holds a table's rows.
+/// The id of the primary index, whose entries are the table's rows.
 pub const PRIMARY_INDEX: u32 = 0;
 /// Name of the hidden row id of a table without a primary key.
 pub const ROW_ID_COLUMN: &str = "flaredb_rowid";
@@ -55,12 +55,13 @@ pub struct ColumnDescriptor {
     pub sequence: Option<u32>,
     /// GENERATED … AS IDENTITY.
     pub identity: Option<Identity>,
-    /// The value for rows written before the column was added, encoded as a one-column row. `None` means NULL.
+    /// The value that the column has in rows written before it was added, encoded as a one-column row. `None` means
+    /// NULL.
     pub missing: Option<Bytes>,
     /// GENERATED ALWAYS AS (…) STORED: the expression.
     pub generated: Option<String>,
-    /// The column was created by an older FlareDB version, whose key encoding stores opaque values without their sort
-    /// keys and `character` values with trailing blanks.
+    /// The column was created by an older FlareDB version and uses that version's key encoding: values of non-native
+    /// (opaque) types have no sort key, and `character` values keep their trailing blanks.
     pub has_legacy_keys: bool,
 }
 
@@ -171,7 +172,7 @@ pub struct IndexDescriptor {
     pub primary: bool,
     /// When the constraint is checked. A deferrable index encodes its entries like a non-unique index.
     pub deferral: Deferral,
-    /// The index is fully built and may be read. Until then it is only written.
+    /// The index is fully built, so queries may use it. Until then, writes maintain it but nothing reads it.
     pub public: bool,
     /// The delete-only state of an index build: writers remove entries but add none, because other writers may not know
     /// the index yet and would leave stale entries behind.
@@ -211,20 +212,21 @@ impl IndexDescriptor {
     }
 }
 
-/// The kind of entries that a special index stores. The discriminants are part of the stored format.
+/// The kind of entries that a `SpecialIndex` stores. The discriminants are part of the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 pub enum IndexEntryKind {
     /// No entries: the index exists only in the catalog.
     None = 0,
     /// One entry for each row, with the values of the keys.
     Values = 1,
-    /// One entry for each term of each key ([`pg::terms`]).
+    /// An inverted index: one entry for each search term extracted from each key ([`pg::terms`]).
     Terms = 2,
     /// Like `Terms`, plus one entry for each term of a point or a network address ([`pg::spatial_terms`]).
     SpatialTerms = 3,
 }
 
-/// An expression index, a partial index, or an index with another method than btree. Only the executor reads it.
+/// An expression index, a partial index, or an index with a method other than btree. Only the general executor reads
+/// it; the fast path for simple statements by key does not.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SpecialIndex {
     /// The index id, which appears in its keys and determines its oid in `pg_class`.
@@ -273,7 +275,7 @@ impl SpecialIndex {
     }
 }
 
-/// A key expression of a special index.
+/// A key expression of an expression, partial or non-btree index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SpecialKey {
     /// The expression over the table's columns, as SQL text.
@@ -284,7 +286,7 @@ pub struct SpecialKey {
     pub order: KeyOrder,
 }
 
-/// The sort order of one key of a special index. Indexes created by older FlareDB versions use the default order,
+/// The sort order of one key of a `SpecialIndex`. Indexes created by older FlareDB versions use the default order,
 /// regardless of their definition.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct KeyOrder {
@@ -294,11 +296,11 @@ pub struct KeyOrder {
     /// NULLS FIRST.
     #[prost(bool, tag = "2")]
     pub nulls_first: bool,
-    /// An opaque value is encoded as its [`pg::eval::stored_sort_key`], if its type has one.
+    /// A value of a non-native (opaque) type is encoded as its [`pg::eval::stored_sort_key`], if the type has one.
     #[prost(bool, tag = "3")]
     pub by_sort_key: bool,
-    /// Other opaque values are encoded with their [`pg::eval::key_prefix`] in front. The opposite of
-    /// [`ColumnDescriptor::has_legacy_keys`].
+    /// Values of non-native (opaque) types without a sort key are encoded with their [`pg::eval::key_prefix`] in front.
+    /// The opposite of [`ColumnDescriptor::has_legacy_keys`].
     #[prost(bool, tag = "4")]
     pub has_key_prefix: bool,
 }
@@ -465,12 +467,12 @@ impl TableDescriptor {
             || self.checks.iter().any(|check| check.name == name)
             || self.foreign_keys.iter().any(|key| key.name == name)
     }
-    /// Returns the id and the `public` flag of each plain or special index that stores entries.
+    /// Returns the id and the `public` (fully built) flag of each secondary index that stores entries.
     pub fn stored_indexes(&self) -> impl Iterator<Item = (u32, bool)> {
         let special = self.special_indexes.iter().filter(|index| index.entries != IndexEntryKind::None);
         self.indexes.iter().map(|index| (index.id, index.public)).chain(special.map(|index| (index.id, index.public)))
     }
-    /// Returns true if the table has a public index that is missing or not public in `other`.
+    /// Returns true if the table has a readable (public) index that is missing or not yet readable in `other`.
     pub fn has_index_beyond(&self, other: &TableDescriptor) -> bool {
         self.stored_indexes().any(|own @ (_, public)| public && !other.stored_indexes().any(|known| known == own))
     }
@@ -484,5 +486,5 @@ impl TableDescriptor {
     }
 }
 
-/// A shared descriptor.
+/// A reference-counted table descriptor.
 pub type Table = Arc<TableDescriptor>;

@@ -42,9 +42,10 @@ pub struct TableRelationships {
     pub on_commit: OnCommit,
     /// Properties that do not affect the stored rows.
     pub annotations: Annotations,
-    /// The functions and operators that the table's expressions may call. Derived by the snapshot, not stored.
+    /// The functions and operators that the table's expressions may call. Computed by the catalog snapshot, not stored.
     pub callable: ReferencedRoutines,
-    /// The table's expressions were stored by an older FlareDB version and are not [bound](pg::binding) yet.
+    /// The table's expressions were stored by an older FlareDB version, and their names are not yet
+    /// [bound](pg::binding) (pinned to the objects that they resolve to).
     pub is_unbound: bool,
 }
 
@@ -69,9 +70,9 @@ pub struct Partition {
 }
 
 impl TableRelationships {
-    /// Returns true if, in the later version `other`, the table's rows still belong to it and are stored in the same
-    /// tables. A new partition or inheritance child does not count as a difference. Neither does the end of a pending
-    /// detach, which has waited for all users of that partition.
+    /// Returns true if the table's existing rows are still stored in the same partitions and children in the later
+    /// version `other`. A new partition or inheritance child is no difference. Nor is a finished concurrent detach,
+    /// because it has waited for all transactions that used the partition.
     pub fn has_same_rows(&self, other: &TableRelationships) -> bool {
         let stays = |child: &u32| Some(*child) == self.detach_pending || other.children.contains(child);
         (&self.parents, &self.partitioned_by, &self.partition)

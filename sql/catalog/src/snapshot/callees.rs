@@ -7,7 +7,7 @@ use pg::{ObjectKind, aliases, oids};
 use crate::{CatalogSnapshot, ReferencedRoutines, Sequence, TableDescriptor, directory::words, object::Object};
 
 impl ReferencedRoutines {
-    /// Collects the functions, operators and relations that bound SQL texts reference.
+    /// Collects the functions, operators and relations that the stored SQL expressions `texts` reference.
     pub fn of<'a>(texts: impl Iterator<Item = &'a str>, catalog: &CatalogSnapshot) -> Self {
         let named = BTreeSet::from_iter(texts.flat_map(aliases::ids));
         let relation = |id: &u32| match catalog.object(*id).filter(|view| view.kind == ObjectKind::View) {
@@ -61,7 +61,7 @@ impl ReferencedRoutines {
 pub(crate) fn with_callees<'a>(objects: impl Iterator<Item = &'a Object>, catalog: &CatalogSnapshot) -> Vec<Object> {
     let mut found = CalleeCollector { catalog, seen: Vec::new(), ordered: Vec::new() };
     objects.filter(|object| is_called(object)).for_each(|object| found.object(object));
-    // A string body is parsed only when it runs, so its callees may come after it in the order.
+    // A function body given as a string is parsed only when it runs, so its callees may be listed after the function.
     let mut next = 0;
     while let Some(caller) = found.ordered.get(next).cloned() {
         caller.statements.iter().for_each(|text| found.text(text));

@@ -91,7 +91,8 @@ pub struct SearchPathAndRole {
     pub begins_with_builtins: bool,
     /// The user.
     pub actor: SessionRoles,
-    /// The ids of the partitions whose pending detach is newer than the transaction's snapshot.
+    /// The ids of the partitions that the transaction still sees, because their concurrent detach began after its
+    /// snapshot.
     pub snapshot_partitions: Vec<u32>,
 }
 
@@ -218,8 +219,8 @@ impl CatalogSnapshot {
         self.directory.add(id, headings);
     }
 
-    /// Returns the version under which plans are cached. It is `u64::MAX` for a private catalog, which has the same
-    /// `version` as its base, so that its plans are not reused after the transaction.
+    /// Returns the version under which plans are cached. A catalog with uncommitted changes has the same `version` as
+    /// the committed one, so it returns `u64::MAX`, which keeps its plans from being reused after the transaction.
     pub fn plan_version(&self) -> u64 {
         if self.private { u64::MAX } else { self.version }
     }
@@ -306,7 +307,7 @@ impl CatalogSnapshot {
         self.tables.insert(Arc::new((table.schema.clone(), table.name.clone())), Arc::clone(&table));
         self.refresh_tables_naming(table.id);
     }
-    /// Recomputes `callable` for the tables whose expressions reference the descriptor `id`.
+    /// Recomputes the list of referenced functions (`callable`) of each table whose expressions reference object `id`.
     fn refresh_tables_naming(&mut self, id: u32) {
         let naming = self.directory.under(DirectoryKey::MadeOf(id)).filter_map(|id| self.by_id(id));
         let stale = naming.filter(|table| table.family.callable != ReferencedRoutines::of_table(table, self));
@@ -325,11 +326,11 @@ impl CatalogSnapshot {
     pub fn names_of_roles(&self) -> &RoleNames {
         &self.role_names
     }
-    /// The stored protections of all databases.
+    /// Returns the stored owner, ACL and policy records of all databases.
     pub fn protections(&self) -> &Protections {
         &self.protections
     }
-    /// Adds, replaces or removes a protection.
+    /// Adds, replaces or removes the record of an object's owner, ACLs and policies.
     pub fn put_protection(&mut self, key: ProtectionKey, protection: Option<Arc<Protection>>) {
         let all = Arc::make_mut(&mut self.protections);
         match protection {
@@ -419,13 +420,13 @@ impl CatalogSnapshot {
     pub fn callable<'a>(&self, expressions: impl Iterator<Item = &'a str>) -> ReferencedRoutines {
         ReferencedRoutines::of(expressions, self)
     }
-    /// Returns a copy of `table` whose `callable` also covers `expression`.
+    /// Returns a copy of `table` whose referenced functions (`callable`) include those that `expression` calls.
     pub fn saying(&self, table: &TableDescriptor, expression: &str) -> TableDescriptor {
         let mut saying = table.clone();
         saying.family.callable = self.callable(table.expressions().chain([expression]));
         saying
     }
-    /// Recomputes `callable` for the tables whose expressions may reach the object `changed`.
+    /// Recomputes the list of referenced functions (`callable`) of each table whose expressions may call `changed`.
     fn call_anew(&mut self, changed: &Object) {
         self.refresh_tables_naming(changed.id);
         if !is_called(changed) {
@@ -499,8 +500,8 @@ impl CatalogSnapshot {
     pub fn has_domain(&self, oid: u32) -> bool {
         self.parts_of_type(oid).into_iter().any(super::user_types::is_domain)
     }
-    /// Returns true if only the general executor can write the table's rows, because the table has triggers, generated
-    /// columns, domains, or expressions that need a session.
+    /// Returns true if writing the table's rows needs the general executor instead of the fast path for statements by
+    /// key: the table has triggers, generated columns, domains, or expressions that need a session.
     pub fn computes_rows(&self, table: u32) -> bool {
         let Some(table) = self.by_id(table) else { return false };
         self.has_triggers(table.id)
@@ -523,7 +524,7 @@ impl CatalogSnapshot {
             let is_action = |action: Action| !matches!(action, Action::NoAction | Action::Restrict);
             let keys = self.by_id(id).into_iter().flat_map(|table| self.keys_on(table));
             for (child, key) in keys.filter(|(_, key)| is_action(key.on_update) || is_action(key.on_delete)) {
-                // The action may move rows to another partition or evaluate a default.
+                // The foreign key action may move rows to another partition or evaluate a default.
                 if child.family.partitioned_by.is_some() || [key.on_update, key.on_delete].contains(&Action::SetDefault)
                 {
                     return true;
@@ -655,7 +656,7 @@ impl CatalogSnapshot {
     }
 }
 
-/// How a new table descriptor affects the transactions that still use the old one.
+/// How a change of a table's descriptor affects the transactions that still use the old descriptor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Change {
     /// No effect: for example, an index that was already maintained became readable, or a constraint was validated.
@@ -673,8 +674,8 @@ impl Change {
         if !same_rows || old.has_index_beyond(new) {
             return Change::Rows;
         }
-        // Non-public and dropped indexes do not affect writers here: the DDL itself waits for older transactions before
-        // it makes an index public or deletes its entries.
+        // Indexes that are dropped or still being built do not affect writers here: the DDL itself waits for older
+        // transactions before it makes an index readable or deletes its entries.
         let indexes_kept =
             new.stored_indexes().all(|(id, public)| !public || old.stored_indexes().any(|(known, _)| known == id));
         let keys = |table: &TableDescriptor| {

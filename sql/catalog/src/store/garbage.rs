@@ -50,7 +50,7 @@ impl Garbage {
         }
     }
 
-    /// Returns true if a table in `catalog` uses this storage or index, in which case its note is obsolete.
+    /// Returns true if a table in `catalog` uses this storage id or index, so that its data must not be deleted.
     pub fn is_published(self, catalog: &CatalogSnapshot) -> bool {
         catalog.tables().any(|table| match self {
             Garbage::Storage(storage_id) => table.storage_id == storage_id,
@@ -63,13 +63,14 @@ impl Garbage {
     }
 }
 
-/// Returns the first key of a storage, which is written when the storage is retained for older snapshots. Deletion
-/// proceeds in ascending key order, so a reader that still finds this key after its read has missed no rows.
+/// Returns the sentinel key of a storage id: its first key, written when replaced table data is retained for older
+/// snapshots. Deletion proceeds in ascending key order, so a reader that still finds the sentinel after its read has
+/// missed no rows.
 pub fn sentinel_key(storage_id: u32) -> Bytes {
     Garbage::Storage(storage_id).keys().start
 }
 
-/// A stored garbage note.
+/// A garbage note: a stored reminder that some table or index data has to be deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GarbageRecord {
     /// The data to delete.
@@ -87,19 +88,19 @@ fn left_by(changes: &CatalogChanges) -> impl Iterator<Item = Garbage> {
     storage.chain(changes.dropped_indexes.iter().map(|(storage_id, index)| Garbage::Index(*storage_id, *index)))
 }
 
-/// Returns the keys that [`put`] writes. The caller must lock them first, because [`note`] or [`forget`] may have
-/// written them since its snapshot.
+/// Returns the keys of the garbage notes that [`put`] writes. The caller must lock them first, because [`note`] or
+/// [`forget`] may have written them since the caller's snapshot.
 pub fn note_keys(changes: &CatalogChanges) -> impl Iterator<Item = Bytes> {
     left_by(changes).map(Garbage::note)
 }
 
-/// Writes the notes for the data that `changes` drops, in `txn`.
+/// Writes in `txn` a garbage note (a reminder to delete) for each table storage and index that `changes` drops.
 pub fn put(txn: &Txn, owner: u64, changes: &CatalogChanges) -> SqlResult<()> {
     left_by(changes).try_for_each(|garbage| put_note(txn, owner, garbage))
 }
 
-/// Writes a note for data that is about to be filled outside a transaction, so that it is deleted unless it gets
-/// published. After publishing it, the caller removes the note with [`forget`].
+/// Writes a garbage note for a table or index that is about to be filled outside a transaction, so that its data is
+/// deleted if it never enters the catalog. Once it has, the caller removes the note with [`forget`].
 pub async fn note(client: &Client, owner: u64, filled: Garbage) -> SqlResult<()> {
     let txn = client.begin().await?;
     put_note(&txn, owner, filled)?;
@@ -107,7 +108,7 @@ pub async fn note(client: &Client, owner: u64, filled: Garbage) -> SqlResult<()>
     Ok(())
 }
 
-/// Removes the notes of data that has been published.
+/// Removes the garbage notes of tables and indexes that have entered the catalog, so that their data is kept.
 pub async fn forget(client: &Client, published: &[Garbage]) -> SqlResult<()> {
     let txn = client.begin().await?;
     published.iter().try_for_each(|published| txn.delete(published.note()))?;
@@ -115,7 +116,7 @@ pub async fn forget(client: &Client, published: &[Garbage]) -> SqlResult<()> {
     Ok(())
 }
 
-/// All notes that `txn` sees.
+/// Returns all garbage notes (reminders to delete data) that `txn` sees.
 pub async fn notes(txn: &Txn) -> SqlResult<Vec<GarbageRecord>> {
     let mut found = Vec::new();
     for table in [GARBAGE, DROPPED_INDEXES] {
@@ -140,10 +141,11 @@ fn decode(table: u32, ids: &[u8], value: &[u8]) -> SqlResult<GarbageRecord> {
     Ok(GarbageRecord { garbage, owner: u64::from_be_bytes(number(value, WHAT)?) })
 }
 
-/// Deletes data that no gateway uses any more, and its notes. Retries until it succeeds.
+/// Deletes table and index data that no gateway uses any more, and its garbage notes. Retries until it succeeds.
 ///
-/// This also deletes the commit records in those ranges. So it first waits until `kv::COMMIT_MEMORY` has passed since
-/// the last commit there, and resolves the locks elsewhere whose primary key is in the ranges.
+/// This also deletes the transaction commit records in those key ranges. So it first waits until `kv::COMMIT_MEMORY`
+/// has passed since the last commit there, and resolves the prewrite locks elsewhere whose primary key is in the
+/// ranges.
 pub async fn delete(client: &Client, batch: &[Garbage]) {
     let job = delete_keys(client, batch).await;
     while let Err(error) = job.batch(async { delete_notes(&client.begin().await?, batch).await }).await {
@@ -152,7 +154,8 @@ pub async fn delete(client: &Client, batch: &[Garbage]) {
     job.succeed();
 }
 
-/// Deletes the key ranges of `batch`. Returns the job, which the caller ends after deleting the notes.
+/// Deletes the key ranges of `batch`. Returns the background job, which the caller ends after deleting the garbage
+/// notes.
 async fn delete_keys(client: &Client, batch: &[Garbage]) -> Job {
     let ranges: Vec<KeyRange> = batch.iter().map(|garbage| garbage.keys()).collect();
     let job = client.jobs().start(JobKind::DroppedData, Bytes::new(), ranges.len() as u64);
@@ -164,7 +167,7 @@ async fn delete_keys(client: &Client, batch: &[Garbage]) -> Job {
     job
 }
 
-/// Deletes the notes and the statistics of a batch, and commits `txn`.
+/// Deletes the garbage notes and the table statistics that belong to `batch`, and commits `txn`.
 async fn delete_notes(txn: &Txn, batch: &[Garbage]) -> SqlResult<()> {
     for garbage in batch {
         txn.delete(garbage.note())?;
@@ -178,14 +181,15 @@ async fn delete_notes(txn: &Txn, batch: &[Garbage]) -> SqlResult<()> {
     Ok(())
 }
 
-/// Deletes the garbage and the notes of the dead gateways `gone`. For published data, only the note is removed.
+/// Finishes the pending deletions of the dead gateways `gone`. If the catalog uses the data after all, only its garbage
+/// note is removed.
 pub async fn take_over(client: &Client, gone: &BTreeSet<u64>) -> SqlResult<()> {
     let seen = client.begin().await?;
     let catalog = load(&seen).await?;
     for note in notes(&seen).await?.into_iter().filter(|note| gone.contains(&note.owner)) {
         let txn = client.begin().await?;
         let key = note.garbage.note();
-        // Lock the note, and skip it if another gateway is already working on it.
+        // Lock the garbage note, and skip it if another gateway is already deleting its data.
         let lock = RowLock {
             mode: RowLockMode::Update,
             on_locked: OnLocked::Skip,

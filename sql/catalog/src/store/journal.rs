@@ -22,9 +22,9 @@ use crate::{
     store::{self, DESCRIPTORS, JOURNAL, OBJECTS, PROTECTIONS, ROLES, SEQUENCES, corrupt, id_key, number},
 };
 
-/// The number of entries in the ring buffer.
+/// The number of recent catalog versions that the journal, a ring buffer, retains.
 const SLOTS: u64 = 128;
-/// The maximum size of an entry. A larger change is not journaled.
+/// The maximum size of a journal entry. For a larger catalog change, gateways reload the whole catalog.
 const MAX_ENTRY_BYTES: usize = 256 << 10;
 
 /// The key of a record, and its new bytes. `None`: the record is deleted.
@@ -64,12 +64,12 @@ impl RecordWrite {
     }
 }
 
-/// The key of a version's entry.
+/// Returns the key of the journal entry for a catalog version.
 pub(crate) fn slot(version: u64) -> Bytes {
     id_key(JOURNAL, (version % SLOTS) as u32)
 }
 
-/// A version of the catalog that is to be published.
+/// A new catalog version, to be announced to all gateways.
 #[derive(Clone, Debug)]
 pub struct Version {
     /// The value of the version counter.
@@ -84,7 +84,7 @@ impl From<u64> for Version {
     }
 }
 
-/// Writes the records of a version, and its entry.
+/// Writes the changed records of a new catalog version in `txn`, along with the journal entry that lists them.
 pub(crate) fn write(txn: &Txn, version: u64, written: Vec<RecordWrite>) -> SqlResult<Version> {
     for RecordWrite { key, value } in written.iter().cloned() {
         match value {
@@ -141,7 +141,7 @@ impl Update {
 
     async fn whole(txn: &Txn, version: u64) -> SqlResult<Self> {
         let mut records = Vec::new();
-        // Objects come before the tables whose expressions call them.
+        // Load objects before tables, because a table's expressions may call functions.
         for table in [OBJECTS, DESCRIPTORS, SEQUENCES, ROLES, PROTECTIONS] {
             let mut scan = txn.scan(ScanOptions { range: index_range(SQL_KEYSPACE, table, 0), ..Default::default() });
             while let Some(page) = scan.next_page().await? {

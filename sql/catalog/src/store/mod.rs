@@ -76,7 +76,7 @@ pub const NEXT_ID: u32 = 1;
 pub const RESTORED: u32 = 2;
 /// The counter that holds the highest allocated role oid.
 const LAST_ROLE_OID: u32 = 3;
-/// The value of [`NEXT_ID`] during a restore.
+/// The sentinel value of the [`NEXT_ID`] counter while a backup is being restored.
 pub const RESTORING: u64 = u64::MAX;
 
 /// The id of the only row in [`ROLES`].
@@ -315,8 +315,8 @@ async fn newest(txn: &Txn, known: &Sequence) -> SqlResult<Sequence> {
     }
 }
 
-/// Returns the stored value of a sequence, which includes reserved values (tickets) that have not been handed out. See
-/// [`current_value`].
+/// Returns the stored state of a sequence, which counts values that are reserved but not yet handed out.
+/// [`current_value`] excludes those.
 pub async fn sequence_value(txn: &Txn, sequence: &Sequence) -> SqlResult<Value> {
     let Some(bytes) = txn.get(&id_key(SEQUENCE_VALUES, sequence.value_id)).await? else {
         return Ok(sequence.beginning());
@@ -324,7 +324,7 @@ pub async fn sequence_value(txn: &Txn, sequence: &Sequence) -> SqlResult<Value> 
     decode_value(&bytes)
 }
 
-/// Returns the state of a sequence as of the last value handed out, not counting reserved tickets.
+/// Returns the state of a sequence as of the last value handed out, not counting values that are only reserved.
 pub async fn current_value(client: &Client, sequence: &Sequence) -> SqlResult<Value> {
     let tickets = take_tickets(client, sequence, 0).await?;
     if tickets.left == 0 {
@@ -334,7 +334,8 @@ pub async fn current_value(client: &Client, sequence: &Sequence) -> SqlResult<Va
     }
 }
 
-/// Returns a sequence's unused tickets to it, so that altering the sequence leaves no gap. Returns the resulting state.
+/// Takes back a sequence's reserved but unused values (tickets) from the region leader, so that altering the sequence
+/// leaves no gap. Returns the resulting state.
 pub async fn withdraw_tickets(client: &Client, sequence: &Sequence) -> SqlResult<Value> {
     let tickets = take_tickets(client, sequence, u64::MAX).await?;
     if tickets.left > 0 {
@@ -346,7 +347,8 @@ pub async fn withdraw_tickets(client: &Client, sequence: &Sequence) -> SqlResult
 /// Takes up to `count` tickets: reserved sequence values that the region leader hands out from memory. Tickets are
 /// valid only for the sequence definition that reserved them.
 async fn take_tickets(client: &Client, sequence: &Sequence, count: u64) -> SqlResult<kv::Tickets> {
-    // The tag includes the increment, because a version number can repeat after a rollback.
+    // The tag identifies the sequence's definition. It includes the increment, because a version number can repeat
+    // after a rollback.
     let tag = sequence.version.rotate_left(32) ^ sequence.options.increment.cast_unsigned();
     Ok(client.take_tickets(id_key(SEQUENCE_VALUES, sequence.value_id), tag, count).await?)
 }
@@ -373,8 +375,8 @@ pub async fn reserve(client: &Client, sequence: &Sequence, wanted: u64) -> SqlRe
     reserve_with_spare(client, sequence, wanted, 0).await
 }
 
-/// Like `reserve`. If it has to commit, it reserves `spare` extra values and leaves them with the region leader as
-/// tickets for later callers on any node.
+/// Like `reserve`. If it has to update the stored sequence, it reserves `spare` extra values, which the region leader
+/// then hands out from memory to callers on any node.
 pub async fn reserve_with_spare(client: &Client, known: &Sequence, wanted: u64, spare: u64) -> SqlResult<Block> {
     let wanted = wanted.max(1);
     for _ in 0..COUNTER_ATTEMPTS {
@@ -432,12 +434,12 @@ pub fn rows_of(storage_id: u32) -> KeyRange {
     proto::keyspace::table_range(SQL_KEYSPACE, storage_id)
 }
 
-/// The index of [`STATISTICS`] that has the summaries.
+/// The index id, within the table [`STATISTICS`], under which tables' summary statistics are stored.
 pub const SUMMARIES: u32 = 0;
-/// The index of [`STATISTICS`] that has the samples.
+/// The index id, within the table [`STATISTICS`], under which tables' row samples are stored.
 pub const SAMPLES: u32 = 1;
 
-/// The key of a table's summary or sample.
+/// Returns the key of a table's summary statistics or row sample, depending on `index`.
 pub fn statistics_key(index: u32, storage_id: u32) -> Bytes {
     [&proto::keyspace::index_prefix(proto::keyspace::SQL_KEYSPACE, STATISTICS, index)[..], &storage_id.to_be_bytes()]
         .concat()

@@ -38,7 +38,7 @@ const COLUMN_IS_UPDATABLE: u32 = 3843;
 /// The bits for UPDATE, INSERT and DELETE in the result of `pg_relation_is_updatable`.
 const ALL_CHANGES: i32 = 1 << 2 | 1 << 3 | 1 << 4;
 
-/// The snapshot that a statement was planned against.
+/// The catalog snapshot that system information functions read: the one their statement was planned against.
 #[derive(Clone, Debug)]
 pub struct FunctionCatalog(Arc<CatalogSnapshot>);
 
@@ -182,7 +182,7 @@ fn is_true(datum: Option<&Datum>) -> bool {
 /// A type's name with its modifier.
 fn format_type(oid: &Datum, type_mod: &Datum) -> Datum {
     let Some(oid) = number(oid) else { return Datum::Null };
-    // With the modifier -1 the names `character` and `bit` would mean a length of 1.
+    // Handle the modifier -1 specially: the bare names `character` and `bit` would imply a length of 1.
     Datum::text(match (PgType::from_oid(oid), type_mod.as_i64().and_then(|value| i32::try_from(value).ok())) {
         _ if oid == 0 => "-".to_owned(),
         (None, _) if let Some(own) = pg::relations::all().iter().find(|own| pg_type::row_type(own) == oid) => {

@@ -56,7 +56,7 @@ pub use crate::{
 
 type Rows = fn(&CatalogSnapshot) -> SqlResult<SystemTable>;
 
-/// The tables whose rows FlareDB makes. The crate `pg` has the rows of the [others](builtin).
+/// The system tables whose rows this crate builds. The crate `pg` supplies the rows of the [others](builtin).
 const TABLES: &[(&str, Rows)] = &[
     ("pg_attrdef", pg_attrdef::rows),
     ("pg_attribute", pg_attribute::rows),

@@ -72,7 +72,7 @@ fn push_attribute(rows: &mut SystemTable, relation: u32, number: u32, column: &C
         ("attstattarget", int4(-1)),
         ("attlen", int2(row.len)),
         ("attnum", int2(number as i16)),
-        // The declared number of dimensions is not kept.
+        // FlareDB does not store an array column's declared number of dimensions, so report 1.
         ("attndims", int4((row.category == 'A').into())),
         ("attcacheoff", int4(-1)),
         ("atttypmod", int4(column.column_type.type_mod)),

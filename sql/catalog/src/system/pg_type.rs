@@ -7,7 +7,8 @@ use pg::{ObjectKind, Value, relations::SystemRelation};
 use super::{builtin, table::SystemTable};
 use crate::{CatalogSnapshot, analyzer_catalog, error::SqlResult, name::PG_CATALOG, oids};
 
-/// A system relation without a row type in the crate `pg` gets this number plus its own oid as its row type's oid.
+/// The base for synthetic row type oids: a system relation that has no row type in the crate `pg` uses this number plus
+/// its own oid.
 const FIRST_ROW_TYPE: u32 = 900_000;
 /// The oid of the row type `pg_class`.
 const CLASS_ROW: u32 = 83;

@@ -16,7 +16,7 @@ pub(super) const OF_PUBLIC: &str = "{pg_database_owner=UC/pg_database_owner,=U/p
 /// The privileges on `pg_catalog` and `information_schema`.
 pub(super) const OF_SYSTEM_SCHEMAS: &str = "{postgres=UC/postgres,=U/postgres}";
 
-/// The system tables that list securables, each with the names of its owner column and its ACL column.
+/// The system tables that list objects with an owner, each with the names of its owner column and its ACL column.
 const OWNED: [(&str, &str, &str); 8] = [
     ("pg_class", "relowner", "relacl"),
     ("pg_database", "datdba", "datacl"),
@@ -60,8 +60,8 @@ pub fn fill(snapshot: &CatalogSnapshot, name: &str, table: &mut SystemTable) -> 
             _ => snapshot.securable(oid),
         };
         let Some(object) = object else {
-            // For the row type of a hidden view, the owner column holds the view's oid. Report the bootstrap superuser
-            // instead.
+            // For the row type of an internal view (behind a materialized view or policy), the owner column holds the
+            // view's oid. Report the bootstrap superuser instead.
             if row[owner].as_oid().and_then(pg::oids::object_of).is_some() {
                 row[owner] = Value::Oid(pg::oids::OWNER);
             }

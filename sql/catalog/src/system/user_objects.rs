@@ -190,7 +190,7 @@ pub fn subject_in(table: &TableDescriptor, commented: &CommentTarget) -> SqlResu
     }
 }
 
-/// Returns the comment stored in an object of kind `Note`, or `None` for any other object.
+/// Returns the COMMENT ON text and target stored in an object of kind `Note`, or `None` for any other object.
 pub fn read_note(catalog: &CatalogSnapshot, note: &Object) -> Option<Description> {
     match &note.others[..] {
         _ if note.kind != ObjectKind::Note => None,

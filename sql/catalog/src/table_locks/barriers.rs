@@ -14,22 +14,22 @@ use super::{
     record::{Holder, SessionId},
 };
 
-/// The barriers of one gateway, which mirror the stored lock records. A stale barrier only causes waiting, but a
-/// missing one would violate a lock.
+/// A gateway's local copy of the stored strong table locks. Each entry, a barrier, blocks conflicting uses of a table.
+/// A stale barrier only causes waiting, but a missing one would violate a lock.
 #[derive(Debug, Default)]
 pub struct Barriers {
-    /// The number of tables with a barrier. It is usually 0, which lets statements skip the mutex.
+    /// The number of tables with a strong lock (barrier). It is usually 0, which lets statements skip the mutex.
     count: AtomicUsize,
     tables: Mutex<BTreeMap<u32, Vec<Holder>>>,
-    /// For each table with a barrier: when a waiter last polled the lock record, and the number of polls.
+    /// For each locked table: when a waiting session last polled the stored lock record, and the number of polls.
     looks: Mutex<BTreeMap<u32, (kv::Instant, u32)>>,
     lowered: Notify,
     used_less: Notify,
 }
 
 impl Barriers {
-    /// Records the lock modes that a session holds on `table`; an empty set removes its barrier. An update with an
-    /// older `turn` than the known one is ignored.
+    /// Records the lock modes that a session holds on `table`; an empty set releases its lock. An update with a lower
+    /// sequence number (`turn`) than the known one is ignored.
     pub fn set(&self, table: u32, holder: Holder) {
         let mut tables = self.tables.lock();
         let holders = tables.entry(table).or_default();
@@ -52,27 +52,28 @@ impl Barriers {
         self.lowered.notify_waiters();
     }
 
-    /// Removes the barriers of `gone`: holders that [`Barriers::on`] returned but that the stored record no longer has.
+    /// Forgets the locks of `gone`: holders that [`Barriers::on`] returned but that the stored lock record no longer
+    /// has.
     pub fn lower(&self, table: u32, gone: &[Holder]) {
         for holder in gone {
             self.set(table, Holder { modes: Modes::default(), ..*holder });
         }
     }
 
-    /// Adds the barriers from the stored lock records, after updates may have been missed. Barriers that are not in
-    /// `records` are kept, because they may be newer than the read.
+    /// Adds the table locks from the stored `records`, after updates may have been missed. Known locks that are not in
+    /// `records` are kept, because they may have been taken after the records were read.
     pub fn merge(&self, records: BTreeMap<u32, Vec<Holder>>) {
         for (table, holders) in records {
             holders.into_iter().for_each(|holder| self.set(table, holder));
         }
     }
 
-    /// Returns the sessions that hold a barrier on `table`.
+    /// Returns the sessions that are known to hold a strong lock on `table`.
     pub fn on(&self, table: u32) -> Vec<Holder> {
         self.tables.lock().get(&table).cloned().unwrap_or_default()
     }
 
-    /// Returns true if no table has a barrier.
+    /// Returns true if this gateway knows of no strong lock on any table.
     pub fn are_none(&self) -> bool {
         self.count.load(Ordering::SeqCst) == 0
     }
@@ -88,7 +89,7 @@ impl Barriers {
         others.into_iter().any(|holder| holder.modes.exclude(mode) && !holder.modes.exclude_any(held))
     }
 
-    /// Returns a future that completes when a barrier changes after this call.
+    /// Returns a future that completes when a known table lock changes after this call.
     pub fn lowered(&self) -> impl Future<Output = ()> {
         self.lowered.notified()
     }
@@ -145,7 +146,8 @@ mod tests {
         assert!(stop(Mode::RowExclusive, &[]) && stop(Mode::RowExclusive, &[Mode::AccessShare]));
         assert!(!stop(Mode::AccessShare, &[]));
         barriers.set(100, holder(1, 6, &[Mode::AccessExclusive]));
-        // The lock is waiting for this reader, so the reader may go on to write.
+        // The strong lock is itself waiting for this reader, so the reader may go on to write; blocking it would
+        // deadlock.
         assert!(!stop(Mode::RowExclusive, &[Mode::AccessShare]));
         assert!(!barriers.stop(100, Mode::AccessShare, Modes::default(), SessionId { gateway: 1, pid: 1 }));
     }

@@ -18,7 +18,7 @@ use super::mode::Modes;
 pub const TABLE: u32 = 10;
 /// The index id of the holder records.
 const HOLDERS: u32 = 0;
-/// The index id of the queue keys, which are row-locked but never written.
+/// The index id of the keys whose row locks serve as wait queues for table locks. These keys are never written.
 const QUEUES: u32 = 1;
 
 const VERSION: u8 = 1;
@@ -81,7 +81,7 @@ pub fn table_of_queue(key: &[u8]) -> Option<u32> {
     table_in(QUEUES, key)
 }
 
-/// Encodes a holder record.
+/// Encodes the stored record that lists the holders of a table's lock.
 pub fn encode(holders: &[Holder]) -> Bytes {
     let mut out = BytesMut::with_capacity(1 + holders.len() * HOLDER_LEN);
     out.put_u8(VERSION);
@@ -94,7 +94,7 @@ pub fn encode(holders: &[Holder]) -> Bytes {
     out.freeze()
 }
 
-/// Decodes a holder record. Returns `None` if it is corrupt.
+/// Decodes the stored record that lists the holders of a table's lock. Returns `None` if it is corrupt.
 pub fn decode(mut record: Bytes) -> Option<Vec<Holder>> {
     if record.is_empty() || record.get_u8() != VERSION || !record.len().is_multiple_of(HOLDER_LEN) {
         return None;

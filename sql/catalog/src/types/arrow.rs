@@ -73,21 +73,22 @@ pub fn data_type(column_type: ColumnType) -> DataType {
     }
 }
 
-/// A field of that type which remembers the PostgreSQL type in its metadata.
+/// Returns an Arrow field for `column_type`, with the exact PostgreSQL type in its metadata.
 pub fn field(name: &str, column_type: ColumnType, nullable: bool) -> Field {
     let metadata =
         HashMap::from([(TYPE_KEY.to_owned(), format!("{}:{}", column_type.pg_type.oid(), column_type.type_mod))]);
     Field::new(name, data_type(column_type), nullable).with_metadata(metadata)
 }
 
-/// Returns the Arrow field for a table column: like [`field`], but `Binary` for an opaque type.
+/// Returns the Arrow field for a table column: like [`field`], but `Binary` for a type without a native `Datum`.
 pub fn stored_field(name: &str, column_type: ColumnType) -> Field {
-    // Always nullable, because DataFusion's planner forgets that an empty subquery yields NULL. Sinks check NOT NULL.
+    // Always nullable, because DataFusion's planner forgets that an empty subquery yields NULL. NOT NULL is checked
+    // when rows are written.
     let field = field(name, column_type, true);
     if column_type.is_opaque() { field.with_data_type(DataType::Binary) } else { field }
 }
 
-/// The opaque type of a field, if it is one.
+/// Returns the field's PostgreSQL type if it is opaque, that is, held as bytes in PostgreSQL's binary format.
 pub fn opaque_type(field: &Field) -> Option<ColumnType> {
     let remembered = field.metadata().get(TYPE_KEY).and_then(|text| remembered(text))?;
     (field.data_type() == &DataType::Binary && remembered.is_opaque()).then_some(remembered)
@@ -226,7 +227,7 @@ pub enum ColumnBuilder {
     Uuid(FixedSizeBinaryBuilder),
     /// oid, regclass, regtype
     Oid(UInt32Builder),
-    /// Columns of an opaque type.
+    /// Any opaque type, whose values are held as bytes in PostgreSQL's binary format.
     Opaque(BinaryBuilder, ColumnType),
 }
 

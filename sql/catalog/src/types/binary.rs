@@ -145,7 +145,7 @@ fn send_numeric(value: &Decimal, out: &mut BytesMut) {
     let mut fraction = fraction;
     let mut digits: Vec<u16> = Vec::with_capacity(20);
     if fraction_digits > 0 {
-        // The lowest digit holds 4 − padding decimals.
+        // The last base-10,000 digit holds only 4 − `padding` decimal digits of the fraction.
         let lowest = 10u128.pow(4 - padding);
         digits.push(((fraction % lowest) * 10u128.pow(padding)) as u16);
         fraction /= lowest;
@@ -212,7 +212,7 @@ mod tests {
 
     #[test]
     fn numeric_bytes_are_postgresqls() {
-        // select encode(numeric_send(-12345.678), 'hex')
+        // The expected bytes are PostgreSQL's result for `select encode(numeric_send(-12345.678), 'hex')`.
         let mut out = BytesMut::new();
         send_numeric(&Decimal::parse("-12345.678").unwrap(), &mut out);
         assert_eq!(out[..], [0, 3, 0, 1, 0x40, 0, 0, 3, 0, 1, 0x09, 0x29, 0x1a, 0x7c]);

@@ -11,7 +11,7 @@ use pg::types::TypeSet;
 
 use crate::{object::Object, types::TypeRow};
 
-/// The types of one catalog of one database.
+/// The user-defined types of one database, as of one catalog version.
 pub(crate) struct Version {
     /// The descriptors of the types, and of the functions that domains call, by id.
     pub objects: BTreeMap<u32, Object>,
@@ -73,7 +73,7 @@ pub fn end_transaction() {
     });
 }
 
-/// Reads the version that the running session sees.
+/// Calls `read` with the set of user-defined types that the current session sees.
 pub(crate) fn read_visible<T>(read: impl FnOnce(&Version) -> T) -> Option<T> {
     let found = SESSION.try_with(|session| {
         let (own, committed) = (session.uncommitted.load(), session.database.committed.load());

@@ -86,7 +86,7 @@ pub enum Datum {
     Uuid([u8; 16]),
     /// oid, regclass, regtype
     Oid(u32),
-    /// A value of an [opaque](super::opaque) type, in PostgreSQL's binary form.
+    /// A value of an [opaque](super::opaque) type (one without its own variant), in PostgreSQL's binary format.
     Other(Bytes),
 }
 

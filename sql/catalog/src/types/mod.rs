@@ -293,8 +293,8 @@ impl PgType {
     pub fn all() -> impl Iterator<Item = &'static TypeRow> {
         TYPES.iter().chain(OTHERS.values())
     }
-    /// Returns true if the type has a native `Datum` representation, so that key plans and DataFusion can compute with
-    /// it.
+    /// Returns true if the type has a native `Datum` representation, so that DataFusion and the fast path for
+    /// statements by key can compute with it.
     pub fn is_known(self) -> bool {
         !matches!(self, PgType::Other(_) | PgType::Json | PgType::Char) && !self.is_array()
     }
@@ -411,7 +411,8 @@ impl ColumnType {
             type_mod: ((precision as i32) << 16 | (scale as i32 & 0x7ff)) + TYPE_MOD_HEADER,
         })
     }
-    /// Returns true if key plans and DataFusion can compute with this type and enforce its modifier.
+    /// Returns true if DataFusion and the fast path for statements by key can compute with this type and enforce its
+    /// modifier.
     pub fn is_known(&self) -> bool {
         let has_modifier = self.type_mod != NO_TYPE_MOD;
         match self.pg_type {
@@ -420,7 +421,7 @@ impl ColumnType {
             other => other.is_known(),
         }
     }
-    /// Returns true if a column of this type holds [`opaque`] values.
+    /// Returns true if a column of this type holds [`opaque`] values: bytes in PostgreSQL's binary format.
     pub fn is_opaque(&self) -> bool {
         match self.pg_type {
             PgType::Other(_) | PgType::Json | PgType::Char => true,
@@ -429,7 +430,8 @@ impl ColumnType {
             other => other.is_array(),
         }
     }
-    /// Returns the type that selects the key encoding. An opaque numeric is encoded differently from a fixed-scale one.
+    /// Returns the type that selects the key encoding. A numeric without a supported precision is encoded differently
+    /// from a fixed-scale one.
     pub fn key_type(&self) -> PgType {
         if self.pg_type == PgType::Numeric && self.is_opaque() { PgType::Other(pg::oid::NUMERIC) } else { self.pg_type }
     }
@@ -461,8 +463,8 @@ impl ColumnType {
             name.to_owned()
         }
     }
-    /// Coerces `datum` to the type's modifier, as an assignment does. 22001 for text that is too long (excess blanks
-    /// are truncated), 22003 for a numeric that does not fit.
+    /// Coerces `datum` to the type's modifier, as an assignment cast does. 22001 for text that is too long (excess
+    /// blanks are truncated), 22003 for a numeric that does not fit.
     pub fn fit(&self, datum: Datum) -> SqlResult<Datum> {
         if self.type_mod != NO_TYPE_MOD && self.is_opaque() && !datum.is_null() {
             return opaque::fit(datum, *self);

@@ -196,7 +196,7 @@ impl Ord for Decimal {
         if self.either_nan(other) {
             return self.is_nan().cmp(&other.is_nan());
         }
-        // Whole parts first, then fractions brought to one scale: neither overflows.
+        // Compare the integer parts first, then the fractions at a common scale, so that nothing overflows.
         let split = |d: &Decimal| {
             let power = 10i128.pow(u32::from(d.scale));
             (d.mantissa / power, d.mantissa % power)

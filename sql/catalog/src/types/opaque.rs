@@ -11,7 +11,7 @@ use pg::Value;
 use super::{ColumnType, Datum, FormatSettings, PgType, Text, values};
 use crate::error::{SqlError, SqlResult};
 
-/// Converts a session's format settings to the `Facts` that the crate `pg` needs.
+/// Converts a session's format settings to the `SessionSnapshot` that the crate `pg` needs.
 pub fn facts(settings: &FormatSettings) -> pg::SessionSnapshot {
     let now = values::to_epoch(settings.now_us);
     let mut facts = pg::SessionSnapshot {
@@ -50,7 +50,7 @@ pub fn input(text: &Text, column_type: ColumnType, settings: &FormatSettings) ->
     Ok(value)
 }
 
-/// Parses text into an opaque datum.
+/// Parses text into an opaque datum, which holds the value in PostgreSQL's binary format.
 pub fn parse(text: &Text, column_type: ColumnType, settings: &FormatSettings) -> SqlResult<Datum> {
     let value = input(text, column_type, settings)?;
     Ok(Datum::Other(pg::io::send(column_type.pg_type.oid(), &value)?.into()))

@@ -11,8 +11,8 @@ use crate::error::{SqlError, SqlResult, SqlState};
 /// Longest identifier, in bytes.
 pub const MAX_NAME_BYTES: usize = 63;
 
-/// Parses `text` as a value of `column_type` and applies the modifier, as an assignment does. Errors: 22021 for invalid
-/// UTF-8 or NUL, 22P02 for invalid syntax, 22003 if out of range, 22001 if too long.
+/// Parses `text` as a value of `column_type` and applies the modifier, as an assignment cast does. Errors: 22021 for
+/// invalid UTF-8 or NUL, 22P02 for invalid syntax, 22003 if out of range, 22001 if too long.
 pub fn parse(text: &Bytes, column_type: ColumnType, settings: &FormatSettings) -> SqlResult<Datum> {
     let checked = checked_text(text)?;
     if !column_type.pg_type.is_known() {

@@ -129,13 +129,13 @@ fn numeric(value: &Numeric) -> SqlResult<Datum> {
     binary::receive(&Bytes::from(bytes), PgType::Numeric.plain())
 }
 
-/// Returns the `Facts` for executing a statement whose transaction started at `now_us`.
+/// Returns the `SessionSnapshot` for executing a statement whose transaction started at `now_us`.
 pub fn facts(settings: &FormatSettings, now_us: i64) -> pg::SessionSnapshot {
     let now = to_epoch(now_us);
     pg::SessionSnapshot { transaction_start: now, ..opaque::facts(settings) }
 }
 
-/// Returns the settings for parsing literals in a session with these `facts`.
+/// Returns the settings for parsing literals in the session that `facts` describes.
 pub fn input_settings(facts: &pg::SessionSnapshot) -> FormatSettings {
     FormatSettings {
         time_zone: facts.zone.clone(),

@@ -116,8 +116,8 @@ pub(super) fn equality_pair(left: &ArrowEncoding, right: &ArrowEncoding) -> Opti
     }
 }
 
-/// Converts two fixed-scale numerics to one type. Where possible a constant takes the other operand's type, because key
-/// conditions are only recognised on a bare column.
+/// Converts two fixed-scale numerics to one type. Where possible a constant takes the other operand's type, because
+/// primary key bounds are only derived from a column without a cast.
 fn numbers((left, p, s): (&ArrowEncoding, u8, u8), (right, q, t): (&ArrowEncoding, u8, u8)) -> (Df, Df) {
     let scale = s.max(t);
     let form = fixed((p - s).max(q - t) + scale, scale);

@@ -42,7 +42,7 @@ pub(super) fn data_type(form: ColumnType) -> DataType {
     field("", form).data_type().clone()
 }
 
-/// An enum, or a domain over one.
+/// Returns whether `form` is an enum, or a domain over one.
 pub(super) fn is_enum(form: ColumnType) -> bool {
     form.pg_type.row().category == 'E'
 }

@@ -89,7 +89,7 @@ impl Binder<'_> {
             ExprKind::Var(var) => Some(self.column(*var)?),
             ExprKind::SubColumn(at) => Some(self.sub.get(*at).cloned().ok_or_else(|| refused("this column"))?),
             ExprKind::CaseTest => Some(self.cases.last().cloned().ok_or_else(|| refused("this value"))?),
-            // An integer and an oid have the same bits, in columns of different types.
+            // An `integer` and an `oid` have different Arrow types, so a relabeling between them is not handled here.
             ExprKind::Relabel(inner, _)
                 if (tree::base_type(inner.ty) == pg::oid::INT4) == (tree::base_type(expr.ty) == pg::oid::INT4) =>
             {
@@ -114,7 +114,8 @@ impl Binder<'_> {
             }
             ExprKind::SubLink(subquery) => Some(self.subquery(subquery)?),
             ExprKind::Case(case) => Some(self.case(case, expr.ty)?),
-            // DataFusion writes each part but the last twice, so nested ones would double with each level.
+            // DataFusion's rewrite of COALESCE duplicates each argument but the last, so nested calls would grow
+            // exponentially.
             ExprKind::Coalesce(parts) if !parts.iter().rev().skip(1).any(has_coalesce) => {
                 let (parts, form) = unified(self.scalars(parts)?, expr.ty)?;
                 Some(ArrowEncoding { expr: coalesce(parts.into_iter().map(|part| part.expr).collect()), form })
@@ -306,7 +307,7 @@ impl Binder<'_> {
     }
 }
 
-/// The function, the document and the key of `document -> 'key'` or `document ->> 'key'`.
+/// Returns the function name, the document and the key of `document -> 'key'` or `document ->> 'key'`.
 pub(super) fn jsonb_field(expr: &Expr) -> Option<(&'static str, &Expr, &str)> {
     let ExprKind::Func(call) = &expr.kind else { return None };
     let [document, Expr { kind: ExprKind::Const(Value::Text(key)), .. }] = &call.args[..] else { return None };

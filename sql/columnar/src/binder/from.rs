@@ -125,7 +125,8 @@ impl Binder<'_> {
     fn table(&mut self, stored: &ColumnarTable, named: &Table) -> SqlResult<Source> {
         let names = Vec::from_iter(stored.table.columns.iter().map(|column| self.name(stem(&column.name))));
         let provider = RegionTable::new(Arc::clone(&stored.table), &names, stored.statistics.clone());
-        // With the primary key declared, a scalar subquery that fixes the whole key can become a join.
+        // If DataFusion knows the primary key, it can turn a scalar subquery with equalities on the whole key into a
+        // join.
         let is_in_expression = self.levels.len() > 1 && !self.level().in_from;
         let plan = scan("t", Arc::new(if is_in_expression { provider.with_key() } else { provider }))?;
         let scanned = plan.schema().columns();

@@ -39,13 +39,13 @@ use crate::{
 /// The computation that a `PgFunction` performs.
 #[derive(Clone, Debug)]
 pub(super) enum Kernel {
-    /// `pg::eval` computes an expression.
+    /// Evaluates an expression row by row with the `pg::eval` interpreter.
     Interpret(Arc<Interpreter>),
-    /// An extension computes a number from the stored bytes of two values.
+    /// Computes an extension's distance function from the stored bytes of two values.
     Distance(pg::extensions::Distance),
     /// The field of jsonb documents with this key, as jsonb or as text.
     JsonbField(String),
-    /// All arguments in Arrow's row format, whose bytes compare as the rows do.
+    /// Packs all arguments into Arrow's row format, whose bytes sort like the rows.
     Pack(Arc<RowConverter>),
     /// Extracts the column at this position from rows made by `Pack`.
     Unpack(Arc<RowConverter>, usize),
@@ -59,9 +59,9 @@ pub(super) enum Kernel {
     Same,
     /// Converts a value to another representation of the same SQL type.
     Convert,
-    /// Bytes that compare as the value does.
+    /// Encodes a value as a byte key that sorts like the value.
     Key,
-    /// Bytes that are equal when Arrow finds the values equal, or both are NULL.
+    /// Encodes a value as bytes that are equal exactly if the values are equal or both NULL.
     NullSafe,
     /// Maps a float to an integer with PostgreSQL's float order: −0 equals 0, and NaN is the greatest.
     FloatKey,

@@ -47,7 +47,7 @@ const COUNT_DIGITS: u8 = 19;
 
 /// The DataFusion aggregate calls that compute one SQL aggregate, and how its value derives from them.
 enum AggregatePlan {
-    /// One call, whose column has the value.
+    /// A single DataFusion aggregate call, whose result is the value.
     Call(Df, ColumnType),
     /// One call that returns a bigint, to be cast to the given integer type.
     Integer(Df, ColumnType),
@@ -55,7 +55,7 @@ enum AggregatePlan {
     Float(Df, ColumnType),
     /// The two calls of a sum of numerics without a fixed scale.
     WideSum { sum: Df, scale: Df },
-    /// A sum and a count: their quotient is as exact as PostgreSQL's.
+    /// An average, computed as sum divided by count so that it is as exact as PostgreSQL's.
     Average { sum: Box<AggregatePlan>, count: Df },
 }
 

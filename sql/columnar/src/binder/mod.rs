@@ -87,7 +87,7 @@ struct Binder<'a> {
     levels: Vec<Level>,
     /// How often each base name was used. Column names must be unique in a plan, or DataFusion would confuse them.
     names: HashMap<String, usize>,
-    /// The operands of the CASEs around an expression.
+    /// The operands `x` of the `CASE x WHEN …` expressions that enclose the expression being bound.
     cases: Vec<ArrowEncoding>,
     /// The output columns of the subquery whose ANY or ALL test is being bound.
     sub: Vec<ArrowEncoding>,
@@ -120,8 +120,8 @@ struct BoundQuery {
 }
 
 impl Binder<'_> {
-    /// Makes the block's user-defined functions resolvable on this thread. Reading or writing a value resets that
-    /// state.
+    /// Makes the block's user-defined functions resolvable on this thread. Decoding or encoding a value resets that
+    /// thread-local state.
     fn activate_names(&self) {
         pg::Runtime::new(self.facts, &self.block.names, &pg::NoHost).activate();
     }
@@ -253,7 +253,7 @@ fn sort_key(item: &SortGroup, value: &ArrowEncoding) -> SqlResult<SortExpr> {
     Ok(SortExpr::new(value.key()?, !descends, item.nulls_first))
 }
 
-/// The number of a LIMIT or OFFSET; `None` for NULL and no clause.
+/// Returns the value of a constant LIMIT or OFFSET; `None` if it is NULL or absent.
 fn count(expr: Option<&Expr>) -> SqlResult<Option<usize>> {
     match expr.map(Expr::as_const) {
         None | Some(Some(Value::Null)) => Ok(None),

@@ -85,7 +85,7 @@ impl Binder<'_> {
             (_, true) => return Err(refused("INTERSECT ALL and EXCEPT ALL")),
             (kind, false) => {
                 let (first, last) = (self.name("side"), self.name("side"));
-                // false is less than true.
+                // As false < true, `min` and `max` of the side column show which inputs contain the row.
                 let calls = vec![min(side.clone()).alias(&first), max(side).alias(&last)];
                 let (rows, columns) = self.distinct_with(rows, columns, |_| true, calls)?;
                 let condition = match kind {

@@ -27,7 +27,7 @@ use crate::failure::{external, too_wide};
 /// The minimum scale of a numeric quotient. PostgreSQL gives at least 16 significant digits.
 pub const DIVISION_SCALE: i8 = 16;
 
-/// A checked operator on two operands of one type (numeric: of any precision and scale).
+/// An overflow-checked arithmetic operator on two operands of one type. Numerics may differ in precision and scale.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub struct Arithmetic {
     op: Operator,

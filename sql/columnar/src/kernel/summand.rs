@@ -15,10 +15,12 @@ use datafusion::{
 
 use crate::failure::external;
 
-/// PostgreSQL's `avg` also adds up squares. Below this magnitude they fit for 10^9 rows.
+/// The magnitude from which a value is refused. PostgreSQL's `avg` also sums squares, which below this limit do not
+/// overflow for 10^9 rows.
 const LIMIT: f64 = 1e144;
 
-/// Returns its argument. 0A000 for a finite value of magnitude 1e144 or more, and for −0, which DataFusion's sums turn into 0.
+/// A guard that returns its argument unchanged. It fails with 0A000 for a finite value of magnitude 1e144 or more, and
+/// for −0, which DataFusion's sums turn into 0.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub struct Summand(Signature);
 

@@ -1,5 +1,5 @@
 //! Turns the binder's plan into a physical plan: DataFusion's rules, then join ordering, short-circuit evaluation, and
-//! the pushdown of fragments to the stores.
+//! the pushdown of filters, top-N sorts and partial aggregates to the stores.
 
 mod join_order;
 mod short_circuit;
@@ -50,7 +50,7 @@ impl OptimizedPlan {
         fragment::push_down(planner.create_physical_plan(guarded.as_ref().unwrap_or(&self.plan), state).await?)
     }
 
-    /// Whether a scan reads many rows, by the statistics.
+    /// Returns whether any scan of the plan is estimated to read many rows.
     pub fn scans_much(&self) -> bool {
         self.plan.exists(|node| Ok(estimate::scans_much(node))).unwrap_or(false)
     }

@@ -1,4 +1,4 @@
-//! Short-circuit evaluation of AND and OR. PURE.
+//! Short-circuit evaluation of AND and OR.
 //!
 //! PostgreSQL stops at the first operand that decides a row, so `g <> 0 AND 10 / g > 2` never divides by zero.
 //! DataFusion computes both operands for a whole batch, unless few rows are undecided (`findings/datafusion_short_circuit.sh`).
@@ -50,7 +50,7 @@ fn needs_guard(expr: &Expr) -> bool {
 
 fn of_node(node: LogicalPlan) -> Result<LogicalPlan> {
     let node = match node {
-        // A scan's filters only choose its key ranges.
+        // Leave a scan's filters unchanged: they only select key ranges, and are not evaluated on rows.
         LogicalPlan::TableScan(_) => return Ok(node),
         LogicalPlan::Filter(filter) => {
             let above = |input, step| Filter::try_new(of_expr(step)?.data, Arc::new(input)).map(LogicalPlan::Filter);

@@ -44,8 +44,8 @@ use crate::{failure::external, state::TARGET_PARTITIONS};
 
 /// The number of keys fetched per request. Each request yields one batch.
 const POINTS_PER_BATCH: usize = 256;
-/// The minimum table size for pushing down a fragment. A smaller table fits in one page, which takes about as long to
-/// send as a fragment takes to plan.
+/// The minimum table size for pushing operators down to the stores. A smaller table fits in one scan response, which
+/// takes about as long to send as the pushdown takes to plan.
 const FRAGMENT_FROM_ROWS: u64 = 4000;
 
 /// Information that makes a scan faster but never changes the query's result.
@@ -106,7 +106,7 @@ impl RegionScan {
         }
     }
 
-    /// The table it reads.
+    /// Returns the scanned table.
     pub fn table(&self) -> &Table {
         &self.table
     }
@@ -123,13 +123,15 @@ impl RegionScan {
         self.fragment.as_ref().is_some_and(|fragment| fragment.aggregates())
     }
 
-    /// Returns whether pushing a fragment down to the stores is possible and worthwhile. Point lookups take none.
+    /// Returns whether pushing operators (a fragment) down to the stores is possible and worthwhile. It never is for
+    /// point lookups.
     pub(super) fn takes_fragment(&self) -> bool {
         let is_points = self.properties.partitioning.partition_count() == 1;
         let is_small = self.hints.statistics.as_ref().is_some_and(|known| known.summary.rows < FRAGMENT_FROM_ROWS);
         !is_points && !is_small && self.limit.is_none() && self.fragment.is_none()
     }
-    /// Returns a copy of the scan that runs `fragment`. `properties` describe the new output.
+    /// Returns a copy of the scan that has the stores run the pushed-down operators `fragment`. `properties` describe
+    /// the new output.
     pub(super) fn with_fragment(&self, fragment: Fragment, properties: &PlanProperties) -> Self {
         let properties = Arc::new(properties.clone().with_scheduling_type(SchedulingType::Cooperative));
         RegionScan { fragment: Some(Arc::new(fragment)), properties, ..self.clone() }
@@ -245,7 +247,8 @@ impl ExecutionPlan for RegionScan {
     }
 }
 
-/// A batch, and the rows that were read for it. A store that runs a fragment reads more rows than it sends.
+/// A batch, and the number of rows that were read for it. A store that runs pushed-down operators reads more rows than
+/// it sends.
 type ScannedBatch = (RecordBatch, usize);
 
 fn whole(batch: RecordBatch) -> ScannedBatch {
@@ -276,7 +279,8 @@ impl ScanPartition {
         })
     }
 
-    /// Returns the spans of the whole scan. Ranges are split at region boundaries and at the statistics' borders.
+    /// Returns the key spans of the whole scan. Ranges are split at region boundaries, and at the split keys in the
+    /// table's statistics.
     async fn spans(&self) -> Result<Arc<Spans>> {
         let spans = self
             .scan
@@ -285,7 +289,7 @@ impl ScanPartition {
                 let spans = match self.scan.bounds.spans()? {
                     Spans::Ranges(ranges) if self.partitions() > 1 => {
                         let ranges = cut_at_regions(self.txn.client(), ranges).await?;
-                        // With a limit, the first part usually has enough rows, so further splitting is useless.
+                        // With a LIMIT, the first range usually has enough rows, so further splitting is useless.
                         let known = self.scan.hints.statistics.as_ref().filter(|_| self.scan.limit.is_none());
                         let borders = known.map_or(&[][..], |known| &known.borders);
                         Spans::Ranges(ranges.into_iter().flat_map(|range| range.cut_at(borders)).collect())
@@ -320,7 +324,8 @@ impl ScanPartition {
         stream::iter(ranges).flat_map(move |range| Arc::clone(&share).range(range))
     }
 
-    /// Scans one range, page by page. `kv` prefetches one page while the current one is processed.
+    /// Scans one key range, one page of results at a time. `kv` prefetches the next page while the current one is
+    /// processed.
     fn range(self: Arc<Self>, range: KeyRange) -> impl Stream<Item = Result<ScannedBatch>> + Send {
         let txn = &self.txn;
         let plain = txn.has_writes_in(&range);

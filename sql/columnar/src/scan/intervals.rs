@@ -1,5 +1,5 @@
 //! Min/max intervals (zone maps), by which a store skips column blocks. This module computes both the intervals of a
-//! block's columns and those that a scan's conditions require. PURE.
+//! block's columns and those that a scan's conditions require.
 //!
 //! Integers, dates, timestamps and decimals have intervals, each over the integer that Arrow stores. A decimal beyond
 //! 64 bits is clamped in both kinds of interval, so intervals that overlap still overlap after clamping.
@@ -46,7 +46,7 @@ fn interval(column: u32, least: i128, greatest: i128) -> Interval {
     Interval { column, least: narrow(least), greatest: narrow(greatest) }
 }
 
-/// The interval of the values of the column with this id.
+/// Returns the min/max interval of `values`, which belong to the column with this id.
 pub fn of_column(id: u32, values: &ArrayRef) -> Option<Interval> {
     extremes(values).map(|(least, greatest)| interval(id, least, greatest))
 }
@@ -57,7 +57,7 @@ fn stored_type(column: &ColumnDescriptor) -> Option<DataType> {
     (is_numbered && !column.column_type.is_opaque()).then_some(stored)
 }
 
-/// Whether a condition bounds a column that has intervals.
+/// Returns whether `filter` bounds a column whose type has min/max intervals, so that it can skip column blocks.
 pub fn takes(filter: &Expr, table: &TableDescriptor) -> bool {
     table.columns.iter().any(|column| stored_type(column).is_some() && bounds::bounds_column(filter, &column.name))
 }
@@ -75,12 +75,12 @@ struct Condition {
     above: Option<i128>,
 }
 
-/// The conditions of a scan that give intervals.
+/// The conditions of a scan that stores can check against the min/max intervals of column blocks, to skip blocks.
 #[derive(Clone, Debug)]
 pub struct Conditions(Arc<[Condition]>);
 
 impl Conditions {
-    /// Compiles those of `filters` that give intervals. The filters are a conjunction.
+    /// Compiles those of `filters` that bound a column by a min/max interval. The filters are a conjunction.
     pub fn new(filters: &[Expr], table: &TableDescriptor, state: &dyn Session) -> Result<Self> {
         let (mut conditions, no_columns) = (Vec::new(), DFSchema::empty());
         for (column, stored) in table.columns.iter().filter_map(|column| Some((column, stored_type(column)?))) {

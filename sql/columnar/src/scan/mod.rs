@@ -37,7 +37,7 @@ use datafusion::{
 
 use table::{read::rows::schema_of, statistics::TableStatistics};
 
-/// A table of the cluster.
+/// A FlareDB table, as a DataFusion table provider.
 #[derive(Debug)]
 pub struct RegionTable {
     table: Table,
@@ -59,8 +59,8 @@ impl RegionTable {
         let schema = Arc::new(schema_of(&named, &Vec::from_iter(0..table.columns.len())));
         RegionTable { table, named, schema, constraints: Constraints::default(), statistics }
     }
-    /// Declares the primary key to DataFusion. Use with care: above a join it draws wrong conclusions from the key
-    /// (`findings/datafusion_group_order.sh`).
+    /// Declares the primary key to DataFusion. Use with care: above a join, DataFusion draws wrong conclusions from the
+    /// key (`findings/datafusion_group_order.sh`).
     pub fn with_key(self) -> Self {
         RegionTable {
             constraints: Constraints::new_unverified(vec![Constraint::PrimaryKey(self.table.key.clone())]),
@@ -71,7 +71,7 @@ impl RegionTable {
     pub fn statistics(&self) -> Option<&TableStatistics> {
         self.statistics.as_deref()
     }
-    /// Its descriptor, with the plan's names for the columns.
+    /// Returns the table's descriptor, with the column names that the plan uses.
     pub fn descriptor(&self) -> &Table {
         &self.named
     }

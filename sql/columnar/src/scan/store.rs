@@ -72,12 +72,13 @@ impl RowScan {
         Some(compiled)
     }
 
-    /// Runs a fragment on a page; `None` if the fragment is absent, invalid, fails, or does not reduce the row count.
+    /// Runs pushed-down operators on a batch of scanned rows; `None` if `fragment` is empty or invalid, fails, or does
+    /// not reduce the row count.
     fn reduced(&self, page: &RecordBatch, fragment: &Bytes) -> Option<RecordBatch> {
         if fragment.is_empty() {
             return None;
         }
-        // DataFusion's kernels trust the planner's types, and these bytes come from the network.
+        // Catch panics: DataFusion's kernels assume well-typed expressions, but the fragment comes from the network.
         let result = catch_unwind(AssertUnwindSafe(|| self.compiled(fragment, page)?.run(page).ok()));
         result.ok()?.filter(|result| result.num_rows() < page.num_rows())
     }

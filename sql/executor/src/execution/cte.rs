@@ -35,7 +35,7 @@ impl Execution<'_> {
         });
     }
 
-    /// Assigns the row at a reader's position to `columns`.
+    /// Loads the WITH query's row at a reader's `position` into the registers `columns`. Returns `false` at the end.
     pub fn read_cte(&mut self, cte: usize, position: &mut RecordCursor, columns: &[ColumnId]) -> SqlResult<bool> {
         let plan = &self.plan.ctes[cte];
         // While this reader was suspended, another may have run the query for other outer values.

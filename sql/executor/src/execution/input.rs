@@ -69,8 +69,8 @@ pub(crate) trait Operator: Default + Send + 'static {
     /// Writes the next row into the output registers. Returns `false` at the end, and is not called again after that.
     fn next(&mut self, node: NodeRef<Self::Node>, execution: &mut Execution) -> SqlResult<bool>;
 
-    /// Announces a future run with the current outer registers, so that one request can read for many runs. The runs
-    /// follow in the order announced, but any may be skipped. An announcement must cause no error and no side effect.
+    /// Announces a future rescan with the current outer registers, so that one storage request can read for many
+    /// rescans. They follow in the order announced, but any may be skipped. Must cause no error and no side effect.
     fn prefetch(&mut self, _node: NodeRef<Self::Node>, _execution: &mut Execution, _demand: Demand) {}
 }
 

@@ -27,10 +27,10 @@ pub(crate) use write::{LockingRead, WriteSession};
 
 use crate::backend::Backend;
 
-/// Steps between two checks for a cancel. A step takes from tens of nanoseconds to some microseconds.
+/// The number of steps between two checks for cancellation. A step takes from tens of nanoseconds to some microseconds.
 const INTERRUPT_INTERVAL: u32 = 256;
 
-/// The part of an execution that outlives a call.
+/// The state of an execution that persists between calls into the executor.
 pub struct ExecutionState {
     /// The current value of each column, indexed by [`ColumnId`].
     pub(crate) registers: Vec<Value>,
@@ -122,7 +122,7 @@ impl Execution<'_> {
         columns.iter().for_each(|column| self.set(*column, Value::Null));
     }
 
-    /// Copies the row of a branch to the registers of its parent.
+    /// Copies the current row of an Append or set operation input to the parent node's registers `columns`.
     pub fn copy_from(&mut self, branch: &Branch, columns: impl IntoIterator<Item = ColumnId>) {
         for (from, to) in branch.columns.iter().zip(columns).filter(|(from, to)| *from != to) {
             self.set(to, self.get(*from).clone());
@@ -195,7 +195,7 @@ impl Execution<'_> {
         self.backend.wait(future)?.map_err(Into::into)
     }
 
-    /// Counts one step of a loop that reads no input, and now and then checks for a cancel.
+    /// Counts one step of work, and periodically checks for cancellation. Loops that read no input must call it.
     #[inline]
     pub fn tick(&mut self) -> SqlResult<()> {
         self.state.steps = self.state.steps.wrapping_add(1);

@@ -21,12 +21,14 @@ use crate::{backend::Backend, trigger::TriggerQueue};
 pub struct WriteState {
     /// The number of rows that the top-level statement has written, excluding its WITH queries.
     pub row_count: u64,
-    /// Set by the caller if the commit follows immediately and a 40001 reruns the statement without this flag. A
-    /// statement that is safe to repeat then takes no row locks, and lets the commit detect conflicts and duplicates.
+    /// Set by the caller if the commit follows immediately, and if it reruns the statement without this flag after a
+    /// serialization failure (40001). A statement that is safe to repeat then takes no row locks, and lets the commit
+    /// detect conflicts and duplicates.
     pub commit_follows: bool,
     /// Lets a plain INSERT end with unverified unique keys. The caller must then call [`CarriedKeys::take_from`].
     pub may_carry_keys: bool,
-    /// The events that [`crate::Executor::finish`] fires. The action of a foreign key borrows the queue of the outer statement.
+    /// The trigger and constraint events that [`crate::Executor::finish`] fires. A foreign key's referential action
+    /// borrows the queue of the statement that caused it.
     pub queue: Option<Box<TriggerQueue>>,
     session: Option<Arc<WriteSession>>,
     pub(crate) pending: KeysByTable,
@@ -41,7 +43,7 @@ pub(crate) enum LockingRead {
     None,
     /// The scan with this node id is to lock its row in this mode.
     Wanted(usize, kv::RowLockMode),
-    /// The row is locked, and the scan has given its newest version.
+    /// The row is locked, and the scan has returned its newest version.
     Granted(kv::RowLockMode),
 }
 
@@ -84,7 +86,7 @@ impl CarriedKeys {
 
 /// The reader and constraint state that a statement uses for writes and row locks.
 pub(crate) struct WriteSession {
-    /// The statement's snapshot with the transaction's newest writes.
+    /// Reads the statement's snapshot, overlaid with the transaction's latest writes.
     pub reader: Reader,
     pub constraints: ConstraintState,
 }
@@ -127,8 +129,8 @@ impl Execution<'_> {
         self.state.writes.queue.get_or_insert_with(|| Box::new(TriggerQueue::new(&self.state.spill)))
     }
 
-    /// Locks the pending unique keys and checks them (23505), or with `at_commit` leaves that to the commit. The
-    /// transaction may then spill its buffer.
+    /// Locks the pending unique keys and checks them for duplicates (23505), or with `at_commit` leaves that to the
+    /// commit. The transaction may then spill its write buffer to the stores.
     pub fn verify_keys(&mut self, at_commit: bool) -> SqlResult<()> {
         if self.state.writes.pending.is_empty() {
             return Ok(());
@@ -162,7 +164,7 @@ impl Execution<'_> {
     }
 }
 
-/// Converts an error from spilling the transaction. A duplicate key becomes 23505.
+/// Converts an error from spilling the transaction's write buffer to the stores. A duplicate key becomes 23505.
 fn spill_error(state: &ConstraintState, error: kv::Error) -> SqlError {
     if let kv::Error::AlreadyExists { key } = &error
         && let Some((_, storage_id, ..)) = proto::keyspace::split_prefix(key)

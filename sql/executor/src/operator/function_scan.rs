@@ -37,7 +37,7 @@ impl Operator for FunctionScanState {
     }
 }
 
-/// Set-returning calls that run side by side. A call that has ended gives NULL until all have ended.
+/// Set-returning calls that advance in lockstep. A call that has ended gives NULL until all have ended.
 #[derive(Default)]
 pub(super) struct RunningCalls {
     /// The remaining rows of each call, and whether the call has ended.

@@ -150,7 +150,7 @@ impl HashJoinState {
         Ok(false)
     }
 
-    /// Writes the table and the rest of both inputs to partitions.
+    /// Spills the hash table and the rest of both inputs to partition files on disk.
     fn spill(&mut self, node: &HashJoin, execution: &mut Execution) -> SqlResult<()> {
         let files = || (0..PARTITIONS).map(|_| RecordStore::on_disk(&execution.state.spill)).collect::<Vec<_>>();
         let (mut inner, mut outer, mut record) = (files(), files(), Vec::new());

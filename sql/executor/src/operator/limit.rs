@@ -57,7 +57,7 @@ impl Operator for LimitState {
     }
 }
 
-/// The values of OFFSET and LIMIT. 2201X and 2201W for negative ones.
+/// Evaluates OFFSET and LIMIT. Fails with 2201X for a negative OFFSET, and 2201W for a negative LIMIT.
 fn bounds(node: &Limit, execution: &mut Execution) -> SqlResult<(u64, Option<u64>)> {
     let mut value = |bound: &Option<Scalar>, clause: &str, code: &'static str| -> SqlResult<Option<u64>> {
         let Some(bound) = bound else { return Ok(None) };

@@ -137,7 +137,8 @@ impl LockRowsState {
     }
 }
 
-/// Locks one row, unless a batch has already provided the `answer`. Returns how the row changed since the snapshot.
+/// Locks one row, unless a batched lock request has already returned its result in `answer`. Returns how the row
+/// changed since the snapshot.
 async fn lock_row(
     session: &WriteSession,
     (table, key): (&catalog::Table, &Bytes),

@@ -26,11 +26,11 @@ struct Cache {
 
 #[derive(Default)]
 enum Mode {
-    /// The unread rows of a cached run.
+    /// A cache hit: the indexes of the cached rows that are still to be returned.
     Replay(Range<usize>),
     /// The input is running, and its rows are being cached starting at this row index.
     Record(usize),
-    /// The input runs, and its rows are not stored.
+    /// The input is running, and its rows are not cached.
     #[default]
     Bypass,
 }

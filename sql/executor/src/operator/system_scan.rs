@@ -14,7 +14,7 @@ use crate::execution::{Demand, Execution, NodeRef, Operator};
 #[derive(Default)]
 pub(super) struct SystemScanState {
     table: Option<Arc<SystemTable>>,
-    /// For each of the node's columns, its place in the rows.
+    /// For each column that the node outputs, its position in the system table's rows.
     places: Vec<Option<usize>>,
     /// The indexes of the rows that match the lookup key; `None` to scan all rows.
     found: Option<Vec<usize>>,

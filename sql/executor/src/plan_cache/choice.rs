@@ -14,8 +14,8 @@ use planner::{
 
 use super::CachedQuery;
 
-/// The generic plan is adopted once its wins against custom plans exceed its losses by this number. With the first
-/// execution, which compares nothing, that gives PostgreSQL's five custom plans.
+/// The generic plan is adopted once it has been as good as the custom plan this many times more often than it was
+/// worse. With the first execution, which compares nothing, that gives PostgreSQL's five custom plans.
 const VOTES_FOR_GENERIC: u32 = 4;
 
 /// The values of the setting `plan_cache_mode`.
@@ -39,11 +39,11 @@ pub struct PlanSettings {
     pub wanted_rows: Option<u64>,
 }
 
-/// The session, as the plan cache sees it.
+/// What the plan cache needs from the session: planning, and the versions of table statistics.
 pub trait PlanMaker {
     /// Calls the planner. Without `parameters` the plan is generic.
     fn make_plan(&mut self, parameters: Option<&[Value]>) -> SqlResult<CachedPlan>;
-    /// A number that changes when the table's statistics call for new plans.
+    /// Returns a number that changes when the table's statistics have changed enough to require replanning.
     fn statistics_version(&self, table: &Table) -> u64;
 }
 
@@ -60,8 +60,8 @@ pub struct CachedPlan {
     pub scanned_enums: BTreeSet<u32>,
     /// The tables whose statistics the planner has asked for, with [`PlanMaker::statistics_version`] at that time.
     pub statistics: Vec<(Table, u64)>,
-    /// Whether a user function computed one of the plan's constants. Such a plan must not be shared, because the
-    /// function may be marked IMMUTABLE and still read its session.
+    /// Whether a user-defined function computed one of the plan's constants. Such a plan must not be shared between
+    /// sessions, because the function may be marked IMMUTABLE and still read session state.
     pub is_private: bool,
     /// Whether the plan is valid for all parameter values.
     pub is_generic: bool,
@@ -69,7 +69,7 @@ pub struct CachedPlan {
 }
 
 impl CachedPlan {
-    /// A plan of `query` that depends on no statistics yet.
+    /// Wraps a plan of `query`. The list of statistics that it depends on starts empty.
     pub fn new(plan: Plan, query: &CachedQuery) -> Self {
         let (mut scanned, mut reads_by_unique_keys) = (BTreeMap::new(), true);
         let mut scanned_enums = BTreeSet::new();
@@ -148,7 +148,8 @@ impl CachedQuery {
         }
         let custom = maker.make_plan(Some(parameters))?;
         let mut history = self.plans.lock();
-        // A call that the parameters make constant runs once in a custom plan, and a generic plan may run it for each row.
+        // A function call whose arguments are parameters is folded once in a custom plan, but a generic plan may run it
+        // for each row.
         let repeats_calls = |generic: &CachedPlan| custom.is_private && calls_users_for_each_row(&generic.plan);
         let generic = history.generic.as_deref().filter(|generic| !repeats_calls(generic));
         let is_as_good = generic.is_some_and(|generic| is_generic_as_good(&generic.plan, &custom.plan));

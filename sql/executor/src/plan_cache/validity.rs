@@ -42,11 +42,12 @@ impl CachedQuery {
         if before.searched() != now.searched() || before.roles() != now.roles() {
             return false;
         }
-        // Plans hold the bodies of inlined functions, and the constraints of domains.
+        // Check functions and types too: plans embed the bodies of inlined functions, and the constraints of domains.
         if self.statement.names().object_ids().into_iter().any(|id| before.object(id) != now.object(id)) {
             return false;
         }
-        // An inlined function may read any table that the analyser knows.
+        // Also check all tables in the analyser's catalog, because an inlined user-defined function may read any of
+        // them.
         let inlined = self.statement.names().tables().filter(|_| self.statement.calls_users()).filter_map(oids::id_of);
         let mut tables = BTreeSet::from_iter(self.tables.iter().map(|(id, _)| *id).chain(inlined));
         for (id, _) in self.tables.iter().filter(|_| self.writes) {

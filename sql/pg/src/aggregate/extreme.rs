@@ -11,7 +11,7 @@ const MAX_BYTES: usize = 4 << 20;
 
 #[derive(Clone)]
 pub(super) struct MovingExtreme {
-    /// An earlier input remains a candidate as long as it compares this way to all later inputs.
+    /// An earlier input can still become the result while it compares to all later inputs with this ordering.
     keeps: Ordering,
     /// The candidates, each with its input sequence number. The first is the current result.
     candidates: VecDeque<(u64, Value)>,
@@ -37,7 +37,8 @@ impl MovingExtreme {
         while let Some((_, beaten)) =
             self.candidates.pop_back_if(|(_, last)| fast_path::compare(last, value) != Some(self.keeps))
         {
-            // The new value also beats all dropped candidates.
+            // The new value is also better than all candidates dropped for lack of memory, so the queue is complete
+            // again.
             (self.bytes, self.is_truncated) = (self.bytes - bytes_of(&beaten), false);
         }
         if !self.is_truncated {
@@ -47,7 +48,8 @@ impl MovingExtreme {
         }
     }
 
-    /// Removes the oldest input. Returns `false` if the result is no longer known.
+    /// Removes the oldest input of the window frame. Returns `false` if the result is no longer known and the frame
+    /// must be rescanned.
     pub fn remove_oldest(&mut self) -> bool {
         self.removed += 1;
         if let Some((_, oldest)) = self.candidates.pop_front_if(|(number, _)| *number == self.removed) {

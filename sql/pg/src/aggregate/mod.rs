@@ -27,7 +27,7 @@ use state::State;
 pub struct AggregateCall(LazyProgram<AggregateFunction>);
 
 impl AggregateCall {
-    /// Wraps `expr`, an `Agg` node whose column references have been replaced by registers.
+    /// Wraps `expr`, an `Agg` node whose column references point to the executor's registers (current row values).
     pub fn new(expr: Expr) -> Self {
         AggregateCall(LazyProgram::new(expr))
     }
@@ -55,7 +55,7 @@ pub struct AggregateFunction {
     pub is_distinct: bool,
     /// The arguments, then the other expressions of ORDER BY.
     inputs: Vec<Scalar>,
-    /// The register that holds the input, if the input is a single plain column.
+    /// The executor's register to read the input from, if the input is a single plain column.
     column: Option<ColumnId>,
     argument_count: usize,
     filter: Option<Scalar>,
@@ -67,7 +67,7 @@ pub struct AggregateFunction {
 #[derive(Default)]
 pub struct AggregateInput {
     passes: bool,
-    /// The values; empty if the input is read directly from its register.
+    /// The argument values. Empty if the input is a plain column, which is read directly from the executor's register.
     values: Vec<Value>,
 }
 
@@ -136,7 +136,8 @@ impl AggregateFunction {
         Ok(())
     }
 
-    /// Returns the values of an input, or `None` if the row is filtered out. The registers must still hold its row.
+    /// Returns the argument values of `input`, or `None` if FILTER rejected its row. `registers` must still hold that
+    /// row.
     #[inline]
     pub fn values<'a>(&self, input: &'a AggregateInput, registers: &'a [Value]) -> Option<&'a [Value]> {
         match self.column {
@@ -146,7 +147,7 @@ impl AggregateFunction {
         }
     }
 
-    /// Appends the encoding of an input to `bytes`. The registers must still hold its row.
+    /// Appends the encoding of `input` to `bytes`. `registers` must still hold the row that the input came from.
     pub fn serialize(&self, input: &AggregateInput, registers: &[Value], bytes: &mut Vec<u8>) {
         bytes.push(input.passes.into());
         self.values(input, registers).into_iter().flatten().for_each(|value| eval::serialize(value, bytes));
@@ -166,7 +167,7 @@ impl AggregateFunction {
         )
     }
 
-    /// Adds an input.
+    /// Adds one row's argument values to the accumulator.
     #[inline]
     pub fn advance(&self, accumulator: &mut Accumulator, values: &[Value], runtime: &Runtime<'_>) -> Result<()> {
         accumulator.0.advance(&values[..self.argument_count], runtime)

@@ -21,7 +21,7 @@ use crate::{
     parse::parsed::not_yet,
 };
 
-/// The state of one call for one group or one window frame.
+/// The state of one aggregate call for one group or one window frame.
 #[derive(Clone)]
 pub struct Accumulator(pub(super) State);
 
@@ -41,7 +41,7 @@ pub(super) enum State {
         sum: Box<rupg_func::IntervalSum>,
         is_average: bool,
     },
-    /// The minimum or maximum so far. It is kept as long as it compares this way to a new value.
+    /// The minimum or maximum so far, and the ordering against a new value under which it stays the result.
     Extreme(Value, Ordering),
     MovingExtreme(Box<MovingExtreme>),
     Collection(Box<Collection>),

@@ -10,7 +10,7 @@ use crate::eval::decimal::Decimal;
 pub(super) struct ExactSum {
     count: i64,
     small: Decimal,
-    /// How many inputs have the scale of `small`.
+    /// The number of inputs whose scale equals that of the partial sum `small`.
     at_scale: i64,
     /// The sum of the inputs that did not fit into `small`, NaN and infinities included.
     large: Option<Numeric>,

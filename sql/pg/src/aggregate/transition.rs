@@ -89,7 +89,8 @@ impl Transition {
         Ok(())
     }
 
-    /// Removes an input with the inverse function. Returns `false` if that returns NULL, or if this is the only input.
+    /// Removes an input with the inverse transition function. Returns `false`, so that the caller recomputes the
+    /// aggregate, if the function returns NULL or this is the only input.
     pub fn retreat(&mut self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<bool> {
         match &self.functions.inverse {
             Some(inverse) if inverse.skips(arguments) => Ok(true),

@@ -101,7 +101,7 @@ impl ParsedStatement {
     }
 }
 
-/// Returns the addresses of the wanted user-defined objects, excluding internal parts of other objects.
+/// Returns the addresses of the user-defined objects selected by `is_wanted`, excluding parts of other objects.
 fn addresses(catalog: &Catalog, is_wanted: impl Fn(u32) -> bool) -> Vec<Address> {
     let views = catalog.relations().filter(|relation| relation.kind == RelKind::View);
     let all = (catalog.schemas().map(|row| (PG_NAMESPACE, row.oid)))

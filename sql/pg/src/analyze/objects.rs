@@ -50,9 +50,9 @@ pub enum ObjectKind {
     Rule,
     /// A database. It appears in the catalog of every database.
     Database,
-    /// The query of a materialized view, stored as a hidden view.
+    /// The query of a materialized view, stored as an internal view that users do not see.
     Query,
-    /// A condition of a row security policy, stored as a hidden view.
+    /// A condition of a row security policy, stored as an internal view that users do not see.
     Condition,
     /// An operator class, with its family.
     OperatorClass,
@@ -132,8 +132,8 @@ fn entries(catalog: &Catalog) -> BTreeMap<(bool, u32), Vec<Entry>> {
     of_domains.for_each(|constraint| add(constraint.domain, Entry::Other(constraint.name.clone())));
     for (of, text) in catalog.descriptions() {
         let owner = match of.class {
-            // A constraint's comment belongs to its table or domain. rupg keeps the comment after a drop, so check the
-            // owner.
+            // A constraint's comment belongs to its table or domain. rupg keeps the comment after the constraint is
+            // dropped, so check that the constraint still exists.
             PG_CONSTRAINT => {
                 let owner = catalog.constraint(of.oid).map(|constraint| constraint.relation.max(constraint.domain));
                 owner.filter(|owner| catalog.relation(*owner).is_some() || catalog.type_by_oid(*owner).is_some())
@@ -154,7 +154,8 @@ fn is_multirange(row: &Type) -> bool {
     matches!(row.range, Some(RangePart::Multirange(_)))
 }
 
-/// The families of polymorphic types. A polymorphic result needs an argument from the first list that contains it.
+/// The families of polymorphic types. A function with a polymorphic result type needs an argument type from the first
+/// list that contains the result type.
 const POLYMORPHIC: [&[u32]; 4] = [
     &[oid::ANYRANGE, oid::ANYMULTIRANGE],
     &[oid::ANYCOMPATIBLERANGE, oid::ANYCOMPATIBLEMULTIRANGE],
@@ -331,8 +332,8 @@ pub fn view_of_temporary(text: &str, schema: &str) -> Result<Option<(String, Str
 }
 
 impl AnalyzerCatalog {
-    /// Adds an object by replaying its [bound](crate::analyze::binding) statements. Only extension scripts need a
-    /// `path`.
+    /// Adds an object by replaying its stored, [bound](crate::analyze::binding) statements. Only extension scripts need
+    /// a search `path`.
     pub fn add_object(&mut self, id: u32, statements: &[String], path: &[String]) -> Result<()> {
         let parsed = statements.iter().map(|text| parse(text)).collect::<Result<Vec<_>>>()?;
         // A schema that the object was moved out of may have been dropped. Recreate it while the statements are
@@ -344,7 +345,8 @@ impl AnalyzerCatalog {
         let gone = BTreeSet::from_iter(former.into_iter().flatten().filter(is_gone));
         gone.iter().try_for_each(|schema| self.add_schema(schema))?;
         self.add_parsed(id, parsed.into_iter().flatten(), path)?;
-        // The DROP fails harmlessly for a non-empty schema: the object's own, which the caller had not added.
+        // Drop the recreated schemas. This fails harmlessly for the one that contains the object, if the caller had not
+        // added that schema.
         gone.iter().for_each(|schema| _ = self.make(&format!("DROP SCHEMA {}", crate::parse::parsed::quoted(schema))));
         Ok(())
     }
@@ -373,7 +375,8 @@ impl AnalyzerCatalog {
             }
             _ => false,
         });
-        // Retry with everything visible on failure, because the dependencies of a function body are not recorded.
+        // On failure, retry without hiding any view or function: a function body may need one that `parts` does not
+        // list.
         self.add_object(id, statements, path).or_else(|_| {
             self.set_catalog(Arc::unwrap_or_clone(before));
             self.add_object(id, statements, path)
@@ -395,7 +398,7 @@ impl AnalyzerCatalog {
             self.run(&parsed, &facts.clone().with_markers(parsed.text()))?;
             check_confined(id, &before, self.catalog())?;
         }
-        // Make a view its own owner, so that `check_as` identifies the view; see `privileges`.
+        // Make a view its own owner, so that a privilege entry's `check_as` tells which view a table is read through.
         let oid = oids::oid_of_relation(id);
         if self.catalog().relation(oid).is_some_and(|relation| relation.kind == RelKind::View) {
             self.catalog_mut().set_relation_owner(oid, oid, "", "")?;

@@ -20,7 +20,8 @@ use crate::{
 /// The bits of INSERT, UPDATE and DELETE.
 const WRITE_PRIVILEGES: u32 = 1 | 4 | 8;
 
-/// The origin of a statement's parts. Stored parts need no schema USAGE check, which was done when they were stored.
+/// Where a statement's text came from: the user, or a stored definition. Stored text needs no schema USAGE check,
+/// because that was done when it was stored.
 pub(crate) enum Authorship {
     /// The user wrote the whole statement.
     User,
@@ -51,7 +52,7 @@ pub(crate) fn through(perm: &PermInfo) -> Option<u32> {
 
 /// Checks the privileges for the relations and functions that a statement uses.
 pub(crate) fn check(query: &Query, names: &AnalyzerCatalog, authority: &dyn Authority) -> Result<()> {
-    // System views belong to the bootstrap superuser.
+    // Skip the relations read through system views, which belong to the bootstrap superuser.
     for perm in query.perms.iter().filter(|perm| perm.required != 0 && perm.check_as != OWNER) {
         authority.check_relation(&RelationUse {
             relation: if is_system(perm.relid) { system::shown_oid(perm.relid) } else { perm.relid },
@@ -100,7 +101,7 @@ fn check_calls(query: &Query, end: usize, of_views: &[&Expr], authority: &dyn Au
             ExprKind::SubLink(link) => check_calls(&link.query, end, &[], authority).map(|()| None)?,
             _ => None,
         };
-        // A stored expression, such as a default, has no location.
+        // Skip calls without a source location: they come from a stored expression, such as a default.
         if let (Some(function), Some(_)) =
             (called, expr.location.filter(|at| (1..end).contains(&(at & !c_collation::MARKS))))
         {

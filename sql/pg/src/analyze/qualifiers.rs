@@ -62,8 +62,8 @@ pub fn without_database(text: &str, database: &str, is_schema: impl Fn(&str) -> 
     Ok(replaced(text, &words, |place| (begins(place) || begins(place.wrapping_sub(1))).then(|| blanks(place))))
 }
 
-/// Applies `change` to the string literals that name an object: those with a [marker](crate::catalog::aliases), or with
-/// a cast to a type such as `regtype`.
+/// Applies `change` to the string literals that name an object: those with an [object id
+/// marker](crate::catalog::aliases), or with a cast to a type such as `regtype`.
 fn with_named(text: &str, change: impl Fn(&str) -> Option<String>) -> Result<String> {
     let words = words(text)?;
     let names_object = |place: usize| {

@@ -110,7 +110,7 @@ struct Rewrite<'a> {
 }
 
 impl Rewrite<'_> {
-    /// Adds the policies to a query or a write. `through` is the view as whose owner the tables are read.
+    /// Adds the row security policies to a query or a write. If `through` is a view, its owner's policies apply.
     fn statement(&mut self, query: &mut Query, through: Option<u32>) -> Result<()> {
         let Some(mut write) = query.write.take() else { return self.query(query, through, Source::Read) };
         let source = if write.kind == WriteKind::Insert { Source::Read } else { Source::Target(&write) };
@@ -174,13 +174,15 @@ impl Rewrite<'_> {
         result
     }
 
-    /// Returns `through` for the query of a view: the view itself, unless it is a `security_invoker` or system view.
+    /// Returns the view whose owner's policies apply inside `view`: the view itself, or `None` (the current user) for a
+    /// `security_invoker` or system view.
     fn reader_in(&self, view: u32) -> Option<u32> {
         object_of(view).filter(|_| !self.names.view_has_option(view, "security_invoker")).map(|_| view)
     }
 
     fn of_read(&mut self, table: u32, through: Option<u32>, locked: bool) -> Result<Conditions> {
-        // A write through a view embeds the view's subqueries, so only the privilege entries still show who reads them.
+        // A write through a view embeds the view's subqueries, so only the privilege entries still show which role
+        // reads their tables.
         let readers: Vec<_> = self.perms.iter().filter(|perm| perm.relid == table).map(privileges::through).collect();
         let readers = if readers.is_empty() || readers.contains(&through) { vec![through] } else { readers };
         let wanted: &[_] =
@@ -188,7 +190,8 @@ impl Rewrite<'_> {
         self.conditions(table, &readers, wanted)
     }
 
-    /// Returns the `through` values for a write's target table, and whether the write reads the table's columns.
+    /// Returns whose policies apply to a write's target table: each entry is a view, standing for its owner, or `None`
+    /// for the current user. Also returns whether the write reads the table's columns.
     fn writers(&self, write: &Write, through: Option<u32>) -> (Vec<Option<u32>>, bool) {
         let bits = match write.kind {
             WriteKind::Insert => INSERT.1,
@@ -215,7 +218,8 @@ impl Rewrite<'_> {
         self.conditions(write.table, &writers, &commands.map(|command| (command, Clause::Using)).collect::<Vec<_>>())
     }
 
-    /// The checks of the rows of a write (manual, CREATE POLICY, "Policies Applied by Command Type").
+    /// Builds the policy checks for the rows that a write affects (manual, CREATE POLICY, "Policies Applied by Command
+    /// Type").
     fn checks(&mut self, write: &Write, through: Option<u32>) -> Result<Vec<Cte>> {
         use RowCheck::{BeforeDelete, BeforeUpdate, Inserted, Updated};
         let (writers, reads) = self.writers(write, through);
@@ -277,8 +281,8 @@ impl Rewrite<'_> {
         self.names.catalog().relation(table).map_or_else(String::new, |relation| relation.name.clone())
     }
 
-    /// Returns the conditions, over relation 0, for each reader and command: at least one permissive policy and all
-    /// restrictive policies must hold.
+    /// Returns the policy conditions on `table`, as relation 0, for each reading role and command: at least one
+    /// permissive policy and all restrictive policies must hold.
     fn conditions(&mut self, table: u32, readers: &[Option<u32>], wanted: &[(Command, Clause)]) -> Result<Conditions> {
         let mut all = Conditions::new();
         for through in readers {
@@ -315,7 +319,8 @@ impl Rewrite<'_> {
         let mut definition = query.relations.pop().and_then(|view| view.subquery).ok_or_else(gone)?;
         c_collation::restore(&mut definition, &c_collation::marks_of_view(view.oid, self.names).unwrap_or_default());
         let mut condition = definition.filter.ok_or_else(gone)?;
-        // The first two entries are the hidden view and the policy's own table.
+        // Skip the first two privilege entries: the internal view that stores the condition, and the policy's own
+        // table.
         for mut perm in query.perms.into_iter().skip(2) {
             if perm.check_as == view.oid {
                 perm.check_as = through.unwrap_or(0);
@@ -343,7 +348,7 @@ fn combined(op: BoolOp, mut parts: Vec<Expr>) -> Expr {
     }
 }
 
-/// Joins the relation `at` with a new gate.
+/// Joins the relation `at` with a dummy relation (`SecurityGate`) whose join condition holds the policy conditions.
 fn add_gate(query: &mut Query, at: usize, conditions: Conditions) -> Result<()> {
     fn find(item: &mut FromItem, at: usize) -> Option<&mut FromItem> {
         match item {

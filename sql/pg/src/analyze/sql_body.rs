@@ -85,7 +85,7 @@ fn script(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
     if !path.contains(&PG_CATALOG) {
         path.insert(0, PG_CATALOG);
     }
-    // An index expression has no calling session, and so no caller's path.
+    // An index expression is evaluated without a session, so there is no caller's search path to use.
     let has_other_path = (runtime.facts.user.has_search_path || runtime.host().authority().is_some())
         && known.and_then(|known| known.body.as_ref()).is_some_and(|body| body.path != path);
     if source.is_none()

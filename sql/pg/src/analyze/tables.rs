@@ -155,15 +155,15 @@ impl AnalyzerCatalog {
         Ok(())
     }
 
-    /// Applies bound DDL statements to this catalog.
+    /// Applies DDL statements whose names are already schema-qualified (bound) to this catalog.
     pub(crate) fn make(&mut self, text: &str) -> Result<()> {
         self.add_aliases(text)?;
         let facts = SessionSnapshot::without_path().with_markers(text);
         parse(text)?.iter().try_for_each(|parsed| self.run(parsed, &facts).map(drop))
     }
 
-    /// Finishes building the catalog. Strips source locations from stored expressions, so that only a statement's own
-    /// have any.
+    /// Finishes building the catalog. Strips source locations from stored expressions, so that only nodes from the
+    /// analysed statement's own text have a location.
     pub fn finish(mut self) -> Result<Self> {
         crate::compat::stored_locations::remove(self.catalog_mut(), c_collation::MARKS)?;
         Ok(self)

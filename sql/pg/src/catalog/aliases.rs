@@ -20,17 +20,18 @@ const PREFIX: &str = "pg_object_";
 /// `pg_namespace.oid` of the alias schema of object 0.
 const FIRST_OID: u32 = 3_060_000_000;
 
-/// The name of an object's alias schema.
+/// Returns the name of the synthetic schema, `pg_object_<id>`, through which stored SQL refers to an object by id.
 pub(crate) fn schema(id: u32) -> String {
     format!("{PREFIX}{id}")
 }
 
-/// Returns the marker: the SQL comment that puts an object's alias schema on a text's search path.
+/// Returns the marker for an object: an SQL comment that puts its alias schema (`pg_object_<id>`) on the search path of
+/// the stored text that contains the comment.
 pub fn marker(id: u32) -> String {
     format!("/*{PREFIX}{id}*/")
 }
 
-/// The oid of an object's alias schema.
+/// Returns the `pg_namespace.oid` of the synthetic schema `pg_object_<id>`.
 pub(crate) fn namespace(id: u32) -> u32 {
     FIRST_OID + id.min(MAX_OBJECTS)
 }
@@ -40,7 +41,7 @@ pub(crate) fn object_of(namespace: u32) -> Option<u32> {
     namespace.checked_sub(FIRST_OID).filter(|id| *id <= MAX_OBJECTS)
 }
 
-/// An occurrence of an alias schema in a text, as a qualifier or a marker.
+/// An occurrence of `pg_object_<id>` in an SQL text, as a schema qualifier or inside a marker comment.
 struct Occurrence {
     id: u32,
     is_marker: bool,
@@ -48,7 +49,7 @@ struct Occurrence {
     range: Range<usize>,
 }
 
-/// All occurrences outside of strings, in the order of the text.
+/// Returns all occurrences of `pg_object_<id>` outside string literals, in text order.
 fn occurrences(text: &str) -> Vec<Occurrence> {
     let (mut lexer, mut token, mut found) = (rupg_sql::Lexer::new(text), 0..0, Vec::new());
     for (start, _) in text.match_indices(PREFIX) {
@@ -76,17 +77,17 @@ fn replace(text: &str, new: impl Fn(&Occurrence) -> String) -> String {
     changed
 }
 
-/// The ids of the functions, operators and relations that a bound text names by alias schemas.
+/// Returns the ids of the functions, operators and relations that a stored text refers to as `pg_object_<id>`.
 pub fn ids(text: &str) -> BTreeSet<u32> {
     occurrences(text).iter().map(|found| found.id).collect()
 }
 
-/// The ids in the markers of a bound text.
+/// Returns the object ids in the `pg_object_<id>` marker comments of a stored SQL text.
 pub(crate) fn marked_ids(text: &str) -> BTreeSet<u32> {
     occurrences(text).iter().filter(|found| found.is_marker).map(|found| found.id).collect()
 }
 
-/// Replaces the object ids in a bound text, for a copy of its database in which the objects have new ids.
+/// Replaces the object ids in a stored SQL text, for a copy of its database in which the objects have new ids.
 pub fn renumber(text: &str, new_id: impl Fn(u32) -> u32) -> String {
     replace(
         text,
@@ -94,25 +95,25 @@ pub fn renumber(text: &str, new_id: impl Fn(u32) -> u32) -> String {
     )
 }
 
-/// Removes the alias schemas and markers from a bound text, for display. `qualifier` returns an object's real schema
-/// with a dot, or an empty string.
+/// Removes the `pg_object_<id>` qualifiers and marker comments from a stored SQL text, for display. `qualifier` returns
+/// an object's real schema with a dot, or an empty string.
 pub fn remove(text: &str, qualifier: impl Fn(u32) -> String) -> String {
     replace(text, |old| if old.is_marker { String::new() } else { qualifier(old.id) })
 }
 
-/// Appends the markers of `original` to `text`, which was deparsed from it.
+/// Appends the `pg_object_<id>` marker comments of `original` to `text`, which was deparsed from it.
 pub fn with_markers_of(text: String, original: &str) -> String {
     marked_ids(original).into_iter().fold(text, |text, id| format!("{text} {}", marker(id)))
 }
 
 impl SessionSnapshot {
-    /// Returns the settings for analysing bound texts: UTC, ISO dates and an empty search path.
+    /// Returns the fixed settings under which stored definitions are analysed: UTC, ISO dates and an empty search path.
     pub fn without_path() -> SessionSnapshot {
         SessionSnapshot { schemas: Vec::new(), ..SessionSnapshot::default() }
     }
 
-    /// Puts the alias schemas of the markers in `text` at the front of the search path, so that their operators shadow
-    /// the built-in ones.
+    /// Puts the `pg_object_<id>` schemas named by the marker comments in `text` at the front of the search path, so
+    /// that their operators shadow the built-in ones.
     pub fn with_markers(mut self, text: &str) -> SessionSnapshot {
         let marked = marked_ids(text);
         if !marked.is_empty() && !self.schemas.iter().any(|schema| schema == "pg_catalog") {

@@ -31,7 +31,7 @@ pub struct AnalyzerCatalog {
     relations: BTreeMap<u32, (String, String)>,
     /// The catalog's types and functions, computed on first use.
     types: OnceLock<TypeList>,
-    /// A copy of this catalog from before the latest run of added tables.
+    /// A copy of this catalog from before the most recent series of added tables. It is small, so it is cheap to clone.
     before_tables: Option<Arc<AnalyzerCatalog>>,
     /// The columns with the collation "C" or "POSIX": the table's oid, and the position from 0.
     c_columns: BTreeSet<(u32, usize)>,
@@ -113,7 +113,7 @@ impl AnalyzerCatalog {
         names
     }
 
-    /// Adds the [alias schemas](aliases) of a bound text.
+    /// Adds the [alias schemas](aliases), `pg_object_<id>`, that a stored SQL text refers to.
     pub fn add_aliases(&mut self, text: &str) -> Result<()> {
         for id in aliases::ids(text) {
             if self.catalog.schema(aliases::namespace(id)).is_none() {
@@ -127,8 +127,8 @@ impl AnalyzerCatalog {
         Ok(())
     }
 
-    /// Returns a copy with functions and operators moved into their alias schemas, so that the deparser writes those.
-    /// The object `except` stays in its real schema.
+    /// Returns a copy with each function and operator moved into its alias schema, `pg_object_<id>`, so that the
+    /// deparser names it by id. The object `except` stays in its real schema.
     pub fn deparsing_aliases(&self, except: Option<u32>) -> Result<AnalyzerCatalog> {
         let mut names = self.clone();
         let alias = |oid: u32| {
@@ -157,7 +157,7 @@ impl AnalyzerCatalog {
         self.types.take();
     }
 
-    /// Returns this catalog as it was before the tables that were added since the last other change.
+    /// Returns this catalog as it was before the most recent uninterrupted series of added tables.
     pub(crate) fn before_tables(&mut self) -> Arc<AnalyzerCatalog> {
         let known = self.before_tables.clone().unwrap_or_else(|| Arc::new(self.clone()));
         Arc::clone(self.before_tables.insert(known))

@@ -50,7 +50,7 @@ pub struct RelationUse<'a> {
     pub updated: &'a BTreeSet<i16>,
 }
 
-/// A row security policy (manual, 5.8). Each condition is the WHERE clause of a hidden view over the table.
+/// A row security policy (manual, 5.8). Each condition is stored as the WHERE clause of an internal view on the table.
 #[derive(Clone, Debug)]
 pub struct Policy {
     /// The policy's name.

@@ -23,7 +23,7 @@ const STATE: u32 = 1022;
 /// The length of the state array: N, Sx, Sxx, Sy, Syy, Sxy.
 const NUMBERS: usize = 6;
 
-/// Returns true for the support functions that take this state array.
+/// Returns true for the support functions of `corr`, `covar_…` and `regr_…` that take the six-number state array.
 pub(crate) fn has_state(function: u32) -> bool {
     matches!(function, ACCUMULATE | COMBINE) || FINALS.contains(&function)
 }

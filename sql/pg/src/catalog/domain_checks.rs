@@ -6,15 +6,15 @@ use std::sync::OnceLock;
 use rupg_analyze::{Expr, node};
 use rupg_pgcatalog::builtin::SessionType;
 
-/// The hook that substitutes the functions in an expression. It is set before the first statement is analysed, and so
-/// before any domain exists.
+/// The hook that replaces rupg's built-in functions in an expression with FlareDB's versions. It is set before the
+/// first statement is analysed, and so before any domain exists.
 pub(crate) static REPLACE_CALLS: OnceLock<fn(&mut Expr)> = OnceLock::new();
 
 /// Rewrites a domain's checks to call FlareDB's replacement functions.
 pub(crate) fn use_overrides(known: &mut SessionType) {
     let (SessionType::Domain(domain), Some(replace_calls)) = (known, REPLACE_CALLS.get()) else { return };
     for (_, stored) in &mut domain.checks {
-        // rupg reports an unreadable check when it evaluates it.
+        // Skip a check that cannot be deserialized; rupg reports the error when it evaluates the check.
         let Ok(mut check) = node::read(stored) else { continue };
         replace_calls(&mut check);
         if let Ok(replaced) = node::write(&check) {

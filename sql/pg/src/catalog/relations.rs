@@ -40,7 +40,7 @@ fn read(line: &'static str) -> Option<SystemRelation> {
     let (schema, name) = name.split_once('.').unwrap_or((PG_CATALOG, name));
     let column = |column: &'static str| {
         let (name, oid) = column.rsplit_once(' ')?;
-        // rupg cannot print `anyarray`. The lists of `pg_stats` print the same as `text[]`.
+        // rupg cannot print `anyarray`, so views use `text[]`, which prints the arrays of `pg_stats` the same way.
         let oid = oid.parse().ok()?;
         Some((name, if is_view && oid == rupg_types::oid::ANYARRAY { rupg_types::oid::TEXT_ARRAY } else { oid }))
     };

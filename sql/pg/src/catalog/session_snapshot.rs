@@ -111,8 +111,8 @@ pub struct User {
     pub session: Arc<str>,
     /// Checks the user's privileges. `None` for statements and expressions that FlareDB runs for itself.
     pub authority: Option<Arc<dyn Authority>>,
-    /// [`SessionSnapshot::schemas`] is a session's search path. If false, a function's string body uses the path of its
-    /// creation.
+    /// True if [`SessionSnapshot::schemas`] is a real session's search path. If false, a function body given as a
+    /// string uses the search path from when the function was created.
     pub has_search_path: bool,
 }
 

@@ -15,7 +15,7 @@ pub(crate) fn of(catalog: &Catalog, shown: bool) -> Vec<SessionType> {
     let user = |oid: u32| oid >= FIRST_NORMAL_OID;
     let mut all: Vec<SessionType> =
         catalog.types().filter(|row| user(row.oid)).filter_map(|row| session_type(catalog, row)).collect();
-    // Skip range constructors, which are part of the range's entry.
+    // Skip range constructors, because the range type's own entry includes them.
     let made_with: Vec<u32> = catalog
         .depends()
         .iter()
@@ -44,14 +44,16 @@ pub(crate) fn of(catalog: &Catalog, shown: bool) -> Vec<SessionType> {
     all
 }
 
-/// Adds a second entry for each function and operator, in its [alias schema](aliases). A lookup by oid finds the first.
+/// Adds a second entry for each function and operator, in its [alias schema](aliases), `pg_object_<id>`. A lookup by
+/// oid still finds the entry in the real schema.
 fn add_aliases(all: &mut Vec<SessionType>, catalog: &Catalog, shown: bool) {
     let alias = |oid: u32, real: u32| {
         Some(catalog.schema(aliases::namespace(object_of(oid)?))?.oid).filter(|alias| *alias != real)
     };
     let operators = Vec::from_iter(all.iter().filter_map(|known| {
         let SessionType::Operator(row) = known else { return None };
-        // The comparison operators of an extension's text type have built-in oids, so use the type's alias schema.
+        // The comparison operators of a type like `citext` have built-in oids and so no object id. Put them into the
+        // alias schema of the type.
         let namespace = alias(if row.oid < FIRST_NORMAL_OID { row.left } else { row.oid }, row.namespace)?;
         Some(SessionType::Operator(builtin::SessionOperator { namespace, ..row.clone() }))
     }));
@@ -70,8 +72,8 @@ fn function(catalog: &Catalog, function: &Function, shown: bool) -> builtin::Ses
         oid,
         name: function.name.clone(),
         namespace,
-        // Present SQL functions and C functions (those of extensions) as PL/pgSQL, so that rupg leaves their execution
-        // to the session. rupg's own execution would bypass the replacement functions in `own`.
+        // Present SQL functions and C functions (those of extensions) as PL/pgSQL, so that rupg calls back into FlareDB
+        // to run them. rupg's own execution would bypass FlareDB's replacement functions in `overrides`.
         lang: if matches!(lang, SQL | C) && !shown { rupg_plpgsql::PLPGSQL_LANGUAGE } else { lang },
         strict,
         retset,

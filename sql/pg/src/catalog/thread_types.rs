@@ -26,7 +26,7 @@ thread_local! {
     static RETENTIONS: Cell<usize> = const { Cell::new(0) };
 }
 
-/// A guard. While one exists, [`include()`] merges with the installed lists instead of replacing them.
+/// A guard. While one exists, [`include()`] adds to this thread's user-defined types instead of replacing them.
 pub(crate) struct RetainTypesGuard(PhantomData<*const ()>);
 
 impl RetainTypesGuard {
@@ -50,12 +50,12 @@ fn address(list: &TypeList) -> usize {
     list.as_ptr().addr()
 }
 
-/// Returns true if `list` is installed on this thread.
+/// Returns true if rupg on this thread currently knows the types and functions of `list`.
 pub(crate) fn has(list: &TypeList) -> bool {
     INSTALLED.with_borrow(|lists| lists.iter().any(|known| Arc::ptr_eq(known, list)))
 }
 
-/// Installs `list` as the only list on this thread.
+/// Makes `list` the only user-defined types and functions that rupg knows on this thread.
 pub(crate) fn replace(list: &TypeList) {
     if !INSTALLED.with_borrow(|lists| matches!(&lists[..], [only] if Arc::ptr_eq(only, list))) {
         builtin::use_session_types(list.to_vec());
@@ -64,7 +64,7 @@ pub(crate) fn replace(list: &TypeList) {
     LAST.set(address(list));
 }
 
-/// Ensures that `list` is installed on this thread.
+/// Ensures that rupg on this thread knows the types and functions of `list`.
 #[inline]
 pub(crate) fn include(list: &TypeList) {
     if LAST.replace(address(list)) != address(list) && !has(list) {
@@ -114,7 +114,7 @@ fn key(entry: &SessionType) -> (u8, u32, u32, u32) {
     }
 }
 
-/// Runs `work`, and then reinstalls the current list if `work` replaced it, as deparsing does.
+/// Runs `work`, and then restores this thread's user-defined types if `work` replaced them, as deparsing does.
 pub(crate) fn restoring<T>(work: impl FnOnce() -> T) -> T {
     let before = INSTALLED.with_borrow(|lists| lists.iter().find(|list| address(list) == LAST.get()).cloned());
     let result = work();

@@ -29,7 +29,8 @@ pub use rupg_pgcatalog::builtin::TypeRow;
 
 /// The user-defined types in one version of one database's catalog.
 pub struct TypeSet {
-    /// A unique id. Always even, unlike `GENERATION`.
+    /// A unique id. Always even, so that it cannot equal a value of `GENERATION`, which is used as the same kind of
+    /// cache key.
     id: u64,
     database: u32,
     names: Arc<AnalyzerCatalog>,
@@ -39,22 +40,24 @@ pub struct TypeSet {
     oids: BTreeSet<u32>,
 }
 
-/// The types of all registered sets. Values may also be decoded outside a session, or after their type was dropped.
+/// The process-wide registry of user-defined types. It is needed because values may also be decoded outside a session,
+/// or after their type was dropped.
 struct Registry {
     /// The database of each type, and its most recently registered definition.
     types: Vec<(u32, SessionType)>,
-    /// The live sets, in order of registration.
+    /// The type sets that are still in use, in order of registration.
     sets: Vec<Weak<TypeSet>>,
 }
 
 static REGISTRY: RwLock<Registry> = RwLock::new(Registry { types: Vec::new(), sets: Vec::new() });
 
-/// Returns the set that the running session sees; `None` outside of sessions.
+/// A callback that returns the user-defined types that the running session sees; `None` outside of sessions.
 pub type SessionLookup = fn() -> Option<Arc<TypeSet>>;
 
 static SESSION_LOOKUP: OnceLock<SessionLookup> = OnceLock::new();
 
-/// Increases with each new set and each change of the registry. Always odd, unlike the id of a set.
+/// A counter that increases with each new `TypeSet` and each change of the registry. Always odd, so that it cannot
+/// equal the id of a set.
 static GENERATION: AtomicU64 = AtomicU64::new(1);
 
 thread_local! {
@@ -112,13 +115,14 @@ impl TypeSet {
     }
 }
 
-/// Adds a set to the registry. A session prefers the set that `lookup` returns.
+/// Adds a set of user-defined types to the process-wide registry. Within a session, the set that `lookup` returns takes
+/// precedence.
 pub fn learn(set: &Arc<TypeSet>, lookup: SessionLookup) {
     SESSION_LOOKUP.get_or_init(|| lookup);
     let mut registry = REGISTRY.write().unwrap_or_else(PoisonError::into_inner);
     let mut live = Vec::from_iter(registry.sets.iter().filter_map(Weak::upgrade).filter(|other| other.id != set.id));
     live.push(Arc::clone(set));
-    // Forget a dropped type once its name is reused, unless a live set still has it.
+    // Forget a dropped type once its name is reused, unless a type set that is still in use has it.
     let taken = BTreeSet::from_iter(set.types.iter().filter_map(identity).map(|(_, name)| name));
     registry.types.retain(|(database, known)| {
         let is_replaced = *database == set.database && identity(known).is_some_and(|(_, name)| taken.contains(name));
@@ -133,7 +137,7 @@ fn session_set() -> Option<Arc<TypeSet>> {
     SESSION_LOOKUP.get().and_then(|lookup| lookup())
 }
 
-/// Returns the session's set if it `fits`, or else the most recently registered set that does.
+/// Returns the session's type set if `fits` accepts it, or else the most recently registered set that it accepts.
 fn find_set(fits: impl Fn(&TypeSet) -> bool) -> Option<Arc<TypeSet>> {
     session_set().filter(|set| fits(set)).or_else(|| {
         let registry = REGISTRY.read().unwrap_or_else(PoisonError::into_inner);
@@ -210,7 +214,7 @@ pub(crate) fn use_learned_for(of: u32) {
 /// A type's row.
 pub fn row(oid: u32) -> Option<&'static TypeRow> {
     use_learned_for(oid);
-    // Exclude the row types of tables, which are installed on the thread only some of the time.
+    // Exclude the row types of tables, which rupg knows on this thread only some of the time.
     let is_learned = oid < rupg_catalog::FIRST_NORMAL_OID || object_of(oid).is_some();
     builtin::type_by_oid(oid).filter(|row| is_learned && !pg15::later_type(row.oid))
 }

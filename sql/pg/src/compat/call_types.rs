@@ -24,7 +24,7 @@ pub(crate) fn arguments(
     if function.nargdefaults == 0 || !function.argtypes.iter().any(|of| types::is_polymorphic(*of)) {
         return Ok(None);
     }
-    // An extra argument that carries the collation may follow the declared ones.
+    // FlareDB may have appended an extra argument that carries the collation, so split it off.
     let (given, added) = given.split_at(function.argtypes.len().min(given.len()));
     let given = Vec::from_iter(given.iter().map(|of| if types::is_polymorphic(*of) { oid::UNKNOWN } else { *of }));
     let mut resolved = function.argtypes.clone();

@@ -41,7 +41,7 @@ pub(crate) fn attach(relation: &mut Relation, takes_list: impl Fn(u32) -> bool) 
     Ok(())
 }
 
-/// The list that [`attach`] has added to the arguments of a call.
+/// Returns the column definition list that [`attach`] has added to the arguments of a call.
 pub(crate) fn of_call(function: u32, arguments: &[Value]) -> Option<Vec<Field>> {
     let (Value::Record(list), declared) = arguments.split_last()? else { return None };
     builtin::proc_by_oid(function).filter(|row| row.argtypes.len() <= declared.len())?;

@@ -5,8 +5,8 @@ use rupg_sql::nodes::Node;
 
 use crate::parse::parsed::{Kind, ParsedStatement, first_parameter, not_yet, parse};
 
-/// Leaves the last statement in `text` for the interpreter. Returns the statements before it, which the caller runs
-/// first.
+/// Splits the multi-statement `text` of a PL/pgSQL EXECUTE. Leaves the last statement in `text` for the interpreter,
+/// and returns the statements before it, which the caller runs first.
 ///
 /// 42P11 for a cursor. 0A000 for transaction control, and for a parameter before the last statement, because only the
 /// interpreter has the USING values.

@@ -7,7 +7,7 @@ use rupg_analyze::{FromItem, Query};
 
 use crate::parse::walk::visit_mut;
 
-/// Adds the numeric suffixes to such columns before a query is deparsed.
+/// Adds numeric suffixes to same-named USING columns of full joins, so that the query deparses correctly.
 pub(crate) fn make_unique(query: &mut Query) {
     visit_mut(query, &mut |query| {
         if query.from.iter().any(has_computed_column) {

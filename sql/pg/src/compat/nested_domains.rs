@@ -11,7 +11,8 @@ use rupg_func::{Call, Session};
 use rupg_pgcatalog::builtin;
 use rupg_types::{Range, Value};
 
-/// The oid of `record_in`, whose replacement takes an already parsed value, checks it and returns it.
+/// The oid of `record_in`. FlareDB reuses it for a function that checks the domains nested in an already parsed value,
+/// and returns that value.
 pub(crate) const CHECK_FUNCTION: u32 = 2290;
 
 /// The types of the fields, elements or bounds of a type.
@@ -79,7 +80,7 @@ fn bounds(range: &Range) -> impl Iterator<Item = &Value> {
     [&range.lower, &range.upper].into_iter().filter(|bound| !bound.is_null())
 }
 
-/// Runs the replacement of [`CHECK_FUNCTION`].
+/// Implements [`CHECK_FUNCTION`]: checks the domains nested in its argument, and returns the argument.
 pub(crate) fn check(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let [value] = arguments else { return Err(crate::parse::parsed::not_yet("the function record_in")) };
     violation(call.ret, value, call.session)?.map_or_else(|| Ok(value.clone()), Err)

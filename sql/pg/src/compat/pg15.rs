@@ -60,7 +60,7 @@ pub(crate) fn raised(error: Error, functions: &[u32]) -> Error {
     worded(error)
 }
 
-/// Rewords an error to match PostgreSQL 15. For example, later versions put in a detail what 15 puts in a hint.
+/// Rewords an error to match PostgreSQL 15. For example, later versions put into DETAIL what version 15 puts into HINT.
 pub(crate) fn worded(error: Error) -> Error {
     if let Some(refusal) = crate::extensions::base_type::catalog::refusal(&error) {
         return refusal;
@@ -101,7 +101,7 @@ pub(crate) fn worded(error: Error) -> Error {
         let message = format!("JOIN/USING types {left} and {right} cannot be matched");
         return Error::new(SqlState::DATATYPE_MISMATCH, message);
     }
-    // Only a call gets the hint. An unknown function in CREATE or DROP has no source position.
+    // Add the hint only for a function call. An unknown function in CREATE or DROP has no source position.
     let is_call = error.state() == SqlState::UNDEFINED_FUNCTION && error.position().is_some();
     if !is_call || error.hint().is_some_and(|hint| hint.starts_with("No ")) {
         return error;
@@ -278,7 +278,8 @@ pub(crate) fn interval_field(arguments: &[Value], exact: bool) -> Result<Option<
     }
 }
 
-/// The maximum number of places that rupg rounds to on either side of the point, and PostgreSQL's range of places.
+/// The maximum number of decimal places that rupg rounds to on either side of the point, and the range of places that
+/// PostgreSQL accepts.
 const THEIR_PLACES: i32 = 2000;
 const PLACES: (i32, i32) = (-131_072, 16_383);
 
@@ -344,7 +345,7 @@ pub(crate) fn power(arguments: &[Value]) -> Result<Option<Value>> {
         return Ok(Some(Value::Numeric(precise.round(scale.cast_signed())?)));
     }
     let ten = |places: u32| BigInt::from(10).pow(places);
-    // The power is above ÷ below. (2·above + below) ÷ (2·below) rounds it half away from zero.
+    // The power is the fraction above ÷ below. (2·above + below) ÷ (2·below) rounds it half away from zero.
     let (power, places) = (number.pow(times), ten(u32::from(base.dscale()) * times));
     let (above, below) = if exponent < 0 { (places, power) } else { (power, places) };
     let (negative, above, below) =

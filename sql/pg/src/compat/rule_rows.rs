@@ -14,7 +14,7 @@ pub(crate) fn is_rule_rows(relation: &Relation) -> bool {
     relation.name == NAME && relation.oid == 0 && relation.alias.is_none() && relation.cte.is_none()
 }
 
-/// Moves the expressions of NEW to their references in an analysed rule action.
+/// Replaces each reference to a column of NEW in an analysed rule action with that column's expression.
 pub(crate) fn compute_where_read(action: &mut Query) {
     visit_mut(action, &mut |query| {
         let Some(at) = query.relations.iter().position(is_rule_rows) else { return };

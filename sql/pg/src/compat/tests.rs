@@ -70,7 +70,8 @@ fn interpret(definitions: &[&str], block: &str) -> String {
     }))
 }
 
-/// Runs the plans of PL/pgSQL unchanged, without cursors and transactions.
+/// A minimal host for rupg's PL/pgSQL interpreter, which runs its plans unchanged and logs them. It supports neither
+/// cursors nor transactions.
 struct Recorder<'a, 'b> {
     runtime: &'a Runtime<'b>,
     cache: Cache,
@@ -291,7 +292,7 @@ fn text_search() {
     assert_eq!(answer(&[], "SELECT to_tsvector('simple', '«ÉTÉ»')"), "'«ÉtÉ»':1");
 }
 
-/// [`Recorder`] stops compiling when `Spi::utility` gets parameters.
+/// If rupg adds parameters to `Spi::utility`, [`Recorder`] stops compiling: the workaround is then obsolete.
 #[test]
 fn utility_parameters() {
     assert_eq!(interpret(&[], "DECLARE n int; BEGIN CREATE TABLE t AS SELECT n; END"), "CREATE TABLE t AS SELECT n");

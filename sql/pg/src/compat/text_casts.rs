@@ -15,7 +15,8 @@ use crate::{
     },
 };
 
-/// Adds the detour to the `text` casts of literals and parenthesized expressions, if the catalog has `citext`.
+/// Routes the `text` casts of literals and parenthesized expressions through `citext`, so that rupg does not drop them.
+/// Does nothing if `citext` is not installed.
 pub(crate) fn mark(text: &str, env: &dyn Env, edits: &mut Edits) {
     let Some(catalog) = env.catalog() else { return };
     let is_citext = |of: u32| base_type::exactly(of).is_some_and(|base| base.is_text);
@@ -24,7 +25,7 @@ pub(crate) fn mark(text: &str, env: &dyn Env, edits: &mut Edits) {
     let (tokens, detour) = (Tokens::new(text), format!("::{}::text ", qualified(schema, &citext.name)));
     let mut is_definition = false;
     for at in 0..tokens.all.len() {
-        // Skip DDL, whose casts are marked when the session stores the definition.
+        // Skip DDL, whose casts get the same treatment when the session stores the definition.
         is_definition = tokens.is(at, &["create", "alter"]) || (is_definition && tokens.word(at) != ";");
         let (name, last) = match tokens.word(at) {
             _ if is_definition => continue,

@@ -11,9 +11,10 @@ use rupg_types::{Record, Value, oid, unicode::zero_width};
 
 /// A character that separates words and has no meaning in a query, a URL or JSON.
 const SEPARATOR: char = '\x7f';
-/// The number of neighbouring pieces on each side that are compared to locate a piece of a headline in its document.
+/// The number of neighbouring pieces (runs of letters or separators) on each side that are compared to locate a piece
+/// of a `ts_headline` result in its document.
 const CONTEXT_PIECES: usize = 8;
-/// The maximum number of document positions that are compared for one piece.
+/// The maximum number of document positions that are tried when locating one piece of a `ts_headline` result.
 const MAX_CANDIDATES: usize = 256;
 
 /// The kind of text that a text search function takes.
@@ -56,7 +57,8 @@ fn fold(sign: char, input: Input) -> char {
     }
 }
 
-/// Runs a text search function that [`input_of`] knows, on folded arguments.
+/// Runs a text search function that [`input_of`] knows, after lower-casing the non-ASCII letters of its arguments and
+/// replacing non-ASCII punctuation with a separator.
 pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let known = rupg_func::kernel(function).zip(input_of(function));
     let (kernel, input) = known.ok_or_else(|| Error::internal(format!("function {function} has no body")))?;
@@ -70,7 +72,7 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Resul
             let new = text.chars().map(|sign| fold(sign, input)).collect();
             document = Some(std::mem::replace(text, new));
         }
-        // Fold only the document, not the headline options.
+        // Case-fold only the document, not the `ts_headline` options.
         if input == Input::Headline {
             break;
         }
@@ -129,7 +131,7 @@ fn without_unicode_escapes(mut json: &str) -> String {
     plain + json
 }
 
-/// The runs of ASCII letters, of other letters and of separators in a folded text, each with its offset.
+/// Splits a case-folded text into runs of ASCII letters, of other letters and of separators, each with its offset.
 fn pieces(text: &[char]) -> Vec<(usize, &[char])> {
     let class = |sign: char| (sign.is_alphabetic(), sign.is_ascii(), sign == SEPARATOR);
     let (mut found, mut at) = (Vec::new(), 0);
@@ -142,8 +144,8 @@ fn pieces(text: &[char]) -> Vec<(usize, &[char])> {
     found
 }
 
-/// Restores the original characters in a headline, by matching each piece to the document position whose neighbours
-/// agree best.
+/// Restores the original case and punctuation in a `ts_headline` result that was computed from case-folded text. Each
+/// run of letters or separators is matched to the document position whose neighbours agree best.
 fn unfold(headline: &str, document: &str) -> String {
     let (original, headline) = (Vec::from_iter(document.chars()), Vec::from_iter(headline.chars()));
     let folded = Vec::from_iter(document.chars().map(|sign| fold(sign, Input::Headline)));
@@ -152,7 +154,7 @@ fn unfold(headline: &str, document: &str) -> String {
     for (place, (_, piece)) in source.iter().enumerate() {
         places.entry(*piece).or_default().push(place);
     }
-    // Pieces that do not occur in the document belong to the highlight markers.
+    // Runs that do not occur in the document belong to the highlight tags, such as `<b>`.
     shown.retain(|(_, piece)| places.contains_key(piece));
     let (mut result, mut next) = (headline.clone(), 0);
     for (at, (offset, piece)) in shown.iter().enumerate() {

@@ -6,7 +6,8 @@
 use rupg_catalog::{Catalog, NewTrigger, TRIGGER_DELETE, TRIGGER_INSERT, TRIGGER_INSTEAD, TRIGGER_ROW, TRIGGER_UPDATE};
 use rupg_common::Result;
 
-/// A copy of the catalog in which every view has an INSTEAD OF trigger. It is only for analysis.
+/// Returns a copy of the catalog in which every view has an INSTEAD OF trigger, so that the analyser accepts writes to
+/// any view. The copy is used only for analysis.
 pub(crate) fn with_writable_views(catalog: &Catalog) -> Result<Catalog> {
     let mut copy = catalog.clone();
     let kind = TRIGGER_INSTEAD | TRIGGER_ROW | TRIGGER_INSERT | TRIGGER_UPDATE | TRIGGER_DELETE;

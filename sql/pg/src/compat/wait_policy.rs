@@ -17,7 +17,7 @@ use crate::parse::{
 const STRENGTH_BITS: i32 = 4;
 
 /// What a locking clause does when another transaction holds the row lock. If several clauses cover a table, the
-/// greatest applies.
+/// variant listed last wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WaitPolicy {
     /// Wait for the lock.
@@ -181,7 +181,8 @@ fn find_policy(items: &[FromItem], name: &str, shape: Shape, outer: Option<WaitP
 mod tests {
     use super::*;
 
-    /// This stops compiling when `RowMark` gets a field for the policy.
+    /// A tripwire: this stops compiling when rupg's `RowMark` gets a wait policy field, which makes this module
+    /// obsolete.
     #[test]
     fn a_row_mark_of_rupg_has_no_wait_policy() {
         let mark = rupg_analyze::RowMark { relation: 0, strength: LockClauseStrength::LCS_FORUPDATE };

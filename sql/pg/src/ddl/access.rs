@@ -112,7 +112,7 @@ pub struct AclChange {
     pub class: Class,
     /// Each privilege in lower case, `None` for ALL, with its columns.
     pub privileges: Vec<(Option<String>, Vec<String>)>,
-    /// TO or FROM.
+    /// The roles after TO or FROM.
     pub grantees: Vec<RoleName>,
     /// WITH GRANT OPTION, or GRANT OPTION FOR.
     pub grant_option: bool,
@@ -133,7 +133,7 @@ pub enum AccessChange {
         roles: Vec<RoleName>,
         /// IN SCHEMA.
         schemas: Vec<String>,
-        /// The change.
+        /// The GRANT or REVOKE to apply to the default privileges.
         change: AclChange,
     },
     /// ALTER … OWNER TO.

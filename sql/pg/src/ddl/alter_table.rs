@@ -85,7 +85,7 @@ pub enum AlterAction {
     Inherit(RelationName),
     /// NO INHERIT.
     NoInherit(RelationName),
-    /// ENABLE or DISABLE TRIGGER, with the words before TRIGGER.
+    /// ENABLE or DISABLE TRIGGER, with the keywords that precede TRIGGER, such as ENABLE REPLICA.
     SwitchTriggers(TriggerSelection, &'static str),
     /// A subcommand about PostgreSQL's storage or planner.
     Hint(Hint),
@@ -130,7 +130,7 @@ pub enum Hint {
     ReplicaIdentity(char, Option<String>),
     /// SET UNLOGGED, or SET LOGGED with `false`.
     Unlogged(bool),
-    /// A hint that the system tables do not show, with its column if it has one.
+    /// A storage or planner subcommand that the system tables do not show, with its column if it has one.
     Other(Option<String>),
 }
 
@@ -238,7 +238,7 @@ impl ColumnAction {
 }
 
 impl AlterTable {
-    /// Converts a parse tree, or returns `None` if it is not such an ALTER.
+    /// Converts a parse tree, or returns `None` if it is not an ALTER of a relation that this type represents.
     pub(super) fn read(node: &Node, source: &Source<'_>) -> Result<Option<Self>> {
         let (kind, relation, if_exists) = match node {
             Node::AlterTableStmt(alter) => (alter.objtype, &alter.relation, alter.missing_ok),

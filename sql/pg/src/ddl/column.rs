@@ -16,7 +16,7 @@ use super::{
 };
 use crate::parse::parsed::not_yet;
 
-/// A column without its keys, checks and references.
+/// A column definition of CREATE TABLE or ADD COLUMN, without its key, CHECK and REFERENCES constraints.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ColumnDefinition {
     /// The name.

@@ -18,7 +18,8 @@ pub enum CommentTarget {
 }
 
 impl ParsedStatement {
-    /// Returns the object and the text of such a COMMENT, with NULL as an empty text. `None` for any other statement.
+    /// For COMMENT ON a relation, column, table constraint or schema, returns the object and the text, with NULL as an
+    /// empty text. `None` for any other statement.
     pub fn comment(&self) -> Option<(CommentTarget, String)> {
         let Node::CommentStmt(comment) = &self.node else { return None };
         let name = |part: &Node| if let Node::String(name) = part { Some(name.to_string()) } else { None };

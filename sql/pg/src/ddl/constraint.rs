@@ -37,7 +37,7 @@ pub struct KeyClause {
     pub nulls_not_distinct: bool,
     /// When the constraint is checked.
     pub deferral: Deferral,
-    /// WITH.
+    /// The storage parameters of WITH.
     pub parameters: Vec<Parameter>,
     /// USING INDEX.
     pub using_index: Option<String>,

@@ -40,7 +40,7 @@ pub struct CreateIndex {
     pub included: Vec<String>,
     /// NULLS NOT DISTINCT.
     pub nulls_not_distinct: bool,
-    /// WITH.
+    /// The storage parameters of WITH.
     pub parameters: Vec<Parameter>,
     /// The source text of the WHERE condition.
     pub predicate: Option<String>,

@@ -38,7 +38,7 @@ pub struct CreateTable {
     pub bound: Option<String>,
     /// The source text after PARTITION BY.
     pub partition_key: Option<String>,
-    /// WITH.
+    /// The storage parameters of WITH.
     pub parameters: Vec<Parameter>,
     /// ON COMMIT.
     pub on_commit: Option<CommitAction>,
@@ -136,12 +136,12 @@ impl CreateTable {
     }
 }
 
-/// The source text of a bound.
+/// Returns the source text of a partition bound: `FOR VALUES …` or `DEFAULT`.
 pub(super) fn partition_bound(bound: &PartitionBoundSpec, source: &Source<'_>) -> String {
     if bound.is_default {
         return "DEFAULT".to_owned();
     }
-    // The location is that of IN, FROM or WITH.
+    // The node's location points at the keyword IN, FROM or WITH after FOR VALUES.
     let start = source.at(bound.location);
     let first = source.parenthesized(start);
     let last = if bound.upperdatums.is_empty() { first } else { source.parenthesized(first.end) };

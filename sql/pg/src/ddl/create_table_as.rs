@@ -25,7 +25,7 @@ pub struct CreateTableAs {
     pub columns: Vec<String>,
     /// The source text of the query or the EXECUTE, with any INTO clause blanked out.
     pub query: String,
-    /// The number of characters before the query.
+    /// The number of characters before the query in the statement, for adjusting error positions.
     pub query_at: usize,
     /// `false` for WITH NO DATA.
     pub with_data: bool,

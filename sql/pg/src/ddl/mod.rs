@@ -1,7 +1,7 @@
 //! Typed forms of DDL statements, LOCK and SET CONSTRAINTS (manual, SQL Commands).
 //!
 //! ```text
-//!   Parsed ── Utility::of ──► CreateTable, AlterTable, CreateIndex …     names unresolved; expressions as text
+//!   ParsedStatement ── Utility::of ──► CreateTable, AlterTable, CreateIndex …   names unresolved; expressions as text
 //! ```
 //!
 //! Every clause of the parse tree becomes a field or an error. Only clauses that tune PostgreSQL's storage are ignored:
@@ -59,7 +59,7 @@ pub enum Utility {
     Lock(Lock),
     /// SET CONSTRAINTS.
     SetConstraints(SetConstraints),
-    /// The command tag of a DROP, or of a statement for [`crate::AnalyzerCatalog::define`].
+    /// A DROP, or other DDL that [`crate::AnalyzerCatalog::define`] runs from the parse tree. Holds the command tag.
     Define(&'static str),
 }
 
@@ -154,7 +154,8 @@ impl Ddl {
 }
 
 impl Utility {
-    /// Converts a statement of a session in `database`. Returns `None` for any other kind of statement.
+    /// Converts a parsed DDL, LOCK or SET CONSTRAINTS statement. `database` is the session's database. Returns `None`
+    /// for any other kind of statement.
     ///
     /// 0A000 for a statement or clause that FlareDB lacks. 42601 and other codes for contradictory clauses.
     pub fn of(parsed: &ParsedStatement, database: &str) -> Result<Option<Self>> {

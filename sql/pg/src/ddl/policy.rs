@@ -50,7 +50,7 @@ pub enum PolicyAction {
 /// The clauses that CREATE and ALTER POLICY share.
 #[derive(Clone, Debug)]
 pub struct PolicyClauses {
-    /// TO.
+    /// The roles after TO.
     pub roles: Vec<RoleName>,
     /// The text of USING, in its parentheses.
     pub using: Option<String>,

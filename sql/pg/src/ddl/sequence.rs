@@ -36,7 +36,7 @@ pub struct AlterSequence {
 /// The options of a sequence; `None` for each that the statement omits.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SequenceOptions {
-    /// AS.
+    /// The data type after AS.
     pub type_name: Option<TypeName>,
     /// INCREMENT.
     pub increment: Option<i64>,

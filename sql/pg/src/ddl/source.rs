@@ -10,7 +10,7 @@ use crate::parse::parsed::ParsedStatement;
 struct Token {
     kind: u16,
     bytes: Range<usize>,
-    /// The number of parentheses and brackets around the token. A parenthesis is outside of its own pair.
+    /// The number of parentheses and brackets around the token. A parenthesis does not count its own pair.
     depth: usize,
 }
 

@@ -369,7 +369,7 @@ impl AnalyzerCatalog {
         }
     }
 
-    /// The condition of a policy as `pg_get_expr` shows it. `id` is the object id of its view.
+    /// Returns a policy's condition as `pg_get_expr` shows it. `id` is the id of the internal view that stores it.
     pub fn shown_condition(&self, id: u32, schemas: &[String]) -> Result<String> {
         let facts = SessionSnapshot { schemas: schemas.to_vec(), ..SessionSnapshot::default() };
         let runtime = Runtime::naming(&facts, self);
@@ -397,7 +397,7 @@ impl AnalyzerCatalog {
             .map_or(Ok(false), |query| self.needs_preparation(&query, facts))
     }
 
-    /// Returns true if rupg would deparse this query incorrectly without preparation.
+    /// Returns true if rupg would deparse this query incorrectly unless the query is adjusted first.
     pub(super) fn needs_preparation(&self, query: &rupg_analyze::Query, facts: &SessionSnapshot) -> Result<bool> {
         let mut display = Display::new(self, &facts.schemas);
         let mut prepared = query.clone();
@@ -472,7 +472,7 @@ impl AnalyzerCatalog {
                 catalog.rename_constraint(constraint.oid, new)?;
             }
         }
-        // No statement reads the added columns yet, so their types do not matter.
+        // No statement reads the added columns yet, so any type will do for them.
         for name in &altered.added {
             catalog.add_column(oid, Column::new(name.as_str(), rupg_types::oid::INT4, -1, 0))?;
         }

@@ -20,12 +20,13 @@ use crate::{
     parse::walk::visit_mut,
 };
 
-/// Collects the stand-in operators for one definition.
+/// Prepares one definition for deparsing, by replacing operators outside the search path with stand-in operators named
+/// `OPERATOR(schema.name)`.
 pub(crate) struct Display<'a> {
     names: &'a AnalyzerCatalog,
     /// The search path.
     schemas: &'a [String],
-    /// Names of the stand-ins, in the order of their oids.
+    /// The names of the stand-in operators, in the order of their oids.
     operators: Vec<String>,
 }
 
@@ -46,13 +47,13 @@ impl<'a> Display<'a> {
         catalog.operators().next().is_some() || base_type::installed(catalog).next().is_some()
     }
 
-    /// Prepares the query of a view.
+    /// Adjusts the query of a view so that rupg deparses it correctly.
     pub(crate) fn query(&mut self, query: &mut Query) {
         base_type::retype(query, self.names.catalog(), None);
         visit_mut(query, &mut |query| query.exprs_mut().into_iter().for_each(|expr| self.qualify(expr)));
     }
 
-    /// Prepares an expression, or a list of expressions, in the form in which the catalog stores it.
+    /// Adjusts a serialized expression, or list of expressions, from the catalog so that rupg deparses it correctly.
     pub(crate) fn stored(&mut self, stored: &str) -> Result<String> {
         if !self.is_needed() {
             return Ok(stored.to_owned());
@@ -116,7 +117,8 @@ impl<'a> Display<'a> {
         });
     }
 
-    /// The oid of the stand-in for an operator; `None` when the search path has the operator's schema.
+    /// Returns the oid of a stand-in operator that deparses as `OPERATOR(schema.name)`, or `None` if the operator's
+    /// schema is on the search path.
     fn qualified(&mut self, (namespace, name): (u32, &str), behind: &str) -> Option<u32> {
         let schema = if namespace == PUBLIC { "public" } else { &self.names.catalog().schema(namespace)?.name };
         if self.schemas.iter().any(|searched| searched == schema) {
@@ -158,7 +160,7 @@ fn of_base_type(function: u32, args: &[Expr]) -> Option<(u32, &'static str)> {
     Some((builtin::type_by_oid(base)?.namespace, base_type::own_operator(function)?))
 }
 
-/// Removes the helper COALESCE keywords from a deparsed definition.
+/// Removes the COALESCE keywords that were inserted only to make the deparser parenthesize an ANY or ALL list.
 pub(crate) fn tidied(text: &str) -> String {
     text.replace(") ANY COALESCE(", ") ANY (").replace(") ALL COALESCE(", ") ALL (")
 }

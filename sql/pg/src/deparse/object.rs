@@ -16,8 +16,8 @@ use crate::{
 };
 
 impl AnalyzerCatalog {
-    /// Returns bound statements that define object `id` with the names of the catalog `now`. `self` contains the object
-    /// as built from `stored`. 0A000 for an aggregate or a rule.
+    /// Deparses new statements that define object `id` with the names of the catalog `now`, independent of the search
+    /// path. `self` contains the object as built from `stored`. 0A000 for an aggregate or a rule.
     pub fn restated(&self, id: u32, stored: &[String], now: &AnalyzerCatalog) -> Result<Vec<String>> {
         let found = self.object(id).ok_or_else(|| Error::internal(format!("object {id} has gone")))?;
         let aliased = now.deparsing_aliases(Some(id))?;

@@ -105,7 +105,8 @@ impl RuleDeparser<'_> {
             all => format!("({};\n)", all.join(";\n")),
         };
         let text = format!("{}{actions};", head.strip_suffix("NOTHING;").ok_or_else(unsupported)?);
-        // Subscripts and ON CONFLICT keys are copied from the bound text, and may still contain alias schemas.
+        // Subscripts and ON CONFLICT keys are copied from the stored text, and may still contain `pg_object_<id>`
+        // qualifiers.
         if aliases::ids(&text).is_empty() {
             self.names.with_aggregates(&text, &self.facts.schemas)
         } else {
@@ -149,7 +150,7 @@ impl RuleDeparser<'_> {
             _ => return self.query(tokens.text),
         };
         let is_only = tokens.is(verb + words, &["only"]);
-        // A bound text always qualifies the table, so its name is three tokens.
+        // A stored rule always qualifies the table, so its name is three tokens: schema, dot, name.
         let first = verb + words + usize::from(is_only);
         let (name, mut next) = (source(tokens, first..first + 3), first + 3);
         let table = self.names.input(oid::REGCLASS, name, self.facts)?.as_oid();

@@ -22,7 +22,7 @@ use super::{
 };
 use crate::Runtime;
 
-/// An array is sorted for binary search once both its length and its number of searches exceed this limit.
+/// An array is sorted for binary search once both its length and the number of searches in it exceed this limit.
 const LINEAR_SEARCH_LIMIT: u32 = 8;
 
 struct ArrayTest {

@@ -20,7 +20,7 @@ use crate::{Runtime, functions::overrides, parse::parsed::not_yet, tree::Volatil
 #[derive(Clone, Copy)]
 pub(super) struct Compiler<'a> {
     pub runtime: &'a Runtime<'a>,
-    /// Subexpressions may be memoized, because no enclosing expression is constant across rows.
+    /// Row-independent subexpressions may be cached. False inside an expression that is already cached as a whole.
     memoizes: bool,
 }
 
@@ -40,7 +40,7 @@ impl<'a> Compiler<'a> {
         })
     }
 
-    /// Compiles an expression. Also returns a memo key if its value is the same for all rows.
+    /// Compiles an expression. If its value is the same for all rows, also returns a key under which it can be cached.
     pub fn compile_with_key(self, expr: &Expr) -> Result<(Node, Option<MemoKey>)> {
         match self.memoizes.then(|| variability(expr, 0)) {
             None | Some(Volatility::Volatile) => Ok((self.dispatch(expr)?, None)),
@@ -149,7 +149,7 @@ fn call_node(function: Function, arguments: Vec<Node>) -> Node {
     }
 }
 
-/// Returns true for pure integer arithmetic, which is cheaper to recompute than to look up in the memo.
+/// Returns true for pure integer arithmetic, which is cheaper to recompute than to look up in the cache.
 fn is_cheap(expr: &Expr) -> bool {
     matches!(expr.ty, oid::INT2 | oid::INT4 | oid::INT8) && expr.children().into_iter().all(is_cheap)
 }
@@ -157,7 +157,7 @@ fn is_cheap(expr: &Expr) -> bool {
 /// Classifies an expression within one execution: immutable if its value is fixed, stable if only settings can change
 /// it, and volatile otherwise. User-defined functions count as volatile, because their calls are observable.
 fn variability(expr: &Expr, depth: usize) -> Volatility {
-    /// The function is called again at each level of an expression. The depth limit keeps the total cost linear.
+    /// `variability` is called again at each level of an expression. The depth limit keeps the total cost linear.
     const MAX_DEPTH: usize = 8;
     let own_level = match &expr.kind {
         ExprKind::Const(_) | ExprKind::Param(_) => return Volatility::Immutable,

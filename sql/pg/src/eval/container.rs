@@ -26,8 +26,8 @@ fn has_such_parts(type_oid: u32) -> bool {
     of == oid::JSONB || is_row_type(of) || (element(of) != 0 && has_such_parts(element(of)))
 }
 
-/// Replaces nested `jsonb` values with their sort keys. Returns the type under which a field with this value is
-/// compared.
+/// Replaces the `jsonb` values nested in `value` with their sort keys, which rupg can compare. Returns the type as
+/// which a row field with this value is compared.
 pub(super) fn substitute(type_oid: u32, value: &mut Value) -> Result<u32> {
     let of = base_type(type_oid);
     match value {

@@ -15,7 +15,7 @@ use crate::Runtime;
 pub struct ColumnId(pub u32);
 
 impl ColumnId {
-    /// Its position in [`Environment::registers`].
+    /// Returns the register's position in [`Environment::registers`].
     #[inline]
     pub fn index(self) -> usize {
         self.0 as usize
@@ -27,7 +27,7 @@ impl ColumnId {
 pub struct SubplanId(pub u32);
 
 impl SubplanId {
-    /// Its position among the subplans of its plan.
+    /// Returns the subquery's position among the subplans of its plan.
     #[inline]
     pub fn index(self) -> usize {
         self.0 as usize
@@ -89,7 +89,7 @@ pub struct Memo {
     entries: Vec<(MemoKey, Box<dyn Any + Send + Sync>)>,
 }
 
-/// Identifies one compiled subexpression in the memo.
+/// Identifies one compiled subexpression in the cache of row-independent results.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) struct MemoKey {
     id: u64,
@@ -104,7 +104,7 @@ impl MemoKey {
 }
 
 impl Memo {
-    /// The capacity of the memo. It is small, because lookups are linear.
+    /// The maximum number of cached subexpression results. It is small, because lookups are linear.
     const MAX_ENTRIES: usize = 64;
 
     /// Drops the results that depend on settings such as the time zone, after code has run that may have changed them.

@@ -136,7 +136,8 @@ fn integer(number: i64, type_oid: u32) -> Option<Value> {
     }
 }
 
-/// Accepts only a normal float result: zero may be an underflow and infinity an overflow, which the kernel must report.
+/// Accepts only a normal float result: zero may be an underflow and infinity an overflow, which rupg's general
+/// implementation must report.
 fn normal(number: f64) -> Option<Value> {
     number.is_normal().then_some(Value::Float8(number))
 }

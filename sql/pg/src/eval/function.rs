@@ -22,16 +22,16 @@ use crate::{
     tree,
 };
 
-/// A result of at least this size is reported to the session, which may refuse the memory.
+/// For a function result of at least this size, memory is reserved from the session, which may refuse it.
 pub(crate) const LARGE_VALUE_BYTES: usize = 1 << 20;
 
 /// The implementation of a function.
 enum Body {
     Kernel(Kernel),
-    /// A kernel whose arguments go through [`container::substitute`].
+    /// A built-in comparison whose arguments first go through [`container::substitute`], to handle nested `jsonb`.
     Comparison(Kernel),
     SetKernel(SetKernel),
-    /// The session runs the function with this oid: a user-defined one, an extension's, or one of [`overrides`].
+    /// A function that needs the session to run, by oid: a user-defined one, an extension's, or one of [`overrides`].
     Routine(u32),
     /// A built-in function whose body is an SQL expression.
     Expression(Scalar),
@@ -116,7 +116,7 @@ impl Function {
         let arguments = rupg_analyze::expand_arguments(call)?;
         let mut function = Function::new(call.oid, arguments.iter().map(|it| it.ty).collect(), result, runtime)?;
         function.is_variadic = call.variadic;
-        // Use the kernel for a VARIADIC call, because only a kernel is told about that keyword.
+        // Use rupg's implementation (kernel) for a VARIADIC call, because only it learns that the keyword was used.
         if call.variadic
             && !overrides::is_own(call.oid)
             && let Some(kernel) = NativeCode::of(row).kernel
@@ -245,8 +245,8 @@ impl Function {
 
     /// Returns true if the call can be skipped, because the function is strict and an argument is NULL.
     pub fn skips(&self, arguments: &[Value]) -> bool {
-        // An unimplemented function must fail even for NULL, because the list of missing functions is built with NULL
-        // calls.
+        // An unimplemented function must fail even for NULL arguments, because the list of unimplemented functions is
+        // found by calling each function with NULLs.
         self.row.strict
             && arguments.iter().any(|argument| matches!(argument, Value::Null))
             && !matches!(self.body, Body::Missing)
@@ -276,7 +276,7 @@ fn reserve_copies(value: &Value, runtime: &Runtime<'_>) -> Result<()> {
     if bytes < LARGE_VALUE_BYTES { Ok(()) } else { runtime.host().reserve(bytes * COPIES) }
 }
 
-/// The body of a built-in function that has no kernel.
+/// Returns the implementation of a built-in function that is defined in SQL rather than in native code.
 fn sql_body(function: u32, types: &[u32], runtime: &Runtime<'_>) -> Result<Body> {
     Ok(match rupg_func::function_body(function, types, runtime)? {
         Some(rupg_analyze::Body::Value(expr)) if tree::has_subquery(&expr) => {

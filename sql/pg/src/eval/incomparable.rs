@@ -59,7 +59,8 @@ pub(super) fn is_anonymous(type_oid: u32) -> bool {
     matches!(type_oid, oid::RECORD | oid::RECORD_ARRAY)
 }
 
-/// The field types of the first anonymous row seen at each position of a set of keys.
+/// The field types of the first anonymous row (`record`) seen at each key position, to detect later rows whose field
+/// types differ.
 #[derive(Default)]
 pub struct RowShapes(Vec<(u64, Vec<u32>)>);
 
@@ -90,7 +91,8 @@ impl RowShapes {
 /// A field of an anonymous row, or the end of such a row.
 #[derive(Clone, Copy, Debug)]
 pub struct RowField {
-    /// The length of the encoded prefix that a comparison passes before it reaches this field.
+    /// The field's byte offset in the row's encoding. A comparison reaches the field only if all earlier bytes are
+    /// equal.
     pub offset: usize,
     /// The field's 1-based number in its row.
     pub column: usize,

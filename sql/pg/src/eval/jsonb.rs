@@ -1,6 +1,6 @@
 //! Operations on `jsonb` without parsing. A `jsonb` value is its normalised text: `{"a": 1, "b": [2, 3]}`.
 //!
-//! The operators are fast paths: `None` leaves the case to the kernel.
+//! The operators are fast paths: `None` leaves the case to rupg's general implementation.
 
 use rupg_common::Result;
 use rupg_func::{Call, Session};
@@ -12,7 +12,7 @@ use super::node::malformed;
 /// `pg_proc.oid` of [`to_jsonb`].
 pub(super) const TO_JSONB: u32 = 3787;
 
-/// A faster kernel for `to_jsonb`. rupg's version builds a `json` text and parses it again.
+/// A faster implementation of `to_jsonb`. rupg's version builds a `json` text and parses it again.
 pub(super) fn to_jsonb(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let ([of], [value]) = (call.args, arguments) else { return Err(malformed("to_jsonb without its argument")) };
     let mut text = String::new();

@@ -118,8 +118,8 @@ pub fn enum_labels(type_oid: u32) -> Option<&'static [(u32, String)]> {
 }
 
 impl KeyEncoding {
-    /// Returns true if this encoding may be stored. A new enum label shifts the later ones, and an extension's encoding
-    /// may change.
+    /// Returns true if keys in this encoding may be stored on disk. Not so for enums, where a new label shifts the
+    /// later ones, nor for an extension's type, whose encoding may change.
     fn is_stable(self) -> bool {
         !matches!(self, KeyEncoding::Enum | KeyEncoding::Extension(_))
     }

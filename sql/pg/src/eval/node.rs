@@ -34,7 +34,7 @@ impl<'a> Scope<'a> {
         result
     }
 
-    /// The result of `compute`, from the environment's memo if it is there.
+    /// Returns the cached result for `key`, or else calls `compute` and caches its result.
     pub fn memoize<T>(&mut self, key: MemoKey, compute: impl FnOnce(&mut Self) -> Result<T>) -> Result<T>
     where
         T: Any + Clone + Send + Sync,
@@ -98,8 +98,8 @@ impl Node {
         }
     }
 
-    /// The second step: borrows the value, from `computed` or from where it is stored. Other operands may be computed
-    /// in between.
+    /// The second step of a copy-free evaluation, after `compute`: borrows the value, from `computed` or from where it
+    /// is stored. Other operands may be computed between the two steps.
     #[inline]
     pub fn read<'a>(&'a self, computed: &'a Option<Value>, scope: &'a Scope<'_>) -> Result<&'a Value> {
         let value = match self {

@@ -8,11 +8,11 @@ use std::{cell::RefCell, collections::VecDeque, fmt::Write};
 
 use regex::bytes::{Regex, RegexBuilder};
 
-/// A pattern is compiled after this many uses, which cost about as much in the kernel as compiling does.
+/// A pattern is compiled after this many uses. That many matches in rupg cost about as much as compiling.
 const USES_BEFORE_COMPILING: u32 = 32;
 /// The number of patterns cached per thread.
 const CACHED_PATTERNS: usize = 8;
-/// Longer patterns are left to the kernel, so that the cache stays small.
+/// Longer patterns are left to rupg's regex engine, so that the cache stays small.
 const MAX_PATTERN_BYTES: usize = 1024;
 /// The memory limit for a compiled pattern, and separately for its DFA cache.
 const MAX_COMPILED_BYTES: usize = 256 << 10;
@@ -24,7 +24,7 @@ struct CachedPattern {
     text: String,
     ignores_case: bool,
     uses: u32,
-    /// `None` before it is compiled, and for a pattern that has no translation.
+    /// The compiled pattern. `None` before it is compiled, and if it cannot be translated for the crate `regex`.
     regex: Option<Regex>,
 }
 
@@ -33,7 +33,7 @@ thread_local! {
     static PATTERNS: RefCell<VecDeque<CachedPattern>> = const { RefCell::new(VecDeque::new()) };
 }
 
-/// Returns whether `pattern` matches somewhere in `subject`, or `None` if the kernel must decide.
+/// Returns whether `pattern` matches somewhere in `subject`, or `None` if rupg's regex engine must decide.
 pub(super) fn is_match(subject: &str, pattern: &str, ignores_case: bool) -> Option<bool> {
     if !subject.is_ascii() || pattern.len() > MAX_PATTERN_BYTES {
         return None;

@@ -16,7 +16,7 @@ use crate::{
     runtime::ValueStream,
 };
 
-/// The number of values of a timestamp or numeric series that one kernel call computes.
+/// The number of values of a timestamp or numeric `generate_series` that one call into rupg computes.
 const SERIES_BATCH: usize = 64;
 /// The batch size for a function in FROM. Each batch has the overhead of setting up the function's settings and result
 /// casts.

@@ -59,8 +59,8 @@ impl SortOrder {
         }
     }
 
-    /// Returns an order whose encodings are equal exactly when the equality operator with this function is true, if one
-    /// exists.
+    /// Returns a `SortOrder` under which two values have the same encoding exactly when the equality operator
+    /// implemented by `function` is true for them. `None` if there is no such order.
     pub fn for_equality(function: u32, left: u32, right: u32) -> Option<Self> {
         let family = |of| match of {
             oid::INT2 | oid::INT4 => oid::INT8,
@@ -94,7 +94,7 @@ impl SortOrder {
         }
         if matches!(value, Value::Oid(_) | Value::Array(_) | Value::Record(_) | Value::Range(_) | Value::Multirange(_))
         {
-            // Encoding these values may look up user-defined types.
+            // Encoding these values may look up user-defined types, so register the statement's types with rupg first.
             runtime.activate();
         }
         bytes.push(1);

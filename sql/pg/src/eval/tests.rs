@@ -1,4 +1,5 @@
-//! Compares the evaluator with rupg's, which interprets the same trees with the same kernels but has no fast paths.
+//! Compares FlareDB's evaluator with rupg's, which interprets the same trees with the same function implementations but
+//! has no fast paths.
 
 use std::sync::Arc;
 
@@ -87,7 +88,7 @@ fn by_rupg(expr: &Expr, parameters: &[Value], runtime: &Runtime<'_>) -> Result<V
     rupg_exec::evaluate(&expr, runtime)
 }
 
-/// Compares the expressions for all combinations of the samples.
+/// Checks that both evaluators agree on `expressions`, for all combinations of the sample values.
 fn compare(signature: &str, expressions: &str, runtime: &Runtime<'_>) {
     let (types, values): (Vec<_>, Vec<_>) = signature.split(' ').map(|name| samples(name, runtime)).unzip();
     let rows = values.iter().fold(vec![Vec::new()], |rows, column| {

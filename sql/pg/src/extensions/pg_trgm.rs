@@ -198,7 +198,8 @@ impl<'a> Extent<'a> {
         greatest
     }
 
-    /// Moves the start so that the window up to `end` is most similar to the word. Returns that similarity.
+    /// Moves the window's start so that the trigrams up to `end` are most similar to the searched word. Returns that
+    /// similarity.
     fn shrink(&mut self, end: usize) -> f32 {
         let before = self.begin.unwrap_or_default();
         let alike = |(all, common): (usize, usize)| share(common, self.word.len(), all);

@@ -223,7 +223,7 @@ fn received(left: &[u8], right: &[u8]) -> Result<Vec<(f32, f32)>> {
     paired(receive(&mut Recv::new(left))?, receive(&mut Recv::new(right))?)
 }
 
-/// The sum has the precision of `real`, as in pgvector.
+/// Sums `term` over the pairs in single precision (`real`), as pgvector does.
 fn sum(pairs: &[(f32, f32)], term: impl Fn(f32, f32) -> f32) -> f64 {
     f64::from(pairs.iter().fold(0.0, |sum, (a, b)| sum + term(*a, *b)))
 }

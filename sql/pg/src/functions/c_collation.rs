@@ -25,7 +25,7 @@ use crate::{
 /// `pg_collation.oid` of "C" and "POSIX".
 const C: u32 = 950;
 const POSIX: u32 = 951;
-/// Marks in a source location: the expression has COLLATE "C", or COLLATE with another collation.
+/// Flag bits in a node's source location: the expression has COLLATE "C", or COLLATE with another collation.
 const EXPLICIT_C: usize = 1 << 30;
 const EXPLICIT_DEFAULT: usize = 1 << 29;
 pub(crate) const MARKS: usize = EXPLICIT_C | EXPLICIT_DEFAULT;
@@ -72,7 +72,8 @@ fn location(operand: &mut Node) -> Option<&mut i32> {
     })
 }
 
-/// Marks the operands of the COLLATE clauses of a statement. Returns their new locations.
+/// Records each COLLATE clause as flag bits in its operand's source location, because the analysed tree has no
+/// collations. Returns the new locations.
 pub(crate) fn mark(statement: &mut Node) -> Vec<usize> {
     let mut marked = Vec::new();
     each_node(statement, &mut |node| {
@@ -106,7 +107,8 @@ pub(crate) fn mark_definition(definition: &mut Node) {
     parts.iter_mut().flatten().for_each(mark_definition);
 }
 
-/// Returns the COLLATE marks of a rule's text. rupg parses rules internally, so they cannot be marked beforehand.
+/// Returns the flagged source locations that record the COLLATE clauses of a rule's text. rupg parses rules internally,
+/// so their trees cannot be flagged before analysis.
 pub(crate) fn marks_of_rule(text: &str) -> Vec<usize> {
     match parse(text).ok().and_then(|mut all| all.pop()).map(|parsed| parsed.node) {
         Some(Node::RuleStmt(rule)) => mark(&mut Node::List([rule.actions, vec![rule.whereClause]].concat())),
@@ -114,7 +116,7 @@ pub(crate) fn marks_of_rule(text: &str) -> Vec<usize> {
     }
 }
 
-/// Applies COLLATE marks to a query that was analysed without them.
+/// Sets the COLLATE flag bits from `marks` in the source locations of a query that was analysed without them.
 pub(crate) fn restore(query: &mut Query, marks: &[usize]) {
     if !marks.is_empty() {
         each_own_expr(query, &mut |expr| {
@@ -159,7 +161,7 @@ fn string_body_parameters(function: u32, names: &AnalyzerCatalog) -> Option<usiz
     (known.lang == SQL && known.kind == b'f' && !known.src.is_empty()).then_some(known.argtypes.len())
 }
 
-/// Removes the COLLATE mark from the position of an error.
+/// Removes the COLLATE flag bits from the source position of an error.
 pub(crate) fn locate(error: Error) -> Error {
     let position = error.position().map(|position| position & !MARKS);
     error.with_position(position)
@@ -174,8 +176,8 @@ pub(crate) fn of_call(function: u32, arguments: &[Value]) -> (&[Value], bool) {
     }
 }
 
-/// Adds the collation argument to the calls in a query. Must run after FlareDB's replacement functions have been
-/// substituted.
+/// Appends an extra argument to the calls in a query that run under the collation "C". Must run after FlareDB's
+/// replacement functions have been substituted.
 pub(crate) fn put_in(query: &mut Query, names: &AnalyzerCatalog) {
     let mut is_affected = |expr: &Expr, _| {
         let is_marked = expr.location.is_some_and(|place| place & MARKS != 0);
@@ -207,7 +209,8 @@ struct Derivation<'a> {
     targets: &'a [(String, u32)],
     /// For each query level, the innermost last: for each relation, which columns have the collation "C".
     levels: Vec<Vec<Vec<bool>>>,
-    /// The COLLATE marks of the view being visited. rupg parses views internally, so their trees carry no marks.
+    /// The flagged source locations that record the COLLATE clauses of the view being visited. rupg parses views
+    /// internally, so their trees carry no such flags.
     view_marks: Vec<usize>,
 }
 
@@ -306,7 +309,7 @@ impl Derivation<'_> {
     }
 }
 
-/// Returns the COLLATE marks of a user-defined view's query.
+/// Returns the flagged source locations that record the COLLATE clauses of a user-defined view's query.
 pub(crate) fn marks_of_view(view: u32, names: &AnalyzerCatalog) -> Option<Vec<usize>> {
     let definition = names.catalog().relation(view).filter(|_| object_of(view).is_some())?.view.as_ref()?;
     let mut query = match parse(&definition.text).ok()?.pop()?.node {

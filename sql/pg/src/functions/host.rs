@@ -32,10 +32,11 @@ pub trait StatementHost {
     /// Locks the tables of a dynamic statement. Returns the names of the other objects that it needs, to be passed to
     /// [`StatementHost::routine_names`].
     fn lock_dynamic(&self, text: &str) -> Result<Vec<String>>;
-    /// Takes a statement's table locks. Returns `false` if the statement must then be analysed again.
+    /// Takes a statement's table locks. Returns `false` if the catalog has changed, so that the statement must be
+    /// analysed again.
     fn lock(&self, statement: &NestedStatement) -> Result<bool>;
-    /// Runs a locked statement. Returns its rows, and the number of rows read or written. A query stops after `limit`
-    /// rows.
+    /// Runs a statement whose tables are already locked. Returns its rows, and the number of rows read or written. A
+    /// query stops after `limit` rows.
     fn execute(
         &self,
         statement: &NestedStatement,
@@ -43,7 +44,7 @@ pub trait StatementHost {
         scope: &CallScope,
         limit: Option<u64>,
     ) -> Result<(Rows, u64)>;
-    /// Starts a locked query that writes nothing, and takes its snapshot.
+    /// Starts a read-only query whose tables are already locked, and takes its snapshot.
     fn start(&self, statement: &NestedStatement, parameters: &[Value], scope: &CallScope) -> Result<SuspendedQuery>;
     /// Returns the next row of a query begun with `start`, or `None` at its end.
     fn resume(&self, query: &mut SuspendedQuery) -> Result<Option<Vec<Value>>>;
@@ -51,15 +52,16 @@ pub trait StatementHost {
     fn explain(&self, text: &str) -> Result<Vec<String>>;
     /// Runs a statement that is neither a query nor a change of rows. Returns the count of its command tag.
     fn utility(&self, text: &str) -> Result<u64>;
-    /// Starts a subtransaction for a block that catches errors. Returns a mark that identifies it.
+    /// Starts a subtransaction for a PL/pgSQL block with an EXCEPTION clause. Returns a handle that identifies it.
     fn begin_subtransaction(&self) -> Result<usize>;
-    /// Ends the subtransaction with this mark, and keeps or undoes its changes.
+    /// Ends the subtransaction with the handle `mark`, and keeps or undoes its changes.
     fn end_subtransaction(&self, mark: usize, keep: bool) -> Result<()>;
     /// COMMIT or ROLLBACK in a procedure. 2D000 where that is not allowed.
     fn end_transaction(&self, commit: bool, chain: bool) -> Result<()>;
     /// Generates a name for an unnamed cursor.
     fn new_cursor_name(&self) -> String;
-    /// Opens a cursor over a locked statement. `scroll` is `None` if neither SCROLL nor NO SCROLL was given.
+    /// Opens a cursor over a statement whose tables are already locked. `scroll` is `None` if neither SCROLL nor NO
+    /// SCROLL was given.
     fn open_cursor(
         &self,
         name: &str,
@@ -85,7 +87,8 @@ pub trait Host {
     fn statements(&self) -> Option<&dyn StatementHost> {
         None
     }
-    /// [`crate::SessionSnapshot::transaction_start`], if a procedure may have ended the statement's first transaction.
+    /// Returns the current transaction's start time, which overrides [`crate::SessionSnapshot::transaction_start`]
+    /// because a procedure may have committed since the statement began.
     fn transaction_start(&self) -> Option<i64> {
         None
     }

@@ -177,7 +177,7 @@ mod tests {
         assert_eq!(of("_pg_char_octet_length", oid::TEXT, -1), Value::Int4(TEXT_BYTES));
         assert_eq!(of("_pg_numeric_precision", oid::NUMERIC, (5 << 16) + 2 + 4), Value::Int4(5));
         assert_eq!(of("_pg_numeric_scale", oid::NUMERIC, (5 << 16) + 2 + 4), Value::Int4(2));
-        // interval day to second(3)
+        // The type modifier is that of `interval day to second(3)`.
         assert_eq!(of("_pg_interval_type", oid::INTERVAL, (0x1C08 << 16) | 3), Value::Text("DAY TO SECOND(3)".into()));
         assert_eq!(of("_pg_interval_type", oid::INTERVAL, -1), Value::Null);
     }

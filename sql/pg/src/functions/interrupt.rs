@@ -11,7 +11,7 @@ thread_local! {
     static CHECK: RefCell<Option<Check>> = const { RefCell::new(None) };
 }
 
-/// A guard that restores the outer computation's check, also after a panic.
+/// A guard that restores the enclosing computation's cancellation and memory check, also after a panic.
 struct OuterCheck(Option<Check>);
 
 impl Drop for OuterCheck {
@@ -27,7 +27,7 @@ pub fn checked<T>(check: impl FnMut(usize) -> Result<()> + 'static, compute: imp
     compute()
 }
 
-/// Runs the current check. Called before a large allocation, and with 0 inside loops.
+/// Runs this thread's cancellation and memory check. Called before a large allocation, and with 0 inside loops.
 pub(crate) fn reserve(bytes: usize) -> Result<()> {
     CHECK.with_borrow_mut(|check| check.as_mut().map_or(Ok(()), |check| check(bytes)))
 }

@@ -12,7 +12,7 @@ use rupg_types::{Array, ArrayDim, JsonItem, JsonTree, Record, Value, oid};
 
 use crate::compat::column_definitions::{self, Field};
 
-/// The signature of one of these functions.
+/// The signature of a function that converts JSON to rows, such as `json_populate_record`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Signature {
     /// `pg_proc.oid`.

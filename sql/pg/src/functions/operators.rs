@@ -97,7 +97,7 @@ static BY_FUNCTION: LazyLock<BTreeMap<u32, Operator>> = LazyLock::new(|| {
         (row.code, Operator { row, family: family.unwrap_or(0), strategy })
     };
     let is_strict = |row: &&OperatorRow| row.left != 0 && builtin::proc_by_oid(row.code).is_some_and(|own| own.strict);
-    // Of two operators with one function the first wins: the second is a deprecated spelling.
+    // If two operators share a function, keep the first: the second is a deprecated spelling.
     builtin::operators().iter().rev().filter(is_strict).map(operator).collect()
 });
 
@@ -110,7 +110,7 @@ impl Operator {
     /// The operator that an expression calls, and its operands.
     pub fn of_call(expr: &Expr) -> Option<(Operator, &Expr, &Expr)> {
         let ExprKind::Func(call) = &expr.kind else { return None };
-        // A third argument is the collation.
+        // Ignore a third argument, which FlareDB adds to carry the collation.
         let [left, right, ..] = &call.args[..] else { return None };
         Some((Operator::of_function(call.oid)?, left, right))
     }

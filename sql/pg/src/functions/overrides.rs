@@ -30,9 +30,10 @@ use crate::{
     parse::{json_subscripts, number_syntax, regex_locale, walk},
 };
 
-/// The schema of the replacements that are resolved by name. Function lookup searches it before `pg_catalog`.
+/// The oid of the schema with the replacements of built-in functions that are resolved by name. Function lookup
+/// searches it before `pg_catalog`.
 pub(crate) const NAMESPACE: u32 = 3_050_000_000;
-/// `pg_language.oid` of the language whose functions rupg passes to its session for execution.
+/// `pg_language.oid` of PL/pgSQL. rupg does not run functions of this language itself, but calls back into FlareDB.
 const HANDED_OUT: u32 = 13708;
 
 /// How a replacement function is implemented.
@@ -153,7 +154,7 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     ),
 ];
 
-/// The number of copies of a large value that rupg holds before it can be interrupted.
+/// The number of copies of a large result that rupg may hold at once, before its memory use can be checked again.
 const COPIES: f64 = 3.0;
 
 /// ILIKE and NOT ILIKE, for text and character. The type `name` has the collation C.
@@ -180,7 +181,7 @@ fn replacement(function: u32) -> Option<Implementation> {
         .or_else(|| text_search::input_of(function).map(|_| Implementation::TextSearch))
 }
 
-/// Returns whether the function is a replacement whose result depends on the collation of its arguments.
+/// Returns whether this is FlareDB's replacement of a built-in function whose result depends on the collation.
 pub(crate) fn uses_collation(function: u32) -> bool {
     let oid = original(function);
     is_own(function)
@@ -282,8 +283,8 @@ pub(crate) fn register() {
                     replacement(row.oid),
                     Some(Implementation::Sized(_) | Implementation::Regex | Implementation::Regression)
                 );
-            // PL/pgSQL folds constants before `put_in` runs, so replacements with different results must be found by
-            // name.
+            // PL/pgSQL folds constants before `put_in` substitutes the replacements. So a replacement whose result
+            // differs from rupg's must already be found by name lookup.
             let differs = matches!(
                 replacement(row.oid),
                 Some(
@@ -320,7 +321,7 @@ pub(crate) fn register() {
 /// Rewrites the calls in a query to use the replacement functions.
 pub(crate) fn put_in(query: &mut Query) {
     query.each_expr_mut(0, &mut |expr, _| replace_calls(expr));
-    // Under a LIMIT keep rupg's own `generate_series`, which can stop early. A replacement cannot.
+    // Under a small LIMIT keep rupg's own `generate_series`, which can stop early. FlareDB's replacement cannot.
     walk::visit_mut(query, &mut |query| {
         sizes::each_limited(query, false, &mut |expr| {
             expr.each_mut(0, &mut |expr, depth| {
@@ -344,7 +345,7 @@ fn replace_in_check(check: &mut Expr) {
 /// Rewrites the calls in an expression to use the replacement functions.
 pub(crate) fn replace_calls(expr: &mut Expr) {
     expr.each_mut(0, &mut |expr, _| {
-        // In FROM, rupg expands a row result into columns only for functions that it passes to the session.
+        // In FROM, rupg expands a row result into columns only for functions that it calls back into FlareDB for.
         let gives_rows = expr.ty == RECORD || builtin::type_by_oid(expr.ty).is_some_and(|row| row.kind == b'c');
         if expr.kind == ExprKind::SqlValue(SqlValue::CurrentSchema) {
             expr.kind = ExprKind::Func(plain_call(CURRENT_SCHEMA, Vec::new()));
@@ -355,7 +356,7 @@ pub(crate) fn replace_calls(expr: &mut Expr) {
         {
             expr.kind = ExprKind::Func(plain_call(NUMBER_INPUT, vec![Expr::clone(value)]));
         }
-        // PostgreSQL inlines this function, so a wrong escape fails for a NULL text too.
+        // Inline this `substring` as PostgreSQL does, so that an invalid escape string fails even for a NULL text.
         if let ExprKind::Func(call) = &mut expr.kind
             && call.oid == SUBSTRING_SIMILAR
         {
@@ -405,7 +406,7 @@ pub(crate) fn takes_column_list(function: u32) -> bool {
     function >= FIRST_NORMAL_OID || function == UNNEST || FORMS.iter().any(|form| form.oid == function)
 }
 
-/// Returns whether the oid is that of a replacement function.
+/// Returns whether the oid is that of one of FlareDB's replacements for a built-in function.
 pub(crate) fn is_own(function: u32) -> bool {
     (OWN_FUNCTIONS..OWN_FUNCTIONS + FIRST_NORMAL_OID).contains(&function)
 }
@@ -415,13 +416,14 @@ pub(crate) fn original(function: u32) -> u32 {
     if is_own(function) { function - OWN_FUNCTIONS } else { function }
 }
 
-/// Returns the symbol of an extension's function if the session implements it.
+/// Returns the symbol (`pg_proc.prosrc`) of an extension's function if the crate `session`, not this one, implements
+/// it.
 pub(crate) fn of_extension(function: u32) -> Option<&'static str> {
     let symbol = extensions::symbol(function)?;
     SESSIONS.contains(&symbol).then_some(symbol)
 }
 
-/// Returns whether the function is run by the session.
+/// Returns whether the function needs a session to run, rather than being a pure computation.
 pub(crate) fn asks(function: u32) -> bool {
     let run = replacement(original(function));
     let is_asked = matches!(run, None | Some(Implementation::Session(_) | Implementation::SessionSet(_)))
@@ -468,8 +470,8 @@ pub(crate) fn call(
         }
         Some(Implementation::Caseless) => kernel(&Vec::from_iter(arguments.iter().map(lowered)))?,
         Some(Implementation::Amended(amend)) => amend(newer()?),
-        // Defaults, checks and columnar plans have no session. They read custom settings (those with a dot in the name)
-        // from `SessionSnapshot`.
+        // Defaults, checks and columnar plans are evaluated without a session, so they read custom settings (those with
+        // a dot in the name) from the `SessionSnapshot`.
         None if CURRENT_SETTING.contains(&oid) && around.host.authority().is_none() && is_custom(arguments) => newer()?,
         Some(Implementation::Regression) => bivariate::call(oid, call, arguments)?,
         Some(Implementation::Called(run)) => run(call, arguments)?,
@@ -623,7 +625,7 @@ pub(crate) struct CallEnvironment<'a> {
     pub env: &'a dyn Env,
     /// The analyser catalog of the statement.
     pub names: Option<&'a AnalyzerCatalog>,
-    /// The host of the statement.
+    /// The interface to the session that runs the statement.
     pub host: &'a dyn Host,
 }
 

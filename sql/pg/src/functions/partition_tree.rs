@@ -1,17 +1,18 @@
 //! `pg_partition_tree`, `pg_partition_ancestors` and `pg_partition_root` (PostgreSQL manual, table 9.97).
 //!
-//! A statement's `Names` holds only some of the tables, so the partition hierarchy is read through the session.
+//! A statement's `AnalyzerCatalog` holds only some of the tables, so the partition hierarchy is read through the
+//! session.
 
 use rupg_common::Result;
 use rupg_types::{Record, Value, oid};
 
 use crate::Host;
 
-/// A session function that takes a table and returns its parent: 0 for the root, NULL if the table is not in a
-/// partition tree.
+/// The name of an internal function, implemented by the session, that returns a table's parent: 0 for the root, NULL if
+/// the table is not in a partition tree.
 pub const PARENT: &str = "partition_parent";
-/// A session function that takes a table and an index from 0, and returns that partition: 0 past the last one, NULL if
-/// the table is not partitioned.
+/// The name of an internal function, implemented by the session, that returns a table's partition at a 0-based index: 0
+/// past the last one, NULL if the table is not partitioned.
 pub const CHILD: &str = "partition_child";
 
 fn ask(host: &dyn Host, name: &str, arguments: &[u32]) -> Result<Option<u32>> {

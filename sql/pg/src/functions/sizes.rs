@@ -19,10 +19,10 @@ const MAX_ELEMENTS: f64 = (1 << 27) as f64;
 /// If a rough upper bound is below this size, no better estimate is computed.
 const SMALL_BYTES: f64 = (1 << 20) as f64;
 const ROW_BYTES: f64 = (size_of::<Vec<Value>>() + size_of::<Value>()) as f64;
-/// A LIMIT up to this value keeps a series small enough to need no estimate.
+/// A LIMIT up to this value keeps `generate_series` small enough to need no memory estimate.
 const FEW_ROWS: i64 = 100_000;
 
-/// The estimate for the function with this `pg_proc.oid`.
+/// Returns the result size estimator for the function with this `pg_proc.oid`.
 pub(crate) fn estimate(function: u32) -> Option<Estimate> {
     Some(match function {
         _ if is_series(function) => series,

@@ -7,13 +7,14 @@ use rupg_types::{Value, oid};
 
 use crate::{compat::text_search, parse::parsed::not_yet};
 
-/// `pg_proc.oid`
+/// The `pg_proc.oid` of built-in trigger functions, and of functions that they call.
 const SUPPRESS_REDUNDANT_UPDATES: u32 = 1291;
 const TO_TSVECTOR: u32 = 3745;
 const TSVECTOR_UPDATE: u32 = 3752;
 const TSVECTOR_UPDATE_COLUMN: u32 = 3753;
 
-/// Returns the row to write, `None` to skip it. 39P01 for a trigger of the wrong kind, 0A000 for another function.
+/// Runs a built-in trigger function. Returns the row to write, or `None` to skip it. 39P01 for a trigger of the wrong
+/// kind, 0A000 for another function.
 pub(crate) fn call(session: &dyn Session, call: TriggerCall<'_>) -> Result<Option<Vec<Value>>> {
     match (call.trigger.function, call.when, &call.old, &call.new) {
         (SUPPRESS_REDUNDANT_UPDATES, "BEFORE", Some(old), Some(new)) => {

@@ -12,7 +12,7 @@ use rupg_sql::nodes::{
     A_Expr, A_Expr_Kind, Alias, BoolExpr, BoolExprType, ColumnRef, List, Node, RowExpr, SelectStmt, WithClause,
 };
 
-/// Rewrites all IN lists of a statement.
+/// Rewrites the IN lists of a statement as explicit comparisons, where rupg's handling differs from PostgreSQL's.
 pub(crate) fn spell_out(node: &mut Node) {
     let mut inner = Vec::new();
     children(node, &mut inner);
@@ -81,7 +81,7 @@ pub(crate) fn error_of_item(statement: &Node, error: &Error, fails: impl Fn(&Nod
         }
         children(node, &mut open);
     };
-    // Append a nonexistent column, so that the trial analysis stops right after the items.
+    // Append a nonexistent column, so that this trial analysis fails, and so stops, right after the list's items.
     let end = ColumnRef { fields: vec![Some(Node::String("".into()))], location: BEHIND_ITEMS };
     items.push(Some(Node::ColumnRef(Box::new(end))));
     *list = Node::RowExpr(Box::new(RowExpr { args: items, location: place, ..RowExpr::default() }));

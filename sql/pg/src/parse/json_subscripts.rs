@@ -31,11 +31,12 @@ pub(crate) fn refused(error: &Error) -> Option<usize> {
     error.position().filter(|_| is_ours)
 }
 
-/// Rewrites the subscripts of the value at byte position `place`. Returns `false` if there is nothing to rewrite.
+/// Rewrites the jsonb subscripts of the value at byte position `place` as function calls. Returns `false` if there is
+/// nothing to rewrite.
 pub(crate) fn spell_out(node: &mut Node, place: usize) -> bool {
     match node {
         Node::ResTarget(target) if target.name.is_none() && matches!(target.val, Some(Node::A_Indirection(_))) => {
-            // The column keeps its name.
+            // Set the output column's name explicitly, so that the rewrite does not change it.
             target.name = Some(rupg_analyze::figure_colname(target.val.as_ref()).into());
         }
         Node::UpdateStmt(update) => {
@@ -133,7 +134,7 @@ fn assign(targets: &mut List, table: &str, place: usize) -> bool {
     true
 }
 
-/// The row of `pg_proc` of the function that assignments call.
+/// Returns the `pg_proc` row of `jsonb_set_element`, which implements assignments to jsonb subscripts.
 pub(crate) fn row(offset: u32, lang: u32) -> ProcRow {
     ProcRow {
         oid: offset + SET_ELEMENT_OID,

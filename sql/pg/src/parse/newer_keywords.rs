@@ -3,7 +3,7 @@
 
 use super::tokens::{Edits, Tokens};
 
-/// A reserved word.
+/// A word that is reserved in rupg's grammar, but is an ordinary name in PostgreSQL 15.
 const SYSTEM_USER: &str = "system_user";
 /// Keywords that rupg accepts as any name except a function name.
 const FUNCTIONS: [&str; 11] = [
@@ -20,7 +20,7 @@ const FUNCTIONS: [&str; 11] = [
     "merge_action",
 ];
 
-/// The edits that quote such names in a text.
+/// Returns the edits that quote the names in `text` that became keywords after PostgreSQL 15.
 pub(crate) fn quotes(text: &str) -> Edits {
     let mut edits = Edits::default();
     // A quick test that avoids lexing most texts.

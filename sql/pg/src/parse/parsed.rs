@@ -22,7 +22,8 @@ pub struct ParsedStatement {
     pub(crate) is_corrected: bool,
     /// Some expression has a COLLATE clause.
     pub(crate) has_collate: bool,
-    /// The error for syntax that PostgreSQL 15 lacks. Stored definitions may have such syntax.
+    /// The error to raise if the statement has syntax that PostgreSQL 15 lacks. It is not raised at parse time, because
+    /// stored definitions may have such syntax.
     pub(crate) later_syntax: Option<Error>,
     /// The quotes that [`newer_keywords`] has added to the client's text.
     pub(crate) quotes: Option<Arc<Edits>>,

@@ -16,7 +16,7 @@ use crate::parse::parsed::not_yet;
 /// Where a regular expression function gets its flags from.
 enum Flags {
     Fixed(&'static str),
-    /// In the first text argument from this position on.
+    /// The flags are the first text argument at or after this position.
     Argument(usize),
 }
 
@@ -41,8 +41,8 @@ pub(crate) fn takes_pattern(function: u32) -> bool {
     flags_of(function).is_some()
 }
 
-/// Returns a function's arguments with the pattern extended, or unchanged if it takes no pattern. 0A000 if no
-/// equivalent pattern exists.
+/// Returns a regex function's arguments with the pattern extended by the non-ASCII characters that it should match.
+/// Other functions' arguments are unchanged. 0A000 if no equivalent pattern exists.
 pub(crate) fn arguments(function: u32, arguments: &[Value]) -> Result<Cow<'_, [Value]>> {
     if takes_path(function) {
         return path_arguments(arguments);
@@ -93,7 +93,8 @@ pub(crate) fn each_path_item(chain: &mut [PathItem], see: &mut impl FnMut(&mut P
     Ok(())
 }
 
-/// Extends the patterns of `like_regex` by the characters of the document, of the variables and of the path's strings.
+/// Extends the `like_regex` patterns of a `jsonpath` to match the non-ASCII characters of the document, of the
+/// variables and of the path's strings.
 fn path_arguments(arguments: &[Value]) -> Result<Cow<'_, [Value]>> {
     let Some(Value::JsonPath(mut path)) = arguments.get(1).cloned() else { return Ok(Cow::Borrowed(arguments)) };
     let (mut subject, mut has_pattern) = (String::new(), false);
@@ -196,12 +197,12 @@ fn other_case(letter: char) -> Option<char> {
     if let [other] = all[..] { Some(other).filter(|other| !other.is_ascii() && *other != letter) } else { None }
 }
 
-/// The state needed to extend a pattern.
+/// The state needed to extend a regex pattern with the non-ASCII characters that it should match.
 struct Extension {
     /// The non-ASCII characters of the subject string.
     letters: BTreeSet<char>,
     ignores_case: bool,
-    /// The pattern is an advanced regular expression.
+    /// The pattern is an advanced regular expression (ARE), so it has backslash escapes such as `\w`.
     has_escapes: bool,
 }
 
@@ -228,7 +229,7 @@ impl Extension {
         self.letters.iter().copied().filter(is_member).collect()
     }
 
-    /// Returns the extended form of an escape outside brackets.
+    /// Returns an escape such as `\w`, outside brackets, extended to match the subject's non-ASCII characters.
     fn escape(&self, letter: char) -> Result<String> {
         let word = format!("[\\w{}]", self.class("w"));
         let has_both_cases = |letter: &char| other_case(*letter).is_some_and(|other| self.letters.contains(&other));
@@ -257,7 +258,8 @@ impl Extension {
         }
     }
 
-    /// Extends the bracket expression at the start of a pattern. Returns it, and its original length in bytes.
+    /// Adds the subject's matching non-ASCII characters to the bracket expression at the start of `pattern`. Returns
+    /// the new expression, and the original's length in bytes.
     fn bracket(&self, pattern: &str) -> (String, usize) {
         let start = 1 + usize::from(pattern.starts_with("[^"));
         let (mut written, mut at) = (pattern[..start].to_owned(), start);

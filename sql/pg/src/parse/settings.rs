@@ -61,7 +61,7 @@ pub struct SetRole {
 }
 
 impl SetRole {
-    /// Parses one such statement. Returns `None` for any other text.
+    /// Parses one SET or RESET of ROLE or SESSION AUTHORIZATION. Returns `None` for any other text.
     pub fn parse(text: &str) -> Option<Self> {
         let Node::VariableSetStmt(set) = parse(text).ok()?.pop()?.node else { return None };
         let Assignment { name, value } = Assignment::of(&set).ok()?;

@@ -25,7 +25,7 @@ pub struct PartitionBounds {
     bounds: Vec<Bound>,
     /// The [`order_class`] of each key.
     classes: Vec<u32>,
-    /// The keys have their default operator classes.
+    /// The keys use their types' default operator classes, so the bounds follow the default sort order.
     is_comparable: bool,
 }
 

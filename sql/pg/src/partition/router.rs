@@ -28,7 +28,7 @@ pub struct PartitionRouter {
 /// A partitioned table with its direct partitions.
 struct Level {
     bounds: PartitionBounds,
-    /// The key expressions. Their registers are the positions of the table's columns.
+    /// The partition key expressions, evaluated over a row in the table's column order.
     keys: Vec<Scalar>,
 }
 

@@ -1,4 +1,4 @@
-//! Compares analysed statements, so that a plan cache can prove that one is an instance of another.
+//! Compares analysed statements, so that a plan cache can prove that one equals another with its parameters filled in.
 
 use rupg_analyze::{ExprKind, Query};
 use rupg_types::Value;

@@ -217,7 +217,7 @@ impl AnalyzerCatalog {
         let inside = if relations::is_known(name) { relations::INSIDE } else { schema };
         let Some(view) = views::at(place) else { return self.add_system(oid, (inside, schema, name), columns) };
         view.names.iter().try_for_each(|needed| self.add_own(*needed))?;
-        // Search PostgreSQL 15's definitions before rupg's.
+        // Resolve system relations to their PostgreSQL 15 definitions first, and to rupg's newer ones only after that.
         let path = [relations::INSIDE, INFORMATION_SCHEMA_NAME, relations::PG_CATALOG];
         let path: Vec<u32> = path.iter().map(|schema| self.system_schema(schema)).collect::<Result<_>>()?;
         let namespace = self.system_schema(inside)?;

@@ -30,8 +30,8 @@ use crate::{
 /// The maximum number of calling statements whose functions are cached. Statements that name the same objects count as
 /// one.
 const MAX_ROUTINES: usize = 64;
-/// The maximum number of combinations of catalog, user and search path per caller. SECURITY DEFINER and SET clauses
-/// alternate between a few.
+/// The maximum number of cached combinations of catalog version, user and search path per calling statement. Functions
+/// with SECURITY DEFINER or SET clauses switch between a few of them.
 const MAX_VIEWS: usize = 6;
 /// The maximum number of cached statements per `CatalogView`. EXECUTE may produce a new one each time.
 const MAX_STATEMENTS: usize = 512;
@@ -52,10 +52,10 @@ pub fn clear_function_cache() {
 /// The cached functions that are called, directly or indirectly, by statements with the same `AnalyzerCatalog`.
 pub(super) struct Routines {
     callers_names: Arc<AnalyzerCatalog>,
-    /// Further texts whose names must be resolvable, beyond the function bodies: the code of DO, and the words of
-    /// dynamic statements.
+    /// Further SQL texts, beyond the function bodies, whose objects the analyser catalog must contain: the code of DO,
+    /// and the names used by dynamic statements.
     texts: RefCell<BTreeSet<String>>,
-    /// The catalog views, most recently used first.
+    /// The cached statements for each combination of catalog version, user and search path, most recently used first.
     views: RefCell<Vec<Rc<CatalogView>>>,
     compiled: RefCell<BTreeMap<usize, Rc<rupg_plpgsql::Cache>>>,
 }
@@ -64,7 +64,7 @@ pub(super) struct Routines {
 pub(super) struct CatalogView {
     viewer: CatalogViewKey,
     pub names: Arc<AnalyzerCatalog>,
-    /// A number that identifies this view within the thread.
+    /// A number that identifies this `CatalogView` within the thread.
     pub generation: u64,
     /// The PL/pgSQL statements, keyed by the address of the interpreter's plan and, for a dynamic statement, the hash
     /// of its text.
@@ -79,12 +79,12 @@ enum CatalogViewKey {
     Path(Vec<String>),
 }
 
-/// A cached statement of the PL/pgSQL interpreter. Plan addresses are reused, so it also keeps the data needed to
-/// verify that the plan is the same.
+/// A cached statement of the PL/pgSQL interpreter. The cache key is the memory address of the interpreter's plan, which
+/// can be reused, so the entry also keeps the data to verify that the plan is the same.
 pub(super) struct PlpgsqlStatement {
     pub query: Query,
-    /// The interpreter's call stack, which shows the wait policies and the kind of statement; the query lacks both.
-    /// `None` if neither matters.
+    /// The interpreter's call stack, whose statement text shows NOWAIT, SKIP LOCKED and the kind of statement, all of
+    /// which `query` lacks. `None` if they do not matter.
     pub call_stack: Option<String>,
     /// The maximum number of rows that the interpreter will use.
     pub row_limit: Option<u64>,
@@ -105,11 +105,11 @@ pub(super) struct SqlFunction {
 /// A statement of a function, ready to run.
 pub(super) struct PreparedStatement {
     pub nested: NestedStatement,
-    /// The compiled select list, if the statement consists of nothing else. Such a statement needs no executor.
+    /// The compiled select list, if the statement is a SELECT with no other clause. It then runs without the executor.
     pub expressions: Option<Vec<Scalar>>,
     /// The types of the result's columns.
     pub types: Vec<u32>,
-    /// The command, if only a VOLATILE function may run it.
+    /// The command's name if the statement writes or locks rows, which only a VOLATILE function may do.
     pub writing_command: Option<&'static str>,
 }
 
@@ -142,7 +142,7 @@ fn push_front<T>(entries: &mut Vec<Rc<T>>, entry: &Rc<T>, capacity: usize) {
 }
 
 impl Routines {
-    /// Returns the cached routines of a caller. Without a session they last only as long as the caller's runtime.
+    /// Returns the function cache for the calling statement. Without a session it lasts only as long as `caller`.
     pub(super) fn of(caller: &Runtime<'_>) -> Result<Rc<Self>> {
         let names = caller.shared_names()?;
         let routines = caller.routines.get_or_init(|| -> Rc<dyn Any> {
@@ -176,7 +176,7 @@ impl Routines {
             || self.views.borrow().iter().any(|view| Arc::ptr_eq(&view.names, names))
     }
 
-    /// Ensures that later views include the objects that these texts name.
+    /// Ensures that analyser catalogs built from now on include the objects that these texts name.
     pub(super) fn cover(&self, texts: impl IntoIterator<Item = String>) {
         for text in texts {
             if self.texts.borrow_mut().insert(text) {
@@ -185,7 +185,8 @@ impl Routines {
         }
     }
 
-    /// Returns the view for the session's current catalog, user and search path.
+    /// Returns the `CatalogView` (analyser catalog and cached statements) for the session's current catalog version,
+    /// user and search path.
     pub(super) fn view(&self, runtime: &Runtime<'_>) -> Result<Rc<CatalogView>> {
         let viewer =
             runtime.host().authority().map_or_else(|| CatalogViewKey::Path(runtime.schemas()), CatalogViewKey::Session);
@@ -216,7 +217,7 @@ impl Routines {
         Ok(view)
     }
 
-    /// Returns up-to-date `AnalyzerCatalog` for the function bodies. A function that accepts any type also needs the
+    /// Returns an up-to-date `AnalyzerCatalog` for the function bodies. A function that accepts any type also needs the
     /// caller's system row types, and the relation names for its `regclass` values.
     fn current_names(&self, session: &dyn StatementHost) -> Result<Arc<AnalyzerCatalog>> {
         let (callers, mut texts) = (self.callers_names.catalog(), Vec::from_iter(self.texts.borrow().iter().cloned()));

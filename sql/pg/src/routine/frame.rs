@@ -1,4 +1,4 @@
-//! The frame of one running function call. It tracks catalog changes and runs the function's statements.
+//! The call frame of one running user-defined function. It tracks catalog changes and runs the function's statements.
 
 use std::{
     cell::{OnceCell, RefCell},
@@ -22,15 +22,16 @@ pub(super) struct Frame<'a> {
     runtimes: RuntimeChain<'a>,
 }
 
-/// A list with one runtime for each version of `Names`. rupg's interpreter borrows them, so all live until the call
-/// ends.
+/// A linked list with one `Runtime` for each version of the analyser catalog that a call has used. rupg's PL/pgSQL
+/// interpreter borrows them, so all live until the call ends.
 struct RuntimeChain<'a> {
     runtime: Runtime<'a>,
     next: OnceCell<Box<RuntimeChain<'a>>>,
 }
 
 impl<'a> Frame<'a> {
-    /// Creates a frame. `code` is a body that is not in the catalog, such as that of a DO block.
+    /// Creates the call frame for one function call. `code` is a body that is not in the catalog, such as that of a DO
+    /// block.
     pub(super) fn new(caller: &Runtime<'a>, scope: &'a CallScope, code: Option<&str>) -> Result<Self> {
         let routines = Routines::of(caller)?;
         routines.cover(code.map(|code| format!("DO {code}")));
@@ -103,7 +104,7 @@ impl<'a> Frame<'a> {
         }
     }
 
-    /// Runs a locked statement; see [`StatementHost::execute`].
+    /// Runs a statement whose tables are already locked; see [`StatementHost::execute`].
     pub(super) fn run(
         &self,
         prepared: &PreparedStatement,
@@ -115,8 +116,8 @@ impl<'a> Frame<'a> {
             let mut environment = RowEnvironment::new(&[], parameters, runtime);
             (vec![expressions.iter().map(|expression| expression.eval(&mut environment)).collect::<Result<_>>()?], 1)
         } else if runtime.host().statements().is_none() && statement.relations().is_empty() {
-            // FlareDB's executor needs a session, and there is none during the input of a domain value. Use rupg's
-            // executor.
+            // FlareDB's executor needs a session, and there is none while a domain's check runs during value input. Use
+            // rupg's executor instead.
             let rows = rupg_exec::prepare(statement.query().clone(), runtime)?.run(parameters, runtime)?;
             let count = rows.len() as u64;
             (rows, count)

@@ -153,7 +153,7 @@ fn in_frame<T>(runtime: &Runtime<'_>, function: &Function, body: impl FnOnce(&Fr
     let result = with_settings(runtime, function, || {
         body(&Frame::new(runtime, &scope, is_code.then_some(function.src.as_str()))?)
     });
-    // Without a session the analyser knows no tables.
+    // Without a session the analyser knows no tables, so "relation does not exist" would be misleading.
     result.map_err(|error| match error.state() == SqlState::UNDEFINED_TABLE && host.statements().is_none() {
         true => not_yet("a function that uses a table or a sequence in a constraint, an index or ALTER TABLE"),
         false => error,

@@ -42,7 +42,7 @@ use crate::{
     },
 };
 
-/// One call of a function, as the interpreter sees it.
+/// The environment that rupg's PL/pgSQL interpreter calls back into during one function call.
 pub(super) struct Interpreter<'a, 'b> {
     frame: &'a Frame<'b>,
     compiled: Rc<Cache>,
@@ -50,14 +50,14 @@ pub(super) struct Interpreter<'a, 'b> {
     /// that no exception handler can hide it.
     failure: RefCell<Option<Error>>,
     callee: Option<Callee>,
-    /// The code of DO.
+    /// The code of the DO block, if this call runs one.
     code: Option<&'a str>,
     planning: plpgsql_query::PlanningDetector,
     /// The hash of the text of the EXECUTE that is about to run, or 0.
     dynamic_text: Cell<u64>,
     /// The USING values of the last EXECUTE.
     using: RefCell<Vec<Argument>>,
-    /// The probe query that captured the variables for the next CREATE TABLE AS, and its parameters.
+    /// The last probe query (inserted before a CREATE TABLE AS to capture the variables it uses), and its parameters.
     probe: RefCell<Option<(Box<Query>, Vec<Value>)>>,
     /// The cursors of the running FOR loops.
     pinned: RefCell<Vec<Option<String>>>,
@@ -71,8 +71,8 @@ struct Callee {
     parameters: Vec<u32>,
     /// The type of NEW and OLD.
     trigger_row: Option<u32>,
-    /// The interpreter has requested the catalog once, to validate its cache. A second request means that it is about
-    /// to compile the function.
+    /// The interpreter has requested the catalog once, to validate its cache of compiled functions. A second request
+    /// means that it is about to compile the function.
     is_cache_checked: Cell<bool>,
 }
 
@@ -191,7 +191,8 @@ impl<'a, 'b> Interpreter<'a, 'b> {
         Ok((prepared, row_limit))
     }
 
-    /// Runs the EXPLAIN that the placeholder query `marker` represents. Returns a locked query that yields its rows.
+    /// Runs the EXPLAIN that the placeholder query `marker` represents. Returns a ready-to-run query that yields its
+    /// rows.
     fn explain(&self, text: &str, marker: &Query, parameters: &[Value]) -> Result<Rc<PreparedStatement>> {
         self.frame.runtime().call_scope().check_writes("EXPLAIN")?;
         let text = explain_rows::with_arguments(text, (marker, parameters), self.using.take(), self.frame.runtime())?;
@@ -205,8 +206,8 @@ impl<'a, 'b> Interpreter<'a, 'b> {
         plpgsql_query::call_stack(&Interpreter::new(self.frame))
     }
 
-    /// Recovers the query as it was before the interpreter's constant folding, where that matters. 40001 if the query
-    /// is stale and its columns have changed.
+    /// Recovers the query as it was before the interpreter's constant folding, if the folding removed something that
+    /// FlareDB needs. 40001 if the query predates a schema change and its columns have changed.
     fn original(&self, folded: &Query, source: Option<plpgsql_query::Source>, is_stale: bool) -> Result<Query> {
         let query = match source
             .as_ref()

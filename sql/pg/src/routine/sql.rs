@@ -64,7 +64,8 @@ pub(super) fn call(
     }
 }
 
-/// Runs the function's statements. With `is_lazy`, a read-only last statement is only started (manual, 38.5.9).
+/// Runs the statements of an SQL function. With `is_lazy`, a read-only last statement is only started, and yields its
+/// rows on demand (manual, 38.5.9).
 pub(super) fn start(
     frame: &Frame<'_>,
     function: &Function,

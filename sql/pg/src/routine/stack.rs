@@ -13,8 +13,8 @@ thread_local! {
     static STARTED: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Returns how many function bodies this thread has started. A plan whose constant folding ran one may depend on its
-/// session.
+/// Returns how many user-defined function bodies this thread has started. The count reveals whether constant folding
+/// ran one, in which case the plan may depend on the session.
 pub fn user_function_calls() -> u64 {
     STARTED.get()
 }
@@ -53,7 +53,7 @@ impl Drop for StackGuard {
     fn drop(&mut self) {
         CALLS.set(self.outer);
         if !self.has_returned {
-            // After a panic, discard the cache, because it contains the interpreter's call stacks.
+            // After a panic, discard the function cache, because it contains the interpreter's unfinished call stacks.
             super::cache::clear_function_cache();
         }
     }

@@ -95,7 +95,7 @@ pub struct Trigger {
 #[derive(Debug)]
 struct Condition {
     test: Scalar,
-    /// For each register: whether it comes from NEW, and the column's `attnum`.
+    /// For each column that the condition reads: whether it comes from NEW rather than OLD, and its `attnum`.
     columns: Vec<(bool, i16)>,
 }
 

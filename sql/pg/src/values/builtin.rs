@@ -1,6 +1,7 @@
 //! PostgreSQL's operators and casts outside of a statement: resolved once for their types, then called for each row.
 //!
-//! Key plans use them, so that an operator has the same semantics there as in the executor (manual, 10.2 and 10.4).
+//! Key plans (the fast path for simple statements by key) use them, so that an operator has the same semantics there as
+//! in the executor (manual, 10.2 and 10.4).
 
 use std::{
     collections::BTreeMap,
@@ -46,7 +47,7 @@ pub struct Builtin {
     pub gives: u32,
     /// The result depends on no setting, and not on the time.
     pub is_immutable: bool,
-    /// The first step takes the arguments, each other step the result of the step before.
+    /// The chain of calls and casts. The first step takes the arguments, and each later step the previous result.
     steps: Vec<Step>,
 }
 
@@ -105,7 +106,8 @@ impl Builtin {
         Builtin { name, takes, gives, is_immutable: steps.iter().all(Step::is_immutable), steps }
     }
 
-    /// Computes the result for non-NULL arguments. `facts` is called only if the result depends on the session.
+    /// Computes the result for non-NULL arguments. `facts` supplies the session's settings, and is called only if the
+    /// result depends on them.
     pub fn call(&self, arguments: &[Value], facts: impl FnOnce() -> SessionSnapshot) -> Result<Value> {
         let run = |runtime: &Runtime<'_>| {
             let first = self.steps[0].run(arguments, runtime)?;

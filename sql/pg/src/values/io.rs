@@ -130,8 +130,8 @@ pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], facts: &SessionSnapshot) -
     let is_row = |oid: u32| builtin::type_by_oid(below_domains(oid, -1).0).is_some_and(|row| row.kind == b'c');
     let element = builtin::type_by_oid(oid).filter(|row| row.category == b'A').map(|row| row.elem);
     match element {
-        // PostgreSQL can send these three kinds of value but refuses to receive them. FlareDB must decode them, because
-        // tables and results store the binary form.
+        // PostgreSQL can send the following three kinds of value but refuses to receive them. FlareDB must decode them,
+        // because tables and results store the binary form.
         _ if matches!(oid, oid::OIDVECTOR | oid::INT2VECTOR) && bytes.len() == EMPTY_VECTOR_BYTES => {
             input(oid, type_mod, "", facts)
         }

@@ -22,12 +22,12 @@ const TOLERANCE: f64 = 2e-6;
 /// An upper bound for the relative rounding error of the geometric operators.
 const ROUNDING: f64 = 1e-12;
 
-/// Returns whether values of the type have spatial terms.
+/// Returns whether values of the type can be indexed in a GiST or SP-GiST index: points and network addresses.
 pub fn has(of: u32) -> bool {
     matches!(base_type(of), oid::POINT | oid::INET | oid::CIDR)
 }
 
-/// The terms of a point or an address. NULL has none.
+/// Returns the index terms (search keys) of a point or a network address. NULL has none.
 pub fn of(value: &Value) -> BTreeSet<Vec<u8>> {
     match (value, &numbers(value)[..]) {
         (Value::Inet(address), _) => BTreeSet::from([network(address, address.bits, false)]),
@@ -75,8 +75,8 @@ fn numbers(value: &Value) -> Vec<f64> {
     bytes.as_chunks().0.iter().map(|number| f64::from_be_bytes(*number)).collect()
 }
 
-/// Returns the term of one coordinate. The position of NaN does not matter, because no operator is true for NaN and a
-/// finite operand.
+/// Returns the index term (search key) of one coordinate of a point. Where NaN sorts does not matter, because no
+/// operator is true for NaN and a finite operand.
 fn coordinate(axis: u8, number: f64) -> Vec<u8> {
     let bits = if number < 0.0 { !number.to_bits() } else { number.to_bits() | 1 << 63 };
     [&[axis][..], &bits.to_be_bytes()].concat()
@@ -87,8 +87,8 @@ fn interval(axis: u8, [least, most]: [f64; 2]) -> TermQuery {
     TermQuery::Between(coordinate(axis, least - margin(least)), coordinate(axis, most + margin(most)))
 }
 
-/// Returns the term of the network given by the first `bits` bits of an address. With `is_last`, returns the greatest
-/// term within that network instead.
+/// Returns the index term (search key) of the network given by the first `bits` bits of an address. With `is_last`,
+/// returns the greatest term within that network instead.
 fn network(address: &Inet, bits: u8, is_last: bool) -> Vec<u8> {
     let bytes = (0_u8..).zip(address.bytes()).map(|(at, byte)| {
         let host = u8::MAX.checked_shr(bits.saturating_sub(8 * at).into()).unwrap_or(0);

@@ -17,12 +17,12 @@ use rupg_types::{JsonItem, JsonTree, QueryItem, TSQUERY_NOT, TSQUERY_OR, Value, 
 
 use crate::values::{io, keys};
 
-/// Longer terms are truncated to this length, so one term may represent several with the same prefix.
+/// Longer index terms are truncated to this length, so one stored term may represent several with the same prefix.
 const MAX_TERM_BYTES: usize = 200;
 /// The maximum number of items in a `tsquery` that is turned into a search. This bounds the recursion.
 const MAX_QUERY_ITEMS: usize = 256;
 
-/// A condition on the terms of a value.
+/// A search of an inverted index: a condition on the terms (keys) extracted from a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TermQuery {
     /// The value has this term.
@@ -37,7 +37,7 @@ pub enum TermQuery {
     Any(Vec<TermQuery>),
 }
 
-/// Returns whether values of the type have terms.
+/// Returns whether an inverted index can extract terms (keys) from values of the type.
 pub fn has(of: u32) -> bool {
     matches!(of, oid::JSONB | oid::TSVECTOR | oid::TEXT | oid::VARCHAR)
         || (crate::catalog::types::is_array(of) && keys::is_bytewise(of))
@@ -47,7 +47,7 @@ fn cut(parts: &[&[u8]]) -> Vec<u8> {
     parts.iter().copied().flatten().copied().take(MAX_TERM_BYTES).collect()
 }
 
-/// The terms of a value. NULL has none.
+/// Returns the terms (keys) under which an inverted index stores a value. NULL has none.
 pub fn of(of: u32, value: &Value) -> Result<BTreeSet<Vec<u8>>> {
     Ok(match value {
         Value::Text(text) if of == oid::JSONB => of_json(&JsonTree::parse(text)?),
@@ -111,8 +111,8 @@ fn top_key(key: &str) -> Vec<u8> {
     cut(&[b"?", key.as_bytes()])
 }
 
-/// Returns the terms of a JSON document. Array indexes are not part of a path, because containment ignores the
-/// positions of elements.
+/// Returns the inverted-index terms of a JSON document. Array indexes are not part of a term's path, because
+/// containment ignores the positions of elements.
 fn of_json(tree: &JsonTree<'_>) -> BTreeSet<Vec<u8>> {
     let (mut terms, mut next) = (BTreeSet::new(), vec![(0, Vec::new())]);
     while let Some((at, path)) = next.pop() {

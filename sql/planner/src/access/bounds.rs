@@ -21,8 +21,8 @@ use crate::{
 pub(super) struct IndexClause<'a> {
     pub expr: &'a Expr,
     pub predicate: Option<Predicate<'a>>,
-    /// For a row comparison: its leading field comparisons, as far as each compares this relation with an outside
-    /// value.
+    /// For a row comparison: its leading field comparisons, as long as each compares a column of the scanned relation
+    /// with a value that does not depend on that relation.
     fields: Vec<Predicate<'a>>,
     /// See [`keyset_arms`].
     arms: Vec<Predicate<'a>>,
@@ -46,8 +46,8 @@ fn keyset_arms<'a>(expr: &'a Expr, reads_row: &dyn Fn(&Expr) -> bool) -> Option<
     let [single] = &single[..] else { return None };
     let first = Predicate::of(single[0], reads_row)?;
     let Test::Compare(Strategy::Less | Strategy::Greater, bound) = first.test else { return None };
-    // Each `x` may be a separate parameter or subquery. Arms with different constants are better served by one span
-    // each.
+    // Each occurrence of `x` may be a separate parameter or subquery. OR arms with different constants are not matched:
+    // one index range per arm serves them better.
     let is_tie = |own: &Predicate| {
         is_same(own.subject, first.subject)
             && matches!(own.test, Test::Compare(Strategy::Equal, value) if value.as_const() == bound.as_const())
@@ -67,7 +67,7 @@ pub(super) struct IndexMatch<'a> {
     pub used: Vec<&'a Expr>,
     /// The conditions in `used` that every row within the bounds satisfies, so that they need no recheck.
     pub enforced: Vec<&'a Expr>,
-    /// The expected number of spans.
+    /// The expected number of spans (key ranges or single keys) to read.
     pub spans: f64,
     pub is_whole_key: bool,
 }
@@ -124,7 +124,7 @@ impl<'a> IndexMatch<'a> {
         IndexBounds { columns: bounds.columns[at..=at].into(), ..bounds }
     }
 
-    /// Uses one span per enum label if `next`, the key after the equalities, is an enum.
+    /// Scans one key range per enum label if `next`, the index key after the equality keys, is an enum.
     fn split_labels(&mut self, next: &IndexKey) {
         if let Some(labels) = next.key_type.labels.filter(|_| !self.is_by_label) {
             self.is_by_label = true;
@@ -132,7 +132,8 @@ impl<'a> IndexMatch<'a> {
         }
     }
 
-    /// Returns the number of leading index keys for which the spans can be arranged in an enum's label order.
+    /// Returns the number of leading index keys in which an enum can be scanned in label order, by ordering the key
+    /// ranges.
     pub fn listed_keys(&self, index: &Index) -> usize {
         let lists = self.equal.iter().filter(|values| !values.is_single()).count();
         let listed = if lists <= 1 { self.equal.len() + 1 } else { 1 };

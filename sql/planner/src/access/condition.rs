@@ -31,7 +31,7 @@ pub(crate) struct Condition {
 pub(crate) struct Request<'a> {
     /// The conditions that the relation's rows must satisfy.
     pub conditions: &'a [Rc<Condition>],
-    /// The registers needed above. The plan must assign those that belong to the relation.
+    /// The registers (column slots) that the nodes above read. The plan must output those that belong to the relation.
     pub needed: &'a BTreeSet<ColumnId>,
     pub goal: &'a PathGoal,
 }

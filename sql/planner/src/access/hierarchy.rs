@@ -37,7 +37,7 @@ struct Hierarchy {
     relation: TableRelation,
     /// The security conditions, grouped by security level. Empty levels are left out.
     security: Vec<Vec<Rc<Condition>>>,
-    /// See [`LEAST_ROWS`].
+    /// Whether the statement also reads a large table; see [`LEAST_ROWS`].
     is_beside_large_table: bool,
 }
 
@@ -96,7 +96,7 @@ impl TableAccess {
 }
 
 impl Hierarchy {
-    /// Prepares a partition or inheritance child. It has the named table's columns, possibly at other positions.
+    /// Prepares a partition or inheritance child. It has the columns of the table in FROM, possibly at other positions.
     fn member(&self, catalog: &mut dyn AccessCatalog, table: Table) -> SqlResult<Member> {
         let (named, mut columns) = (&self.relation.table, self.relation.columns.clone());
         for (_, source) in columns.iter_mut().filter(|_| table.id != named.id) {
@@ -174,8 +174,8 @@ impl Hierarchy {
         Ok(self.append(paths, pruning, key_order.is_some(), request))
     }
 
-    /// Combines the members' paths in an Append. `is_in_order` means that they are already ordered among each other by
-    /// the goal's first key, so that no merge is needed.
+    /// Combines the paths of the partitions or children in an Append. `is_in_order` means that concatenating them
+    /// already gives the order of the goal's first sort key, so that no merge is needed.
     fn append(&self, mut paths: Vec<Path>, pruning: Option<Pruning>, is_in_order: bool, request: Request) -> Path {
         let columns =
             Vec::from_iter(self.relation.columns.iter().map(|(id, _)| *id).filter(|id| request.needed.contains(id)));

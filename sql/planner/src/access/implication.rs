@@ -37,7 +37,8 @@ fn by_values(fact: &Expr, claim: &Expr, reads_row: &dyn Fn(&Expr) -> bool) -> Op
             let all = [Ordering::Less, Ordering::Equal, Ordering::Greater];
             match compare(claim.class, value.as_const()?, bound.as_const()?)? {
                 Ordering::Equal => all.into_iter().all(|order| !known.accepts(order) || wanted.accepts(order)),
-                // The fact must confine the subject to `value` or beyond, on a side of `bound` that the claim accepts.
+                // The known condition must restrict the column to `value` or beyond, on a side of `bound` that the
+                // index predicate accepts.
                 order => !known.accepts(order.reverse()) && wanted.accepts(order),
             }
         }

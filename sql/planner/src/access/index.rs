@@ -26,13 +26,13 @@ pub(super) struct Index {
     pub codec: Option<Arc<IndexCodec>>,
     pub prefix: Bytes,
     pub shards: Shards,
-    /// The index's own keys, then the primary key columns, which order equal entries.
+    /// The index's declared keys, then the primary key columns, which order entries with equal declared keys.
     pub keys: Vec<IndexKey>,
-    /// The number of leading `keys` that are the index's own.
+    /// The number of leading `keys` that the index definition declares.
     pub own_keys: usize,
     /// Whether no two rows have the same non-NULL key values.
     pub is_unique: bool,
-    /// Whether scans may add dead rows that share a key with other rows, so that no key is unique.
+    /// Whether scans may also return dead rows (see `table::dead_rows`), which can share a unique key with other rows.
     pub has_dead_rows: bool,
     pub predicate: Option<Expr>,
 }
@@ -60,7 +60,7 @@ pub(super) struct IndexKey {
 pub(super) struct IndexOrder {
     /// The number of leading sort keys that are delivered.
     pub keys: usize,
-    /// Set if the last of those keys is a text that the index sorts by only this many leading characters.
+    /// Set if the last delivered sort key is a text that the index sorts by only this many leading characters.
     pub kept_characters: Option<usize>,
 }
 
@@ -140,7 +140,7 @@ pub(super) fn of_table(
             sorted.push(secondary(codec, keys, predicate));
         }
     }
-    // Reactivate the statement's names: analysing the index expressions has activated others.
+    // Restore the statement's catalog as the thread's active one: analysing the index expressions has replaced it.
     runtime.activate();
     (sorted, inverted)
 }

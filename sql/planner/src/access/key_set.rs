@@ -22,7 +22,7 @@ use crate::{
     predicate::{Test, operands},
 };
 
-/// The number of terms that a search is expected to read.
+/// The number of terms that a search in an inverted index is expected to read.
 const TERMS: f64 = 3.0;
 
 /// A set of row keys with its estimates.
@@ -56,7 +56,8 @@ impl<'a> ScanPlanner<'a> {
         parts.into_iter().reduce(|known, part| {
             let rows = (known.rows * part.rows / self.table.estimate.rows).max(1.0);
             let cost = known.cost + part.cost + ROUND_TRIP;
-            // Keep both term searches: their selectivities are guesses, and the executor finds out which is smaller.
+            // Keep both inverted index searches: their selectivities are guesses, and the executor finds out which
+            // matches fewer rows.
             let are_searches = matches!((&known.set, &part.set), (KeySet::Terms(_), KeySet::Terms(_)));
             let pays = are_searches || cost + rows * self.fetch_cost() < total(&known);
             if !pays || part.used.iter().any(|own| contains(&known.used, own)) {
@@ -129,7 +130,8 @@ impl<'a> ScanPlanner<'a> {
         let predicate = clause.predicate.as_ref()?;
         let is_ctid = self.table.columns.contains(&(as_column(predicate.subject)?, ScanColumn::Ctid));
         let one = |value: &Expr| KeySet::Ctid(Scalar::new(value.clone()));
-        // The executor knows the key of a hashed `ctid` that the statement itself has read.
+        // A hashed `ctid` cannot be decoded to a row key, but the executor remembers the keys of those that the
+        // statement has read.
         let is_read = |value: &Expr| {
             value
                 .find(0, &mut |part, _| {

@@ -23,7 +23,7 @@ pub trait AccessCatalog {
     fn statistics(&mut self, table: &Table) -> Option<Arc<TableStatistics>>;
     /// Fails with 57014 after a cancel or a timeout.
     fn check_interrupts(&self) -> SqlResult<()>;
-    /// A new register for a computed value.
+    /// Allocates a register (a value slot of the executor) for a computed value.
     fn new_column(&mut self, type_oid: u32) -> ColumnId;
     /// Returns whether the snapshot may contain several rows with the same unique key.
     fn has_dead_rows(&self) -> bool;

@@ -31,8 +31,8 @@ use crate::{
 
 /// A cost added to unbounded scans, so that a usable index wins even on a table that is small now but may grow.
 const FULL_SCAN_PENALTY: f64 = 2.5 * ROUND_TRIP;
-/// The fraction of a scan's rejected rows that is expected before its first match, on top of an even spread, because
-/// matches tend to cluster.
+/// The extra fraction of a scan's non-matching rows that is expected before its first match. Matches tend to cluster,
+/// so assuming an even spread would be too optimistic.
 const CLUSTERING: f64 = 0.002;
 /// The assumed size of a secondary index entry, in bytes.
 const ENTRY_BYTES: f64 = 40.0;

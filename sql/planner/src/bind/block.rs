@@ -56,7 +56,8 @@ impl Binder<'_, '_> {
         Ok(block)
     }
 
-    /// Gives each target a register. Volatile targets run from left to right, whether they are keys or not.
+    /// Assigns each target to a register. Volatile targets are evaluated from left to right, even those that are sort
+    /// keys.
     fn project(&mut self, query: &Query, targets: &mut [Expr], block: &mut Block) {
         let own_key = |at: usize| query.sort.iter().chain(&query.distinct).find(|item| item.target == at);
         // As in PostgreSQL, a volatile target that equals a key of ORDER BY has that key's value.

@@ -23,7 +23,7 @@ pub(super) struct CteScope {
     name: String,
     /// Whether the query is inlined at each reference, unless it turns out to be volatile.
     may_inline: bool,
-    /// The number of entries of [`Binder::ctes`] that are visible in the query's own definition.
+    /// The number of entries of [`Binder::ctes`] that are visible inside this WITH query's definition.
     visible: usize,
     /// The query's index in [`crate::plan::Plan::ctes`], once it is planned.
     plan: Option<usize>,

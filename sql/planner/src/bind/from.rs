@@ -16,8 +16,7 @@ use crate::{
 pub(super) struct Position {
     /// Whether an outer join can make the item's columns NULL.
     pub is_nullable: bool,
-    /// A LATERAL item's conditions can become join conditions only if they read no register of this query below this
-    /// one.
+    /// The lowest register of this query that a LATERAL item's conditions may read and still become join conditions.
     pub reach: ColumnId,
 }
 

@@ -69,7 +69,7 @@ impl Binder<'_, '_> {
         self.with_ctes(query, |binder| binder.in_level(query, |binder| binder.block(query)))
     }
 
-    /// Runs `work` with a new level for the relations of `query`.
+    /// Runs `work` in a new scope (query level) for the relations of `query`.
     fn in_level<T>(&mut self, query: &Query, work: impl FnOnce(&mut Self) -> SqlResult<T>) -> SqlResult<T> {
         self.state.check_interrupts()?;
         let level = Level::new(self.next_column(), query.relations.len());

@@ -21,7 +21,8 @@ impl Binder<'_, '_> {
         if !self.is_simple(&block, is_locked) || !self.is_within_reach(&block, position) {
             return (self.derived(DerivedTable::Block(block)), values);
         }
-        // Above an outer join, a column must be NULL where the join has found no row.
+        // On the nullable side of an outer join, a pulled-up expression must still be NULL where the join finds no
+        // match.
         let own = if position.is_nullable { tree_columns(&block.tree) } else { Default::default() };
         let is_movable = |expr: &Expr| !position.is_nullable || propagates_null(expr, &|column| own.contains(&column));
         let (movable, placeholders): (Assignments, Assignments) =

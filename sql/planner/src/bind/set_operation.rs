@@ -48,7 +48,7 @@ impl Binder<'_, '_> {
         self.work_tables.truncate(work_tables);
         let mut columns = Vec::new();
         for (at, first) in inputs[0].output.iter().enumerate() {
-            // rupg casts the leaves to the types of the topmost operation.
+            // The analyser (rupg) casts the leaf queries to the column types of the topmost set operation.
             let type_oid = self.state.columns[first.index()].type_oid;
             let name = query.targets.get(at).map_or("", |target| &target.name);
             columns.push(self.state.named_column(type_oid, "", name));

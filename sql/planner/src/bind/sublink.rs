@@ -121,7 +121,8 @@ impl Binder<'_, '_> {
             block = Block::new(block.tree, Vec::new());
         }
         let test = link.test.as_ref().map(|test| self.test(test, &block.output)).transpose()?;
-        // A query without FROM computes the expression once for each row of the queries around it.
+        // If the containing query has no FROM, it evaluates the subquery once per row of the queries around it, so
+        // their registers count as its own.
         let has_level_rows = !self.level.relations.is_empty();
         let level_start = if has_level_rows { self.level.start } else { ColumnId(0) };
         Ok(SubQuery { kind: link.kind, block, test, level_start, has_level_rows, updated_row: Vec::new() })

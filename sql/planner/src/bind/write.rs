@@ -42,7 +42,7 @@ impl<'a> QueryPlanner<'a> for Binder<'_, 'a> {
 
     fn plan_clause(&mut self, clause: &Query, rows: Vec<BTreeMap<i16, Expr>>) -> SqlResult<Clause> {
         self.in_level(clause, |binder| {
-            // Treat the given rows as this level's own, although their registers were allocated earlier.
+            // Treat the registers of `rows` as belonging to this query level, although they were allocated before it.
             binder.level.start = crate::plan::ColumnId(0);
             let relations = clause.relations.iter().zip(rows);
             binder.level.relations = relations.map(|(relation, row)| RelationScope::new(relation, row)).collect();

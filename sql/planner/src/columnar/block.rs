@@ -22,7 +22,7 @@ const MAX_RELATIONS: usize = 101;
 /// `scans` are the scans of its row plan.
 pub(super) fn prepare(state: &PlannerState, mut query: Query, scans: &[&Scan]) -> Option<(ColumnarBlock, Vec<Scalar>)> {
     state.request.runtime.activate();
-    // Each reader of a WITH query has a copy of it.
+    // The WITH list is not needed: each reference to a WITH query holds its own copy of that query.
     query.ctes.clear();
     let (mut tables, mut is_closed) = (BTreeMap::new(), !tree::reads_outer(&query));
     tree::visit_queries(&query, &mut |query| {
@@ -63,7 +63,7 @@ fn add_relation(
         statistics: (state.request.statistics)(table),
         members,
     };
-    // The result does not depend on the partitions that the row plan has pruned, and these are not locked.
+    // Skip the partitions that the row plan has pruned: they cannot affect the result, and they are not locked.
     let mut members = Vec::new();
     for oid in
         state.request.statement.names().family(relation.oid).into_iter().filter(|_| table.family.has_others_rows())

@@ -21,7 +21,7 @@ use crate::{
     state::PlannerState,
 };
 
-/// Microseconds to make and start the operators of a run.
+/// The cost of creating and starting the columnar engine's operators, in microseconds.
 const STARTUP: f64 = 500.0;
 /// The additional startup cost of each scan and its join, in microseconds.
 const SCAN_STARTUP: f64 = 300.0;
@@ -33,9 +33,10 @@ const NARROW_BYTES: f64 = 32.0;
 const OUTPUT_VALUE: f64 = 0.02;
 /// Microseconds for each byte of the result, which is copied twice.
 const OUTPUT_BYTE: f64 = 0.003;
-/// The minimum number of input rows for the engine. For smaller scans, column blocks do not repay the startup cost.
+/// The minimum number of input rows for the columnar engine. Smaller scans do not repay its startup cost.
 const MIN_ROWS: f64 = 4000.0;
-/// The maximum estimated result size for the engine, which buffers its whole result. The row plan streams larger ones.
+/// The maximum estimated result size for the columnar engine, which buffers its whole result. Larger results use the
+/// row plan, which streams.
 const MAX_OUTPUT_BYTES: f64 = 256e6;
 
 /// The consumer's requirements on a block that is offered to the columnar engine.
@@ -45,10 +46,10 @@ pub(crate) struct BlockRequirements<'a> {
     pub columns: &'a [ColumnId],
     /// The approximate number of rows after which the consumer stops; `None` if it reads all.
     pub wanted_rows: Option<f64>,
-    /// Whether the consumer would have to sort the engine's rows, while the row plan delivers the order.
+    /// Whether the consumer would have to sort the columnar engine's rows, while the row plan delivers them in order.
     pub loses_order: bool,
-    /// Whether the block only adds a projection to its FROM and WHERE. The executor does that without converting
-    /// values.
+    /// Whether the block only adds a projection to its FROM and WHERE. The row executor computes a projection without
+    /// converting values to and from Arrow.
     pub only_projects: bool,
 }
 

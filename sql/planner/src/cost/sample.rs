@@ -24,7 +24,7 @@ use crate::{
 const UNKNOWN_ROWS: f64 = 1000.0;
 /// The maximum number of conditions per table that are evaluated on its sample.
 const MAX_SAMPLED_CONDITIONS: usize = 16;
-/// A condition with more calls than this, by `pg_proc.procost`, does not run over the sample.
+/// A condition that costs more operator calls than this (by `pg_proc.procost`) is not evaluated on the table's sample.
 const MAX_SAMPLED_CALLS: f64 = 32.0;
 /// The number of sampled rows used for a condition on JSON, arrays or long texts, which takes microseconds per row.
 const SLOW_SAMPLE_ROWS: usize = 100;
@@ -101,8 +101,8 @@ impl TableEstimate {
         let expected = model.all(&sampled) * drawn as f64;
         // Ignore a difference from the model that is within the sampling error, so that chance does not change a plan.
         let is_chance = (drawn as f64) < self.rows && (hits - expected).abs() <= 2.0 * expected.sqrt() + 1.0;
-        // Example parameters may lower the estimate but not raise it: a plan for many rows is far worse for few than
-        // the reverse.
+        // The example parameter values of a generic plan may lower the estimate but not raise it: a plan made for many
+        // rows does far worse on few rows than the reverse.
         let is_wide_example = hits > expected && sampled.iter().copied().any(has_parameter);
         model.all(&others) * if is_chance || is_wide_example { expected } else { hits.max(0.5) } / drawn as f64
     }
@@ -117,7 +117,7 @@ impl TableEstimate {
             return None;
         }
         let found = self.run(condition, statistics, estimator, runtime);
-        // Decoding a value changes the types that the thread knows.
+        // Decoding sample values has replaced the thread's active type catalog, so restore the statement's.
         runtime.activate();
         known.push((condition.clone(), found.clone()));
         found
@@ -134,7 +134,7 @@ impl TableEstimate {
         let is_unknown = |expr: &Expr| match expr.kind {
             ExprKind::Param(number) => !is_range || number > estimator.example_parameters.len(),
             ExprKind::SubColumn(_) | ExprKind::CoerceToDomain(..) | ExprKind::CurrentOf(_) => true,
-            // `behaviour` does not look at these operators, which may be a user's.
+            // `behaviour` does not check the functions of these operators, which may be user-defined.
             ExprKind::ScalarArrayOp { func, .. }
             | ExprKind::Distinct { equal: func, .. }
             | ExprKind::NullIf { equal: func, .. } => pg::oids::object_of(func).is_some(),

@@ -39,7 +39,7 @@ impl Model<'_> {
     /// Returns the selectivity of all `conditions`. They count as independent, except for bounds on the same
     /// expression.
     pub fn all(&self, conditions: &[&Expr]) -> f64 {
-        // Each subject with whether it has a lower and an upper bound.
+        // `ranges` holds each compared expression, and whether it has a lower and an upper bound.
         let (mut share, mut ranges) = (1.0, Vec::<(&Expr, [bool; 2])>::new());
         for condition in conditions.iter().flat_map(|condition| operands(BoolOp::And, condition)) {
             match Predicate::of(condition, self.reads_row) {

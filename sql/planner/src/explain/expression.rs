@@ -23,7 +23,7 @@ enum Definition<'a> {
     Copy(ColumnId),
 }
 
-/// Writes the expressions of one plan.
+/// Formats the expressions of one plan for EXPLAIN.
 pub(super) struct ExprWriter<'a> {
     plan: &'a Plan,
     runtime: &'a Runtime<'a>,

@@ -122,7 +122,7 @@ impl Property {
 }
 
 impl ExplainNode {
-    /// A node whose title is its type.
+    /// Creates a node whose title is its node type.
     pub fn new(node_type: &str) -> Self {
         ExplainNode { title: node_type.to_owned(), identity: vec![("Node Type", node_type.into())], ..Self::default() }
     }

@@ -56,7 +56,8 @@ impl Search<'_> {
         Node::new(NodeKind::Filter(Filter { input, conditions, is_one_time: false }), candidate.estimate)
     }
 
-    /// Builds a hash join. With `is_swapped`, the step's item is the `outer` (probe) side.
+    /// Builds a hash join. With `is_swapped`, the newly joined relation is the `outer` (probe) side instead of the
+    /// hashed side.
     fn hash_join(&self, step: &Step, outer: Node, inner: Node, is_swapped: bool) -> NodeKind {
         let (mut keys, mut rest) = (Vec::new(), Vec::new());
         for clause in step.on.iter().map(|at| &self.graph.clauses[*at]) {

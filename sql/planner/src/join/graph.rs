@@ -24,9 +24,9 @@ pub(super) struct JoinGraph {
     /// One vertex for each item of the join list.
     pub vertices: Vec<Vertex>,
     pub clauses: Vec<JoinClause>,
-    /// The conditions that read no item.
+    /// The conditions that read none of the joined relations, and so are tested only once.
     pub one_time: Vec<Rc<Condition>>,
-    /// The registers that are read above the plans of the items.
+    /// The registers that the relations' own plans must output, because a join or a node above reads them.
     pub needed: BTreeSet<ColumnId>,
     equivalences: Vec<Equivalence>,
     /// The index of the item that assigns each register.
@@ -152,8 +152,9 @@ impl JoinGraph {
         Some(Condition::new(combine(BoolOp::Or, arms.iter().map(own_part).collect::<Option<_>>()?), estimator))
     }
 
-    /// Returns the goal for one item: the leading sort keys that it can provide, without the constant ones. Element `n`
-    /// of the returned list is the number of the original goal's keys that are satisfied if the item delivers `n` keys.
+    /// Returns the part of `goal` that one join item can provide: the leading sort keys, without the constant ones.
+    /// Element `n` of the returned list is the number of `goal`'s keys that are satisfied if the item delivers `n`
+    /// keys.
     pub fn goal_for(&self, item: usize, goal: &PathGoal, estimator: &Estimator) -> (PathGoal, Vec<usize>) {
         let (mut order, mut reach, mut end) = (Vec::new(), Vec::new(), 0);
         for (expr, wanted) in goal.order.iter().take_while(|(expr, _)| !estimator.is_volatile(expr)) {

@@ -23,7 +23,7 @@ const LEAST_RESCANS: f64 = 4.0;
 pub(super) enum Method {
     /// The inner plan runs for each outer row.
     Loop {
-        /// The clauses that the inner plan tests itself.
+        /// The join clauses that are pushed down into the inner plan.
         pushed: Rc<[usize]>,
         is_batched: bool,
         is_memoized: bool,
@@ -148,8 +148,8 @@ impl Search<'_> {
         (method, shared * (1.0 + runs / BATCH_ROWS) + runs * each + cache)
     }
 
-    /// Plans the step's item in the goal's order; `None` unless the goal has a row limit and the item is a table that
-    /// can deliver the order.
+    /// Plans the relation that `step` joins so that it delivers the wanted sort order; `None` unless the goal has a row
+    /// limit and the relation is a table that can deliver that order.
     fn sorted_lookup(&mut self, step: &Step) -> SqlResult<Option<SortedLookup>> {
         let relation = &self.list.items[step.item].relation;
         if self.goal.rows.is_none() || step.wanted_rows().is_some() || !relation.is_table() {
@@ -179,8 +179,8 @@ impl Search<'_> {
         pushed.retain(|at| relation.can_use(&self.graph.clauses[*at].condition));
         let mut plan = None;
         if !pushed.is_empty() && self.may_plan_again(item) {
-            // A table scan only gets cheaper through an index. A subquery also gets cheaper through a mere filter, so
-            // demand a factor of 2, or it might be read whole for each outer row.
+            // Pushed-down join clauses make a table scan cheaper only through an index. A subquery also gets cheaper
+            // through a mere filter, so demand that its cost halves, or it might be read whole for each outer row.
             let gain = if relation.is_table() { 1.0 } else { 2.0 };
             let node =
                 self.plan_item(item, &pushed, &PathGoal { rows: step.wanted_rows(), ..PathGoal::default() })?.node;

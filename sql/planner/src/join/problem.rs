@@ -45,7 +45,7 @@ pub enum JoinTree {
         join_type: JoinType,
         /// The preserved side.
         left: Box<JoinTree>,
-        /// The other side. It may read registers of the relations before it.
+        /// The other side, which is NULL-extended in a left join. It may read registers of the relations before it.
         right: Box<JoinTree>,
         /// ON.
         conditions: Vec<Expr>,
@@ -71,7 +71,7 @@ pub struct DerivedRelation {
     /// Whether the relation calls a volatile function, locks or writes. It then runs only once, unless it is LATERAL,
     /// and is never read ahead.
     pub is_volatile: bool,
-    /// Sets of `columns` in which no two rows are equal. An empty set says that there is one row at most.
+    /// Sets of `columns` in which no two rows are equal. An empty set means that there is at most one row.
     pub unique_keys: Vec<Vec<ColumnId>>,
 }
 

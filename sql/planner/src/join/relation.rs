@@ -204,7 +204,7 @@ impl Relation {
         matches!(self.source, Source::Table(_) | Source::System(_))
     }
 
-    /// Returns whether a different goal may give a different plan.
+    /// Returns whether the relation's plan may depend on the wanted order and row count (the `PathGoal`).
     pub fn follows_goals(&self) -> bool {
         match &self.source {
             Source::Derived(derived) => matches!(derived.source, DerivedSource::Subquery { .. }),
@@ -221,9 +221,9 @@ impl Relation {
             && self.admits(condition)
     }
 
-    /// Returns whether every subquery that a join condition reads may test it below its grouping. The condition must
-    /// compare a column by that column's own order. Any other might distinguish equal group keys, or fail on a row that
-    /// the subquery rejects.
+    /// Returns whether a join condition can be pushed below the grouping of every subquery that it reads. It must
+    /// compare a column using the ordering of that column's type: any other condition might distinguish equal group
+    /// keys, or fail on a row that the subquery rejects.
     fn admits(&self, condition: &Condition) -> bool {
         match &self.source {
             _ if condition.columns.is_disjoint(&self.columns) => true,

@@ -21,10 +21,10 @@ use crate::{
     plan::{Estimate, Filter, JoinType, Node, NodeKind, Sort},
 };
 
-/// The number of sets kept per size is this constant divided by the squared number of items: all 70 sets for eight
-/// items.
+/// Limits the join search: for each set size, this number divided by the squared number of relations is how many sets
+/// of relations are kept. For eight relations that is all 70.
 const SEARCH_EFFORT: usize = 4500;
-/// Costs within this factor are equal, and the statement's order decides.
+/// Costs within this factor count as equal; the join order written in the statement then wins.
 const FUZZ: f64 = 1.01;
 /// An anti join is expected to keep at least this fraction of its rows, since queries rarely look for rows that never
 /// exist.
@@ -45,8 +45,8 @@ pub(super) struct Search<'a> {
 
 /// The plans of one item with only its own restrictions, before any join.
 pub(super) struct Base {
-    /// The cheapest plan for all rows, then plans for the goal. Each has the number of the goal's keys that it is
-    /// sorted by.
+    /// The cheapest plan for reading all rows, then plans for the wanted order and row limit. Each comes with the
+    /// number of wanted sort keys that it delivers.
     pub plans: Vec<(Rc<Node>, usize)>,
     /// Whether the item has at most one row.
     pub is_single: bool,
@@ -125,7 +125,7 @@ impl Search<'_> {
         clauses.iter().map(|at| Rc::clone(&self.graph.clauses[*at].condition)).collect()
     }
 
-    /// Plans an item for its restrictions and some clauses.
+    /// Plans one relation of the join with its own conditions, plus the pushed-down join `clauses`.
     pub fn plan_item(&mut self, item: usize, clauses: &[usize], goal: &PathGoal) -> SqlResult<Path> {
         let conditions = [self.graph.vertices[item].restrictions.clone(), self.conditions(clauses)].concat();
         self.list.items[item]
@@ -306,7 +306,7 @@ impl Search<'_> {
         step.after.iter().fold(joined, |rows, at| rows * self.statistics[*at].selectivity)
     }
 
-    /// Keeps the `count` cheapest sets of a level. Also gives all plans of a set the same row estimate.
+    /// Keeps the `count` cheapest relation sets of one size. Also gives all plans of a set the same row estimate.
     fn keep_cheapest(&self, mut level: Level, count: usize) -> Level {
         for set in level.values_mut() {
             set.candidates.iter_mut().for_each(|candidate| Rc::make_mut(candidate).estimate.rows = set.rows);

@@ -25,13 +25,13 @@ use crate::{
     plan::{ColumnId, GroupingSets, Node, SortKey, Subplan},
 };
 
-/// One SELECT. The fields stand in the order in which SQL applies them.
+/// One SELECT. The fields are in the order in which SQL applies the clauses.
 #[derive(Clone, Debug)]
 pub(crate) struct Block {
     /// FROM and WHERE.
     pub tree: JoinTree,
     pub grouping: Option<Grouping>,
-    /// The computed keys of `windows`.
+    /// The PARTITION BY and ORDER BY expressions of `windows` that must be computed first.
     pub window_keys: Assignments,
     /// The windows, in evaluation order.
     pub windows: Vec<WindowClause>,
@@ -53,7 +53,7 @@ pub(crate) struct Block {
 /// GROUP BY, aggregate calls and HAVING.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Grouping {
-    /// The computed `keys`.
+    /// The group keys that are expressions, and so must be computed before grouping.
     pub inputs: Assignments,
     pub keys: Vec<SortKey>,
     pub calls: Assignments,
@@ -78,7 +78,8 @@ pub(crate) struct LimitClause {
     pub with_ties: bool,
 }
 
-/// A table of a locking clause. It has a register for each visible column, and for each other [`crate::plan::ScanColumn`].
+/// A table of a locking clause such as FOR UPDATE. It has a register for each visible column, and for each other
+/// [`crate::plan::ScanColumn`].
 #[derive(Clone, Debug)]
 pub(crate) struct RowMark {
     pub table: TableRelation,
@@ -153,7 +154,7 @@ pub(crate) struct SubQuery {
     pub block: Block,
     /// The comparison with the block's output, for ANY, ALL and a row comparison.
     pub test: Option<Expr>,
-    /// The first register of the query that holds the expression. Lower registers belong to the queries around that.
+    /// The first register of the query that contains the subquery. Lower registers belong to queries further out.
     pub level_start: ColumnId,
     /// Whether the query that contains the expression has a FROM clause.
     pub has_level_rows: bool,
@@ -214,7 +215,7 @@ impl LimitClause {
 }
 
 impl DerivedTable {
-    /// The registers of its result.
+    /// Returns the registers of the relation's result columns.
     pub fn columns(&self) -> &[ColumnId] {
         match self {
             DerivedTable::Block(block) => &block.output,

@@ -99,7 +99,7 @@ fn result_columns(query: &Query) -> Vec<tree::Column> {
         .collect()
 }
 
-/// The column at `place` of the relation at `at`, both from 0.
+/// Returns a reference to column number `place` of relation number `at`, both counted from 0.
 fn variable(relation: &Relation, at: usize, place: usize) -> Option<Expr> {
     let (column, attnum) = (relation.columns.get(place)?, i16::try_from(place + 1).ok()?);
     Some(Expr {

@@ -10,7 +10,7 @@ use crate::{
 
 /// Returns the registers of a unique key, given its column positions; `None` if child tables may repeat a key.
 fn key_columns(relation: &TableRelation, positions: impl Iterator<Item = usize>) -> Option<Vec<ColumnId>> {
-    // The key of a partitioned table may have been made with ONLY, so that no partition enforces it.
+    // A partitioned table's key may have been created with ONLY, in which case no partition enforces it.
     if !relation.only && relation.table.family.has_others_rows() {
         return None;
     }

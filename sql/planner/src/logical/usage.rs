@@ -76,7 +76,7 @@ impl<'e> Usage<'e> {
         }
     }
 
-    /// Adds what a block does above its joins, without its output.
+    /// Adds the registers used by a block's clauses after FROM and WHERE. The block's output is not counted as read.
     pub fn clauses(&mut self, block: &Block) -> &mut Self {
         if let Some(grouping) = &block.grouping {
             self.assignments(&grouping.inputs)

@@ -25,7 +25,7 @@ pub(super) fn assignments(query: &Query, values: Vec<Expr>, width: usize) -> Vec
     changed.map(|(at, value)| (at, Scalar::new(value))).collect()
 }
 
-/// The attribute numbers that a clause reads of one of its relations.
+/// Returns the attribute numbers of the columns that `clause` reads from its relation number `relation`.
 fn attributes_read(clause: &Query, relation: usize) -> BTreeSet<i16> {
     let mut read = BTreeSet::new();
     for (expr, depth) in clause.all_exprs(0) {

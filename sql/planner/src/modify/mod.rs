@@ -53,7 +53,7 @@ struct WriteInput {
     carried: Vec<Expr>,
 }
 
-/// Plans a query that has a write. The branch's columns are those of RETURNING.
+/// Plans an INSERT, UPDATE, DELETE or MERGE. The result's columns are those of RETURNING.
 pub(crate) fn plan(planner: &mut dyn QueryPlanner<'_>, query: &Query) -> SqlResult<Branch> {
     let write = query.write.as_ref().ok_or_else(|| SqlError::internal("a query was planned as a write"))?;
     let relation = Arc::new(relation::resolve(planner.state(), query, write)?);
@@ -105,7 +105,8 @@ impl WritePlanner<'_, '_> {
         self.write.inherit || self.relation.table.as_ref().is_some_and(|table| table.family.partitioned_by.is_some())
     }
 
-    /// Plans the input of an INSERT or a write to a view. No row is locked, so the input computes all values.
+    /// Plans the input of an INSERT or of a write to a view. These lock no rows and need no recheck, so the input plan
+    /// computes all new values.
     fn computed_input(&mut self, query: &Query) -> SqlResult<WriteInput> {
         let Branch { node, mut columns } = self.planner.plan_rows(query)?;
         let (kind, state) = (self.write.kind, self.planner.state());
@@ -184,7 +185,7 @@ impl WritePlanner<'_, '_> {
     }
 }
 
-/// Puts the locks of a query block above its sorted rows.
+/// Adds the LockRows node of a locking clause (FOR UPDATE etc.) above the block's sorted rows.
 pub(crate) fn lock_rows(
     state: &mut PlannerState<'_>,
     input: Node,

@@ -75,7 +75,7 @@ fn operations(write: &WriteClause) -> Vec<Operation> {
         .collect()
 }
 
-/// The effects of the functions anywhere in the statement.
+/// Returns the possible side effects of all functions that the statement calls.
 pub(super) fn function_effects(state: &PlannerState<'_>) -> Effects {
     state.request.runtime.activate();
     let mut effects = Effects::default();

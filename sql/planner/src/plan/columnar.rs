@@ -17,10 +17,10 @@ use super::Node;
 /// The values of the setting `flaredb.columnar`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum ColumnarMode {
-    /// The cheaper plan runs.
+    /// The planner chooses between the row executor and the columnar engine by cost.
     #[default]
     Auto,
-    /// Every block that the columnar engine accepts runs on it.
+    /// Every query block that the columnar engine supports runs on it, regardless of cost.
     Force,
     /// The columnar engine is never used.
     Off,
@@ -43,7 +43,7 @@ pub struct ColumnarScan {
     pub arguments: Vec<Scalar>,
     /// One register for each column of the block.
     pub columns: Vec<ColumnId>,
-    /// The fallback plan, which assigns the same registers. It runs if [`ColumnarRun::start`] gives up.
+    /// The row executor's plan for the same block, with the same registers. It runs if [`ColumnarRun::start`] gives up.
     pub row_plan: Node,
 }
 
@@ -101,8 +101,8 @@ pub trait ColumnarRun: Send {
     /// The type of each column in the batches, as `catalog::types::arrow` maps it to Arrow.
     fn column_types(&self) -> &[ColumnType];
 
-    /// Runs until the engine can no longer hit one of its limits. Returns `false` if it did hit one, such as 38 digits
-    /// or the memory for a hash table; the row plan must then run.
+    /// Runs the query far enough that it can no longer hit an engine limit, such as 38 numeric digits or the memory for
+    /// a hash table. Returns `false` if it did hit one; the row executor's plan must then run instead.
     fn start(&mut self) -> BoxFuture<'_, SqlResult<bool>>;
 
     /// The next rows after a successful start; `None` at the end.

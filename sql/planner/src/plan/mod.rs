@@ -61,7 +61,8 @@ pub struct Subplan {
     /// Whether the subquery must run at every evaluation, because it is volatile and correlated with its own query
     /// level.
     pub reruns: bool,
-    /// For a volatile subquery: the outer registers of its own query level. They count as changed at each of its runs.
+    /// For a volatile subquery: the registers that it reads from the directly enclosing query. They count as changed at
+    /// each run, so that no cached result is reused.
     pub row_columns: Vec<ColumnId>,
 }
 

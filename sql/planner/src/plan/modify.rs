@@ -23,7 +23,7 @@ pub struct RowIdentity {
     pub key: ColumnId,
     /// The oid of the partition or inheritance child that has the row.
     pub table_oid: ColumnId,
-    /// All registers of the table. A newer version of the row replaces them.
+    /// All registers of the table. They are reloaded if locking finds a newer version of the row.
     pub columns: Vec<(ColumnId, ScanColumn)>,
 }
 
@@ -37,7 +37,8 @@ pub struct LockRows {
     pub tables: Vec<LockedTable>,
     /// The steps that recheck a row after a concurrent change.
     pub recheck: Vec<RecheckStep>,
-    /// Whether rows may be read and locked ahead. That is only unobservable if the statement has no volatile function.
+    /// Whether rows may be read ahead and locked in batches. Not if the statement has a volatile function, which could
+    /// observe that.
     pub is_batched: bool,
 }
 
@@ -112,7 +113,7 @@ pub enum OldRow {
     View(Vec<ColumnId>),
 }
 
-/// What the functions and triggers of a writing statement can do. That limits how its rows are batched.
+/// What the functions and triggers of a writing statement can do, which limits how far its row writes can be batched.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Effects {
     /// Whether the statement calls a volatile function.
@@ -121,9 +122,10 @@ pub struct Effects {
     pub calls_users: bool,
     /// Whether a user-defined trigger may fire.
     pub has_triggers: bool,
-    /// Whether a BEFORE trigger or a volatile user-defined function runs between rows, and can see the earlier ones.
+    /// Whether a BEFORE trigger or a volatile user-defined function runs between rows, and can see the rows written so
+    /// far.
     pub is_observed: bool,
-    /// Whether an update or delete may queue constraint events.
+    /// Whether an update or delete may queue constraint checks or foreign key actions for later.
     pub queues_events: bool,
 }
 
@@ -138,7 +140,7 @@ pub struct WriteAction {
     pub command: WriteCommand,
 }
 
-/// The kinds of actions. Columns are counted from 0 among the visible columns of the named relation.
+/// The kinds of write actions. Columns are counted from 0 among the visible columns of the statement's target relation.
 #[derive(Clone, Debug)]
 pub enum WriteCommand {
     /// INSERT, with a value for each column.
@@ -169,13 +171,13 @@ pub enum OnConflict {
     },
 }
 
-/// The registers that are assigned from a written row before a clause is computed.
+/// The registers that are loaded from a written row before a clause such as RETURNING is evaluated.
 pub type RowRegisters = Vec<(ColumnId, RowColumn)>;
 
 /// What a clause can read of a written row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RowColumn {
-    /// A visible column of the named relation, from 0.
+    /// A visible column of the statement's target relation, counted from 0.
     Column(usize),
     /// `tableoid`.
     TableOid,

@@ -69,7 +69,7 @@ impl Node {
     }
 }
 
-/// The operators. Each is described at its type.
+/// The kinds of plan nodes. Each variant is documented at the type that it wraps.
 #[derive(Clone, Debug)]
 #[allow(missing_docs, clippy::large_enum_variant)]
 pub enum NodeKind {
@@ -100,7 +100,7 @@ pub enum NodeKind {
     ModifyTable(ModifyTable),
 }
 
-/// Rows of expressions. One empty row stands for a query without FROM, no row for a relation that is known to be empty.
+/// A VALUES list. One empty row represents a query without FROM; no rows represent a relation known to be empty.
 #[derive(Clone, Debug)]
 pub struct Values {
     /// The assigned registers.
@@ -109,7 +109,7 @@ pub struct Values {
     pub rows: Vec<Vec<Scalar>>,
 }
 
-/// Functions in FROM, side by side as in ROWS FROM.
+/// Scans the functions in FROM. Several functions advance in lockstep, as in ROWS FROM.
 #[derive(Clone, Debug)]
 pub struct FunctionScan {
     /// The relation's name.
@@ -172,7 +172,7 @@ pub struct Project {
     pub columns: Vec<(ColumnId, Scalar)>,
 }
 
-/// Repeats each row for the values of set-returning functions, which run side by side.
+/// Repeats each input row for the values of set-returning functions, which advance in lockstep.
 #[derive(Clone, Debug)]
 pub struct ProjectSet {
     /// The input plan.
@@ -217,7 +217,7 @@ pub struct Sort {
     pub presorted: usize,
 }
 
-/// Passes the first row of each key.
+/// DISTINCT: returns only the first row for each value of the keys.
 #[derive(Clone, Debug)]
 pub struct Distinct {
     /// The input plan.
@@ -341,7 +341,7 @@ pub struct Memoize {
     pub input: Node,
 }
 
-/// An input whose registers are copied to those of its parent.
+/// An input of an Append or a set operation, whose result registers are copied to those of that parent node.
 #[derive(Clone, Debug)]
 pub struct Branch {
     /// The input plan.

@@ -93,7 +93,7 @@ pub struct TableSample {
 }
 
 impl IndexScan {
-    /// The hash shards that the scan merges to give its order; none if it does not have to.
+    /// Returns the hash shards that the scan must merge to deliver index order; unsharded if no merge is needed.
     pub fn merged_shards(&self) -> Shards {
         if self.is_ordered && self.bounds.equal.is_empty() { self.bounds.shards } else { Shards::default() }
     }
@@ -115,7 +115,7 @@ impl IndexScan {
     /// errors.
     pub fn key_filters(&self, environment: &mut dyn Environment) -> SqlResult<Vec<KeyFilter>> {
         let prefix = &self.bounds.prefix;
-        // Only the end of the whole index lacks the prefix.
+        // Strip the index prefix. The only bound without it is the end of the whole index, which becomes empty.
         let tail = |key: Bytes| if key.starts_with(prefix) { key.slice(prefix.len()..) } else { Bytes::new() };
         let filters = self.later_bounds.iter().map(|(at, bounds)| {
             let ranges = bounds.spans(environment)?.into_ranges().into_iter();
@@ -139,8 +139,8 @@ impl Scan {
         all
     }
 
-    /// Returns whether all rows of the key set are known to satisfy the filter's last condition, for the current
-    /// parameters. That saves a text search from parsing each document again. Passes on expression errors.
+    /// Returns whether the inverted index search alone proves the filter's last condition, for the current parameters.
+    /// A text search then need not parse each document again. Passes on expression errors.
     pub fn proves_last_condition(&self, environment: &mut dyn Environment) -> SqlResult<bool> {
         let (Access::KeySet(KeySet::Terms(search)), Some(last)) = (&self.access, self.filter.last()) else {
             return Ok(false);

@@ -76,8 +76,8 @@ fn add_reads<'e>(state: &PlannerState, read: &mut Columns, exprs: impl IntoItera
     read.extend(exprs.into_iter().flat_map(|expr| state.estimator.columns(expr)));
 }
 
-/// Drops the assignments that are unread, not volatile and not set-returning, and folds the rest. One pass suffices: an
-/// assignment only reads another if that is a key, and keys are always read.
+/// Drops the assignments that are unread, not volatile and not set-returning, and folds constants in the rest. One pass
+/// suffices: an assignment only reads another if that is a sort or group key, and those are never dropped.
 fn simplify_assignments(state: &mut PlannerState, assignments: &mut Assignments, read: &mut Columns) -> SqlResult<()> {
     assignments
         .retain(|(column, expr)| read.contains(column) || state.estimator.is_volatile(expr) || returns_set(expr));

@@ -31,7 +31,7 @@ impl Demand {
 
     /// Returns the demand on the input of a step that needs `order`, and reads `fan_in` rows per output row.
     fn below(&self, order: Vec<SortKey>, can_hash: bool, fan_in: f64) -> Demand {
-        // A full sort above the step reads all rows.
+        // If a full sort follows this step, it reads all rows, so the row limit does not apply.
         let stops_early = self.order.is_empty() || common_prefix(&self.order, &order) > 0;
         Demand { rows: self.rows.filter(|_| stops_early).map(|rows| rows * fan_in), order, can_hash }
     }
@@ -76,7 +76,8 @@ pub(super) fn group_order(block: &Block, grouping: &Grouping) -> Vec<SortKey> {
     merged(block.sort.iter().take_while(|key| grouping.keys.contains(key)).chain(&grouping.keys))
 }
 
-/// The goal of a block's joins, and its order as registers. `computed` are the registers that the block assigns above the joins.
+/// Returns the order and row count that a block wants from its joins, and that order as registers. `computed` are the
+/// registers that the block assigns above the joins.
 pub(super) fn of_joins(
     state: &PlannerState,
     block: &Block,

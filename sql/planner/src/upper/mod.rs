@@ -110,7 +110,7 @@ fn plan_clauses(state: &mut PlannerState, block: &Block, demand: &Demand) -> Sql
         let volatile = Vec::from_iter(postponed.extract_if(.., |(_, expr)| state.estimator.is_volatile(expr)));
         recheck.extend(volatile.iter().map(|(column, expr)| RecheckStep::Assign(*column, Scalar::new(expr.clone()))));
         stream = projection::project(state, stream, volatile);
-        // A newer version of a row may have other keys, so the order is no longer certain.
+        // Locking may substitute a newer row version with other sort keys, so the rows no longer count as sorted.
         stream = Stream::unordered(modify::lock_rows(state, stream.node, block.row_marks.clone(), recheck)?);
     }
     stream = projection::project(state, stream, postponed).limit(&block.limit, &block.sort);

@@ -37,7 +37,7 @@ pub(super) fn push_into_block(
     if let Some(grouping) = &mut block.grouping {
         for condition in mem::take(&mut grouping.having).into_iter().chain(mem::take(&mut below)) {
             let moved = below_groups(state, grouping, &condition);
-            // Without keys, even an empty input has one group, which the condition must still reject.
+            // Without group keys even an empty input yields one group, so the condition must also stay in HAVING.
             if moved.is_none() || grouping.keys.is_empty() {
                 grouping.having.push(condition);
             }

@@ -21,7 +21,7 @@ use crate::{
 /// The assumed number of iterations of a recursive query, as in PostgreSQL.
 const RECURSION_ROUNDS: f64 = 10.0;
 
-/// Plans the rows of an operation that meet `conditions`.
+/// Plans a set operation, returning only the rows that satisfy `conditions`.
 pub(super) fn plan_set(
     state: &mut PlannerState,
     set: &SetOperation,

@@ -60,7 +60,7 @@ pub fn decode(mut record: Bytes) -> Option<Vec<Holder>> {
     Some(holders)
 }
 
-/// How many times a session holds a lock, by scope and by mode (index 0 is exclusive, 1 is shared).
+/// How many times a session holds a lock, by scope (session or transaction) and mode (0 exclusive, 1 shared).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Counts {
     session: [u32; 2],

@@ -47,8 +47,8 @@ const MAX_LOCKS: usize = 10_000;
 /// Backoff for polling the holder record, which is needed when a leader change has lost the lock's queue.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const MAX_PAUSE: Duration = Duration::from_millis(200);
-/// Attempts to remove the session from a holder record. After that, the entry stays until another session finds that
-/// this one has ended.
+/// Maximum attempts to remove the session from a lock's stored list of holders. After that, the entry stays until
+/// another session finds that this one has ended.
 const LEAVE_ATTEMPTS: usize = 20;
 
 /// A session's advisory locks.
@@ -62,7 +62,8 @@ pub struct SessionAdvisoryLocks {
     state: Mutex<State>,
 }
 
-/// The start timestamps of the session's owner and of its SQL transaction, paired for deadlock detection.
+/// The start timestamps of a session's two transactions: the one that queues for advisory locks, and its SQL
+/// transaction. Deadlock detection treats them as one waiter.
 #[derive(Default)]
 struct PairedTxns {
     owner: PairedTxnId,
@@ -72,9 +73,10 @@ struct PairedTxns {
 #[derive(Default)]
 struct State {
     held: HeldLocks,
-    /// The gateway's count of lapsed leases when the first held lock was taken. If it changes, the locks are lost.
+    /// How often the gateway's catalog lease had lapsed when the session took its first lock. After another lapse the
+    /// locks are lost.
     lapses: u64,
-    /// The transaction that holds the row locks in the locks' queues.
+    /// The separate transaction that holds the row locks which serve as the advisory locks' wait queues.
     owner: Option<Txn>,
     /// The number of lock requests in progress that use `owner`.
     asking: usize,
@@ -156,13 +158,14 @@ impl SessionAdvisoryLocks {
         self.state.lock().owner.as_ref().map(Txn::start_ts)
     }
 
-    /// Pairs the session's new transaction with the owner, so that deadlock detection treats both as one waiter.
+    /// Pairs the session's new SQL transaction with the transaction that queues for its advisory locks, so that
+    /// deadlock detection treats both as one waiter.
     pub(crate) fn begins(&self, txn: &Txn) {
         txn.pair_with(&self.paired_txns.owner);
         self.paired_txns.transaction.set(txn.start_ts());
     }
 
-    /// Removes the pairing with the session's transaction, which has ended.
+    /// Unpairs the session's SQL transaction, which has ended, from the one that queues for its advisory locks.
     pub(crate) fn ends(&self) {
         self.paired_txns.transaction.set(proto::Timestamp::ZERO);
     }
@@ -261,7 +264,7 @@ impl SessionAdvisoryLocks {
         }
     }
 
-    /// Returns the owner transaction, beginning it if necessary, and counts one more request in progress.
+    /// Returns the transaction that queues for advisory locks, beginning it if necessary, and counts one more request.
     async fn ask(&self) -> SqlResult<Txn> {
         let known = self.state.lock().owner.clone();
         let begun = match known {

@@ -26,9 +26,9 @@ use proto::{
 
 use crate::{backup_hold as hold, gateway::Gateway, thread::yield_now};
 
-/// Target size of an exported run. The run ends with the row that reaches this size.
+/// Target size of an exported run (a sorted batch of rows). The run ends with the row that reaches this size.
 const RUN_BYTES: usize = 16 << 20;
-/// Bytes of a scan page. Kept small because sessions on the same thread wait while a page is read.
+/// Bytes read per scan request of a backup. Kept small because sessions on the same thread wait during the read.
 const PAGE_BYTES: u64 = 256 << 10;
 
 /// The contents of a backup.
@@ -72,7 +72,7 @@ async fn catalog_rows(txn: &Txn) -> SqlResult<Vec<(Bytes, Bytes)>> {
     Ok(rows)
 }
 
-/// The catalog's keys of temporary objects, and the ranges of their rows.
+/// Returns the catalog keys of temporary objects and the key ranges of their rows, which a backup leaves out.
 fn temporary(all: &CatalogSnapshot) -> (BTreeSet<Bytes>, Vec<KeyRange>) {
     let (mut keys, mut ranges) = (BTreeSet::new(), Vec::new());
     for database in all.databases() {
@@ -105,7 +105,8 @@ fn without(range: KeyRange, mut holes: Vec<KeyRange>) -> Vec<KeyRange> {
 }
 
 impl Gateway {
-    /// Takes a hold and a snapshot. Temporary objects and garbage are left out. 55000 during a restore.
+    /// Begins a backup: takes a snapshot, and a hold that keeps dropped tables from being deleted. Temporary objects
+    /// and dropped data are left out. Fails with 55000 during a restore.
     pub async fn begin_backup(&self) -> SqlResult<Contents> {
         let hold = hold::take(self.client()).await?;
         let txn = self.client().begin().await?;
@@ -132,14 +133,14 @@ impl Gateway {
         })
     }
 
-    /// Keeps the backup's snapshot readable for another `hold::TERM`. 55000 when the hold has lapsed.
+    /// Keeps the backup's snapshot readable for another `hold::TERM`. Fails with 55000 when the hold has lapsed.
     pub async fn renew_backup(&self, hold: u64, ts: Timestamp) -> SqlResult<()> {
         hold::renew(self.client(), hold).await?;
         self.pin(ts);
         Ok(())
     }
 
-    /// Releases the hold.
+    /// Ends a backup: releases its hold, so that dropped tables can be deleted again.
     pub async fn end_backup(&self, hold: u64) -> SqlResult<()> {
         hold::release(self.client(), hold).await
     }
@@ -153,8 +154,8 @@ impl Gateway {
         }));
     }
 
-    /// Returns the first run of `range` at `ts`, and the start key of the next run. The same rows always give the same
-    /// runs. Fails with 72000 if the snapshot is too old.
+    /// Returns the first run (sorted batch of rows) of `range` at `ts`, and the start key of the next run. The same
+    /// rows always give the same runs. Fails with 72000 if the snapshot is too old.
     pub async fn export(&self, ts: Timestamp, range: KeyRange) -> SqlResult<(SortedRun, Option<Bytes>)> {
         let txn = self.client().begin_at(ts);
         let mut scan = txn.scan(ScanOptions { range, page_bytes: PAGE_BYTES, ..Default::default() });

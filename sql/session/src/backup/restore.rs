@@ -89,14 +89,14 @@ impl Gateway {
         split::split_at(self.config().clone(), borders).await
     }
 
-    /// Loads one run of rows. 55000 outside of that backup's restore.
+    /// Loads one sorted batch of a backup's rows. Fails with 55000 unless that backup is being restored.
     pub async fn restore_run(&self, backup: Timestamp, run: SortedRun) -> SqlResult<()> {
         let (Some(first), Some(last)) = (run.first_key(), run.last_key()) else { return Ok(()) };
         if !data_ranges().iter().any(|range| range.contains(first) && range.contains(last)) {
             return Err(misplaced());
         }
-        // The stage is read at the load's own timestamp, so even a delayed load is older than every write after the
-        // restore.
+        // The restore's progress is checked at the timestamp that the rows are loaded with, so even a delayed load is
+        // older than every write after the restore.
         let txn = self.client().begin().await?;
         if stage(&txn, backup).await? != Stage::Loading {
             return Err(refused("no restore of this backup is under way"));
@@ -104,7 +104,7 @@ impl Gateway {
         Ok(self.client().load(txn.start_ts(), run, false).await?)
     }
 
-    /// Replaces the catalog, roles and login rules included, and publishes it.
+    /// Finishes a restore: replaces the catalog, including roles and login rules, and publishes it to all gateways.
     pub async fn finish_restore(&self, backup: Timestamp, catalog: &SortedRun) -> SqlResult<()> {
         let txn = self.client().begin().await?;
         let mut version = store::version(&txn).await?;

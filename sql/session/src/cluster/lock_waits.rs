@@ -60,10 +60,12 @@ fn waits<'a>(
 
 /// The state of `log_lock_waits` on one node. A task calls [`LockWaitLog::poll`] every [`LockWaitLog::INTERVAL`].
 ///
-/// Statements pay nothing for it. The cluster is asked only while a session with the setting has run for a whole interval.
+/// Polling adds no work to statements. Other nodes are asked for their locks only while a statement of a session with
+/// the setting has run for a whole interval.
 #[derive(Debug, Default)]
 pub struct LockWaitLog {
-    /// By process id and start of the statement: when the wait was first seen in µs, and whether it has been logged.
+    /// For each waiting statement (process id, start time): when its wait was first seen, in µs, and whether the wait
+    /// has been logged.
     waits: BTreeMap<(u32, u64), (u64, bool)>,
 }
 

@@ -109,7 +109,7 @@ pub(super) fn pg_table_lock(rows: &mut SystemTable, used: &TableUse, catalog: &C
             ("pid", int4(used.pid as i32)),
             ("mode", text(mode.pg_name())),
             ("granted", truth(!used.waits)),
-            // The session's own gateway grants weak locks without contacting other nodes.
+            // `fastpath`: locks for reads and DML are granted by the session's gateway, without other nodes.
             ("fastpath", truth(!mode.is_strong() && !used.waits)),
         ]);
     }

@@ -34,7 +34,7 @@ impl Owners {
         Owners(owners.filter(|(owner, _)| *owner != 0).collect())
     }
 
-    /// The process id; NULL for a transaction that no session has open: one of the server's own, or one that has just ended.
+    /// Returns the process id of the session that runs `transaction`; NULL for an internal or just-ended transaction.
     pub(super) fn pid(&self, transaction: u64) -> Datum {
         self.0.get(&transaction).map_or(Datum::Null, |pid| int4(*pid as i32))
     }

@@ -155,7 +155,8 @@ impl Input {
     pub fn drawn(&self) -> &[(usize, Scalar)] {
         &self.drawn
     }
-    /// Stops checking rows as they are read. The writer checks each row in any case, and may name its line by [`Input::in_line`].
+    /// Turns off constraint checks during parsing. The table writer checks each row anyway, and can add the line to its
+    /// error with [`Input::in_line`].
     pub fn skip_checks(&mut self) {
         self.target = None;
     }
@@ -286,7 +287,8 @@ impl Input {
         Ok(row)
     }
 
-    /// NULL, unless the column's domain refuses it. A constraint that needs the session is left to the INSERT.
+    /// Returns NULL, or an error if the column's domain forbids NULL. A domain constraint that can only be evaluated in
+    /// the session is checked later, by the INSERT.
     fn null(&self, column: &CopyColumn) -> SqlResult<Datum> {
         let oid = column.column_type.pg_type.oid();
         let check =

@@ -38,7 +38,7 @@ pub struct Lines {
     quotes: Option<Quotes>,
     /// The number of quoted line breaks in the line returned last.
     inner: u64,
-    /// `begun` is a whole line but for the `\n` that may follow its `\r`.
+    /// Whether `begun` is a complete line that ended in CR, whose LF may still follow in the next chunk.
     after_cr: bool,
     end: Option<LineEnd>,
     finished: bool,

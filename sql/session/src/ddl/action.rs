@@ -37,7 +37,7 @@ fn identity_sequence(pending: &PendingDdl, table: &Table, at: usize) -> SqlResul
     sequence.cloned().ok_or_else(|| is_not(table, &column.name, "an identity column"))
 }
 
-/// SET GENERATED, RESTART and SET of a sequence option, for the column at a position.
+/// Runs SET GENERATED, RESTART or SET of a sequence option on an identity column.
 pub(super) async fn set_identity(
     gateway: &Gateway,
     pending: &mut PendingDdl,

@@ -139,7 +139,7 @@ impl AlterScope<'_> {
         self.fill_column(pending, table, new, draws).await
     }
 
-    /// Puts a table with a new last column into `pending`, and gives its existing rows the column's default.
+    /// Adds a table's descriptor with a new last column to `pending`, and gives existing rows the column's default.
     async fn fill_column(
         &self,
         pending: &mut PendingDdl,
@@ -418,7 +418,7 @@ fn check_unused(catalog: &CatalogSnapshot, table: &Table, at: usize) -> SqlResul
     Ok(())
 }
 
-/// 42601 for SET DEFAULT or DROP DEFAULT of an identity column or a generated column.
+/// Fails with 42601 for SET DEFAULT or DROP DEFAULT of an identity column or a generated column.
 fn check_has_default(table: &TableDescriptor, column: &ColumnDescriptor) -> SqlResult<()> {
     let name = &column.name;
     match (column.identity, &column.generated) {

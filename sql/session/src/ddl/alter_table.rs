@@ -28,7 +28,8 @@ enum Pass {
     /// DROP of a column that a USING clause reads. It runs after the type change, because USING sees the old row.
     LateDrop,
     AddColumn,
-    /// ADD CONSTRAINT is requeued from here into its real pass, behind the constraints of new columns.
+    /// ADD CONSTRAINT waits in this pass and is then requeued into the pass for its kind of constraint, behind the
+    /// constraints of new columns.
     AddConstraint,
     NotNull,
     UsingIndex,
@@ -38,7 +39,7 @@ enum Pass {
 }
 
 impl Pass {
-    /// `converted` are the positions of the columns that the statement's USING clauses read.
+    /// Returns the pass in which a subcommand runs. `converted` are the positions of the columns that USING reads.
     fn of(action: &AlterAction, table: &Table, converted: &[usize]) -> Self {
         match action {
             AlterAction::DropColumn { name, .. } if table.position(name).is_some_and(|at| converted.contains(&at)) => {
@@ -105,7 +106,7 @@ fn applies_to(action: &AlterAction, class: Class) -> bool {
     }
 }
 
-/// 42809 unless the statement and each subcommand fit the relation's class. 42501 for a system relation.
+/// Fails with 42809 unless the statement and each subcommand fit the relation's class. 42501 for a system relation.
 fn check_class(alter: &AlterTable, found: &Securable) -> SqlResult<()> {
     let name = &found.name;
     if found.is_builtin() {
@@ -127,7 +128,7 @@ fn check_class(alter: &AlterTable, found: &Securable) -> SqlResult<()> {
         .with_detail(format!("This operation is not supported for {}{plural}.", found.class.noun())))
 }
 
-/// Runs the statement in `pending`. Returns the notices.
+/// Runs ALTER TABLE, adding its changes to the uncommitted catalog `pending`. Returns notices for the client.
 pub async fn run(place: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterTable) -> SqlResult<Vec<SqlError>> {
     let found = match pending.catalog.securable_relation(&alter.name.pair()) {
         Err(error) if alter.if_exists && error.sqlstate == SqlState::UNDEFINED_TABLE => {
@@ -155,7 +156,7 @@ pub async fn run(place: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterTab
     }
 }
 
-/// A subcommand on an index or a sequence.
+/// Runs an ALTER TABLE subcommand on an index or a sequence.
 fn change_other(
     pending: &mut PendingDdl,
     alter: &AlterTable,
@@ -173,7 +174,7 @@ fn change_other(
         }
         (AlterAction::Rename(name), _, Ok(old)) => sequence::rename(pending, old, name),
         (AlterAction::SetSchema(schema), _, Ok(old)) => sequence::move_to(pending, old, schema),
-        // Every sequence is replicated and durable.
+        // SET LOGGED and SET UNLOGGED have no effect: every sequence is replicated and durable.
         (AlterAction::Hint(Hint::Unlogged(_)), _, Ok(_)) => Ok(()),
         _ => Err(SqlError::unsupported(format!(
             "{} … {} of {} \"{}\"",
@@ -223,7 +224,7 @@ async fn run_passes(
     Ok(notices)
 }
 
-/// The notice of ADD COLUMN IF NOT EXISTS for a column that exists. 42701 without IF NOT EXISTS.
+/// The notice of ADD COLUMN IF NOT EXISTS for a column that exists. Fails with 42701 without IF NOT EXISTS.
 fn skipped_column(table: &Table, action: &AlterAction) -> SqlResult<Option<SqlError>> {
     let AlterAction::AddColumn { column, if_not_exists, .. } = action else { return Ok(None) };
     let message = format!("column \"{}\" of relation \"{}\" already exists", column.name, table.name);

@@ -134,8 +134,8 @@ pub fn database(catalog: &CatalogSnapshot, statement: &DatabaseStatement) -> Sql
     }
 }
 
-/// Checks the privileges for a statement that the crate `pg` has run on `names`, based on its effects. `id` is the id
-/// of the new object.
+/// Checks the privileges for a DDL statement by its effects, after the crate `pg` has run it on the analyser's catalog
+/// `names`. `id` is the id of the new object.
 pub fn definition(
     catalog: &CatalogSnapshot,
     defined: &DefinitionOutcome,
@@ -199,7 +199,8 @@ pub fn expression(catalog: &CatalogSnapshot, bound: &str) -> SqlResult<()> {
     named.try_for_each(|part| catalog.check_schema_usage(&part))
 }
 
-/// The table's owner needs EXECUTE on the functions of an index's bound expression, and on those of its operators. 42501.
+/// The table's owner needs EXECUTE on the functions of an index's bound expression, and on those of its operators. Can
+/// fail with 42501.
 pub fn index_expression(catalog: &CatalogSnapshot, table: &Table, bound: &str) -> SqlResult<()> {
     let owner = catalog.protection(&Securable::table(table)).owner;
     let named = Vec::from_iter(pg::aliases::ids(bound).into_iter().filter_map(|id| catalog.object(id)));

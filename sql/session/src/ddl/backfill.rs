@@ -31,7 +31,7 @@ use table::{
 use super::{constraint::DdlTransaction, index::not_created, reindex::Rebuild};
 use crate::{gateway::Gateway, thread::yield_now};
 
-/// Bytes of a scan page: the most that a store returns.
+/// Bytes requested per scan call: the most that a store returns.
 const PAGE_BYTES: u64 = 4 << 20;
 /// Maximum number of rows per backfill transaction, which keeps its locks short. A batch is halved after a conflict.
 const BATCH_ROWS: u64 = 500;
@@ -71,10 +71,11 @@ pub async fn load(
     loader.finish().await.map(|()| has_entries).map_err(not_created)
 }
 
-/// Like `load`, but writes at the `snapshot` of the transaction `older`, so that this transaction can use its new
-/// index.
+/// Like `load`, but writes the index entries at the `snapshot` of the transaction `older`, so that this transaction can
+/// use its new index.
 ///
-/// Writes nothing and returns `false` if that snapshot yields other entries than `reader`, or if they exceed one chunk.
+/// Writes nothing and returns `false` if that snapshot yields other entries than `reader`, or if the entries do not fit
+/// in one bulk-load chunk.
 pub async fn load_at(
     (gateway, reader): (&Gateway, &Txn),
     (older, snapshot): (&Txn, Timestamp),
@@ -123,7 +124,7 @@ impl BackfillScan {
         BackfillScan { rows, index, wanted, row, scan }
     }
 
-    /// The entries of the next page of rows; `None` at the end.
+    /// Scans the next batch of rows and returns their index entries; `None` at the end of the table.
     async fn next(&mut self, transaction: &DdlTransaction<'_>) -> SqlResult<Option<Vec<Entry>>> {
         let Some(page) = self.scan.next_page().await? else { return Ok(None) };
         // A scan that never has to wait would otherwise not notice a cancel until it ends.
@@ -210,7 +211,8 @@ async fn fill_batch(
     }
     match txn.commit(CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None }).await {
         Ok(_) => Ok(last),
-        // The entry was just written or is locked, possibly by the row's own writer. The retry will find out.
+        // Another transaction, possibly the row's writer, has just written or locked the index entry. The retry shows
+        // whether it is a duplicate.
         Err(kv::Error::AlreadyExists { .. } | kv::Error::CommitUnknown(_) | kv::Error::RowLocked { .. }) => {
             Err(SqlError::serialization("An index entry was written at the same time."))
         }

@@ -8,7 +8,7 @@ use catalog::{
     system::{PG_CATALOG, oids},
 };
 
-/// The collations, with the oid that `attcollation` shows unless it shows the default.
+/// The supported collations, each with its oid for `pg_attribute.attcollation`; `None` for the default one.
 const COLLATIONS: [(&str, Option<u32>); 5] = [
     ("default", None),
     ("C", Some(oids::C_COLLATION)),
@@ -22,7 +22,8 @@ fn find(name: &RelationName) -> Option<(&'static str, Option<u32>)> {
     COLLATIONS.into_iter().find(|(known, _)| is_built_in && *known == name.name)
 }
 
-/// Sets the collation of the column at a position. 0A000 for an unknown collation, 42804 for a type without collations.
+/// Sets the collation of the column at a position. Fails with 0A000 for an unknown collation, 42804 for a type without
+/// collations.
 pub fn set(table: &mut TableDescriptor, at: usize, collation: Option<&RelationName>) -> SqlResult<()> {
     let (id, pg_type) = (table.columns[at].id, table.columns[at].column_type.pg_type);
     let known = |name| find(name).ok_or_else(|| SqlError::unsupported(format!("the collation {name}")));
@@ -49,7 +50,7 @@ pub fn of_column(table: &TableDescriptor, id: u32) -> Option<RelationName> {
         .map(|(name, _)| RelationName::qualified(PG_CATALOG, name))
 }
 
-/// The notice of DROP COLLATION IF EXISTS. 42704 without IF EXISTS, 0A000 for a built-in collation.
+/// The notice of DROP COLLATION IF EXISTS. Fails with 42704 without IF EXISTS, 0A000 for a built-in collation.
 pub fn drop(name: &RelationName, if_exists: bool) -> SqlResult<SqlError> {
     let missing = format!("collation \"{}\" does not exist", name.shown());
     match find(name) {

@@ -31,7 +31,7 @@ pub fn check_name(name: &str) -> SqlResult<()> {
     }
 }
 
-/// The column of a definition, and the sequence that its values come from.
+/// Converts a column definition to a descriptor, and returns the sequence that supplies its default, if any.
 pub fn read(
     definition: &ColumnDefinition,
     id: u32,
@@ -64,7 +64,7 @@ pub fn annotate(table: &mut TableDescriptor, at: usize, definition: &ColumnDefin
     collation::set(table, at, definition.collation.as_ref())
 }
 
-/// Makes a column an identity column. 22023 unless its type is an integer.
+/// Makes a column an identity column. Fails with 22023 unless its type is an integer.
 pub fn set_identity(column: &mut ColumnDescriptor, identity: &IdentityClause) -> SqlResult<DefaultSequence> {
     if !column.column_type.pg_type.is_integer() {
         let message = "identity column type must be smallint, integer, or bigint";
@@ -74,7 +74,7 @@ pub fn set_identity(column: &mut ColumnDescriptor, identity: &IdentityClause) ->
     Ok(DefaultSequence::New(Box::new(identity.options.clone())))
 }
 
-/// Sets a column's DEFAULT, without binding it. Returns the sequence if the default is a plain `nextval` call.
+/// Sets a column's DEFAULT without resolving its names. Returns the sequence if the default is a plain `nextval` call.
 pub fn set_default(column: &mut ColumnDescriptor, expr: &Expression) -> Option<DefaultSequence> {
     // DEFAULT NULL is not stored, except for a domain (it overrides the domain's default) and, as in PostgreSQL, for a
     // type with a modifier.
@@ -87,7 +87,7 @@ pub fn set_default(column: &mut ColumnDescriptor, expr: &Expression) -> Option<D
     }
 }
 
-/// 42P16 for a type that columns cannot have.
+/// Fails with 42P16 for a type that columns cannot have.
 pub fn storable(name: &str, column_type: ColumnType) -> SqlResult<()> {
     let row: &TypeRow = column_type.pg_type.row();
     if matches!(row.category, 'P' | 'X') {
@@ -97,7 +97,7 @@ pub fn storable(name: &str, column_type: ColumnType) -> SqlResult<()> {
     Ok(())
 }
 
-/// 42704 for a column whose type has no order.
+/// Fails with 42704 for a column whose type has no order.
 pub fn indexable(column: &ColumnDescriptor) -> SqlResult<()> {
     let column_type = column.column_type;
     if !column_type.is_opaque() || pg::keys::is_ordered(column_type.pg_type.oid()) {

@@ -19,8 +19,8 @@ use pg::{Address, ObjectKind, comment::CommentTarget, dependencies::PG_NAMESPACE
 
 use super::PendingDdl;
 
-/// Returns the subject of a comment, and the object whose owner may set it. `None` if the subject's comment is not
-/// stored as a `Note`.
+/// Returns the subject of a COMMENT ON, and the object whose owner may set the comment. `None` if such comments are not
+/// stored as separate `Note` objects.
 pub fn find(catalog: &CatalogSnapshot, commented: &CommentTarget) -> SqlResult<Option<(Address, Securable)>> {
     let (holder, class) = match commented {
         CommentTarget::Schema(name) if name == PUBLIC_SCHEMA => {

@@ -40,7 +40,7 @@ pub struct DdlTransaction<'a> {
     pub(crate) guard: StatementGuard,
     /// Shows the progress of index builds and copies.
     pub(crate) backend: Arc<crate::backend::Backend>,
-    /// A lock that the statement has not taken yet. Until it does, other transactions still write to the table.
+    /// The ACCESS EXCLUSIVE lock that an online rewrite takes near its end. Until then others still write to the table.
     pub(crate) late_lock: Option<super::rewrite::LateLock>,
 }
 
@@ -83,7 +83,7 @@ pub async fn add(
     }
 }
 
-/// ADD … USING INDEX. A primary key rewrites the table, and a deferrable constraint builds the index anew.
+/// Runs ADD CONSTRAINT … USING INDEX. A primary key rewrites the table; a deferrable constraint rebuilds the index.
 async fn add_using(
     gateway: &Arc<Gateway>,
     pending: &mut PendingDdl,
@@ -153,7 +153,7 @@ async fn add_using(
     .await
 }
 
-/// 23514 for a row that breaks a CHECK.
+/// Fails with 23514 for a row that breaks a CHECK.
 async fn check_rows(
     gateway: &Gateway,
     pending: &PendingDdl,

@@ -92,8 +92,8 @@ fn add_references(
     Ok(())
 }
 
-/// Assigns new ids to a design and returns its table. Puts its sequences into `pending`, and reserves `more` further
-/// ids.
+/// Assigns ids to a new table's definition and returns the table. Adds its sequences to `pending`, and reserves `more`
+/// further ids.
 async fn made(
     gateway: &Gateway,
     pending: &mut PendingDdl,
@@ -202,7 +202,7 @@ struct TableDefinition {
     references: Vec<ForeignKeyClause>,
 }
 
-/// 54011 for too many columns.
+/// Fails with 54011 for too many columns.
 pub fn check_width(create: &CreateTable) -> SqlResult<()> {
     match create.columns.len() < MAX_COLUMNS {
         true => Ok(()),
@@ -292,8 +292,8 @@ pub struct Key {
 }
 
 impl Key {
-    /// Converts a deferrable key into a unique index, because rows cannot be stored by it. Returns any other key as
-    /// `Err`.
+    /// Converts a deferrable primary key into a unique index, because its temporary duplicates make it unusable as the
+    /// rows' storage key. Returns a non-deferrable key as `Err`.
     pub fn beside_rows(self) -> Result<UniqueClause, Key> {
         if self.deferral == Deferral::Never {
             return Err(self);
@@ -311,7 +311,7 @@ impl Key {
     }
 }
 
-/// Reads a table's PRIMARY KEY. Rows are stored by the key, so it includes all other columns anyway.
+/// Resolves a table's PRIMARY KEY clause. INCLUDE has no effect, because the whole row is stored under the key.
 pub fn read_key(primary: &KeyClause, columns: &[ColumnDescriptor]) -> SqlResult<Key> {
     let UniqueClause { name, columns, deferral, hash_shards, .. } = index::read_unique(primary, columns)?;
     Ok(Key { name, columns, deferral, hash_shards })

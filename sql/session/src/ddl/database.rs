@@ -104,7 +104,7 @@ pub async fn run(
     }
 }
 
-/// An empty text removes the comment.
+/// Sets a database's comment. An empty text removes it.
 fn comment(pending: &mut PendingDdl, database: u32, text: &str) {
     let mut roles = Roles::clone(pending.catalog.roles());
     if roles.database_comments.insert(database, text.to_owned()).unwrap_or_default() != text {

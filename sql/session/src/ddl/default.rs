@@ -1,4 +1,4 @@
-//! Binds DEFAULT and GENERATED expressions when they are defined.
+//! Resolves the names in DEFAULT and GENERATED expressions when they are defined.
 
 use catalog::{
     ReferencedRoutines, TableDescriptor,
@@ -9,7 +9,7 @@ use table::expression::Expression;
 
 use super::PendingDdl;
 
-/// Binds the new default or generation expression of the column at this position. Errors are PostgreSQL's.
+/// Resolves the names in a column's new default or generation expression, with PostgreSQL's errors.
 pub fn bind(pending: &PendingDdl, table: &mut TableDescriptor, at: usize) -> SqlResult<()> {
     let mut column = table.columns[at].clone();
     let refuse = |what: &str| Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("cannot use {what}")));

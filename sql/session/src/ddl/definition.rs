@@ -223,7 +223,8 @@ pub fn foreign_keys(catalog: &CatalogSnapshot, table: &TableDescriptor) -> Vec<C
     table.foreign_keys.iter().filter_map(clause).collect()
 }
 
-/// The statements that give the table `new` the indexes of `table` that are no constraints. The new indexes get names of their own.
+/// Returns CREATE INDEX statements that copy to the table `new` those indexes of `table` that back no constraint. The
+/// copies get new names.
 pub fn indexes(table: &TableDescriptor, new: &RelationName) -> SqlResult<Vec<CreateIndex>> {
     let plain =
         table.indexes.iter().filter(|index| !index.constraint).map(|index| functions::index_definition(table, index));

@@ -30,7 +30,8 @@ fn wrong_state(message: String) -> SqlError {
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
 
-/// Runs the subcommand in `pending`; of CONCURRENTLY only the first step. 55000 unless the mode fits the state of the partition.
+/// Runs DETACH PARTITION in `pending`; for CONCURRENTLY only its first step. Fails with 55000 unless the mode (plain,
+/// CONCURRENTLY or FINALIZE) fits the partition's state.
 pub async fn run(
     place: DdlScope<'_>,
     pending: &mut PendingDdl,
@@ -99,8 +100,8 @@ pub fn check_alterable(catalog: &CatalogSnapshot, table: &Table, action: &AlterA
     }
 }
 
-/// Makes the bound a CHECK constraint of the partition and of its own partitions, unless it has the same one.
-/// A hash bound names the parent, so it is not kept.
+/// Adds the partition bound as a CHECK constraint to a detached partition and its subpartitions, unless it already has
+/// that constraint. A hash bound refers to the parent, so it is not kept.
 async fn keep_bound(place: DdlScope<'_>, pending: &mut PendingDdl, partition: &Table) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     let Some(bound) = &partition.family.partition else { return Ok(()) };

@@ -44,7 +44,7 @@ fn is_of_domain(table: &Table, at: usize, id: u32) -> bool {
     bases.take_while(|row| row.kind == b'd').any(|row| object_of(row.oid) == Some(id))
 }
 
-/// The table locks of the statement. Only the validation of a constraint keeps writers out.
+/// Returns the table locks of ALTER DOMAIN. Only the validation of a constraint blocks writers.
 pub fn locks(alter: &AlterDomain, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
     let validates = match &alter.change {
         DomainChange::Rename(old, new) => old == new,
@@ -55,7 +55,7 @@ pub fn locks(alter: &AlterDomain, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)>
     checked.map(|(table, _)| (table.id, Mode::Share)).collect()
 }
 
-/// Returns `change` with its new expression bound for the domain `id`.
+/// Returns `change` with the names in its new expression resolved for the domain `id`.
 fn bound(
     catalog: &CatalogSnapshot,
     id: u32,
@@ -73,7 +73,7 @@ fn bound(
     Ok(change)
 }
 
-/// Runs the statement in `pending`. Returns its notice.
+/// Runs ALTER DOMAIN, adding its changes to `pending`. Returns the notice for the client, if any.
 pub async fn alter(place: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterDomain) -> SqlResult<Option<SqlError>> {
     let old = Arc::clone(find(&pending.catalog, alter)?);
     let change = bound(&pending.catalog, old.id, &alter.change, place.facts)?;

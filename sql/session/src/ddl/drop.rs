@@ -40,7 +40,7 @@ pub struct Request {
 }
 
 impl Request {
-    /// Reads a DROP statement. Errors are PostgreSQL's; 42501 unless the user may drop what the statement names.
+    /// Parses a DROP statement and resolves its names. Fails with 42501 unless the user may drop those objects.
     pub fn read(catalog: &CatalogSnapshot, sql: &str) -> SqlResult<Self> {
         let parsed = object::parsed(sql)?;
         let said = parsed.dropping().ok_or_else(|| SqlError::unsupported("this form of DROP"))?;
@@ -110,7 +110,7 @@ fn relation(catalog: &CatalogSnapshot, class: Class, name: &TableName) -> SqlRes
     catalog.addresses_of(&found)
 }
 
-/// The order of removal. Each step may still need what a later step removes.
+/// The order in which DROP removes entities. Each step may still need entities that a later step removes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Step {
     Parts,
@@ -119,7 +119,7 @@ enum Step {
     Others,
 }
 
-/// Drops what a request names, with all that depends on it. Returns the notices. 2BP01 without CASCADE.
+/// Drops what a request names, with all that depends on it. Returns the notices. Fails with 2BP01 without CASCADE.
 pub async fn run(
     gateway: &Arc<Gateway>,
     pending: &mut PendingDdl,

@@ -13,8 +13,8 @@ use pg::{
 
 use super::PendingDdl;
 
-/// Prefix that marks an expression as already bound. Users cannot forge it, because their expressions start with a
-/// token, not a comment.
+/// Prefix that marks an expression whose names are already resolved (bound). Users cannot forge it, because their
+/// expressions start with a token, not a comment.
 const COPIED: &str = "/*bound*/";
 
 /// Marks a bound expression that is copied from another table, so that [`PendingDdl::bind`] does not resolve it by the
@@ -55,10 +55,10 @@ impl Dependents {
         found
     }
 
-    /// Rewrites the dependents' definitions from `names[0]` to `names[1]`, and puts them into `pending` together with
-    /// `changed`.
+    /// Rewrites the dependents' definitions from the old names (`names[0]`) to the new ones (`names[1]`), and adds them
+    /// to `pending` together with `changed`.
     ///
-    /// 0A000 for a definition that no text can express with the new names.
+    /// Fails with 0A000 for a definition that cannot be written in SQL with the new names.
     pub fn follow(
         &self,
         pending: &mut PendingDdl,
@@ -79,8 +79,8 @@ impl Dependents {
                 pending.put(Arc::new(TableDescriptor { version: old.version + 1, ..new }));
             }
         }
-        // USING, NATURAL JOIN and colliding names need aliases. The deparser picks PostgreSQL's, but cannot deparse
-        // DML.
+        // After a rename, USING, NATURAL JOIN and colliding names need aliases. The deparser picks the same aliases as
+        // PostgreSQL, but cannot deparse DML.
         let mut doubtful = Vec::new();
         for (old, new, bound) in objects {
             if pending.catalog.check_bound(new.id, &bound).is_ok() {

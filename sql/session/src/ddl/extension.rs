@@ -116,7 +116,7 @@ async fn create(
             .with_detail(format!("FlareDB has the extensions {LANGUAGE}, {}.", known.join(", "))));
     };
     check_version(extension, create.version.as_deref())?;
-    // The members belong to `postgres`, so no other check covers the user's CREATE privilege on their schema.
+    // An extension's objects will belong to `postgres`, so the user's CREATE privilege on the schema is checked here.
     if schema != PUBLIC_SCHEMA {
         pending.catalog.check(&pending.catalog.securable_schema(&schema)?, acl::CREATE)?;
     }

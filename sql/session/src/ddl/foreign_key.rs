@@ -172,7 +172,7 @@ fn check_types(name: &str, own: (&TableDescriptor, usize), other: (&TableDescrip
     )))
 }
 
-/// Registers `child` as a referrer in each table that its foreign keys reference.
+/// Adds `child` to the list of referencing tables in each table that its foreign keys reference.
 pub fn link(pending: &mut PendingDdl, child: &TableDescriptor) {
     let parents: BTreeSet<u32> = child.foreign_keys.iter().map(|key| key.parent).collect();
     for parent in parents.into_iter().filter(|parent| *parent != child.id) {
@@ -252,8 +252,8 @@ async fn put(
     Ok(())
 }
 
-/// Removes the foreign keys `gone` from a table, and the table from the referrers of the parents that it no longer
-/// references.
+/// Removes the foreign keys `gone` from the table `child`. Tables that it no longer references drop it from their lists
+/// of referencing tables.
 pub fn remove(pending: &mut PendingDdl, child: u32, gone: &[u32]) {
     let Some(table) = pending.catalog.by_id(child) else { return };
     let mut new = TableDescriptor { version: table.version + 1, ..(**table).clone() };
@@ -283,8 +283,8 @@ pub fn on_table(catalog: &CatalogSnapshot, parent: &TableDescriptor, index: Opti
     keys.map(|(child, key)| (Arc::clone(child), key.id, key.name.clone())).collect()
 }
 
-/// Updates the referrers after a statement: a partition lists those of its ancestors, and a detached table no longer
-/// does.
+/// Updates each table's list of referencing tables after a statement: a partition also lists those of its ancestors,
+/// and a detached table no longer does.
 pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     let changed = pending.tables_since(before).flat_map(|table| catalog.with_partitions(table.id));
@@ -305,7 +305,7 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
     Ok(())
 }
 
-/// Checks the foreign keys from and to a column anew, after the column got another type. 42804, 23503.
+/// Rechecks the foreign keys from and to a column whose type has changed. Fails with 42804 or 23503.
 pub async fn check_retyped(
     place: (&Gateway, &DdlTransaction<'_>),
     catalog: &CatalogSnapshot,

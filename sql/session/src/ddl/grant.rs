@@ -74,7 +74,7 @@ struct RequestedPrivileges {
 }
 
 impl RequestedPrivileges {
-    /// 42601 for an unknown privilege, 0LP01 for a privilege outside of `valid`.
+    /// Fails with 42601 for an unknown privilege, 0LP01 for a privilege outside of `valid`.
     fn of(change: &AclChange, valid: Privileges) -> SqlResult<Self> {
         let mut wanted = RequestedPrivileges { whole: Some(0), columns: Vec::new() };
         for (name, columns) in &change.privileges {
@@ -130,7 +130,7 @@ pub fn run(
     let objects =
         names.iter().map(|name| resolve(&catalog, change.class, name, facts)).collect::<SqlResult<Vec<_>>>()?;
     let mut granting = GrantExecution::new(&catalog, change)?;
-    // ON TABLE also takes sequences.
+    // GRANT … ON TABLE also accepts sequences.
     let wanted = RequestedPrivileges::of(
         change,
         all_privileges(change.class) | if change.class == Class::Table { acl::USAGE } else { 0 },
@@ -347,7 +347,7 @@ pub fn revoke_all(pending: &mut PendingDdl, role: u32) -> SqlResult<()> {
                 default.role != role && !is_idle
             });
         }
-        // A role must not free itself from a restrictive policy.
+        // A role must not be able to remove itself from a restrictive policy with DROP OWNED.
         let may_change = catalog.acts_as(catalog.user(), protection.owner);
         for policy in protection.policies.iter_mut().filter(|policy| policy.permissive || may_change) {
             policy.roles.retain(|bound| *bound != role);

@@ -37,7 +37,7 @@ fn invalid(message: String) -> SqlError {
 }
 
 /// Sets and resets storage parameters of the table or of an index, among them those of [placement](catalog::placement).
-/// 22023 for an unknown parameter or an invalid value.
+/// Fails with 22023 for an unknown parameter or an invalid value.
 pub fn set_parameters(table: &mut TableDescriptor, part: u32, said: &[Parameter]) -> SqlResult<()> {
     let mut hints = Vec::new();
     for (name, value) in said {
@@ -67,7 +67,8 @@ pub fn hash_shards(said: &[Parameter]) -> SqlResult<(u8, Vec<Parameter>)> {
     }
 }
 
-/// The hash shards of a constraint's index. 22023 for an unknown storage parameter; the catalog does not keep the known ones.
+/// The hash shards of a constraint's index. Fails with 22023 for an unknown storage parameter; the catalog does not
+/// keep the known ones.
 pub fn of_constraint(said: &[Parameter]) -> SqlResult<u8> {
     let (shards, hints) = hash_shards(said)?;
     with_parameters(Vec::new(), &hints, false).map(|_| shards)

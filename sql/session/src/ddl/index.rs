@@ -108,7 +108,7 @@ fn positions(names: &[String], columns: &[ColumnDescriptor], why: &str) -> SqlRe
     Ok(found)
 }
 
-/// Positions of the columns of INCLUDE. 42703.
+/// Returns the positions of the INCLUDE columns. Fails with 42703 for an unknown column.
 fn included(names: &[String], columns: &[ColumnDescriptor]) -> SqlResult<Vec<usize>> {
     let position = |name: &String| {
         let at = columns.iter().position(|column| column.name == *name && !column.hidden);
@@ -328,7 +328,8 @@ pub async fn fill_in(
             return validate::unique(gateway, &new, &index).await.map(|()| at);
         }
         let has_entries = backfill::load((gateway, &reader), &new, codec, transaction).await?;
-        // In a single-statement transaction the reader began after the lock, so an empty index is valid from its start.
+        // In a single-statement transaction the reader began after the table was locked. So an index without entries is
+        // valid from the reader's start timestamp.
         let at =
             if has_entries || !transaction.single { gateway.client().timestamp().await? } else { reader.start_ts() };
         validate::unique(gateway, &new, &index).await.map(|()| at)
@@ -349,7 +350,7 @@ pub async fn fill_in(
     Ok(())
 }
 
-/// Sets the build state of the plain or special index with this id.
+/// Sets the build state (delete-only, write-only or public) of the index with this id.
 pub fn set_state(table: &mut TableDescriptor, id: u32, public: bool, only_pruned: bool) {
     table
         .indexes
@@ -483,7 +484,8 @@ pub fn not_created(error: SqlError) -> SqlError {
         .with_constraint(&name)
 }
 
-/// Returns the table of the named index, and its id if it is a plain secondary index. `None` if there is no such index.
+/// Returns the table of the named index, and the index id if it is a B-tree secondary index on plain columns. `None` if
+/// there is no such index.
 pub fn find(catalog: &CatalogSnapshot, name: &RelationName) -> Option<(Table, Option<u32>)> {
     let table = catalog.table_of_index(name.schema.as_deref(), &name.name)?;
     let index = table.indexes.iter().find(|index| index.name == name.name);

@@ -89,8 +89,8 @@ pub fn check_only(table: &TableDescriptor, operation: &AlterAction) -> SqlResult
     }))
 }
 
-/// Returns the subcommand that propagates a parent's change to `heir`, or `None` if it does not propagate. `before` and
-/// `now` are the parent before and after the change.
+/// Returns the subcommand that propagates a parent's change to the child table `heir`, or `None` if it does not
+/// propagate. `before` and `now` are the parent before and after the change.
 pub fn followed(
     catalog: &CatalogSnapshot,
     operation: &AlterAction,
@@ -132,8 +132,8 @@ pub fn followed(
     })
 }
 
-/// Returns a parent's new constraint in the form to add to `heir`; `None` if it is not inherited or already exists
-/// there.
+/// Returns a parent's new constraint in the form to add to the child table `heir`; `None` if it is not inherited or
+/// already exists there.
 fn inherited_constraint(
     mut constraint: Constraint,
     (before, now): (&TableDescriptor, &TableDescriptor),
@@ -168,7 +168,7 @@ fn key_names(table: &TableDescriptor) -> impl Iterator<Item = &String> {
     table.key.iter().map(|at| &table.columns[*at].name)
 }
 
-/// Returns the name that `heir` has for the constraint inherited from the parent's constraint `name`.
+/// Returns the name of the child table's copy of the parent's constraint `name`.
 fn own_name(parent: &TableDescriptor, name: &str, heir: &TableDescriptor) -> Option<String> {
     if parent.checks.iter().any(|check| check.name == name && !check.no_inherit) {
         return Some(name.to_owned());
@@ -185,7 +185,8 @@ fn own_name(parent: &TableDescriptor, name: &str, heir: &TableDescriptor) -> Opt
     heir.indexes.iter().find(|own| own.constraint && own.is_like((heir, parent), index)).map(|own| own.name.clone())
 }
 
-/// Returns a parent's new column in the form to add to `heir`; `None` if `heir` already has a column of that name.
+/// Returns a parent's new column in the form to add to the child table `heir`; `None` if the child already has a column
+/// of that name.
 fn inherited_column(
     catalog: &CatalogSnapshot,
     name: &str,
@@ -207,7 +208,7 @@ fn inherited_column(
     definition::column(catalog, now, new, &definition::inheritance(false)).map(Some)
 }
 
-/// Returns whether `heir` defines the check locally or still inherits it from another parent.
+/// Returns whether the child table `heir` defines the CHECK locally or still inherits it from another parent.
 fn keeps_check(catalog: &CatalogSnapshot, heir: &TableDescriptor, name: &str) -> bool {
     let own = heir.checks.iter().find(|check| check.name == name);
     catalog.parents_with_check(heir, name) > 0
@@ -243,8 +244,8 @@ pub fn leave_to_children(pending: &mut PendingDdl, table: &Table, operation: &Al
     }
 }
 
-/// Merges a parent's new column or check with the one that `heir` defines locally, and returns the notice. `before` is
-/// the catalog before the change.
+/// Merges a parent's new column or CHECK with the one that the child table `heir` defines locally, and returns the
+/// notice. `before` is the catalog before the change.
 pub fn merge(
     pending: &mut PendingDdl,
     before: &CatalogSnapshot,
@@ -269,7 +270,7 @@ pub fn merge(
     Some(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message))
 }
 
-/// 42P16 for a NO INHERIT check of a partitioned table.
+/// Fails with 42P16 for a NO INHERIT check of a partitioned table.
 pub fn check_all_inherited(table: &TableDescriptor) -> SqlResult<()> {
     match table.checks.iter().any(|check| check.no_inherit) {
         true => Err(refused(format!("cannot add NO INHERIT constraint to partitioned table \"{}\"", table.name))),

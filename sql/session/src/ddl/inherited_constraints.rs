@@ -15,8 +15,8 @@ use pg::{
 
 use super::PendingDdl;
 
-/// 42804 for a CHECK constraint or a generation expression of `parent` that `child` lacks or defines otherwise.
-/// 42P17 for a constraint of `child` that is NO INHERIT, or NOT VALID where the parent's is valid.
+/// Fails with 42804 for a CHECK constraint or a generation expression of `parent` that `child` lacks or defines
+/// otherwise. 42P17 for a constraint of `child` that is NO INHERIT, or NOT VALID where the parent's is valid.
 pub fn check(catalog: &CatalogSnapshot, child: &TableDescriptor, parent: &TableDescriptor) -> SqlResult<()> {
     let mismatch = |message: String| Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
     let differs = |own: &str, inherited: &str| differ(catalog, (child, own), (parent, inherited));
@@ -63,7 +63,8 @@ pub fn check_added(
     Ok(())
 }
 
-/// 42710 for a CHECK clause of the new `table` that has the name of a different constraint of one of its `parents`.
+/// Fails with 42710 for a CHECK clause of the new `table` that has the name of a different constraint of one of its
+/// `parents`.
 pub fn check_declared(
     pending: &PendingDdl,
     table: &TableDescriptor,

@@ -39,10 +39,11 @@ pub fn of(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
     locks.found
 }
 
-/// Returns the statement's table if it can be rewritten online: a single ALTER COLUMN TYPE on a table without children.
+/// Returns the statement's table if it can be rewritten while others write to it: a single ALTER COLUMN TYPE on a table
+/// without children.
 ///
-/// The rewrite matches rows by key, so a key column may only be cast. A NOT VALID check would reject old rows that
-/// change meanwhile.
+/// The rewrite matches old and new rows by key, so a key column may only be cast. A NOT VALID check would reject old
+/// rows that change meanwhile.
 pub fn online(statement: &Ddl, catalog: &CatalogSnapshot) -> Option<u32> {
     let Ddl::AlterTable(alter) = statement else { return None };
     let [AlterAction::AlterColumn(name, ColumnAction::SetType { using, .. })] = &alter.actions[..] else { return None };
@@ -50,7 +51,7 @@ pub fn online(statement: &Ddl, catalog: &CatalogSnapshot) -> Option<u32> {
     let is_cast =
         using.as_ref().is_none_or(|using| matches!(&using.form, ExpressionForm::ColumnCast(cast) if cast == name));
     let keeps_keys = is_cast || !table.key.contains(&table.position(name)?);
-    // The catch-up phase evaluates constraints and index keys without access to the session.
+    // The online rewrite copies concurrent changes without a session, so constraints and index keys must not need one.
     let is_checked =
         table.checks.iter().all(|check| !check.not_valid) && !table.family.callable.has_session_expression();
     (keeps_keys && is_checked && table.family.children.is_empty() && !table.is_temporary()).then_some(table.id)
@@ -74,7 +75,7 @@ pub fn of_definition(sql: &str, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
         return Vec::from_iter(is_owner.then_some((view.id, Mode::AccessExclusive)));
     }
     let table = parsed.triggered_table().and_then(|(schema, name)| catalog.resolve(schema.as_deref(), &name).ok());
-    // The statement itself refuses a user without the privilege.
+    // Take no lock for a user without the privilege; the statement reports the error later.
     let is_allowed = |table: &&Table| {
         let object = Securable::table(table);
         catalog.check_owner(&object).or_else(|_| catalog.check(&object, acl::TRIGGER)).is_ok()
@@ -177,7 +178,7 @@ impl<'a> Locks<'a> {
                         self.defaults(parent);
                     }
                 }
-                // Foreign keys name the columns of their parent by position.
+                // Foreign keys refer to columns by position, so dropping a column also changes the referencing tables.
                 Entity::Column(table, _) => self.children(table),
                 Entity::Constraint(table, name) => {
                     let keys = table.foreign_keys.iter().filter(|key| key.name == name);
@@ -224,7 +225,8 @@ impl<'a> Locks<'a> {
         of_children.into_iter().for_each(|mode| self.below(table.id, mode));
         for action in &alter.actions {
             self.referenced(action.constraints());
-            // A primary key moves columns, and foreign keys name the columns of their parent by position.
+            // Adding a primary key moves columns, so it also changes the tables whose foreign keys refer to them by
+            // position.
             if action.constraints().iter().any(|new| matches!(new, Constraint::Key(key) if key.primary)) {
                 self.children(table);
             }

@@ -45,14 +45,14 @@ pub enum Change<'a> {
     },
 }
 
-/// How the change locks tables.
+/// Returns the table locks needed for a step of CREATE or REFRESH MATERIALIZED VIEW.
 pub fn locks(change: &Change<'_>, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
     let Change::Open { name, anew } = change else { return Vec::new() };
     let mode = if *anew { Mode::AccessExclusive } else { Mode::Exclusive };
     Vec::from_iter(resolve(catalog, name).map(|table| (table.id, mode)))
 }
 
-/// Makes the change in `pending`; notices for the client.
+/// Applies a step of CREATE or REFRESH MATERIALIZED VIEW to `pending`. Returns notices for the client.
 pub async fn run(
     gateway: &Gateway,
     pending: &mut PendingDdl,

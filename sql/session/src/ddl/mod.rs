@@ -82,24 +82,24 @@ pub struct PendingDdl {
     pub base_version: u64,
     /// The catalog as the transaction sees it.
     pub catalog: Arc<CatalogSnapshot>,
-    /// The search path and the settings of the running statement, by which its expressions are bound.
+    /// The search path and settings of the running statement, used to resolve the names in its expressions.
     pub facts: Arc<pg::SessionSnapshot>,
     /// The catalog changes that the commit writes.
     pub changes: CatalogChanges,
-    /// Storage ids that only this transaction knows.
+    /// The storage ids (key prefixes of tables) that this transaction has created and not yet committed.
     pub unpublished: Vec<u32>,
-    /// Unpublished storage ids that this transaction no longer needs. They are no catalog change: no other session saw
-    /// them, and their garbage note was written when they were filled.
+    /// Uncommitted storage ids that this transaction no longer needs. They need no catalog change: no other session saw
+    /// them, and they were recorded for cleanup when they were filled.
     pub discarded: Vec<u32>,
-    /// Storage ids whose rows were copied, and stay visible to older snapshots.
+    /// The old storage ids of rewritten tables whose rows must stay visible to older snapshots.
     pub copied: Vec<u32>,
-    /// The filled but unpublished indexes of published tables, as (storage id, index id).
+    /// The indexes that this transaction has built on already committed tables, as (storage id, index id).
     pub unpublished_indexes: Vec<(u32, u32)>,
-    /// Unpublished indexes that this transaction no longer needs. Their garbage note was written when they were filled.
+    /// Indexes that this transaction built and dropped again. They were recorded for cleanup when they were built.
     pub discarded_indexes: Vec<(u32, u32)>,
-    /// For each new index of a published table, by (table id, index id): the timestamp from which it is complete.
+    /// For each new index of an existing table, by (table id, index id): the timestamp from which it is complete.
     indexed: BTreeMap<(u32, u32), Timestamp>,
-    /// The number of bulk writes to each unpublished storage id.
+    /// The number of bulk writes to each uncommitted storage id. ROLLBACK TO compares these to find changed tables.
     fills: BTreeMap<u32, u64>,
     created: Vec<u32>,
     created_sequences: Vec<u32>,
@@ -140,7 +140,7 @@ impl PendingDdl {
         self.indexed.iter().for_each(|(index, at)| catalog.index_from(*index, *at));
         (self.base_version, self.catalog) = (base.version, Arc::new(catalog));
     }
-    /// Merges the fill counts from `other`, where a statement's functions have recorded their writes.
+    /// Merges the bulk-write counts from `other`, where functions called by the statement have recorded their writes.
     pub fn keep_fills_of(&mut self, other: &PendingDdl) {
         for (storage_id, count) in &other.fills {
             let own = self.fills.entry(*storage_id).or_default();
@@ -167,13 +167,13 @@ impl PendingDdl {
         now.filter(|table| before.by_id(table.id).is_none_or(|old| !Arc::ptr_eq(old, table)))
     }
 
-    /// Sets a descriptor that has a new storage id, and marks the `old` storage as garbage.
+    /// Sets a table's descriptor with a new storage id, and marks the rows under the id `old` for deletion.
     pub fn replace_storage(&mut self, old: u32, table: Table) {
         self.discard(old);
         self.unpublished.push(table.storage_id);
         self.put(table);
     }
-    /// Sets the descriptor of a published table with a new index, which is complete for snapshots from `at` on.
+    /// Sets the descriptor of an existing table with a new index, which is complete for snapshots from `at` on.
     pub fn put_indexed(&mut self, table: Table, index: u32, at: Timestamp) {
         let id = (table.id, index);
         self.put(table);

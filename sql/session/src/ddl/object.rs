@@ -42,7 +42,7 @@ pub(super) fn parsed(sql: &str) -> SqlResult<pg::ParsedStatement> {
     parsed.ok_or_else(|| SqlError::syntax("syntax error at end of input"))
 }
 
-/// Runs such a DDL statement in `pending`, and returns its notices. Errors match PostgreSQL's.
+/// Runs DDL for a view, type, function, trigger, schema or comment in `pending`, and returns its notices.
 pub async fn define(
     gateway: &Gateway,
     pending: &mut PendingDdl,
@@ -80,8 +80,8 @@ pub async fn define(
     }
     match defined.made.clone() {
         Some(made) if made.kind == ObjectKind::Schema && made.name == PUBLIC_SCHEMA => restore_public(pending),
-        // Side effects on other objects (a rule's view, a renamed array type) recur whenever the new object is
-        // replayed.
+        // Side effects on other objects (a rule's view, a renamed array type) need not be stored: they recur whenever
+        // the new object is rebuilt from its stored statements.
         Some(made) => {
             let empty = ObjectDescriptor::new(id, made, Vec::new(), facts.schemas.clone());
             let (new, bound) = with_statement(empty, (parsed.text(), facts), [&before, &names])?;
@@ -94,7 +94,7 @@ pub async fn define(
     Ok(defined.notices.into_iter().map(notice).filter(|notice| !notice.message.is_empty()).collect())
 }
 
-/// Fails if an object's stored statements cannot be replayed, which would break every statement that names it.
+/// Fails if an object cannot be rebuilt from its stored SQL, which would break every statement that names it.
 fn check_remade(catalog: &CatalogSnapshot, ids: impl Iterator<Item = u32>) -> SqlResult<()> {
     ids.filter_map(|id| catalog.object(id)).try_for_each(|known| analyzer_catalog::about(known.id, catalog).map(drop))
 }
@@ -167,7 +167,8 @@ fn renamed_schema(
     schemas.filter_map(|old| Some((Arc::clone(old), names.object(old.id)?.name))).find(|(old, now)| old.name != *now)
 }
 
-/// Fails if an object depends on itself, which could not be replayed: 42P16 for a type, 0A000 otherwise.
+/// Fails if an object depends on itself, because it could not be rebuilt from its stored SQL: 42P16 for a type, 0A000
+/// otherwise.
 pub fn check_apart(catalog: &CatalogSnapshot, changed: &[u32]) -> SqlResult<()> {
     for object in changed.iter().filter_map(|id| catalog.object(*id)) {
         let (mut next, mut seen) = (object.objects.clone(), BTreeSet::new());
@@ -204,8 +205,8 @@ pub(super) fn notice(error: pg::Error) -> SqlError {
     }
 }
 
-/// Fails if a statement leaves a table or an object whose definition cannot be replayed, which would break later
-/// statements.
+/// Fails if a statement leaves a table or an object that cannot be rebuilt from its stored definition, which would
+/// break later statements.
 pub fn check_changed(before: &CatalogSnapshot, pending: &PendingDdl) -> SqlResult<()> {
     let (catalog, changes) = (&pending.catalog, &pending.changes);
     let renamed = changes
@@ -239,7 +240,7 @@ pub fn check_changed(before: &CatalogSnapshot, pending: &PendingDdl) -> SqlResul
             analyzer_catalog::around(table, catalog)?;
         }
     }
-    // The second round finds the views of a function that returns a changed table's rows.
+    // Two rounds: the second finds the views that call a function returning a changed table's row type.
     for _ in 0..2 {
         let users = changed.iter().flat_map(|id| catalog.users_of(*id));
         changed.extend(Vec::from_iter(users.map(|object| object.id)));

@@ -51,7 +51,7 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
         let linked = table.as_ref().map(|table| pending.catalog.protection(table).owner);
         if old.is_none() {
             table.iter().try_for_each(|table| pending.catalog.check_owner(table))?;
-            // CREATE DATABASE has chosen the owner itself.
+            // CREATE DATABASE sets its own owner, so keep that one.
             let chosen = (object.class == Class::Database).then(|| now.protection(&object).owner);
             let owner = linked.or(chosen).unwrap_or(now.user());
             pending.protect(

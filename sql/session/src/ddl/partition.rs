@@ -187,7 +187,7 @@ fn merged(
         return Ok(None);
     };
     let known = &mut columns[at];
-    // The columns of a partition have no type of their own.
+    // A partition's column definitions have no type, so compare types only if both have one.
     if let (Some(known_type), Some(new_type)) = (&known.type_name, &column.type_name) {
         let (known_type, new_type) = (type_name::resolve(known_type, catalog)?, type_name::resolve(new_type, catalog)?);
         if known_type != new_type {
@@ -204,7 +204,7 @@ fn merged(
     Ok(Some(at))
 }
 
-/// 42P21 for two definitions of a column with different collations, 42804 for different storage modes.
+/// Fails with 42P21 for two definitions of a column with different collations, 42804 for different storage modes.
 fn check_attributes(known: &ColumnDefinition, new: &ColumnDefinition, what: &str) -> SqlResult<()> {
     let name = &new.name;
     let [one, other] = [known, new].map(|column| super::collation::stored_name(column.collation.as_ref()));
@@ -264,7 +264,7 @@ fn checked_key(pending: &PendingDdl, table: &TableDescriptor) -> SqlResult<Strin
     key.ok_or_else(|| SqlError::internal("a partitioned table has no partition key"))
 }
 
-/// 0A000 for unique constraints of a partitioned table that do not contain its partition key.
+/// Fails with 0A000 for unique constraints of a partitioned table that do not contain its partition key.
 pub fn check_keys(pending: &PendingDdl, table: u32) -> SqlResult<()> {
     match pending.catalog.by_id(table).filter(|table| table.family.partitioned_by.is_some()) {
         Some(table) => inheritance::check_all_inherited(table).and_then(|()| checked_key(pending, table)).map(drop),
@@ -467,7 +467,7 @@ pub fn leave(pending: &mut PendingDdl, table: u32, from: Option<u32>) -> SqlResu
             family.partition = None;
         });
     }
-    // The partitions of a detached table lose its bound.
+    // The subpartitions of a detached table no longer include its bound in their partition constraints.
     if from.is_some() && family.partitioned_by.is_some() {
         let names = analyzer_catalog::tree(&pending.catalog, table, None)?;
         constrain(pending, &names, table)?;

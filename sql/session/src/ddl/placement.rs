@@ -14,7 +14,8 @@ use proto::{
 use super::PendingDdl;
 use crate::gateway::Gateway;
 
-/// Checks what a statement has changed since `before`. 22023 for a policy that the stores cannot satisfy, 54000 for too many rules.
+/// Checks the placement policies that a statement has changed since `before`. Fails with 22023 for a policy that the
+/// stores cannot satisfy, and 54000 for too many rules.
 ///
 /// A table that only inherits its policy is not checked, so CREATE TABLE works while stores are missing. If a policy
 /// was already unsatisfiable, only the changed parameters are checked, so that it can be fixed one parameter at a time.

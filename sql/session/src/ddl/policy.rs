@@ -101,7 +101,7 @@ pub async fn run(
     Ok(notices)
 }
 
-/// 42601 for a condition that the policy's command has no use for.
+/// Fails with 42601 for a condition that the policy's command has no use for.
 fn check_clauses(policy: &Policy, clauses: &PolicyClauses, alters: bool) -> SqlResult<()> {
     Err(SqlError::syntax(match policy.command as u8 {
         b'r' | b'd' if clauses.check.is_some() && alters => "only USING expression allowed for SELECT, DELETE",
@@ -128,7 +128,7 @@ fn set_roles(catalog: &CatalogSnapshot, policy: &mut Policy, clauses: &PolicyCla
     Ok(Some(warning.with_hint("All roles are members of the PUBLIC role.")))
 }
 
-/// Creates the hidden view of a condition. Returns its object id.
+/// Stores a policy's condition as a hidden view, which tracks its dependencies. Returns the view's object id.
 async fn keep_condition(
     gateway: &Gateway,
     pending: &mut PendingDdl,

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::gateway::Gateway;
 
-/// Adds the key in `pending`.
+/// Runs ADD PRIMARY KEY in `pending`, rewriting the table under the new key.
 pub async fn add_key(
     gateway: &Arc<Gateway>,
     pending: &mut PendingDdl,

@@ -30,10 +30,10 @@ use table::{
     write::{RowLocking, Target},
 };
 
-/// Maximum number of passes of a concurrent rebuild. A pass finds new differences only where a writer has removed one
-/// of two duplicates.
+/// Maximum number of passes of REINDEX CONCURRENTLY. A later pass finds new differences only where a writer has removed
+/// one of two rows with the same unique value.
 const MAX_PASSES: usize = 10;
-/// How long a batch is repeated while writers hold its entries.
+/// How long a batch is retried while other transactions have its index entries locked.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(600);
 /// The pause before a batch is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
@@ -73,7 +73,7 @@ impl Rebuild<'_> {
         if index.public {
             return self.beside_writers(gateway).await;
         }
-        // The interrupted build may have neither published its last step nor waited for the older writers.
+        // An interrupted CREATE INDEX CONCURRENTLY may not have published its last state or waited for older writers.
         let mut version = None;
         for (public, only_pruned) in [(false, index.only_pruned), (false, false), (true, false)] {
             if public {
@@ -104,7 +104,7 @@ impl Rebuild<'_> {
         IndexComparison { txn, rows: &self.target.codec, index: self.index, evaluator: self.evaluator }
     }
 
-    /// Removes the differences that `txn` sees. Returns whether there were any.
+    /// Repairs the differences between index and table that `txn` sees. Returns whether there were any.
     async fn pass(self, txn: &Txn, destination: Destination<'_>) -> SqlResult<bool> {
         let (expected, missing) = self.sweep(txn, self.target.table.rows(), destination).await?;
         let present = if matches!(destination, Destination::Transaction(..)) { expected } else { expected - missing };
@@ -114,7 +114,8 @@ impl Rebuild<'_> {
         self.sweep(txn, self.index.form().range(), destination).await.map(|_| true)
     }
 
-    /// Goes through the rows or through the entries. Returns how many entries the rows have, and how many writes were needed.
+    /// Scans the table's rows or the index's entries in `range`, and repairs the index. Returns how many entries the
+    /// rows should have, and how many writes were needed.
     async fn sweep(self, txn: &Txn, range: KeyRange, destination: Destination<'_>) -> SqlResult<(usize, usize)> {
         let (mut batches, mut counts) = (Batches::new(&txn.as_statement(), range), (0, 0));
         while let Some(batch) = batches.next().await? {
@@ -130,7 +131,8 @@ impl Rebuild<'_> {
         Ok(counts)
     }
 
-    /// The writes that a batch of rows or of entries needs, and how many entries the rows have.
+    /// Returns how many index entries a batch of rows should have, and the writes that repair the index for this batch
+    /// of rows or entries.
     async fn differences(self, txn: &Txn, batch: Vec<(Bytes, Bytes)>) -> SqlResult<(usize, Writes)> {
         let comparison = self.comparison(txn);
         if batch.first().is_some_and(|(key, _)| self.index.form().range().contains(key)) {

@@ -36,11 +36,11 @@ use crate::{
     table_locks::{TableLockRequest, TableLocks},
 };
 
-/// Maximum number of changed keys in one catch-up. They are held in memory.
+/// Maximum number of concurrently changed keys that one catch-up round of a rewrite copies. They are held in memory.
 const MAX_CHANGED: usize = 2_000_000;
-/// Rows per transaction of a catch-up.
+/// Rows per transaction when a rewrite copies concurrent changes.
 const CATCH_UP_ROWS: usize = 1000;
-/// Maximum number of catch-ups before taking the lock. Bounded because writers may be as fast as the catch-up.
+/// Maximum rounds of copying concurrent changes before a rewrite locks the table. Writers may keep pace forever.
 const MAX_ROUNDS: usize = 4;
 /// Number of sequence values reserved at a time.
 const DRAWN: u64 = 1000;
@@ -73,8 +73,8 @@ pub struct Rewrite {
 }
 
 impl Rewrite {
-    /// Returns whether older snapshots must still see their rows. In PostgreSQL only a rewrite that computes new values
-    /// hides them.
+    /// Returns whether snapshots older than the rewrite must still see the table's rows. In PostgreSQL only a rewrite
+    /// that computes new values hides them.
     fn keeps_visibility(&self) -> bool {
         !self.sources.iter().any(|source| matches!(source, Source::Computed(_) | Source::Drawn(_)))
     }
@@ -167,8 +167,8 @@ impl<'a> Copier<'a> {
     ) -> Self {
         let keeps_visibility = rewrite.keeps_visibility();
         let Rewrite { mut new, sources, checks } = rewrite;
-        // Rewritten rows store every column. A `missing` value is kept only for the old rows that older snapshots still
-        // read.
+        // Rewritten rows store every column. A column's `missing` value (its default for rows stored without it) is
+        // kept only for the old rows that older snapshots still read.
         for (column, source) in new.columns.iter_mut().zip(&sources) {
             column.missing.take_if(|_| !keeps_visibility || !matches!(source, Source::Column(_)));
         }
@@ -203,13 +203,14 @@ impl<'a> Copier<'a> {
         writer.finish().await.map_err(not_created)
     }
 
-    /// Notes the new storage id as garbage, so that it is deleted if this gateway dies. Must precede the first write.
+    /// Records the new storage id for cleanup, so that the copy is deleted if this gateway dies. Must precede the first
+    /// write.
     async fn note(&self) -> SqlResult<()> {
         let filled = garbage::Garbage::Storage(self.target.table.storage_id);
         self.gateway.note_garbage(filled).await
     }
 
-    /// Catches up from the snapshot `copied`, locks the table, and catches up once more.
+    /// Copies the changes made since the snapshot `copied`, locks the table, and copies the remaining changes.
     async fn follow(&mut self, mut copied: Txn, lock: &LateLock) -> SqlResult<()> {
         self.note().await?;
         for _ in 0..MAX_ROUNDS {
@@ -303,8 +304,8 @@ impl<'a> Copier<'a> {
     }
 }
 
-/// Commits a catch-up batch. An unknown outcome becomes 40001: the statement has certainly failed, and the copy is
-/// discarded.
+/// Commits a batch of copied changes. An unknown outcome becomes 40001: the statement has certainly failed, and the
+/// copy is discarded.
 async fn commit(txn: &Txn) -> SqlResult<()> {
     store::commit(txn).await.map(drop).map_err(|error| match SqlError::from(error) {
         error if error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN => {

@@ -153,7 +153,8 @@ fn grant_on_namespaces(
     Ok(if grants { "GRANT" } else { "REVOKE" })
 }
 
-/// Sets or resets a placement parameter of the cluster. 0A000 for another setting, 42501 for others than superusers.
+/// Sets or resets a placement parameter of the cluster. Fails with 0A000 for another setting, 42501 for others than
+/// superusers.
 fn set_placement(pending: &mut PendingDdl, name: &str, value: Option<&str>) -> SqlResult<()> {
     if !placement::PARAMETERS.contains(&name) {
         let hint =
@@ -198,7 +199,7 @@ fn put(pending: &mut PendingDdl, mut roles: Roles) {
     pending.put_roles(roles);
 }
 
-/// 42501 for the first of these messages whose condition holds, unless the user is a superuser.
+/// Fails with 42501 for the first of these messages whose condition holds, unless the user is a superuser.
 fn refuse(catalog: &CatalogSnapshot, refusals: &[(bool, &str)]) -> SqlResult<()> {
     let first = refusals.iter().find(|(holds, _)| *holds && !catalog.is_superuser());
     first.map_or(Ok(()), |(_, message)| Err(denied(*message)))
@@ -272,7 +273,7 @@ fn set_default(
     if let Some(name) = name {
         refuse(catalog, &[(needs_superuser(name), &format!("permission denied to set parameter \"{name}\""))])?;
     }
-    // RESET ALL by another user leaves the defaults that only a superuser may change.
+    // RESET ALL by a non-superuser keeps the defaults that only a superuser may change.
     let is_meant = |known: &SettingDefault| {
         (known.role, known.database) == (role, database)
             && name.as_ref().is_none_or(|name| *name == known.name)

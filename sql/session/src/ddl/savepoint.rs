@@ -35,7 +35,7 @@ pub type StorageMove = (u32, u32);
 pub struct DdlSavepoint {
     /// The pending changes at the savepoint.
     pub pending: Option<Arc<PendingDdl>>,
-    /// A snapshot of the unpublished tables' rows, if there were such tables.
+    /// A snapshot of the rows of tables that the transaction has created, truncated or rewritten, if there are any.
     pub snapshot: Option<Txn>,
 }
 
@@ -57,8 +57,8 @@ impl DdlSavepoint {
         Ok(DdlSavepoint { pending: Some(Arc::clone(pending)), snapshot })
     }
 
-    /// Returns the pending changes that replace `now` at ROLLBACK TO, and the storage moves made for them. The caller
-    /// applies both.
+    /// Returns the pending changes that replace `now` at ROLLBACK TO, and the old and new storage ids of the tables
+    /// that were copied to restore their rows. The caller applies both.
     pub async fn restore(
         &self,
         gateway: &Arc<Gateway>,
@@ -95,7 +95,7 @@ fn moved(key: &[u8], (from, to): StorageMove) -> Option<Bytes> {
     Some(moved.freeze())
 }
 
-/// Copies rows and entries as a snapshot sees them, page by page.
+/// Copies a table's rows and index entries, as `snapshot` sees them, to a new storage id.
 async fn copy(gateway: &Gateway, snapshot: &Txn, way: StorageMove) -> SqlResult<()> {
     let mut scan = snapshot.scan(ScanOptions { range: store::rows_of(way.0), ..Default::default() });
     while let Some(page) = scan.next_page().await? {
@@ -113,7 +113,7 @@ async fn copy(gateway: &Gateway, snapshot: &Txn, way: StorageMove) -> SqlResult<
 }
 
 impl PendingDdl {
-    /// Records that an unpublished storage id is about to be written.
+    /// Counts a bulk write to a storage id that this transaction created, so that ROLLBACK TO knows of the change.
     pub fn fill(&mut self, storage_id: u32) {
         *self.fills.entry(storage_id).or_default() += 1;
     }

@@ -186,7 +186,7 @@ pub async fn set_options(
     put(pending, old, new)
 }
 
-/// ALTER SEQUENCE … RENAME TO. 42P07.
+/// ALTER SEQUENCE … RENAME TO. Can fail with 42P07.
 pub fn rename(pending: &mut PendingDdl, old: &Sequence, name: &str) -> SqlResult<()> {
     if pending.catalog.has_relation(&old.schema, name) {
         return Err(store::duplicate_relation(name));
@@ -194,7 +194,7 @@ pub fn rename(pending: &mut PendingDdl, old: &Sequence, name: &str) -> SqlResult
     put(pending, old, SequenceDescriptor { name: name.to_owned(), version: old.version + 1, ..(**old).clone() })
 }
 
-/// ALTER SEQUENCE … SET SCHEMA. 0A000 for the sequence of a column.
+/// ALTER SEQUENCE … SET SCHEMA. Fails with 0A000 for the sequence of a column.
 pub fn move_to(pending: &mut PendingDdl, old: &Sequence, schema: &str) -> SqlResult<()> {
     if let Some(table) = old.owner.and_then(|owner| pending.catalog.by_id(owner.table)) {
         return Err(SqlError::new(

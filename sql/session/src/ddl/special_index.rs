@@ -26,7 +26,7 @@ use crate::gateway::Gateway;
 use table::codec::IndexCodec;
 use table::expression::Expression;
 
-/// Returns whether the statement creates a special index.
+/// Returns whether the statement creates a special index: on expressions, partial, or not a B-tree.
 pub fn is_special(create: &CreateIndex, table: &TableDescriptor) -> bool {
     let is_plain = |name: &str| {
         let of = table.position(name).map(|at| table.columns[at].column_type);
@@ -55,7 +55,7 @@ fn access_method(catalog: &CatalogSnapshot, create: &CreateIndex) -> SqlResult<S
     Ok(method)
 }
 
-/// 42704 for an operator class that an extension's access method does not have.
+/// Fails with 42704 for an operator class that an extension's access method does not have.
 fn check_classes(method: &IndexMethod, create: &CreateIndex) -> SqlResult<()> {
     for key in &create.keys {
         let problem = match &key.class {
@@ -84,7 +84,8 @@ fn parameters(prefix: &str, list: &[Parameter]) -> String {
     }
 }
 
-/// The type of an index's `part`, which is "expression" or "predicate". 42P17 unless its functions are IMMUTABLE.
+/// The type of an index's `part`, which is "expression" or "predicate". Fails with 42P17 unless its functions are
+/// IMMUTABLE.
 fn immutable_type(
     catalog: &CatalogSnapshot,
     table: &TableDescriptor,
@@ -99,7 +100,7 @@ fn immutable_type(
     }
 }
 
-/// Rechecks a table's special indexes after a column's type has changed, and updates the types of their keys.
+/// Rechecks a table's expression and partial indexes after a column's type has changed, and updates their key types.
 pub(super) fn retype(catalog: &CatalogSnapshot, table: &mut TableDescriptor) -> SqlResult<()> {
     let (mut catalog, bare) = (catalog.clone(), table.without_expressions());
     catalog.put(bare.clone().into());
@@ -156,7 +157,7 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
         None => catalog.free_name(&table.schema, [&table.name, &parts.join("_")], "idx", &[]),
     };
     let definition = definition(table, create, [&name, &method, &shown.join(", ")]);
-    // Later schema changes read the definition again.
+    // Make sure that the definition parses, because later schema changes parse it again.
     pg::parse(&definition).map_err(|_| SqlError::unsupported("this form of an index key"))?;
     let nulls_distinct = !create.nulls_not_distinct;
     let (unique, entries) =
@@ -247,7 +248,7 @@ pub async fn create(
     Ok(Some(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)))
 }
 
-/// Removes a special index, and marks its entries as garbage.
+/// Removes an expression, partial or non-B-tree index, and marks its entries for deletion.
 pub fn remove(pending: &mut PendingDdl, table: &Table, name: &str) {
     let mut new = super::foreign_key::next(table);
     for index in new

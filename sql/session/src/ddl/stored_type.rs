@@ -33,7 +33,7 @@ pub struct AlterStoredType {
 #[derive(Clone)]
 enum Change {
     Label([String; 2]),
-    /// For each new attribute its type, and its place among the old attributes.
+    /// For each attribute of the changed composite type: its type oid, and its old position if it had one.
     Attributes(Vec<(u32, Option<usize>)>),
 }
 
@@ -56,7 +56,8 @@ impl AlterStoredType {
         columns.map(|(table, _)| (table.id, Mode::AccessExclusive)).collect()
     }
 
-    /// Rewrites the tables after the type has changed. 0A000 for values within ranges, and for attributes in the keys of partitions.
+    /// Rewrites the tables that store the altered type. Fails with 0A000 for values inside ranges, and for attributes
+    /// in partition keys.
     pub async fn follow(
         &self,
         place: DdlScope<'_>,

@@ -28,7 +28,7 @@ use super::{
 };
 use crate::{backend::Backend, gateway::Gateway};
 
-/// The new id of each id of the template.
+/// Maps each object id of the template database to the id of its copy.
 struct Renumbering(BTreeMap<u32, u32>);
 
 impl Renumbering {

@@ -12,7 +12,8 @@ use pg::{
     ddl::{RelationName, TypeName},
 };
 
-/// 42704 for an unknown type, 3F000 for an unknown schema, 22023 for wrong modifiers, 0A000 for the row type of a relation.
+/// Fails with 42704 for an unknown type, 3F000 for an unknown schema, 22023 for wrong modifiers, 0A000 for the row type
+/// of a relation.
 pub fn resolve(type_name: &TypeName, catalog: &CatalogSnapshot) -> SqlResult<ColumnType> {
     let (oid, type_mod) = match type_name {
         TypeName::Resolved(oid, type_mod) => (*oid, *type_mod),

@@ -18,7 +18,7 @@ use table::{
     write::target::{contains_null, violated_by_some_row},
 };
 
-/// 23503 for a row without its parent.
+/// Validates a foreign key. Fails with 23503 for a row whose referenced row does not exist.
 pub async fn foreign_key(
     place: (&Gateway, &DdlTransaction<'_>),
     catalog: &CatalogSnapshot,
@@ -61,7 +61,7 @@ pub async fn unique(gateway: &Gateway, table: &Table, index: &IndexDescriptor) -
     all_distinct(&txn, table, index).await.map_err(not_created)
 }
 
-/// 23514 for a row of which a CHECK is false.
+/// Validates a CHECK constraint. Fails with 23514 for a row that violates it.
 pub async fn check(txn: &Txn, table: &Table, check: &Check, evaluator: SharedEvaluator<'_>) -> SqlResult<()> {
     let codec = TableCodec::new(table);
     let mut scan = txn.scan(ScanOptions { range: table.rows(), ..Default::default() });
@@ -75,7 +75,7 @@ pub async fn check(txn: &Txn, table: &Table, check: &Check, evaluator: SharedEva
     Ok(())
 }
 
-/// 23502 for a row with a NULL in a column.
+/// Fails with 23502 for a row with a NULL in a column.
 pub async fn not_null(txn: &Txn, table: &Table, at: usize) -> SqlResult<()> {
     let codec = TableCodec::new(table);
     let mut scan = txn.scan(ScanOptions { range: table.rows(), ..Default::default() });

@@ -27,23 +27,24 @@ use table::write::Isolation;
 
 use crate::{backup_hold as hold, config::GatewayConfig, gateway::Gateway};
 
-/// The delay before garbage is deleted: [`kv::COMMIT_MEMORY`], plus a margin for clock drift and in-flight requests.
+/// The delay before a dropped table's or index's keys are deleted: [`kv::COMMIT_MEMORY`], plus a margin for clock drift
+/// and in-flight requests.
 const AGE: Duration = kv::COMMIT_MEMORY.saturating_add(Duration::from_secs(3));
-/// Pause between checks for backups and snapshots that still need garbage.
+/// Pause between checks for backups and snapshots that still need the data of dropped tables.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
-/// Pause between sweeps for the garbage of dead gateways.
+/// Pause between searches for dropped data that dead gateways have left undeleted.
 const SWEEP_PAUSE: Duration = Duration::from_secs(60);
-/// Maximum number of key ranges in a batch, which share one scan of the locks.
+/// Maximum number of key ranges deleted in one batch. They share one scan for leftover transaction locks.
 const BATCH_MAX: usize = 256;
 /// Garbage that becomes due within this time after a batch's first item joins that batch.
 const BATCH_WINDOW: Duration = Duration::from_secs(1);
 
-/// The garbage that a gateway is responsible for. PURE.
+/// The dropped or abandoned tables and indexes whose keys this gateway must delete. PURE.
 #[derive(Default)]
 pub(crate) struct GarbageQueue {
-    /// Filled storage and indexes that have a garbage note, and are neither published nor abandoned yet.
+    /// Tables and indexes that were bulk-loaded and recorded for cleanup, and are neither committed nor abandoned yet.
     pub unpublished: BTreeSet<Garbage>,
-    /// To be deleted, each with the time from which that is safe; oldest first. One entry for each durable note.
+    /// The data to delete, oldest first, each with the time from which that is safe. One entry per cleanup record.
     waiting: VecDeque<(kv::Instant, Garbage)>,
     has_worker: bool,
 }
@@ -64,22 +65,22 @@ impl GarbageQueue {
         self.waiting.front().map(|(due, _)| *due)
     }
 
-    /// Takes the next batch of what is due at `now`.
+    /// Removes and returns the next batch of garbage whose deletion is due at `now`.
     fn take(&mut self, now: kv::Instant) -> Vec<Garbage> {
         let count = self.waiting.iter().take(BATCH_MAX).take_while(|(due, _)| *due <= now).count();
         self.waiting.drain(..count).map(|(_, garbage)| garbage).collect()
     }
 }
 
-/// Waits until no backup may need garbage.
+/// Waits until no running backup may still need the data of dropped tables.
 async fn wait_for_backups(client: &kv::Client, clock: &dyn kv::Clock) {
     while !matches!(hold::any(client).await, Ok(false)) {
         clock.sleep(RETRY_PAUSE).await;
     }
 }
 
-/// Returns whether a session on any reachable node has a snapshot older than `horizon`. The first call sets `horizon`
-/// to now.
+/// Returns whether a session on any reachable node has a snapshot older than the timestamp `horizon`. The first call
+/// sets `horizon` to the current timestamp.
 async fn has_older_snapshot(client: &kv::Client, horizon: &mut Option<u64>) -> SqlResult<bool> {
     let horizon = *horizon.get_or_insert(client.timestamp().await?.0);
     let mut sessions = client.gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
@@ -101,7 +102,8 @@ async fn delete_queued(gateway: Weak<Gateway>, GatewayConfig { client, clock, ..
 }
 
 impl Gateway {
-    /// Notes that something is about to be filled outside of a transaction. It is garbage unless a commit publishes it.
+    /// Durably records that a table or index is about to be bulk-loaded, so that its keys are deleted later unless the
+    /// DDL commits.
     pub(crate) async fn note_garbage(&self, filled: Garbage) -> SqlResult<()> {
         if !self.garbage().unpublished.contains(&filled) {
             garbage::note(self.client(), self.id(), filled).await?;
@@ -110,7 +112,7 @@ impl Gateway {
         Ok(())
     }
 
-    /// Deletes, in the background, the garbage notes of storage ids and indexes that have been published.
+    /// Deletes, in the background, the cleanup records of storage ids and indexes whose DDL has committed.
     pub(crate) fn forget_garbage(self: &Arc<Self>, storage_ids: Vec<u32>, indexes: Vec<(u32, u32)>) {
         let storage = storage_ids.into_iter().map(Garbage::Storage);
         let indexes = indexes.into_iter().map(|(storage_id, index)| Garbage::Index(storage_id, index));
@@ -122,7 +124,7 @@ impl Gateway {
         let client = self.client().clone();
         let forget = async move {
             if let Err(error) = garbage::forget(&client, &published).await {
-                // A leftover note is harmless: it is checked against the catalog before anything is deleted.
+                // A leftover cleanup record is harmless: it is checked against the catalog before anything is deleted.
                 tracing::warn!(?published, %error, "a note about published rows was not taken back");
             }
         };

@@ -50,12 +50,12 @@ use crate::{
     statement_statistics::Statements,
 };
 
-/// How long a DDL tries to have its catalog version published before it tells the client so.
+/// How long DDL waits for all gateways to adopt its catalog version before it reports the delay to the client.
 const PUBLISH_PATIENCE: Duration = Duration::from_secs(60);
-/// Pause between attempts to publish.
+/// Pause between attempts to have PD publish a catalog version to all gateways.
 const PUBLISH_PAUSE: Duration = Duration::from_millis(100);
-/// The longest that a table lock's callback waits for local users of the table. It must answer before the caller takes
-/// this node for dead.
+/// How long this gateway waits for its sessions to release a table when another session asks for a conflicting table
+/// lock. It must answer before the caller considers this node dead.
 const CALL_BACK_WAIT: Duration = Duration::from_millis(500);
 
 /// The SQL side of a node.
@@ -115,8 +115,8 @@ impl Gateway {
         })
     }
 
-    /// Makes or loads the system catalog and starts to keep its lease. Call before [`Gateway::connect`]; after an error it may be
-    /// called again.
+    /// Creates or loads the system catalog, and starts renewing the lease on it. Call before [`Gateway::connect`];
+    /// after an error it may be called again.
     pub fn start(self: &Arc<Self>) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             let id = self.config.pd.alloc_ids(1).await?;
@@ -255,7 +255,7 @@ impl Gateway {
         self.config.clock.wall_us()
     }
 
-    /// How often a statement was planned; stays flat while known statements run.
+    /// Returns how many times a statement was planned. Running a cached plan does not count.
     pub fn planner_runs(&self) -> u64 {
         self.planner.runs()
     }
@@ -335,8 +335,8 @@ impl Gateway {
         self.ids.0.take(self.client(), count, self.known_catalog().highest_id()).await
     }
 
-    /// Writes catalog changes in `txn`, and returns the version to publish after the commit. The session's table
-    /// `locks` end with that version.
+    /// Writes catalog changes in `txn`, and returns the catalog version to publish after the commit. The session's
+    /// table `locks` are released by that version.
     pub(crate) async fn write_catalog(
         &self,
         txn: &kv::Txn,
@@ -382,14 +382,14 @@ impl Gateway {
         Ok(())
     }
 
-    /// Handles the callback for a session's strong table lock, and returns the conflicting local uses. A gateway that
-    /// has not started can ignore it, because it reads all locks when it starts.
+    /// Handles another session's request for a strong (DDL) table lock, and returns the conflicting locks of this
+    /// gateway's sessions. A gateway that has not started can ignore it, because it reads all locks when it starts.
     async fn call_back(&self, call: CallBackRequest) -> GatewayResponse {
         let Some(catalog) = self.catalog.get() else { return GatewayResponse::default() };
         let session = SessionId { gateway: call.gateway_id, pid: call.pid };
         let holder = Holder { session, turn: call.turn, modes: Modes::from_bits(call.modes as u8) };
         let gateway_id = self.id();
-        // A local session checks this gateway directly, so its callback needs no answer.
+        // A requester on this gateway checks the local locks directly, so it needs no list of them.
         let uses = match session.gateway == gateway_id {
             true => Vec::new(),
             false => {

@@ -8,7 +8,7 @@ use catalog::{CatalogSnapshot, error::SqlResult, store};
 use super::Gateway;
 
 impl Gateway {
-    /// Sends the rules after a catalog change, if the new catalog or the one `before` has any.
+    /// Sends the placement rules to PD after a catalog change, if the new catalog or the one `before` has any.
     pub(super) async fn announce_placement(&self, before: &CatalogSnapshot) {
         if (self.known_catalog().has_placement() || before.has_placement())
             && let Err(error) = self.send_placement().await
@@ -17,7 +17,8 @@ impl Gateway {
         }
     }
 
-    /// Publishes a committed catalog version that its gateway has left unpublished, and sends the rules.
+    /// Publishes a catalog version that another gateway committed but did not publish, and sends PD the placement
+    /// rules.
     pub(super) async fn reconcile_placement(&self) -> SqlResult<()> {
         let committed = store::version(&self.client().begin().await?).await?;
         if committed > self.known_catalog().version {

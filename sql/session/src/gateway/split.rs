@@ -10,7 +10,7 @@ use crate::config::GatewayConfig;
 
 /// The first pause before polling PD or retrying, about the duration of a split. It doubles each time.
 const LOOK_AFTER: Duration = Duration::from_millis(5);
-/// The longest pause between polls of a running operator.
+/// The longest pause between polls of PD for a running split.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 /// Attempts of a split, about five seconds in all. PD temporarily refuses a region that has no leader or is being
 /// changed.
@@ -18,7 +18,7 @@ const ATTEMPTS: u32 = 25;
 /// The longest pause between attempts. PD learns of a new region only shortly after the split.
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(250);
 
-/// Has PD split regions at `keys`, and waits for that. 55000 when PD keeps refusing.
+/// Has PD split regions at `keys`, and waits for that. Fails with 55000 when PD keeps refusing.
 pub(crate) async fn split_at(config: GatewayConfig, keys: Vec<Bytes>) -> SqlResult<()> {
     let (mut trouble, mut pause) = (String::new(), LOOK_AFTER);
     for _ in 0..ATTEMPTS {
@@ -43,7 +43,7 @@ pub(crate) async fn split_at(config: GatewayConfig, keys: Vec<Bytes>) -> SqlResu
         .with_detail("Some of the borders may be there; the statement can be repeated."))
 }
 
-/// Waits for an operator to end. Returns the reason if it failed.
+/// Waits for a PD operator (here, a region split) to end. Returns the reason if it failed.
 async fn ended(config: &GatewayConfig, id: u64) -> SqlResult<Option<String>> {
     let mut pause = LOOK_AFTER;
     loop {

@@ -1,4 +1,4 @@
-//! Binds the definitions that earlier builds have stored, when a gateway starts and after a restore.
+//! Resolves the names in definitions that older releases stored unresolved, when a gateway starts and after a restore.
 
 use catalog::{
     error::{SqlResult, SqlState},
@@ -14,9 +14,10 @@ use crate::gateway::Gateway;
 const ATTEMPTS: usize = 20;
 
 impl Gateway {
-    /// Upgrades all databases. Several gateways may do so at once.
+    /// Upgrades the stored definitions of all databases. Several gateways may do so at once.
     ///
-    /// A definition that cannot be bound is logged and skipped. The error of one database is returned after the others have been upgraded.
+    /// A definition whose names cannot be resolved is logged and skipped. The error of one database is returned after
+    /// the others have been upgraded.
     pub fn upgrade_definitions(&self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             let known = self.known_catalog();

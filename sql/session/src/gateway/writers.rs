@@ -18,14 +18,14 @@ use proto::{Timestamp, wire::TableUse};
 use crate::gateway::Gateway;
 use crate::table_locks::{FIRST_PAUSE, MAX_PAUSE, TableLockRequest};
 
-/// A dummy table id. Deadlock detection records a wait at a row that the waiter has locked, and a shared lock on this
-/// id's queue row blocks no one.
+/// A dummy table id for a waiter that has locked no table. Deadlock detection can only record a wait at a row that the
+/// waiter has locked, and a shared lock on this id's row blocks no one.
 const NO_TABLE: u32 = 0;
 
 /// A session's process id and its transaction's start timestamp, which is 0 if it has none yet.
 type Writer = (u32, u64);
 
-/// The writers of one table that are still awaited.
+/// The transactions that write a table and that a DDL statement is still waiting for.
 #[derive(Debug, Default)]
 struct Writers {
     /// The remaining writers, by the id of each gateway that has answered.
@@ -80,8 +80,8 @@ impl Gateway {
         self.holders_ended((table, |modes: Modes| !modes.is_empty()), (Some(waiter), NO_TABLE), ask).await
     }
 
-    /// Waits for the transactions whose lock modes satisfy `count`. `waiter` holds a row lock on the queue key of the
-    /// table `queue`.
+    /// Waits for the transactions whose table lock modes satisfy `count`. For deadlock detection, `waiter` must hold
+    /// the row lock that serves as the lock queue of the table `queue`.
     async fn holders_ended(
         &self,
         (table, count): (u32, impl Fn(Modes) -> bool),

@@ -11,7 +11,7 @@ use table::expression::SharedEvaluator;
 
 use crate::thread::yield_now;
 
-/// Maximum number of rows or entries in a batch. A batch is also no larger than a page of its scan.
+/// Maximum number of rows or index entries in a batch. A batch is also no larger than one scan response.
 const BATCH_KEYS: usize = 1024;
 /// Maximum number of rows fetched by key at a time. Small because their size is unknown in advance.
 const FETCHED_ROWS: usize = 64;
@@ -30,7 +30,7 @@ impl Batches {
 
     /// The next batch, which is never empty. `None` at the end of the range.
     pub async fn next(&mut self) -> SqlResult<Option<Vec<(Bytes, Bytes)>>> {
-        // Reads of a local store may never wait, and a cancel request must get its turn.
+        // Reads from a local store may never suspend, so yield to let a cancel request be noticed.
         yield_now().await;
         while self.page.is_empty() {
             let Some(page) = self.scan.next_page().await? else { return Ok(None) };
@@ -89,7 +89,8 @@ impl IndexComparison<'_> {
         Ok(missing)
     }
 
-    /// The keys of those stored entries that do not decode, whose row is gone, or whose row has other entries.
+    /// Returns the keys of the dangling index entries in `stored`: those that do not decode, whose row is gone, or
+    /// whose row does not produce them.
     pub async fn dangling(&self, stored: Vec<(Bytes, Bytes)>) -> SqlResult<Vec<Bytes>> {
         let (mut dangling, mut entries, mut row_keys) = (Vec::new(), Vec::new(), Vec::new());
         for (key, value) in stored {

@@ -63,7 +63,7 @@ pub enum FaultKind {
 }
 
 impl FaultKind {
-    /// The value of the column `kind`.
+    /// Returns the name shown in the `kind` column of `flaredb.check_table`.
     pub fn name(self) -> &'static str {
         match self {
             FaultKind::CorruptRow => "corrupt_row",

@@ -22,7 +22,7 @@ use sqlparser::ast::{BinaryOperator, Expr};
 use crate::scalar::{CompileError, Compiler, Env, Function, Scalar, TypedScalar};
 use table::read::bounds::FittedValue;
 
-/// Maximum number of point lookups in a key plan. A statement with more goes to the executor.
+/// Maximum number of point lookups on the fast path. A statement with more goes to the planner and executor.
 const MAX_POINTS: usize = 1000;
 
 /// A value that a key column is compared with, cast to the column's type when it runs.
@@ -162,7 +162,8 @@ fn by_primary(
     Ok(Selection { index: None, access, filter })
 }
 
-/// A range of the first column of a hash-sharded index lies in all shards. Only the executor reads that.
+/// Returns whether the access is a range over all shards of a hash-sharded index. Only the general executor can read
+/// such a range.
 fn spans_shards(access: &Access, hash_shards: u8) -> bool {
     hash_shards > 0 && matches!(access, Access::Range { prefix, .. } if prefix.is_empty())
 }
@@ -199,8 +200,8 @@ fn by_index(
     Ok(best.map(|(_, selection)| selection))
 }
 
-/// Returns the access for an index's column bounds with its rank (is a point, fixed columns, range bounds). `None` if
-/// it is too wide.
+/// Returns the key access for the bounds on an index's columns, and its rank for choosing among indexes: (is a point
+/// lookup, columns with equality, range bounds). `None` if the access is too wide.
 fn index_access(bounds: Vec<ColumnBounds>, unique: bool) -> Option<((bool, usize, usize), Access)> {
     let single = |column: &ColumnBounds| column.equal.as_ref().is_some_and(|values| values.len() == 1);
     let width = bounds.len();
@@ -366,7 +367,7 @@ fn access(bounds: Vec<ColumnBounds>) -> Result<Access, CompileError> {
         prefix.append(&mut values);
     }
     let next = bounds.next().unwrap_or_default();
-    // Conditions on later key columns were not kept as filters, so give up.
+    // Conditions on later key columns were not kept as filters, so leave the statement to the planner.
     if bounds.any(|column| column.equal.is_some() || column.low.is_some() || column.high.is_some()) {
         return Err(CompileError::Unknown);
     }

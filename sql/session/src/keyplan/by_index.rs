@@ -1,4 +1,4 @@
-//! Key plans that use a secondary index: they read its entries, then fetch the rows in batches.
+//! Key plans (fast-path statements) that use a secondary index: they read its entries, then fetch the rows in batches.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -74,7 +74,7 @@ pub fn spans(access: &Access, form: &KeyForm, env: &Env<'_>) -> SqlResult<Spans>
     })
 }
 
-/// The keys of the rows at points of a unique index.
+/// Looks up these values in a unique index, and returns the keys of the rows found.
 pub async fn rows_at(of: &[Vec<KeyValue>], index: &IndexCodec, txn: &Txn, env: &Env<'_>) -> SqlResult<Vec<Bytes>> {
     let keys = points(of, index.form(), env)?;
     let found = match keys.as_slice() {
@@ -90,7 +90,7 @@ pub async fn rows_at(of: &[Vec<KeyValue>], index: &IndexCodec, txn: &Txn, env: &
 pub struct IndexRead {
     plan: Arc<KeyPlan>,
     txn: Txn,
-    /// Points that have not been looked up, or the scan of a range's entries.
+    /// The source of index entries: pending point lookups, or a range scan.
     entries: Entries,
     /// Keys of rows that have not been fetched.
     keys: VecDeque<Bytes>,
@@ -111,7 +111,7 @@ impl IndexRead {
     /// Starts the read of `plan`, which returns at most `limit` rows.
     pub fn new(plan: &Arc<KeyPlan>, work: &ExecutionState<'_>, limit: Option<u64>) -> SqlResult<Self> {
         let (read, index) = parts(plan)?;
-        // The transaction may write between two pages of a portal.
+        // Read as of this statement: the transaction may write between two fetches from the portal.
         let txn = work.reader.txn(read.target.table.storage_id).as_statement();
         let entries = match spans(&read.selection.access, index.form(), &work.env(&[]))? {
             _ if limit == Some(0) => Entries::End,

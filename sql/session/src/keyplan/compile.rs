@@ -1,4 +1,4 @@
-//! Compiles statements to key plans. PURE.
+//! Compiles simple statements to key plans: direct key accesses that bypass the planner. PURE.
 
 use catalog::{
     CatalogSnapshot, Table,
@@ -73,7 +73,7 @@ fn known_table(name: &ObjectName, catalog: &CatalogSnapshot) -> Result<Table> {
     catalog.resolve(name.schema.as_deref(), &name.name).cloned().map_err(|_| CompileError::Unknown)
 }
 
-/// The SELECT of a query over one plain table without groups, the table, and its alias.
+/// For a query on one plain table without grouping, returns its SELECT, the table and the table's alias.
 pub(super) fn one_table<'q>(
     query: &'q Query,
     catalog: &CatalogSnapshot,
@@ -247,7 +247,7 @@ fn ordered_by(table: &Table, selection: &Selection) -> Vec<IndexColumn> {
 
 /// Returns the scan direction that gives a key column the wanted order; `None` if neither does.
 fn direction(wanted: &OrderByOptions, column: &IndexColumn, table: &Table) -> Option<Order> {
-    // The keys of opaque values have another order than the values.
+    // Values of such a type are not encoded in sort order, so a key scan cannot satisfy ORDER BY.
     if table.columns[column.at].column_type.is_opaque() {
         return None;
     }
@@ -306,7 +306,7 @@ pub fn check_insert(insert: &Insert) -> SqlResult<()> {
     if foreign { Err(SqlError::syntax("syntax error in INSERT")) } else { Ok(()) }
 }
 
-/// The column's DEFAULT; NULL when it has none. 0A000 for a column with a sequence.
+/// The column's DEFAULT; NULL when it has none. Fails with 0A000 for a column with a sequence.
 pub fn default_scalar(table: &Table, at: usize) -> SqlResult<Scalar> {
     match (crate::scalar::default::of(table, at)?, &table.columns[at].default) {
         (None, Some(_)) => Err(SqlError::unsupported("this use of a default that is drawn from a sequence")),
@@ -414,7 +414,7 @@ pub fn is_default(expr: &Expr) -> bool {
     matches!(expr, Expr::Identifier(name) if name.quote_style.is_none() && name.value.eq_ignore_ascii_case("default"))
 }
 
-/// SET's columns and expressions. 0A000 for tuples.
+/// SET's columns and expressions. Fails with 0A000 for tuples.
 pub fn assignment_targets<'a>(update: &'a Update, table: &Table) -> SqlResult<Vec<(usize, &'a Expr)>> {
     let mut targets: Vec<(usize, &Expr)> = Vec::with_capacity(update.assignments.len());
     for assignment in &update.assignments {
@@ -489,8 +489,8 @@ fn modify(
     Ok(CompiledPlan { plan: KeyPlan::Modify(plan), params })
 }
 
-/// Whether a key plan can lock or change these rows. During a wait a row may move from one of several primary keys to another,
-/// and only the executor follows it there.
+/// Returns whether the fast path can lock or change the selected rows. During a lock wait, a row's primary key may be
+/// updated to another of the selected keys, and only the general executor follows such a row.
 fn can_lock(selection: &Selection) -> bool {
     matches!(&selection.access, Access::Points(points) if points.len() == 1 || selection.index.is_some())
 }

@@ -23,7 +23,7 @@ use crate::scalar::Env;
 /// Maximum number of points, ranges or regions listed for one scan. The rest are only counted.
 const SHOWN_LINES: usize = 8;
 
-/// Returns the single EXPLAIN node of a key plan.
+/// Returns the single EXPLAIN node of a statement that runs as direct key accesses.
 pub async fn node(plan: &KeyPlan, client: &kv::Client, env: &Env<'_>) -> SqlResult<ExplainNode> {
     let table = &plan.target().table;
     let (operation, preposition) = match plan {
@@ -67,7 +67,7 @@ async fn span_lines(
     Ok([abridge(lines), region_lines(client, &ranges, noun).await?].concat())
 }
 
-/// A line for each region that holds some of these ascending ranges. `noun` is what a range is called.
+/// Returns an EXPLAIN line for each region that holds some of these sorted ranges. `noun` is the word for a range.
 pub async fn region_lines(client: &kv::Client, ranges: &[KeyRange], noun: &str) -> SqlResult<Vec<String>> {
     let (Some(first), Some(last)) = (ranges.first(), ranges.last()) else { return Ok(vec!["No keys".to_owned()]) };
     let mut lines = Vec::new();

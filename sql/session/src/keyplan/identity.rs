@@ -11,7 +11,7 @@ fn is_default(expr: &Expr) -> bool {
     matches!(expr, Expr::Identifier(name) if name.quote_style.is_none() && name.value.eq_ignore_ascii_case("default"))
 }
 
-/// 428C9 for an INSERT whose source has values for a column that is GENERATED ALWAYS.
+/// Fails with 428C9 for an INSERT whose source has values for a column that is GENERATED ALWAYS.
 pub fn check_source(query: &Query, table: &TableDescriptor, targets: &[usize]) -> SqlResult<()> {
     let always = |at: &usize| table.columns[*at].identity == Some(Identity::Always);
     if !targets.iter().any(always) {
@@ -35,7 +35,7 @@ pub fn check_source(query: &Query, table: &TableDescriptor, targets: &[usize]) -
     }
 }
 
-/// 428C9 for an UPDATE that assigns a value to a column that is GENERATED ALWAYS.
+/// Fails with 428C9 for an UPDATE that assigns a value to a column that is GENERATED ALWAYS.
 pub fn check_assigned(table: &TableDescriptor, at: usize, value: &Expr) -> SqlResult<()> {
     let column = &table.columns[at];
     if column.identity != Some(Identity::Always) || is_default(value) {

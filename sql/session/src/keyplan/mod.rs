@@ -28,7 +28,7 @@ use crate::{scalar::Scalar, statement::row_lock::RowLockClause};
 
 pub use access::{Access, Selection};
 
-/// A compiled statement.
+/// A simple statement compiled to direct key accesses, which bypass the planner and the executor.
 #[derive(Clone, Debug)]
 pub enum KeyPlan {
     /// SELECT
@@ -106,7 +106,7 @@ pub struct ReadPlan {
     pub reverse: bool,
     /// LIMIT
     pub limit: Option<Scalar>,
-    /// The locking clause, such as FOR UPDATE. With one, the access is always by points.
+    /// The locking clause, such as FOR UPDATE. If there is one, the rows are always read by point lookups.
     pub lock: Option<RowLockClause>,
 }
 
@@ -129,7 +129,7 @@ pub struct InsertPlan {
 pub struct ModifyPlan {
     /// The table.
     pub target: Target,
-    /// The compiled WHERE clause; always an access by points.
+    /// The compiled WHERE clause; always point lookups, never a range.
     pub selection: Selection,
     /// The SET list as (column position, expression); `None` for DELETE.
     pub assignments: Option<Vec<(usize, Scalar)>>,

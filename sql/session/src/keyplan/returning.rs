@@ -79,7 +79,7 @@ impl Projection {
         }
     }
 
-    /// The place of a table's column in the list. A column that the list lacks is appended.
+    /// Returns the position of a table column in the select list, appending the column if the list lacks it.
     pub fn place_of(&mut self, table: &TableDescriptor, column: usize) -> usize {
         self.scalars.iter().position(|scalar| matches!(scalar, Scalar::Column(at) if *at == column)).unwrap_or_else(
             || {
@@ -100,7 +100,7 @@ impl Projection {
         self.scalars.iter().for_each(|scalar| mark(scalar, wanted));
     }
 
-    /// The positions of the list's columns, when the list has nothing but columns, in the table's order.
+    /// Returns the table positions of the selected columns, if the list has only plain columns, in the table's order.
     pub fn plain_columns(&self) -> Option<impl Iterator<Item = usize>> {
         let column = |scalar: &Scalar| if let Scalar::Column(at) = scalar { Some(*at) } else { None };
         let columns = self.scalars.iter().map(column);
@@ -136,7 +136,7 @@ pub fn mark(scalar: &Scalar, wanted: &mut [bool]) {
     });
 }
 
-/// The field of a table's column.
+/// Returns the result column description (for RowDescription) of a table's column.
 pub fn column_field(table: &TableDescriptor, at: usize, name: String) -> Field {
     let column = &table.columns[at];
     Field {

@@ -1,4 +1,4 @@
-//! Running key plans.
+//! Runs key plans: simple statements compiled to direct key accesses.
 
 use std::{future::Future, sync::Arc};
 
@@ -53,7 +53,7 @@ pub enum Read {
     Index(Box<IndexRead>),
 }
 
-/// Returns the distinct keys of a statement's points, omitting those that no row can have.
+/// Returns the distinct keys of a statement's point lookups, omitting those that no row can have.
 fn point_keys(points: &[Vec<KeyValue>], codec: &TableCodec, env: &Env<'_>) -> SqlResult<Vec<Bytes>> {
     let mut keys = Vec::with_capacity(points.len());
     'points: for point in points {
@@ -70,8 +70,8 @@ fn point_keys(points: &[Vec<KeyValue>], codec: &TableCodec, env: &Env<'_>) -> Sq
     Ok(keys)
 }
 
-/// Returns the row keys for a statement's points, which may refer to a unique index. As in PostgreSQL, the row that has
-/// the value now is rechecked once it is locked, and another row that gets the value meanwhile is not seen.
+/// Returns the row keys for a statement's point lookups, which may go through a unique index. As in PostgreSQL, the row
+/// that has the value now is rechecked once it is locked, and another row that gets the value meanwhile is not seen.
 async fn row_keys(
     points: &[Vec<KeyValue>],
     selection: &Selection,
@@ -85,7 +85,7 @@ async fn row_keys(
     }
 }
 
-/// Returns the key of a read of a single primary key, which needs no snapshot. `None` for any other read.
+/// Returns the row key if the plan reads exactly one primary key, which needs no snapshot; `None` otherwise.
 pub fn single_key(plan: &ReadPlan, env: &Env<'_>) -> SqlResult<Option<Vec<Bytes>>> {
     match &plan.selection.access {
         Access::Points(points) if points.len() == 1 && plan.limit.is_none() && plan.selection.index.is_none() => {
@@ -232,9 +232,9 @@ async fn lock_points(
     Ok(rows)
 }
 
-/// One page of a range scan.
+/// One batch of rows from a range scan.
 pub enum RangePage {
-    /// Plain columns, not decoded yet.
+    /// Rows whose selected columns are plain table columns, not decoded yet.
     Stored(StoredRows),
     /// Filtered or computed rows.
     Computed(Rows),
@@ -265,7 +265,8 @@ impl RangeScan {
     }
 }
 
-/// Runs a write into the transaction's buffer. Returns the row count and the values of RETURNING.
+/// Runs an INSERT, UPDATE or DELETE, buffering its writes in the transaction. Returns the row count and the RETURNING
+/// values.
 pub async fn write(plan: &KeyPlan, work: &ExecutionState<'_>) -> SqlResult<Rows> {
     tracing::trace!(write_path = "key plan");
     match plan {
@@ -376,8 +377,8 @@ fn assigns_key(plan: &ModifyPlan) -> bool {
     assignments.iter().map(|(at, _)| *at).chain(generated).any(|at| is_key(&at))
 }
 
-/// The mode in which a statement locks the rows under `keys`. An UPDATE that assigns a key reads them first, to see whether
-/// the value changes.
+/// Returns the row lock mode for the rows under `keys`. An UPDATE that assigns a key column reads the rows first,
+/// because it needs the stronger mode only if the value changes.
 async fn lock_mode(plan: &ModifyPlan, work: &ExecutionState<'_>, txn: &Txn, keys: &[Bytes]) -> SqlResult<RowLockMode> {
     if !assigns_key(plan) {
         return Ok(if plan.assignments.is_some() { RowLockMode::NoKeyWrite } else { RowLockMode::KeyWrite });
@@ -395,8 +396,8 @@ async fn chosen(plan: &ModifyPlan, work: &ExecutionState<'_>, txn: &Txn) -> SqlR
     let Some(locking) = work.locking(plan.target.table.storage_id) else {
         return seen_rows(&plan.target, &plan.selection, work, txn, keys).await;
     };
-    // Speculate without a lock only if no key changes: the commit checks just for the row locks that a plain UPDATE or
-    // a DELETE waits for.
+    // Read the row from a local replica without locking it only if no key column changes: the commit checks only for
+    // the row locks that would block a plain UPDATE or a DELETE.
     if let [key] = &keys[..]
         && work.may_speculate
         && !assigns_key(plan)
@@ -434,7 +435,8 @@ fn is_null(scalar: &Scalar, params: &[Datum]) -> bool {
     }
 }
 
-/// Locks the rows of an UPDATE. Before a wait, their new values are computed from the snapshot and checked.
+/// Locks the rows of an UPDATE. Before waiting for a lock, it computes their new values from the snapshot and checks
+/// the constraints, so that a violation is reported without waiting.
 async fn check_and_lock(
     plan: &ModifyPlan,
     work: &ExecutionState<'_>,
@@ -454,7 +456,7 @@ async fn check_and_lock(
     locking.lock(txn, keys, mode, false).await
 }
 
-/// The rows that the snapshot has under `keys`, as far as the filter lets them through.
+/// Returns the rows under `keys` that the snapshot sees and that pass the WHERE filter.
 async fn seen_rows(
     target: &Target,
     selection: &Selection,
@@ -505,7 +507,7 @@ where
     for (asked, mut locked) in lock(keys).await? {
         let mut key = asked.clone();
         if let Some(locking) = work.locking.as_ref().filter(|_| locked.fate != RowStatus::Same) {
-            // The awaited row has moved or is deleted, so another row may be under its key by now.
+            // The row that we waited for got a new key or was deleted, so another row may have its old key by now.
             unwanted.extend(locked.value.is_some().then(|| asked.clone()));
             let request = locking.request(mode, on_locked);
             let followed = Box::pin(txn.follow_row(key, locked, &request)).await;

@@ -53,7 +53,7 @@ impl StoredRows {
         size_of_val(&*self.rows) + self.rows.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>()
     }
 
-    /// The values of a row, in the order of the result. XX001 when the row does not decode.
+    /// The values of a row, in the order of the result. Fails with XX001 when the row does not decode.
     pub fn values(&self, row: usize) -> SqlResult<Vec<Value<'_>>> {
         let ((key, stored), target) = (&self.rows[row], self.plan.target());
         let mut values = Vec::from_iter(self.columns.iter().map(|_| Value::Datum(Datum::Null)));

@@ -103,7 +103,7 @@ fn fields(line: &str) -> Result<Vec<Vec<Word>>, BadRule> {
             '#' if !in_quotes => break,
             ',' if !in_quotes => list.extend(word.take()),
             _ if in_quotes || !letter.is_whitespace() => word.get_or_insert_default().text.push(letter),
-            // A blank behind a comma does not end the list.
+            // Whitespace after a comma does not end the list.
             _ if word.is_none() => {}
             _ => fields.push(list.drain(..).chain(word.take()).collect()),
         }

@@ -22,7 +22,7 @@ const FORGET_AFTER: Duration = Duration::from_secs(600);
 /// Maximum number of (user, address) pairs remembered, a few megabytes in all.
 const REMEMBERED: NonZeroUsize = NonZeroUsize::new(50_000).expect("not zero");
 
-/// A node's failed logins by address and user: their count, and the earliest time of the next result.
+/// A node's failed logins by address and user: their count, and the earliest time to answer the next attempt.
 pub struct Throttle(LruCache<(IpAddr, [u8; 32]), (u32, Instant)>);
 
 impl Default for Throttle {

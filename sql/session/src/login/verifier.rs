@@ -25,9 +25,9 @@ pub struct Verifier {
     pub iterations: usize,
     /// The salt that is hashed with the password.
     pub salt: Vec<u8>,
-    /// Tells whether a client knows the password.
+    /// SCRAM's StoredKey, with which the server verifies the client's proof.
     pub stored_key: Vec<u8>,
-    /// Shows the client that the server knows the verifier.
+    /// SCRAM's ServerKey, with which the server proves to the client that it knows the verifier.
     pub server_key: Vec<u8>,
 }
 

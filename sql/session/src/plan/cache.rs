@@ -27,7 +27,7 @@ const MAX_BYTES: usize = 64 << 20;
 const PLAN_FACTOR: usize = 32;
 /// Estimated bytes of an entry, excluding its texts.
 const ENTRY_BYTES: usize = 512;
-/// Maximum failed attempts to turn a shape's literals into parameters. Each attempt costs two analyses.
+/// Maximum failed attempts to turn a statement's literals into parameters. Each attempt costs two analyses.
 const MAX_ATTEMPTS: u8 = 3;
 
 /// The session state that a statement's meaning depends on, and that is therefore part of the cache key.
@@ -45,7 +45,7 @@ pub struct CacheScope<'a> {
 struct Key {
     text: String,
     is_shape: bool,
-    /// The types of the declared parameters, or of a shape's literals.
+    /// The types of the declared parameters, or of the literals that were stripped from the text.
     types: Vec<PgType>,
     searched: SearchPathAndRole,
     settings: Arc<str>,
@@ -87,11 +87,13 @@ impl CacheScope<'_> {
 #[derive(Default)]
 struct Entry {
     plan: Option<Arc<StatementPlan>>,
-    /// For a text entry: the inputs needed to analyse a prepared statement again.
+    /// For an entry keyed by exact text: the inputs needed to analyse a prepared statement again.
     source: Option<(Command, Arc<Analysis>)>,
-    /// For a shape entry: the text of each literal that has never varied, and `None` for each parameter.
+    /// For an entry keyed by the text without literals: each literal that has never varied, and `None` for each one
+    /// that became a parameter.
     constants: Vec<Option<String>>,
-    /// For a shape entry: the catalog version at which a key plan was last tried, so that a failure is not repeated.
+    /// For an entry keyed by the text without literals: the catalog version at which it last failed to compile to
+    /// direct key accesses, so that the attempt is not repeated.
     no_key_plan_at: Option<u64>,
     failures: u8,
 }
@@ -123,7 +125,7 @@ impl StatementCache {
 
     fn put(&self, key: Key, entry: Entry) {
         entry.plan.iter().flat_map(|plan| plan.queries()).for_each(|query| query.share());
-        // Declared first, so that displaced plans are freed after the lock.
+        // Declared before the mutex guard, so that evicted plans are dropped after the mutex is released.
         let mut displaced = Vec::new();
         let (entries, bytes) = &mut *self.0.lock();
         *bytes += entry.bytes(&key);
@@ -150,7 +152,7 @@ impl StatementPlanner {
         Some((entry.valid_plan(scope.catalog)?, command, analysis))
     }
 
-    /// Offers a statement that [`Self::find_text`] has not found, before it runs.
+    /// Offers the cache a statement that [`Self::find_text`] has not found. Called before the statement runs.
     pub fn offer_text(
         &self,
         (sql, command): (&str, &Command),
@@ -174,8 +176,8 @@ impl StatementPlanner {
         self.cache.put(key, entry);
     }
 
-    /// Looks up a simple-protocol statement by its shape. Returns the plan, and the values of the literals that are its
-    /// parameters.
+    /// Looks up a simple-protocol statement by its shape (its text without literals). Returns the plan, and the values
+    /// of the literals that are the plan's parameters.
     pub fn find_shape(&self, sql: &str, scope: CacheScope<'_>) -> Option<(Arc<StatementPlan>, Vec<Datum>)> {
         let (key, literals) = scope.shape_key(sql)?;
         let entry = self.cache.get(&key)?;
@@ -190,7 +192,7 @@ impl StatementPlanner {
         scope.values(sql, varying, &plan.param_types).map(|values| (plan, values))
     }
 
-    /// Offers a statement that [`Self::find_shape`] has not found.
+    /// Offers the cache a simple-protocol statement that [`Self::find_shape`] has not found.
     pub fn offer_shape(&self, sql: &str, plan: &StatementPlan, analysis: &Analysis, scope: CacheScope<'_>) {
         let Some((key, literals)) = is_shareable(plan).then(|| scope.shape_key(sql)).flatten() else { return };
         let (known, version) = (self.cache.get(&key), Some(scope.catalog.version));

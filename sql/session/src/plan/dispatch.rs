@@ -1,4 +1,4 @@
-//! Decides how a parsed statement runs: by a key plan, by the executor, or as a command.
+//! Decides how a parsed statement runs: as direct key accesses (a key plan), in the executor, or as a command.
 
 use std::sync::{
     Arc,
@@ -23,7 +23,7 @@ use crate::{
     statement::{Command, locate::locate, parse_one},
 };
 
-/// Chooses how statements run, and keeps those that a gateway's sessions share.
+/// Chooses how statements run, and caches their plans for all sessions of a gateway.
 #[derive(Default)]
 pub struct StatementPlanner {
     pub(super) cache: StatementCache,
@@ -31,7 +31,7 @@ pub struct StatementPlanner {
 }
 
 impl StatementPlanner {
-    /// How often a statement was compiled or planned. Stays flat while known statements run.
+    /// Returns how many times a statement was compiled or planned. Running a cached plan does not count.
     pub fn runs(&self) -> u64 {
         self.runs.load(Ordering::Relaxed)
     }
@@ -41,7 +41,7 @@ impl StatementPlanner {
         self.runs.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The key plan of a text whose literals have become parameters of these types.
+    /// Compiles a text, whose literals were replaced by parameters of these types, to direct key accesses.
     pub(super) fn compile_shape(
         &self,
         text: &str,
@@ -140,7 +140,8 @@ impl StatementPlanner {
         self.analyze(sql, catalog, options, None)
     }
 
-    /// Analyses a statement for the executor. `refused` is why it has no key plan, which is reported if the analysis answers 0A000.
+    /// Analyses a statement for the executor. `refused` is the error with which the fast path (key plan) rejected it;
+    /// that error is reported instead if the analysis fails with 0A000.
     pub fn analyze(
         &self,
         sql: &str,
@@ -153,7 +154,7 @@ impl StatementPlanner {
         }
         let plan =
             QueryStatement::analyze(sql, catalog, options.declared, options.facts).map_err(|error| match refused {
-                // Prefer the key plan's error, except for an unknown table, which may be a system table.
+                // Prefer the fast-path compiler's error, except for an unknown table, which may be a system table.
                 Some(refused)
                     if error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED
                         && refused.sqlstate != SqlState::UNDEFINED_TABLE =>
@@ -167,8 +168,8 @@ impl StatementPlanner {
     }
 }
 
-/// Returns whether the user's table-level privileges cover a key plan. Column privileges, policies and denials are left
-/// to the executor.
+/// Returns whether the user's table-level privileges allow this fast-path plan. Column privileges, row security and
+/// permission errors are left to the executor.
 fn is_permitted(plan: &KeyPlan, catalog: &CatalogSnapshot) -> bool {
     if catalog.is_superuser() {
         return true;
@@ -189,7 +190,7 @@ fn is_permitted(plan: &KeyPlan, catalog: &CatalogSnapshot) -> bool {
     catalog.has_whole(table, needed)
 }
 
-/// 42809 for changes of a materialized view.
+/// Fails with 42809 for changes of a materialized view.
 fn check_materialized(plan: &StatementPlan, catalog: &CatalogSnapshot) -> SqlResult<()> {
     let tables = plan.tables.iter().filter_map(|(id, mode)| Some((catalog.by_id(*id)?, *mode)));
     for (table, mode) in tables {
@@ -235,14 +236,14 @@ fn check_cursor(cursor: &pg::DeclareCursor, query: &StatementPlan) -> SqlResult<
     Ok(())
 }
 
-/// Returns whether a compile error may be due to a limit of key plans rather than to the statement.
+/// Returns whether a compile error may be due to a limit of the fast path rather than to a faulty statement.
 fn may_be_unknown(error: &SqlError) -> bool {
     let state = error.sqlstate.0;
     // Class 22 is included because only the analyser reports the position of an invalid value.
     ["0A", "22", "42", "XX"].iter().any(|class| state.starts_with(class))
 }
 
-/// True when the result has a column of `regclass` or its kin. Only the executor knows the names of objects.
+/// Returns whether a result column is a `regclass` or another OID alias type, whose names only the executor resolves.
 fn shows_names(plan: &StatementPlan) -> bool {
     plan.fields.iter().flat_map(|fields| fields.iter()).any(|field| field.column_type.pg_type.is_named())
 }

@@ -1,4 +1,4 @@
-//! How a client's statement runs: by a key plan, by the executor, or as a command of the session.
+//! How a client's statement runs: as direct key accesses (a key plan), in the executor, or as a session command.
 
 mod cache;
 mod dispatch;
@@ -31,11 +31,11 @@ pub use query_statement::QueryStatement;
 pub enum PlanKind {
     /// The empty statement.
     Empty,
-    /// By a key plan.
+    /// Runs as direct key accesses, bypassing the planner and the executor.
     Key(Arc<KeyPlan>),
-    /// By the executor.
+    /// Is planned by cost and runs in the executor.
     Query(Arc<QueryStatement>),
-    /// By the session itself: transactions, settings, DDL.
+    /// Transaction control, SET and the like, which need no query plan.
     Command(Arc<Statement>),
 
     /// DDL for views, types, functions and the like, with its command tag.
@@ -52,7 +52,7 @@ pub enum PlanKind {
     Prepare(Arc<PrepareStatement>),
     /// FETCH and MOVE.
     Fetch(Arc<pg::Fetch>),
-    /// Table DDL and other utility statements, which the session runs directly.
+    /// Table DDL and other utility statements, which run without the planner and the executor.
     Utility,
 }
 
@@ -77,7 +77,7 @@ pub struct StatementPlan {
     pub volatile: bool,
     /// The time of AS OF SYSTEM TIME, if the statement reads the past.
     pub as_of: Option<Arc<AsOfTime>>,
-    /// The work that foreign keys and deferrable constraints require of a key plan.
+    /// The foreign key and deferrable-constraint checks needed if the statement runs as direct key accesses.
     pub linked: ConstraintChecks,
 }
 
@@ -86,7 +86,7 @@ pub struct StatementPlan {
 pub struct PlanOptions<'a> {
     /// The types that the client has given to the first parameters.
     pub declared: &'a [PgType],
-    /// The settings and the time by which literals are read.
+    /// The session's settings and current time, used to parse literals.
     pub facts: &'a pg::SessionSnapshot,
 }
 
@@ -95,7 +95,7 @@ pub struct PlanOptions<'a> {
 pub struct Analysis {
     /// The catalog, with the search path and the user.
     pub catalog: Arc<CatalogSnapshot>,
-    /// The settings and the time.
+    /// The session's settings and current time, as used to parse literals.
     pub facts: pg::SessionSnapshot,
 }
 
@@ -111,7 +111,7 @@ pub enum ConstraintChecks {
 }
 
 impl ConstraintChecks {
-    /// Returns the work for an UPDATE of these columns.
+    /// Returns the constraint checks that an UPDATE of these columns needs.
     fn updating(table: &TableDescriptor, assigned: &[usize]) -> Self {
         // Generated columns change with the columns that they are computed from.
         let generated = table.visible().filter(|(_, column)| column.generated.is_some() && !assigned.is_empty());
@@ -120,7 +120,7 @@ impl ConstraintChecks {
         let unique = table.indexes.iter().filter(|index| index.unique);
         let keys =
             table.key.iter().copied().chain(unique.flat_map(|index| index.columns.iter().map(|column| column.at)));
-        // Key changes count too, because a deferred check finds its row by the key.
+        // A primary key change counts too, because a deferred check finds its row by that key.
         let shared = table.indexes.iter().filter(|index| index.is_deferrable());
         let shared = shared.flat_map(|index| &index.columns).any(|column| assigned.contains(&column.at));
         let linked = own || shared || (table.is_linked() && keys.into_iter().any(|at| assigned.contains(&at)));
@@ -182,7 +182,7 @@ impl StatementPlan {
             fields: plan.projection().map(|projection| projection.fields.clone().into()),
             tables: linked.reached(table, mode, catalog),
             writes: plan.writes() || plan.locks(),
-            // Key plans support only stable and immutable functions.
+            // The fast path supports only stable and immutable functions.
             volatile: false,
             kind: PlanKind::Key(Arc::new(plan)),
             version: catalog.plan_version(),
@@ -233,7 +233,7 @@ impl StatementPlan {
         }
     }
 
-    /// 42501 when the plan's user may not run it. A key plan is only made for a user who may.
+    /// Fails with 42501 if the plan's user lacks a privilege. A fast-path plan was already checked when it was made.
     pub fn check_privileges(&self) -> SqlResult<()> {
         Ok(self.queries().iter().try_for_each(|query| query.statement().check_privileges())?)
     }
@@ -262,8 +262,8 @@ impl StatementPlan {
         }
     }
 
-    /// Returns whether `error` may mean that a reading key plan met a value it cannot represent: a numeric of more than
-    /// 38 digits.
+    /// Returns whether `error` may mean that a fast-path read met a numeric of more than 38 digits, which only the
+    /// executor can represent.
     pub fn may_be_wider(&self, error: &SqlError) -> bool {
         matches!(self.kind, PlanKind::Key(_)) && !self.writes && error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED
     }

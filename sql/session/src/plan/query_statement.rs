@@ -21,7 +21,7 @@ use crate::field::Field;
 pub struct QueryStatement {
     /// The queries to run, in order: the statement itself, or its rewriting by rules (manual, 41.4).
     pub queries: Vec<Arc<CachedQuery>>,
-    /// The position of the query whose rows and count the client gets. `None`: rules have left nothing of the statement.
+    /// The index in `queries` of the query whose rows and count the client gets; `None` if rules removed that query.
     pub main: Option<usize>,
     /// The command tag of CALL and DO.
     pub tag: Option<&'static str>,
@@ -35,7 +35,7 @@ pub struct QueryStatement {
     pub has_domain_parameters: bool,
     /// The table locks of all queries, except those that are only known after planning.
     pub locks: Vec<(u32, Mode)>,
-    /// The text from which the analyser's catalog was chosen, and that catalog.
+    /// The text whose names determined which objects the analyser's catalog contains, and that catalog.
     pub(super) names: (String, Arc<AnalyzerCatalog>),
     valid_for: ValidCatalog,
 }
@@ -65,7 +65,7 @@ impl QueryStatement {
             QueryStatement { names: (naming, Arc::clone(&names)), write_kind: parsed.write_kind(), ..Self::default() };
         let mut types = Vec::new();
         let statements = match parsed.kind() {
-            // The body of DO becomes a function that only this statement knows.
+            // The body of DO is compiled as an anonymous function that is private to this statement.
             Kind::Code => {
                 let mut names = Arc::unwrap_or_clone(names);
                 let call = pg::parse(&names.add_code(&parsed)?)?.pop().ok_or_else(unsupported)?;
@@ -132,7 +132,8 @@ impl QueryStatement {
             })
     }
 
-    /// Whether this statement with `values` for its parameters is `other`; see [`Statement::is_instance`].
+    /// Returns whether this statement equals `other` once `values` replace its parameters; see
+    /// [`Statement::is_instance`].
     pub(super) fn is_instance(&self, values: &[Value], other: &QueryStatement) -> bool {
         Arc::ptr_eq(&self.names.1, &other.names.1)
             && matches!((&self.queries[..], &other.queries[..]), ([own], [other]) if own.statement().is_instance(values, other.statement()))

@@ -77,7 +77,8 @@ impl StatementInputs {
         }
         self.types[at]
     }
-    /// Returns the final parameter types. Refuses if one is still unknown, so that the executor reports it.
+    /// Returns the final parameter types. Fails if one is still unknown, so that the executor takes over and reports
+    /// it.
     pub fn finish(self) -> Result<Vec<PgType>, CompileError> {
         if self.types.contains(&PgType::Unknown) { Err(CompileError::Unknown) } else { Ok(self.types) }
     }
@@ -89,8 +90,8 @@ pub struct Compiler<'a> {
     table: Option<(&'a TableDescriptor, String)>,
     /// The parameter types so far, and the settings for literals.
     pub params: StatementInputs,
-    /// Set where `nextval` is allowed. It lists the sequences that the current row uses; their values are read as
-    /// columns, in this order.
+    /// Present only where `nextval` is allowed. Lists the sequences that the current row uses; the expressions read
+    /// their values as columns, in this order.
     draws: Option<(&'a CatalogSnapshot, Vec<Sequence>)>,
     depth: usize,
 }
@@ -137,7 +138,8 @@ impl<'a> Compiler<'a> {
         Compiler { table: Some((table, alias)), params, draws: None, depth: 0 }
     }
 
-    /// Compiles an operand. Refuses opaque types and OID alias types, which only the executor computes with.
+    /// Compiles an operand. Rejects types kept in binary form and OID alias types: only the executor computes with
+    /// them.
     fn operand(&mut self, expr: &Expr) -> CompileResult {
         let typed = self.expr(expr)?;
         let pg_type = typed.column_type.pg_type;
@@ -186,7 +188,7 @@ impl<'a> Compiler<'a> {
         }
     }
 
-    /// CASE WHEN whose branches all have one type, so that no rule has to choose a common one.
+    /// Compiles a CASE WHEN whose branches all have the same type, so that no common type has to be resolved.
     fn case(&mut self, conditions: &[CaseWhen], otherwise: &Expr) -> CompileResult {
         let mut branches = Vec::with_capacity(conditions.len());
         for CaseWhen { condition, result } in conditions {
@@ -228,7 +230,7 @@ impl<'a> Compiler<'a> {
         assignment(input, to, column)
     }
 
-    /// An expression where a value of type `to` is expected: a parameter or literal without a type gets it.
+    /// Compiles an expression where type `to` is expected. An untyped parameter or literal gets that type.
     fn expected(&mut self, expr: &Expr, to: PgType) -> CompileResult {
         // Only the executor knows the names of objects, and checks all constraints of domains.
         if to.is_named() || pg::types::is_domain(to.oid()) {
@@ -331,7 +333,7 @@ impl<'a> Compiler<'a> {
     fn binary(&mut self, left: &Expr, op: &BinaryOperator, right: &Expr) -> CompileResult {
         use BinaryOperator as B;
         let (left, right) = (self.operand(left)?, self.operand(right)?);
-        // Constant folding may drop the other operand, and with it its errors.
+        // Next to a NULL, PostgreSQL's constant folding may drop the other operand, and with it that operand's errors.
         let drops = |null: &TypedScalar, other: &TypedScalar| {
             matches!(null.scalar, Scalar::Literal(Datum::Null))
                 && !matches!(other.scalar, Scalar::Literal(_) | Scalar::Column(_) | Scalar::Param(_))
@@ -402,7 +404,7 @@ impl<'a> Compiler<'a> {
     }
 }
 
-/// Converts an expression for assignment to `column`, of type `to`. Fails with 42804 if that needs an explicit cast.
+/// Applies the assignment cast to `column`'s type `to`. Fails with 42804 if only an explicit cast exists.
 pub fn assignment(input: TypedScalar, to: ColumnType, column: &str) -> Result<Scalar, CompileError> {
     let from = input.column_type.pg_type;
     if from != to.pg_type && (from.is_named() || !from.is_known() || !to.pg_type.is_known()) {
@@ -469,7 +471,7 @@ fn number(digits: &str) -> CompileResult {
     }
     match Decimal::parse(digits) {
         Ok(value) => Ok(typed(Scalar::Literal(Datum::Numeric(value)), PgType::Numeric)),
-        // Too many digits for `Decimal`, so keep the number as an opaque value.
+        // Too many digits for `Decimal`, so keep the number in PostgreSQL's binary form.
         Err(_) => {
             let digits = Text::from(digits);
             let value = opaque::parse(&digits, PgType::Numeric.plain(), &FormatSettings::default())?;

@@ -1,4 +1,4 @@
-//! Column defaults for key plans and COPY, compiled once for each descriptor.
+//! Column defaults for fast-path INSERT and for COPY, compiled once per table descriptor.
 
 use std::sync::{Arc, LazyLock};
 
@@ -7,7 +7,7 @@ use table::{descriptor_cache::DescriptorCache, expression::Expression};
 
 use super::{Compiler, Scalar, StatementInputs, stored};
 
-/// Compiles a column's bound DEFAULT expression. `callable` belongs to the column's table.
+/// Compiles a column's stored DEFAULT expression. `callable` has the functions that the table's expressions may call.
 pub fn compile(text: &str, column: &ColumnDescriptor, callable: &ReferencedRoutines) -> SqlResult<Scalar> {
     let simple =
         |expr| Compiler::new(StatementInputs::default()).assigned(&expr, column.column_type, &column.name).ok();

@@ -7,7 +7,8 @@ use sqlparser::{
     tokenizer::Token,
 };
 
-/// The tree of a bound expression. `None` if sqlparser cannot read all of it, or if it names functions or operators of users.
+/// Parses a stored expression. `None` if sqlparser cannot read all of it, or if it names user-defined functions or
+/// operators.
 pub fn stored(text: &str) -> Option<Expr> {
     let mut parser = Parser::new(&PostgreSqlDialect {}).try_with_sql(text).ok()?;
     let expr = parser.parse_expr().ok()?;

@@ -11,9 +11,10 @@ use crate::{
 };
 
 impl Session {
-    /// Checks a statement against the transaction's access mode, and passes the mode to the sequences, which any
-    /// expression may change. In a read-only transaction, fails with 25006 if `forbidden` returns a command name. Its
-    /// argument is false in a transaction that reads the past, where even temporary tables must not be written.
+    /// Checks a statement against the transaction's access mode (READ ONLY or not), and passes the mode to the
+    /// session's sequences, since any expression may call `nextval`. In a read-only transaction, fails with 25006 if
+    /// `forbidden` returns a command name. Its argument is false under AS OF SYSTEM TIME, where even temporary tables
+    /// must not be written.
     fn admit(&mut self, forbidden: impl FnOnce(bool) -> Option<&'static str>) -> SqlResult<()> {
         let open = self.open(false)?;
         let (read_only, is_current) = (open.read_only, open.past.is_none() && !open.near);
@@ -22,17 +23,17 @@ impl Session {
         read_only.then(|| forbidden(is_current)).flatten().map_or(Ok(()), |command| Err(SqlError::read_only(command)))
     }
 
-    /// 25006 for `command` in a read-only transaction, unless it writes rows of a temporary table.
+    /// Fails with 25006 for `command` in a read-only transaction, unless it writes rows of a temporary table.
     pub(super) fn admit_write(&mut self, command: &'static str, is_temporary: bool) -> SqlResult<()> {
         self.admit(|is_current| (!is_temporary || !is_current).then_some(command))
     }
 
-    /// 25006 in a transaction that reads the past, which can write nothing at all.
+    /// Fails with 25006 in an AS OF SYSTEM TIME transaction, which can write nothing at all.
     pub(super) fn check_current(&mut self, command: &'static str) -> SqlResult<()> {
         self.admit(|is_current| (!is_current).then_some(command))
     }
 
-    /// 25006 for a key plan that writes or locks rows in a read-only transaction.
+    /// Fails with 25006 if a fast-path statement writes or locks rows in a read-only transaction.
     pub(super) fn admit_plan(&mut self, plan: &StatementPlan) -> SqlResult<()> {
         match &plan.kind {
             PlanKind::Key(key) if plan.writes => {
@@ -61,12 +62,13 @@ impl Session {
         })
     }
 
-    /// Passes the access mode to the sequences, before expressions are evaluated outside of a query.
+    /// Tells the session's sequences whether the transaction is read-only, before expressions run outside of a query.
     pub(super) fn admit_read(&mut self) -> SqlResult<()> {
         self.admit(|_| None)
     }
 
-    /// Sets the access mode of the open transaction. 25001 for READ WRITE once a read-only transaction has read or set a savepoint.
+    /// Sets the access mode of the open transaction. Fails with 25001 for READ WRITE once a read-only transaction has
+    /// read or set a savepoint.
     pub(super) fn set_read_only(&mut self, read_only: bool) -> SqlResult<()> {
         let open = self.open(false)?;
         let too_late = |message: &str| Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));

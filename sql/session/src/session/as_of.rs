@@ -27,8 +27,8 @@ use crate::{
     statement::{AsOfTime, NEARBY},
 };
 
-/// Maximum age of the PD timestamp from which a nearest-replica snapshot is derived. Together with [`NEARBY`] it gives
-/// the documented staleness bound.
+/// Maximum age of the cached PD timestamp from which a follower read's snapshot is derived. Together with [`NEARBY`] it
+/// gives the documented staleness bound.
 const RECENT: Duration = Duration::from_secs(1);
 
 impl Session {
@@ -64,7 +64,7 @@ impl Session {
     ) -> SqlResult<RunningStatement> {
         let begins = matches!(self.transaction.state, State::Idle);
         let running = self.command(statement, single).await?;
-        // SET TRANSACTION outside of a block has only warned.
+        // Outside of a transaction block, SET TRANSACTION only raises a warning.
         if self.in_block() {
             let done = self.enter_past(moment, None).await;
             if done.is_err() && begins {
@@ -75,8 +75,8 @@ impl Session {
         Ok(running)
     }
 
-    /// Begins the past transaction of a statement with its own AS OF SYSTEM TIME. Fails with 0A000 in a transaction
-    /// block.
+    /// Begins the read-only transaction of a statement with its own AS OF SYSTEM TIME clause. Fails with 0A000 in a
+    /// transaction block.
     pub(super) async fn look_back(&mut self, moment: &AsOfTime, plan: &StatementPlan) -> SqlResult<()> {
         if self.in_block() {
             let message = "AS OF SYSTEM TIME of a statement in a transaction block";
@@ -102,7 +102,8 @@ impl Session {
             let is_known = tables.is_some_and(|tables| catalog.same_since(tables, at));
             let past = if is_known { None } else { Some(store::load_past(&txn).await?.of_database(database)) };
             let past = past.map(|past| Arc::new(past.upgrade(&pg::SessionSnapshot::default()).applied_to(&past)));
-            // Register the types that have been dropped since. The others keep their current definition.
+            // Register the types that existed at that time but were dropped later. The others keep their current
+            // definition.
             if let Some(past) = &past {
                 [past, &catalog].into_iter().for_each(|catalog| catalog::user_types::learn(catalog));
             }

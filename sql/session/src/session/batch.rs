@@ -20,12 +20,13 @@ use super::{
 };
 use crate::statement::Command;
 
-/// Maximum number of buffered steps. Buffering more would delay the client too much.
+/// Maximum number of protocol responses held back so that a multi-statement Query can be retried. More would delay the
+/// client too much.
 const MAX_STEPS: usize = 1000;
-/// Maximum number of rows in the buffered steps.
+/// Maximum number of result rows held back so that a multi-statement Query can be retried.
 const MAX_ROWS: usize = 10_000;
 
-/// The statements of a message, and their buffered results.
+/// The statements of a Query message, and their results, which are held back so that a retry is possible.
 pub(super) struct Batch {
     statements: Vec<SimpleStatement>,
     queue: Option<Box<Queue>>,
@@ -39,9 +40,9 @@ pub(super) struct Batch {
 enum Stage {
     /// Results are buffered, and nothing has been sent.
     Holding,
-    /// The buffer was full: its steps are sent, and later ones as they are produced.
+    /// The buffer was full: buffered results are being sent, and later ones are sent as they are produced.
     Leaving,
-    /// The statements have ended: the buffered steps are sent, followed by this result.
+    /// The statements have ended: the buffered results are sent, followed by this outcome.
     Over(SqlResult<()>),
 }
 

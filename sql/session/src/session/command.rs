@@ -46,7 +46,7 @@ use crate::{
 /// A statement that changes the schema.
 #[derive(Clone, Copy)]
 pub(super) enum SchemaStatement<'a> {
-    /// DDL for tables, indexes or sequences, and the text that labels its table locks.
+    /// DDL for tables, indexes or sequences, and the statement text to show for its table locks.
     Ddl(&'a Ddl, &'a str),
     /// DDL for other objects: the statement's text and its command tag.
     Define(&'a str, &'static str),
@@ -60,7 +60,7 @@ pub(super) enum SchemaStatement<'a> {
 }
 
 impl SchemaStatement<'_> {
-    /// 42501 unless the user may change what the statement names.
+    /// Fails with 42501 unless the user may change what the statement names.
     fn authorize(self, catalog: &CatalogSnapshot) -> SqlResult<()> {
         use materialized::Change;
         match self {
@@ -443,7 +443,8 @@ impl Session {
                     retries += 1;
                     self.gateway.count_retry();
                     self.rollback();
-                    // Pause until the other change is published; an immediate retry would conflict again.
+                    // Pause until the conflicting schema change has reached this gateway; an immediate retry would
+                    // conflict again.
                     let clock = Arc::clone(&self.gateway.config().clock);
                     let pause = std::time::Duration::from_millis(10);
                     super::run::guarded(self, async {
@@ -497,8 +498,8 @@ impl Session {
         self.lock_changed(&statement).await
     }
 
-    /// Like `begin_change`, for a single statement. An online rewrite defers its ACCESS EXCLUSIVE lock, which is
-    /// returned.
+    /// Like `begin_change`, for a statement outside of a transaction block. A table rewrite that can run beside writers
+    /// postpones its ACCESS EXCLUSIVE lock, and that pending lock is returned.
     async fn begin_online(&mut self, statement: SchemaStatement<'_>) -> SqlResult<Option<LateLock>> {
         self.admit_change(statement).await?;
         if let SchemaStatement::Ddl(ddl, sql) = statement {
@@ -571,12 +572,12 @@ impl Session {
         pending.facts = Arc::new(self.facts());
         let before = Arc::clone(&pending.catalog);
         statement.authorize(&before)?;
-        // A rewrite would fail on the duplicates whose checks are pending.
+        // Refuse early if the table has pending deferred checks: a rewrite would fail on their duplicates.
         if let SchemaStatement::Ddl(ddl @ Ddl::AlterTable(_), _) = statement {
             self.check_tables_not_in_use(Some(ddl), (&*before, &pending), "ALTER TABLE").boxed().await?;
         }
         let applied = self.apply(&mut pending, statement, transaction).boxed().await;
-        // A failed statement may already have registered a changed type, so restore the old ones.
+        // A failed statement may already have registered a changed type, so restore the old type definitions.
         let tag = applied.and_then(|tag| object::check_changed(&before, &pending).map(|()| tag)).inspect_err(|_| {
             if !pending.changes.put_objects.is_empty() {
                 catalog::user_types::learn(&before);
@@ -593,13 +594,13 @@ impl Session {
         }
         self.keep_changes(pending)?;
         if locks_late {
-            // A change that copies no rows has not taken the lock yet.
+            // If no rows had to be copied, the postponed ACCESS EXCLUSIVE lock has not been taken yet.
             self.lock_changed(&statement).await?;
         }
         Ok(Some(tag))
     }
 
-    /// Forgets a statement's changes, and deletes the rows and index entries that it has loaded.
+    /// Discards a statement's schema changes, and deletes the rows and index entries that it has bulk-loaded.
     fn discard_changes(&mut self, mut pending: PendingDdl, before: &CatalogSnapshot) -> SqlResult<()> {
         if let Some(earlier) = &self.open(false)?.pending {
             pending.unpublished.retain(|id| !earlier.unpublished.contains(id));

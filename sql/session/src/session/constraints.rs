@@ -72,7 +72,7 @@ impl Session {
         if self.transaction.open().is_none_or(|open| open.deferred.lock().is_empty()) {
             return Ok(());
         }
-        // The statements of triggers may defer more.
+        // Loop, because deferred triggers may run statements that defer further checks.
         loop {
             let state = self.links(sql)?;
             let Some(queue) = state.deferred.lock().take_due(all, &state.spill)? else { return Ok(()) };

@@ -69,7 +69,7 @@ pub(super) struct CopyIn {
     target: Target,
     input: Input,
     sink: Sink,
-    /// Columns that sequences fill.
+    /// The columns filled from a sequence: position, sequence, and the cast to the column's type.
     drawn: Vec<(usize, Sequence, Scalar)>,
     /// Parsed rows that have not been passed to the sink yet.
     rows: Vec<Vec<Datum>>,
@@ -85,13 +85,13 @@ pub(super) struct CopyIn {
 }
 
 enum Sink {
-    /// Into an unpublished storage id, committed in batches.
+    /// Rows are bulk-loaded into storage that other transactions cannot see yet, and committed in batches.
     Bulk(Box<BulkWriter>),
-    /// Not chosen yet: rows are collected until there are enough for a bulk load.
+    /// No destination is chosen yet: rows are collected until there are enough for a bulk load.
     Undecided,
-    /// Into the transaction's buffer, which spills when it is full.
+    /// Rows go into the transaction's write buffer, which spills when it is full.
     Buffer,
-    /// Through the executor.
+    /// Rows go through an INSERT in the executor, e.g. for triggers or partitions.
     Insert(Box<CopyInsert>),
 }
 
@@ -112,7 +112,7 @@ impl CopyOut {
 }
 
 impl CopyIn {
-    /// Returns the step for CopyInResponse on the first call, and `None` afterwards.
+    /// Returns CopyInResponse on the first call, and `None` afterwards.
     pub(super) fn announce(&mut self) -> Option<Step> {
         if std::mem::replace(&mut self.announced, true) {
             return None;
@@ -132,7 +132,7 @@ impl CopyIn {
 }
 
 impl Session {
-    /// Starts a COPY. `single`: outside of a transaction and alone in its message.
+    /// Starts a COPY. `single` means that it is alone in its message and outside of a transaction block.
     pub(super) fn copy<'a>(
         &'a mut self,
         copy: &'a CopyStatement,
@@ -190,7 +190,7 @@ impl Session {
         Ok(CopyOut { query, writer, stage: Stage::Response, count: 0 })
     }
 
-    /// The next step of a COPY TO; `None` when all was given.
+    /// Returns the next protocol response of a COPY TO; `None` after the last one.
     pub(super) fn next_copied<'a>(&'a mut self, copy: &'a mut CopyOut) -> BoxFuture<'a, SqlResult<Option<Step>>> {
         Box::pin(async move {
             loop {
@@ -226,8 +226,8 @@ impl Session {
         })
     }
 
-    /// Tries to take the weak table locks of a COPY. Returns `false` after a wait or a catalog change; the caller must
-    /// then resolve the tables again.
+    /// Tries to take the table locks of a COPY. Returns `false` after a wait or a catalog change; the caller must then
+    /// resolve the tables again.
     async fn enter_tables(&mut self, tables: &[(u32, Mode)]) -> SqlResult<bool> {
         let snapshot = self.snapshot();
         let planned = match &self.transaction.state {
@@ -321,7 +321,7 @@ impl Session {
         Ok(Source::CopyIn)
     }
 
-    /// Chooses the initial sink for rows that bypass the executor.
+    /// Chooses how COPY initially stores rows that need no executor: by bulk load or through the write buffer.
     async fn sink(&mut self, target: &Target, single: bool) -> SqlResult<Sink> {
         Ok(match self.begin_load(&target.table, false).await? {
             Some(writer) => Sink::Bulk(Box::new(writer)),
@@ -330,7 +330,8 @@ impl Session {
         })
     }
 
-    /// CopyData from the client, after [`Step::CopyIn`]. After an error the COPY is over, and more data is to be skipped.
+    /// Handles CopyData from the client, after [`Step::CopyIn`]. An error ends the COPY; the caller must skip further
+    /// data.
     pub fn copy_data(&mut self, data: Bytes) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             let Some(mut copy) = self.copy_in.take() else { return Err(no_copy()) };
@@ -380,7 +381,7 @@ impl Session {
         }
     }
 
-    /// Chooses the sink before the first rows are stored.
+    /// Chooses between a bulk load and the transaction's write buffer, before the first rows are stored.
     async fn decide(&mut self, copy: &mut CopyIn) -> SqlResult<()> {
         let has_many = copy.rows.len() >= staging::LEAST_ROWS || copy.unstored > BYTES_AT_ONCE;
         copy.sink = match self.begin_load(&copy.target.table, has_many).await? {
@@ -393,7 +394,7 @@ impl Session {
         Ok(())
     }
 
-    /// Gives the rows that were read to the sink.
+    /// Stores the rows parsed so far, by the method chosen for this COPY.
     async fn store_copied(&mut self, copy: &mut CopyIn) -> SqlResult<()> {
         if matches!(copy.sink, Sink::Undecided) {
             self.decide(copy).await?;
@@ -449,7 +450,7 @@ impl Session {
         tracing::trace!(write_path = "copy");
         let txn = self.txn().await?;
         let locking = self.locking("COPY FROM STDIN")?;
-        // A single COPY commits right away, so it needs no row locks for its keys.
+        // A COPY outside of a transaction block commits right away, so it needs no row locks for its keys.
         let conflict_check = if single { ConflictCheck::Read } else { ConflictCheck::Locked(&locking) };
         let options = WriteOptions { conflict_check, settings: &self.timed_settings(), plant: self.gateway.plant() };
         self.guard().run(target.insert(&txn, rows, options)).await

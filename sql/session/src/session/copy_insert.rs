@@ -38,7 +38,7 @@ impl CopyInsert {
         insert.analyze(session).map(|_| insert)
     }
 
-    /// Adds the values of the copied columns. 53100 when the disk is full.
+    /// Adds the values of the copied columns. Fails with 53100 when the disk is full.
     pub fn push(&mut self, row: &[Datum]) -> SqlResult<()> {
         let row =
             row.iter().zip(&self.columns).map(|(datum, at)| values::value(datum, self.table.columns[*at].column_type));
@@ -57,7 +57,7 @@ impl CopyInsert {
         session.return_sequence_values().and(count)
     }
 
-    /// A subquery of one row of these columns.
+    /// Returns the SQL of a one-row subquery with these columns.
     fn row_of(&self, columns: &[usize]) -> String {
         let targets = columns
             .iter()

@@ -88,7 +88,7 @@ impl Session {
         }
     }
 
-    /// Creates the empty table, and returns the name to fill it under. `None` if IF NOT EXISTS has found one.
+    /// Creates the empty table, and returns the name to fill it under. `None` if IF NOT EXISTS found that it exists.
     pub(super) async fn create_result_table(
         &mut self,
         create: &CreateTableAs,
@@ -104,7 +104,7 @@ impl Session {
         }
         let notices = self.notices.len();
         self.schema_change(SchemaStatement::Ddl(&Ddl::CreateTable(table), &create.query), false).await?;
-        // The only notice of such a CREATE TABLE is that of IF NOT EXISTS.
+        // This CREATE TABLE raises a notice only if IF NOT EXISTS found the table, so no notice means it was created.
         Ok((self.notices.len() == notices).then_some(name))
     }
 
@@ -152,7 +152,7 @@ impl Session {
         Ok(fields.iter().enumerate().map(column).collect())
     }
 
-    /// Runs a statement that changes rows, for another statement.
+    /// Runs the internal INSERT that fills a table for CREATE TABLE AS or a similar statement.
     pub(super) async fn fill(
         &mut self,
         text: String,

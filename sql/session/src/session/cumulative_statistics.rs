@@ -69,7 +69,8 @@ impl Session {
         })
     }
 
-    /// `pg_stat_reset()` or `pg_stat_statements_reset(role, database, query id)`, on all nodes. 42501 unless the user is a superuser.
+    /// `pg_stat_reset()` or `pg_stat_statements_reset(role, database, query id)`, on all nodes. Fails with 42501 unless
+    /// the user is a superuser.
     pub(super) async fn reset_statistics(&mut self, name: &str, arguments: &[Datum]) -> SqlResult<()> {
         if !self.snapshot().is_superuser() {
             return Err(denied(format!("permission denied for function {name}")));

@@ -60,7 +60,7 @@ impl Session {
             return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
         }
         self.check_new_cursor(&cursor.name)?;
-        // A key plan can neither scroll nor lock its rows one by one.
+        // Use the executor: the fast path for key lookups can neither scroll nor lock its rows one by one.
         let command = if matches!(declare.query, Command::Sql(_)) { Command::Rows } else { declare.query.clone() };
         let prepared = self.prepare_command(cursor.query.clone(), command, types)?;
         let scroll = cursor.scroll.or(prepared.plan.locks_rows().then_some(false));
@@ -196,7 +196,7 @@ impl Session {
         })
     }
 
-    /// The next rows of a portal of the extended protocol that the executor does not run.
+    /// Fetches the next rows of an extended-protocol portal that does not run in the executor, such as a key lookup.
     fn read_other_portal(&mut self, portal: &mut Portal, left: &mut i64) -> SqlResult<Option<RowBatch>> {
         let step = thread::block_on(self.advance(portal, &mut Some(left.unsigned_abs())))??;
         let batch = if let Some(Step::Rows(batch)) = step { Some(batch) } else { None };
@@ -204,7 +204,7 @@ impl Session {
         Ok(batch)
     }
 
-    /// Adds rows of a cursor to those that the running FETCH has ready.
+    /// Reads the next rows from a cursor into the output of the running FETCH.
     pub(super) fn advance_cursor(&mut self, running: &mut RunningStatement, formats: &[Format]) -> SqlResult<()> {
         let Source::Cursor { name, left } = &mut running.source else { return Ok(()) };
         let batch = self.with_portal(name, |session, portal| {
@@ -278,8 +278,8 @@ impl Session {
         });
     }
 
-    /// Before a savepoint, materializes the cursors that ROLLBACK TO would disturb by releasing row locks or by moving
-    /// unpublished tables.
+    /// Before a savepoint, materializes the cursors that ROLLBACK TO would disturb: by releasing their row locks, or by
+    /// copying a table created in this transaction to new storage.
     pub(super) async fn materialize_cursors(&mut self) -> SqlResult<()> {
         let (catalog, pending) = (self.snapshot(), self.open(false)?.pending.clone());
         let unpublished = pending.as_ref().map_or(&[][..], |pending| &pending.unpublished);
@@ -302,8 +302,8 @@ impl Session {
         }
     }
 
-    /// The transaction is about to commit: stores the rest of each held cursor, and ends the other portals. After an error the
-    /// transaction has been rolled back.
+    /// Before a commit, stores the remaining rows of each WITH HOLD cursor, and closes the other portals. An error
+    /// rolls the transaction back.
     pub(super) async fn hold_cursors(&mut self) -> SqlResult<()> {
         if self.transaction.check().is_ok() && self.portals.values().any(|portal| portal.hold == HoldState::Wanted) {
             if let Err(error) = Box::pin(self.materialize_where(|portal| portal.hold == HoldState::Wanted)).await {

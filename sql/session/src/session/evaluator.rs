@@ -25,7 +25,7 @@ impl Evaluator for SessionEvaluator<'_> {
         let value = session.with_runtime(expression.names(), HostScope::default(), |_, runtime| {
             Evaluator::evaluate(runtime, expression, registers)
         })?;
-        // The outer statement has its own copy of the catalog, which would overwrite the function's schema change.
+        // Refuse DDL in the function: the outer statement's copy of the catalog would overwrite that change.
         match session.schema_changes == schema_changes {
             true => Ok(value),
             false => Err(SqlError::unsupported("a schema change by a function that another schema change calls")),

@@ -46,7 +46,7 @@ struct QueryReport {
 }
 
 impl Session {
-    /// Runs an EXPLAIN, whose own portal is `outer`. `single`: outside of a transaction and alone in its message.
+    /// Runs an EXPLAIN, whose own portal is `outer`. `single` means alone in its message and outside of a transaction.
     pub(super) fn explain_statement<'a>(
         &'a mut self,
         explain: &'a ExplainStatement,
@@ -66,7 +66,7 @@ impl Session {
         })
     }
 
-    /// Runs an EXPLAIN inside a function. The statements of functions never use key plans.
+    /// Runs an EXPLAIN inside a function. Statements in functions always use the executor, never the fast path.
     pub(super) async fn explain_nested(&mut self, text: &str) -> SqlResult<Vec<String>> {
         check_no_parameters(text)?;
         let Command::Explain(explain) = parse_one(text)? else { return Err(SqlError::internal("no EXPLAIN")) };
@@ -255,7 +255,7 @@ impl Session {
     }
 }
 
-/// Returns the command in a form that bypasses key plans.
+/// Returns the command in a form that forces the executor instead of the fast path for key lookups.
 fn for_executor(command: &Command) -> Command {
     match command {
         Command::Sql(statement) if !matches!(**statement, Statement::Execute { .. }) => Command::Rows,

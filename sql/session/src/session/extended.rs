@@ -97,7 +97,7 @@ impl Session {
         CacheScope { catalog, settings_key: &self.settings.analysis_key, format: &self.settings.format }
     }
 
-    /// Prepares a parsed statement. A utility statement that the session runs directly gets no plan.
+    /// Prepares a parsed statement. A utility statement (DDL and the like) gets no query plan.
     pub(super) fn prepare_read(
         &mut self,
         sql: String,
@@ -173,8 +173,9 @@ impl Session {
         Ok(())
     }
 
-    /// Completes a Bind whose Execute does not follow at once. As in PostgreSQL, a query locks its tables, is planned and takes its
-    /// snapshot now, but computes no row. A write in an open transaction locks its tables, and has the snapshot of its Execute.
+    /// Completes a Bind whose Execute does not follow at once. As in PostgreSQL, a query locks its tables, is planned
+    /// and takes its snapshot now, but computes no row. A write in an open transaction locks its tables now, but takes
+    /// its snapshot at Execute.
     pub async fn open_portal(&mut self, name: &str) -> SqlResult<()> {
         let Some(mut portal) = self.portals.remove(name) else { return Ok(()) };
         let is_query = match &portal.plan.kind {
@@ -251,7 +252,7 @@ impl Session {
         Ok(Portal { formats: result_formats.to_vec(), ..Portal::new(prepared, values) })
     }
 
-    /// A value of `regclass` or its kin from an object's name.
+    /// Resolves an object's name to a value of `regclass` or another OID alias type.
     fn named(&self, text: &str, pg_type: PgType) -> SqlResult<Datum> {
         let names = analyzer_catalog::of(pg_type.sql_name(), &self.snapshot())?;
         values::datum(names.input(pg_type.oid(), text, &self.facts())?, pg_type.plain())
@@ -285,7 +286,7 @@ impl Session {
             self.log_statement(&taken);
             taken.is_paged = max_rows > 0;
             taken.savepoints = self.transaction.savepoint_count();
-            // A paged result outlives this message, so its transaction ends only with Sync.
+            // With a row limit the portal outlives this Execute, so its transaction ends only with Sync.
             match self.start(&mut taken, last && max_rows == 0).await {
                 Ok(running) => taken.progress = Progress::Running(Box::new(running)),
                 Err(error) => return Err(self.fail_portal(portal, taken, error)),
@@ -332,7 +333,7 @@ impl Session {
         error
     }
 
-    /// Ends a COPY FROM that has stored all its rows, so that the next step is its command tag.
+    /// Ends a COPY FROM that has stored all its rows, so that the next response is its command tag.
     pub(super) fn end_copy(&mut self, tag: String) {
         let portal = match &mut self.active {
             ActiveWork::Portal(name, _) => self.portals.get_mut(name),

@@ -21,20 +21,22 @@ use super::{Session, host::SessionHost};
 /// The state that a `SessionHost` keeps across the function calls of a statement.
 #[derive(Default)]
 pub(super) struct HostState {
-    /// The catalog that functions see. It stays the same between two requests, whatever other sessions change.
+    /// The catalog that functions see. It changes only when a function calls into the session (e.g. to run a
+    /// statement), whatever other sessions do.
     catalog: RefCell<Option<Arc<CatalogSnapshot>>>,
-    /// Whether a request has run, so that the settings captured at the statement's start may be out of date.
+    /// Whether a function has called into the session, so that the settings captured at the statement's start may be
+    /// out of date.
     has_requested: Cell<bool>,
 }
 
 impl SessionHost<'_> {
-    /// The catalog as of the last request.
+    /// Returns the catalog as of a function's last call into the session.
     pub(super) fn function_catalog(&self) -> Arc<CatalogSnapshot> {
         Arc::clone(self.calls.catalog.borrow_mut().get_or_insert_with(|| self.session.borrow().snapshot()))
     }
 
-    /// Runs a function's request that may change the session. The error is redacted, because the function can catch and
-    /// read it.
+    /// Runs `work`, which may change the session, on behalf of a function. Details that the user may not see are
+    /// removed from the error, because the function can catch and read it.
     pub(super) fn request<T>(&self, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
         let result = work(&mut self.session.borrow_mut());
         self.calls.catalog.take();
@@ -102,7 +104,7 @@ impl pg::Host for SessionHost<'_> {
         let sequence =
             self.usable_sequence(schema, sequence, SequenceUse::Next(&Vec::from_iter(written.map(|(id, _)| *id))))?;
         let mut session = self.session.borrow_mut();
-        // Reserve ahead only within a query, because nothing else returns the unused values.
+        // Reserve sequence values in advance only within a query, because only a query gives unused ones back.
         let draws = if self.scope.query.is_some() { session.transaction.nextval_calls } else { 0 };
         session.transaction.nextval_calls += 1;
         self.guard.block_on(session.backend.sequences.next_of_many(&sequence, draws)).flatten().map_err(outside)

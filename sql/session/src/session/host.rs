@@ -26,7 +26,7 @@ pub(super) struct SessionHost<'a> {
 pub(super) struct HostScope<'a> {
     /// The running query.
     pub query: Option<&'a CachedQuery>,
-    /// That query's view of the tables.
+    /// The running query's access to table rows, at its snapshot.
     pub reader: Option<&'a Reader>,
     /// The enclosing function and trigger calls.
     pub call: &'a CallScope,
@@ -41,7 +41,7 @@ impl Default for HostScope<'_> {
 }
 
 impl Session {
-    /// Runs `work`, which may compute any expression over `names`. The caller is on the session's thread.
+    /// Runs `work` with an expression runtime for the analyser catalog `names`. Call only on the session's thread.
     pub(super) fn with_runtime<T>(
         &mut self,
         names: &Arc<AnalyzerCatalog>,
@@ -65,7 +65,7 @@ impl Session {
             (result, _) => result,
         };
         drop(host);
-        // The functions of a cancelled statement do not leave their settings frames themselves.
+        // Functions of a cancelled statement do not undo their SET clauses and SECURITY DEFINER, so do that here.
         self.leave_frames(depth);
         // An error loses its FATAL severity on its way through a function, so return the original termination error.
         result.map_err(|error| self.backend.cancel.check_terminated().err().unwrap_or(error))

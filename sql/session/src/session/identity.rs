@@ -27,7 +27,7 @@ impl Session {
         self.assign(SESSION_AUTHORIZATION, None, false)?;
         let roles = self.snapshot().roles().clone();
         for default in roles.defaults_of(self.backend.role, self.backend.database.id) {
-            // The privilege was checked when the default was made.
+            // No privilege check: it was done when ALTER ROLE or ALTER DATABASE stored this default.
             if let Err(error) = self.apply_setting(&default.name, Some(&default.value), false) {
                 self.notices.push(error.with_severity(Severity::Warning));
             }
@@ -86,7 +86,7 @@ impl Session {
         Ok(())
     }
 
-    /// 42501 for a setting that only superusers may change.
+    /// Fails with 42501 for a setting that only superusers may change.
     pub(super) fn check_setting(&self, name: &str, user: u32) -> SqlResult<()> {
         match needs_superuser(name) && !self.snapshot().roles().is_superuser(user) {
             true => Err(denied(format!("permission denied to set parameter \"{}\"", name.to_lowercase()))),
@@ -94,7 +94,7 @@ impl Session {
         }
     }
 
-    /// 22023 for an unknown role, 42501 for a role that the session may not become.
+    /// Fails with 22023 for an unknown role, 42501 for a role that the session may not become.
     fn new_identity(&self, setting: &str, name: Option<&str>) -> SqlResult<Identity> {
         if self.settings.definer().is_some() {
             return Err(denied(format!("cannot set parameter \"{setting}\" within security-definer function")));
@@ -135,9 +135,10 @@ impl Session {
         self.open(false).map(|_| true)
     }
 
-    /// Begins a frame with settings (`name=value`) and maybe another current user. Returns the argument for [`Session::leave_frames`].
+    /// Applies a function's SET clauses (`name=value`) and its SECURITY DEFINER user, if any. Returns the depth to pass
+    /// to [`Session::leave_frames`], which undoes them.
     pub(super) fn enter_frame(&mut self, settings: &[String], user: Option<u32>) -> SqlResult<usize> {
-        // Save the settings first, so that the end of the transaction does not restore the frame's values.
+        // Save the settings first, so that the end of the transaction does not restore the function's SET values.
         self.before_setting();
         let (depth, catalog) = (self.settings.frames(), self.snapshot());
         for (name, _) in settings.iter().filter_map(|setting| setting.split_once('=')) {
@@ -148,7 +149,7 @@ impl Session {
         Ok(depth)
     }
 
-    /// Ends all frames but the first `depth`.
+    /// Undoes the SET clauses and SECURITY DEFINER users of all running functions but the outermost `depth`.
     pub(super) fn leave_frames(&mut self, depth: usize) {
         self.settings.leave_frames(depth);
     }

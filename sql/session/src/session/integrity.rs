@@ -32,7 +32,7 @@ fn tables_read(catalog: &CatalogSnapshot, table: u32) -> Vec<u32> {
     reached.map(|(id, _)| id).collect()
 }
 
-/// The table with this oid. 42809 for another kind of relation, 42P01 for an unknown oid.
+/// The table with this oid. Fails with 42809 for another kind of relation, 42P01 for an unknown oid.
 fn table_of(catalog: &CatalogSnapshot, oid: u32) -> SqlResult<&Table> {
     if let Some(table) = pg::oids::id_of(oid).and_then(|id| catalog.by_id(id)) {
         return Ok(table);
@@ -46,7 +46,7 @@ fn table_of(catalog: &CatalogSnapshot, oid: u32) -> SqlResult<&Table> {
     })
 }
 
-/// 42501 unless the user may read every row and column of the table, because faults show rows.
+/// Fails with 42501 unless the user may read every row and column, because the check's report shows row values.
 fn authorize(catalog: &CatalogSnapshot, table: &Table) -> SqlResult<()> {
     catalog.check_columns(table, &[], acl::SELECT)?;
     if catalog.has_row_security(table, catalog.user()) {
@@ -57,8 +57,8 @@ fn authorize(catalog: &CatalogSnapshot, table: &Table) -> SqlResult<()> {
 }
 
 impl Session {
-    /// Implements [`pg::check_table::NAME`]. Returns the faults of the table with this oid as one `text[]`, with three
-    /// elements per fault.
+    /// Implements [`pg::check_table::NAME`]. Returns the inconsistencies in the table with this oid as one `text[]`,
+    /// with three elements (kind, object, detail) for each.
     pub(super) async fn call_check_table(&mut self, oid: &Datum) -> SqlResult<Datum> {
         let oid = oid.as_i64().and_then(|oid| u32::try_from(oid).ok()).unwrap_or_default();
         let faults = self.check_table(oid).await?;
@@ -128,8 +128,8 @@ impl Session {
 }
 
 impl Gateway {
-    /// Checks the integrity of tables for an administrator, and returns the first [`MAX_FAULTS`] faults.
-    /// 3D000 and 42P01 for names that do not exist.
+    /// Checks the integrity of tables for an administrator, and returns the first [`MAX_FAULTS`] inconsistencies. Fails
+    /// with 3D000 or 42P01 for an unknown name.
     pub fn check_tables<'a>(
         self: &'a Arc<Self>,
         request: &'a CheckTablesRequest,

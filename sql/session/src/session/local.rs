@@ -107,7 +107,7 @@ impl LocalSession {
 
     /// See [`Session::close`].
     pub async fn close(&mut self) {
-        // The only error is that the session has ended before.
+        // Ignore the error: it only means that the session has already ended.
         drop(self.call(|session| session.close().map(Ok).boxed()).await);
     }
 }

@@ -39,7 +39,7 @@ pub enum LogClass {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LogSettings {
     pub statement: LogClass,
-    /// `None` logs no statement for its duration.
+    /// `log_min_duration_statement`; `None` turns the logging of slow statements off.
     pub min_duration: Option<Duration>,
     pub duration: bool,
     /// `deadlock_timeout`, if `log_lock_waits` is on.
@@ -50,7 +50,7 @@ pub(super) struct LogSettings {
 }
 
 impl LogSettings {
-    /// Parses the values that `show` returns for the names, which are in the form of SHOW.
+    /// Parses the logging settings. `show` returns the value of a named setting, formatted as by SHOW.
     pub(super) fn parse<'a>(show: impl Fn(&str) -> &'a str) -> LogSettings {
         let duration = |name| super::settings::duration(show(name)).map(Duration::from_millis);
         LogSettings {

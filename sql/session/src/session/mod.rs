@@ -1,4 +1,4 @@
-//! A client's session: statements in, [`Step`]s out.
+//! A client's session: takes statements, and returns protocol responses ([`Step`]s).
 //!
 //! ```text
 //!   parse ─▶ Prepared ─ bind ─▶ Portal ─ execute ─▶ next, next, … ─▶ Done
@@ -228,7 +228,7 @@ impl Session {
         Ok(session)
     }
 
-    /// The next step of what `execute` or `simple` started; `None` at its end.
+    /// Returns the next protocol response for what `execute` or `simple` started; `None` after the last one.
     pub async fn next(&mut self) -> SqlResult<Option<Step>> {
         match std::mem::replace(&mut self.active, ActiveWork::Nothing) {
             ActiveWork::Nothing => Ok(None),
@@ -294,7 +294,7 @@ impl Session {
     pub fn cancel_token(&self) -> CancelToken {
         self.backend.cancel.clone()
     }
-    /// Notices since the last call, to be sent before the next step's message.
+    /// Takes the notices raised since the last call. They must be sent before the next response.
     pub fn take_notices(&mut self) -> Vec<SqlError> {
         let mut notices = std::mem::take(&mut self.notices);
         notices.extend(self.backend.take_notices());

@@ -97,7 +97,7 @@ impl StatementHost for SessionHost<'_> {
         let (query, mut rows) = (self.cached_query(statement)?, Rows::new());
         let demand = limit.filter(|_| !query.writes).map_or(Demand::All, Demand::AtMost);
         let count = self.request(|session| {
-            // A CALL with output arguments runs as a query, whose own host would commit without these checks.
+            // A CALL with output arguments runs as a nested query, in which a COMMIT would bypass these checks.
             if self.scope.may_commit && !query.statement().query().out_args.is_empty() {
                 self.verify_carried_keys()?;
             }
@@ -122,7 +122,7 @@ impl StatementHost for SessionHost<'_> {
         scope: &CallScope,
     ) -> pg::Result<SuspendedQuery> {
         let query = self.cached_query(statement)?;
-        // Reads may run ahead of the caller, but locks must not.
+        // A query that locks rows must fetch them one at a time, so that it locks none that the caller never reads.
         let demand = if query.statement().locks_rows() { Demand::About(1) } else { Demand::All };
         self.request(|session| {
             let options = QueryOptions { demand, ..self.nested_options(session, scope)? };
@@ -225,8 +225,8 @@ impl StatementHost for SessionHost<'_> {
 }
 
 impl Session {
-    /// Sets a savepoint, also in the transactions that running statements use to fill unpublished tables. Returns its
-    /// position.
+    /// Sets a savepoint and returns its position. It is also set in the separate KV transactions through which running
+    /// statements write tables created in this transaction.
     async fn begin_subtransaction(&mut self) -> SqlResult<usize> {
         let position = self.open(false)?.savepoints.len();
         self.place_savepoint(block_name(position)).await?;
@@ -245,8 +245,8 @@ impl Session {
         self.return_to_savepoint(&block_name(position)).await
     }
 
-    /// Runs a function's utility statement. Fails with 0A000 if it gives a table that an outer statement is filling a
-    /// new index or storage, which would lack that statement's rows.
+    /// Runs a function's utility statement. Fails with 0A000 if it indexes or rewrites a table that an outer statement
+    /// is still filling, because the result would lack that statement's rows.
     async fn run_nested_utility(&mut self, text: &str) -> SqlResult<u64> {
         let before = self.snapshot();
         let count = self.run_utility(text).await?;

@@ -1,5 +1,5 @@
-//! Reads of tables whose storage is newer than the transaction's snapshot. [`table::old_snapshot`] defines what the
-//! snapshot sees.
+//! Reads of tables that were rewritten or truncated after the transaction's snapshot. [`table::old_snapshot`] defines
+//! what the snapshot sees.
 
 use std::sync::Arc;
 
@@ -13,8 +13,8 @@ use table::{
 use super::Session;
 
 impl Session {
-    /// Prepares `reader` for these locked tables. 55000 for a table that has another form than at the time of AS OF SYSTEM TIME;
-    /// 40001 for a snapshot that cannot read a table.
+    /// Prepares `reader` for these locked tables. Fails with 55000 if a table has changed since the time of AS OF
+    /// SYSTEM TIME, and with 40001 if the snapshot is too old to read a table.
     pub(super) async fn usable(&mut self, tables: &[(u32, Mode)], reader: &mut Reader) -> SqlResult<()> {
         if tables.is_empty() {
             return Ok(());
@@ -23,7 +23,7 @@ impl Session {
         if self.is_past() {
             return self.unchanged_since(tables, &catalog);
         }
-        // A snapshot that is not taken yet will be newer than every table's storage.
+        // A snapshot that is not taken yet will be newer than every table rewrite, so nothing needs preparing.
         let Some(read_ts) = reader.main().read_ts_taken() else { return Ok(()) };
         let is_fixed = self.open(false)?.fixed_snapshot() == Some(read_ts);
         for &(id, _) in tables {
@@ -43,14 +43,15 @@ impl Session {
         Ok(())
     }
 
-    /// Whether scans of these tables may have to add [`table::dead_rows`].
+    /// Returns whether scans of these tables may have to add rows that the snapshot sees but that a read by key no
+    /// longer returns ([`table::dead_rows`]).
     pub(super) fn may_have_dead_rows(&mut self, tables: &[Table], catalog: &CatalogSnapshot) -> bool {
         let Some(open) = self.transaction.open() else { return false };
         let Some((txn, read_ts)) = open.txn.as_ref().zip(open.fixed_snapshot()) else { return false };
         tables.iter().any(|table| txn.has_reinserted() || catalog.is_replaced_since(table.id, read_ts))
     }
 
-    /// Adds to `reader` the `OldSnapshot`s that the transaction has resolved so far.
+    /// Tells `reader` how to read the tables rewritten after the snapshot, as far as the transaction has resolved them.
     pub(super) fn add_old_snapshots(&self, reader: &mut Reader) {
         for (storage_id, snapshot) in &self.transaction.old_snapshots {
             snapshot.iter().for_each(|snapshot| reader.add_old_snapshot(*storage_id, snapshot));

@@ -44,9 +44,9 @@ impl RowBuffer {
 }
 
 impl Session {
-    /// The rows of a query for a client that wants them in `formats`.
+    /// Converts a query's rows to a batch for a client that wants them in `formats`.
     ///
-    /// A value that a datum would hold in its binary form is turned into text here, if text is wanted.
+    /// Values of types that a `Datum` holds only in binary form are converted to text here, if text is wanted.
     pub(super) fn client_rows(
         &mut self,
         query: &CachedQuery,

@@ -38,7 +38,7 @@ pub(super) struct PreparedStatement {
     pub plan: Arc<StatementPlan>,
     /// `None` for a statement that was not analysed, and after DISCARD PLANS.
     pub analysis: Option<Arc<Analysis>>,
-    /// Whether the plan was found in the cache by its shape, without parsing. `command` is then a placeholder.
+    /// Whether the plan was found in the cache by the text without literals. `command` is then only a placeholder.
     pub unparsed: bool,
     /// Whether it comes from the simple protocol, which describes the result at run time. Replanning may then change
     /// its columns.
@@ -89,8 +89,8 @@ pub(super) struct Portal {
     pub hold: HoldState,
     /// Whether the rows are fetched in parts, so that none may be computed ahead.
     pub is_paged: bool,
-    /// Whether the portal starts at Bind, before its first Execute. A key plan would already read, lock and fail then,
-    /// so the executor runs it.
+    /// Whether the portal starts at Bind, before its first Execute. It then runs in the executor, because the fast path
+    /// would already read, lock and fail at Bind.
     pub starts_at_bind: bool,
     /// Whether the query has begun to compute rows. From then on, the simple protocol describes the result even before
     /// an error.
@@ -157,7 +157,7 @@ impl Portal {
         if let Source::Query(rows) = &mut running.source { Some(rows) } else { None }
     }
 
-    /// As in PostgreSQL, the tag of a result in parts counts only the rows of the last Execute.
+    /// Adjusts the command tag of a resumed portal: as in PostgreSQL, it counts only the rows of the last Execute.
     pub(super) fn count_resumed(&mut self, step: &mut Step) {
         match (step, &mut self.resumed_rows) {
             (Step::Rows(batch), Some(rows)) => *rows += batch.len() as u64,
@@ -168,7 +168,7 @@ impl Portal {
         }
     }
 
-    /// 55000 after an error of its query, and after the end of a statement that returns no rows.
+    /// Fails with 55000 if the portal's query has failed, or if its statement returns no rows and has already run.
     pub(super) fn check_runnable(&self, name: &str) -> SqlResult<()> {
         let has_ended = match &self.progress {
             Progress::Done(tag) => self.plan.fields.is_none() && !tag.is_empty(),

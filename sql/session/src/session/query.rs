@@ -32,7 +32,7 @@ use super::{
 };
 use crate::thread;
 
-/// How a query runs. The default is that of a statement that takes its own snapshot and is read to its end.
+/// Options for running a query. By default it takes its own snapshot and is read to its end.
 #[derive(Default)]
 pub(super) struct QueryOptions {
     /// The calling statement's snapshot, for a query of a function that is not VOLATILE.
@@ -54,9 +54,10 @@ pub(super) struct RunningQuery {
     pub query: Arc<CachedQuery>,
     pub executor: Executor,
     reader: Reader,
-    /// A separate transaction for the query's writes to unpublished tables. It commits when the query ends.
+    /// A separate KV transaction for the query's writes to tables that only this session sees yet. It commits when the
+    /// query ends.
     filling: Option<Txn>,
-    /// The unpublished tables that this query and the enclosing statements write; `None` if this query adds none.
+    /// The not yet committed tables that this query and the enclosing statements write; `None` if this query adds none.
     fills: Option<OpenFills>,
     scope: CallScope,
     may_commit: bool,
@@ -72,7 +73,7 @@ struct SessionPlanMaker<'a> {
     settings: PlanSettings,
     /// The parameter values of the execution that needs a plan.
     parameters: &'a [Value],
-    /// Indexes that are newer than this snapshot are left out.
+    /// The transaction's snapshot, if taken. The planner must not use indexes built after it.
     read_ts: Option<Timestamp>,
     /// See [`PlanRequest::has_dead_rows`].
     has_dead_rows: bool,
@@ -208,8 +209,8 @@ impl Session {
         }
     }
 
-    /// Plans a locked query and takes its snapshot, but reads no row yet. Fails with 25006 for a write in a read-only
-    /// transaction.
+    /// Plans a query whose tables are locked and takes its snapshot, but reads no row yet. Fails with 25006 for a write
+    /// in a read-only transaction.
     pub(super) fn start_query(
         &mut self,
         query: &Arc<CachedQuery>,
@@ -258,7 +259,8 @@ impl Session {
         })
     }
 
-    /// Returns the unpublished tables being filled, plus those that a query writes directly or through foreign keys.
+    /// Returns the not yet committed tables that enclosing statements write, plus those that this query writes directly
+    /// or through foreign keys.
     fn fills_with(&self, query: &CachedQuery, reader: &Reader) -> OpenFills {
         let (mut fills, catalog, newest) = (self.transaction.fills.clone(), query.catalog(), reader.reading_newest());
         let written = query.tables.iter().filter(|(_, mode)| *mode == Mode::RowExclusive);
@@ -323,7 +325,7 @@ impl Session {
         Ok(if running.query.write_kind.is_some() { running.executor.state.writes.row_count } else { running.row_count })
     }
 
-    /// Starts a locked query, hands its rows to `sink` while that returns `true`, and ends it.
+    /// Starts a query whose tables are locked, hands its rows to `sink` while that returns `true`, and ends it.
     pub(super) fn run_query(
         &mut self,
         query: &Arc<CachedQuery>,

@@ -49,8 +49,8 @@ impl QueryRows {
 }
 
 impl Portal {
-    /// Returns the row demand to plan for. The row limit of an Execute message is ignored, so that it does not displace
-    /// a shared plan.
+    /// Returns how many rows the planner should expect to be fetched. The row limit of an Execute message is ignored,
+    /// so that it does not displace a cached plan.
     fn planned_demand(&self) -> Demand {
         if self.cursor.is_some() { Demand::About(CURSOR_ROWS) } else { Demand::All }
     }
@@ -61,7 +61,7 @@ impl Session {
     pub(super) fn bind_plan(&mut self, statement: &QueryStatement, portal: &Portal) -> SqlResult<BoundPlan> {
         let parameters = statement.parameters(&portal.params)?;
         let Some(query) = statement.queries.first() else { return Ok(BoundPlan::default()) };
-        // A function that runs during planning must know the access mode.
+        // Planning may run functions, which must not change sequences in a read-only transaction.
         self.admit_read()?;
         if statement.has_domain_parameters {
             let (analysed, scope) = (query.statement(), HostScope { query: Some(query), ..HostScope::default() });

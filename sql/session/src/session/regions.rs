@@ -23,7 +23,7 @@ use crate::{
 };
 
 impl Session {
-    /// Runs a statement with a SPLIT clause. `single`: outside of a transaction and alone in its message.
+    /// Runs a statement with a SPLIT clause. `single` means alone in its message and outside of a transaction.
     pub(super) async fn split_regions(&mut self, split: &SplitStatement, single: bool) -> SqlResult<RunningStatement> {
         let (tag, what) = match &split.target {
             Target::Table { .. } => ("ALTER TABLE", "ALTER TABLE … SPLIT"),

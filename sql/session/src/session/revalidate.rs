@@ -48,7 +48,8 @@ fn with_renamed_labels(prepared: &PreparedStatement, now: &CatalogSnapshot) -> O
 }
 
 impl Session {
-    /// The prepared statement of this name, resolved by the session's present search path. 26000 if there is none.
+    /// The prepared statement of this name, resolved by the session's present search path. Fails with 26000 if there is
+    /// none.
     pub(super) fn statement(&mut self, name: &str) -> SqlResult<Arc<PreparedStatement>> {
         let prepared = Arc::clone(self.statements.get(name).ok_or_else(|| no_statement(name))?);
         if !matches!(prepared.plan.kind, PlanKind::Key(_) | PlanKind::Query(_)) {
@@ -79,8 +80,8 @@ impl Session {
         Ok(())
     }
 
-    /// Switches from a key plan to the executor if the plan's index or storage is newer than the snapshot, if dead rows
-    /// may be visible, or if the portal [`Portal::starts_at_bind`].
+    /// Switches a portal from the fast path (key plan) to the executor if its index or table was rebuilt after the
+    /// snapshot, if the snapshot may see rows that a read by key misses, or if it [`Portal::starts_at_bind`].
     pub(super) fn fit_key_plan_to_snapshot(
         &mut self,
         portal: &mut Portal,
@@ -103,7 +104,7 @@ impl Session {
         }
     }
 
-    /// Has the executor run a portal's statement. `refusal` is the key plan's error, if it had one.
+    /// Replans a portal's fast-path statement for the executor. `refusal` is the fast path's error, if it had one.
     pub(super) fn replace_key_plan(
         &mut self,
         portal: &mut Portal,
@@ -122,7 +123,7 @@ impl Session {
         Ok(())
     }
 
-    /// Replans a simple-protocol statement that was found in the cache by its shape.
+    /// Replans a simple-protocol statement that was found in the cache by its text without literals.
     fn replan_by_shape(&self, portal: &mut Portal, snapshot: &Arc<CatalogSnapshot>) -> SqlResult<()> {
         let (sql, options) = (&portal.prepared.sql, PlanOptions { declared: &[], facts: &self.facts() });
         portal.plan = Arc::new(self.gateway.planner().plan(sql, &parse_one(sql)?, snapshot, options)?);
@@ -130,7 +131,8 @@ impl Session {
         Ok(())
     }
 
-    /// Plans a statement again, and keeps the result under the statement's name. 0A000 when its columns or parameters have changed.
+    /// Plans a statement again, and keeps the result under the statement's name. Fails with 0A000 when its columns or
+    /// parameters have changed.
     fn replan(
         &mut self,
         prepared: &Arc<PreparedStatement>,

@@ -1,4 +1,4 @@
-//! Runs queries and DML: table locks, the surrounding transaction, retries, and the steps sent to the client.
+//! Runs queries and DML: table locks, the surrounding transaction, retries, and the responses sent to the client.
 
 use std::{
     collections::VecDeque,
@@ -45,7 +45,7 @@ const STEP_RETRIES: u32 = 3;
 /// Longest pause before a retry.
 pub(super) const MAX_PAUSE: Duration = Duration::from_millis(50);
 
-/// A key plan that has sent this many rows continues on the session's thread, under admission control.
+/// A fast-path scan that has sent this many rows moves to the session's own thread, under admission control.
 const LONG_SCAN_ROWS: u64 = 2048;
 
 /// Runs `work` until it ends, is cancelled, or times out. The future does not borrow the session, because parts of it
@@ -262,7 +262,7 @@ impl Session {
         Ok(running)
     }
 
-    /// Has the executor run a read that a key plan has refused.
+    /// Reruns in the executor a read that the fast path for key lookups could not handle.
     fn start_without_key_plan(
         &mut self,
         portal: &mut Portal,
@@ -310,8 +310,8 @@ impl Session {
         Ok(is_by_key && plan.linked == ConstraintChecks::No && !self.open(false)?.isolation.keeps_snapshot())
     }
 
-    /// Begins the transaction with a spare timestamp, which saves a round trip. A blind write and a READ COMMITTED
-    /// block never read at their start timestamp, and need it only as an identifier.
+    /// Begins the transaction with a timestamp fetched earlier, which saves a round trip to PD. A write that reads only
+    /// the rows it locks, and a READ COMMITTED block, never read at their start timestamp: it is only an id.
     fn begin_without_snapshot(&mut self) -> SqlResult<()> {
         let open = self.open(false)?;
         if open.txn.is_none()
@@ -326,7 +326,8 @@ impl Session {
     /// Locks the statement's tables, waiting for conflicting locks, and chooses its plan. The plan determines which
     /// partitions are locked.
     pub(super) async fn come_in(&mut self, portal: &mut Portal, single: bool) -> SqlResult<BoundPlan> {
-        // Take the safe snapshot first: the writers that it waits for must not wait for this statement's table locks.
+        // A DEFERRABLE transaction takes its safe snapshot first, so that the writers it waits for cannot be waiting
+        // for this statement's table locks.
         if !portal.plan.tables.is_empty() && self.transaction.open().is_some_and(|open| open.needs_safe_snapshot()) {
             self.take_safe_snapshot().boxed().await?;
         }
@@ -361,7 +362,7 @@ impl Session {
             let ask = self.ask(&portal.prepared.sql);
             Box::pin(self.wait_for_table(wanted, &ask)).await?;
             if single {
-                // Restart the transaction, so that it begins after the wait.
+                // Restart the transaction, so that its snapshot is taken after the wait for the table lock.
                 self.rollback();
                 self.open(false)?;
             }
@@ -407,8 +408,8 @@ impl Session {
         self.enter_fence(portal.plan.locks(), &catalog, past).map(|entered| (catalog, entered))
     }
 
-    /// Takes weak table locks. Returns `false` after a wait or if `catalog` is out of date; the caller must then
-    /// resolve its tables again.
+    /// Takes the table locks of a query or DML. Returns `false` after a wait or if `catalog` is out of date; the caller
+    /// must then resolve its tables again.
     pub(super) async fn try_enter(
         &mut self,
         tables: &[(u32, Mode)],
@@ -427,7 +428,7 @@ impl Session {
         Ok(false)
     }
 
-    /// Tries to take weak table locks without waiting, for a statement that was planned against `snapshot`.
+    /// Tries to take the table locks of a query or DML without waiting. It was planned against the catalog `snapshot`.
     pub(super) fn enter_fence(
         &self,
         tables: &[(u32, Mode)],
@@ -532,7 +533,8 @@ impl Session {
         })
     }
 
-    /// Returns a portal's next step; `None` if this Execute has no more. `left` is the remaining row limit.
+    /// Returns a portal's next protocol response; `None` if this Execute has no more. `left` is the remaining row
+    /// limit.
     pub(super) async fn advance(&mut self, portal: &mut Portal, left: &mut Option<u64>) -> SqlResult<Option<Step>> {
         loop {
             let running = match &mut portal.progress {
@@ -627,7 +629,7 @@ impl Session {
         })
     }
 
-    /// Completes a statement that has returned all its rows, and returns its final step.
+    /// Completes a statement that has returned all its rows, and returns its final protocol response.
     async fn finish(&mut self, portal: &mut Portal) -> SqlResult<Step> {
         let Progress::Running(running) = &mut portal.progress else {
             return Err(SqlError::internal("a portal ended twice"));
@@ -650,7 +652,7 @@ impl Session {
 }
 
 impl RunningStatement {
-    /// Queues the source's next batch; `None` marks the end of the source.
+    /// Queues the next batch of result rows for the client; `None` means that there are no more.
     fn take(&mut self, rows: Option<RowBatch>) {
         match rows {
             None => self.source = Source::Nothing,
@@ -659,8 +661,8 @@ impl RunningStatement {
     }
 }
 
-/// Returns whether an error may be caused by a stale speculative read. Only lost connections, unknown outcomes, lack of
-/// resources and cancels cannot.
+/// Returns whether an error may be caused by reading an outdated row from a follower replica. Only lost connections,
+/// unknown commit outcomes, lack of resources and cancels cannot.
 fn may_come_from_stale_row(error: &SqlError) -> bool {
     !["08", "40003", "53", "57"].iter().any(|class| error.sqlstate.0.starts_with(class))
 }

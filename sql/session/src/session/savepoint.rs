@@ -136,7 +136,8 @@ impl Session {
         if let Some(txn) = &open.txn
             && let Err(error) = txn.roll_back_to(&open.savepoints[at].place).await
         {
-            // The state of the writes is now unknown, so no savepoint is usable any more.
+            // The rollback failed and the state of the transaction's writes is unknown, so no savepoint is usable any
+            // more.
             open.savepoints.clear();
             gateway.collect(restored.1.into_iter().map(|(_, to)| to).collect());
             self.fail(false);
@@ -177,7 +178,7 @@ impl Session {
         }
         open.pending = restored.map(Arc::new);
         if !moves.is_empty() {
-            // Tables have new storage ids, so update the savepoint for a further ROLLBACK TO.
+            // The rollback copied tables to new storage ids, so update the savepoint for a further ROLLBACK TO.
             let schema = DdlSavepoint::now(&gateway, open.pending.as_ref(), None).await;
             open.savepoints[at].schema = schema?;
         }

@@ -28,7 +28,7 @@ struct CachedView {
     seen: Arc<CatalogSnapshot>,
     /// The schemas of `path` that exist and that the user may use.
     schemas: Arc<[String]>,
-    /// The cached `pg::SessionSnapshot` for this view, with the generation of the settings that they were built from.
+    /// The cached `pg::SessionSnapshot` for this user and search path, with the settings generation it was built from.
     facts: Option<(u64, Arc<pg::SessionSnapshot>)>,
 }
 
@@ -80,7 +80,7 @@ impl Session {
 
     /// The session's settings with its search path, for a transaction that began at `now_us`.
     pub(super) fn settings_at(&self, now_us: i64) -> FormatSettings {
-        // Called for its side effect: it moves the current view to the front.
+        // Called for its side effect: it moves the current user's and search path's cache entry to the front.
         self.snapshot();
         let search_path = self.view.0.lock().first().map(|known| Arc::clone(&known.schemas));
         FormatSettings { now_us, search_path, ..self.settings.format.clone() }

@@ -31,7 +31,7 @@ impl OpenTransaction {
     }
 }
 
-/// Adds the definitions of these enums to a serializable transaction's read set. A scan by label has no span for a
+/// Adds the definitions of these enum types to a serializable transaction's read set. A scan by label does not cover a
 /// label that is added later, so the transaction must serialize before the one that adds it.
 pub(super) async fn read_enum_definitions(txn: &Txn, ids: &BTreeSet<u32>) -> SqlResult<()> {
     if txn.is_serializable() {
@@ -80,7 +80,8 @@ impl Session {
         Ok(())
     }
 
-    /// Takes snapshots until no serializable writer can be reordered past one. 57014 if the wait is cancelled.
+    /// Takes a safe snapshot for a DEFERRABLE transaction: retries until no concurrent serializable writer can cause an
+    /// anomaly with it. Fails with 57014 if the wait is cancelled.
     pub(super) async fn take_safe_snapshot(&mut self) -> SqlResult<Txn> {
         loop {
             let txn = self.begun().await?.with_late_snapshot().await?;

@@ -33,7 +33,7 @@ const MAX_OWN: usize = 1000;
 /// The values that a setting accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
-    /// Fixed: SHOW only.
+    /// Cannot be changed, only shown.
     Fixed,
     /// Any text. It is stored and shown, but may have no effect here.
     Free,
@@ -160,7 +160,7 @@ const ROWS: &[Row] = &[
     row(TRACE_SAMPLE_RATE, "0", Kind::Fraction, false),
 ];
 
-/// The settings of [`ROWS`] that have no effect, beside those of `idle_settings`.
+/// The built-in settings in [`ROWS`] that have no effect, besides those of `ignored_settings`.
 const IGNORED: [&str; 7] = [
     "geqo",
     "jit",
@@ -185,7 +185,7 @@ pub(crate) fn needs_superuser(name: &str) -> bool {
     name.eq_ignore_ascii_case(TRACE_SAMPLE_RATE) || super::tables::context_of(name).starts_with("superuser")
 }
 
-/// The settings that show an [`Identity`]. Only [`Settings::assume`] changes them.
+/// The names of the settings that show the session's [`Identity`]. Only [`Settings::assume`] changes them.
 pub(super) const ROLE: &str = "role";
 pub(super) const SESSION_AUTHORIZATION: &str = "session_authorization";
 const IS_SUPERUSER: &str = "is_superuser";
@@ -217,13 +217,14 @@ pub struct Settings {
     path: Arc<[String]>,
     /// The parsed values of the settings that statements read often.
     pub(super) typed: ParsedSettings,
-    /// One frame per running function with its own SET clause or user, the innermost last.
+    /// The saved state of each running function with a SET clause or SECURITY DEFINER, the innermost last.
     frames: Vec<Frame>,
     /// The values of the settings that affect analysis. Sessions with equal keys can share analysed statements.
     pub(super) analysis_key: Arc<str>,
-    /// Incremented at each change that may affect `format`, other than of its time.
+    /// Incremented at each change that may affect `format`, except for its current time.
     pub(super) generation: u64,
-    /// The committed record with the values of ALTER SYSTEM. They apply where the session's own value is empty.
+    /// The committed roles record, which also holds the ALTER SYSTEM values. They apply unless the session overrides
+    /// them.
     system: Option<Arc<Roles>>,
 }
 
@@ -255,9 +256,9 @@ pub(super) struct Identity {
 
 #[derive(Clone, Debug)]
 struct Frame {
-    /// The oid and name of the current user within the frame, for SECURITY DEFINER.
+    /// The oid and name of the function's owner, if it is SECURITY DEFINER.
     user: Option<(u32, String)>,
-    /// The settings that the frame changes, with the values to restore.
+    /// The settings that the function's SET clauses change, with the values to restore.
     outer: Vec<(String, String)>,
 }
 
@@ -280,7 +281,7 @@ impl StoredValues {
 pub struct Values(Arc<StoredValues>);
 
 impl Values {
-    /// RESET ALL: the values with which the session of `settings` began. The user and the role stay.
+    /// Applies RESET ALL: restores the values with which the session began, except for the user and the role.
     pub fn reset_all(&mut self, settings: &Settings) {
         let old = std::mem::replace(&mut self.0, Arc::clone(&settings.start));
         let new = Arc::make_mut(&mut self.0);
@@ -340,7 +341,7 @@ pub(super) fn written(name: &str) -> &str {
 }
 
 fn place(name: &str) -> SqlResult<SettingSlot> {
-    // SET TIME ZONE and old clients' spelling.
+    // `SET TIME ZONE` and old clients spell this name differently.
     let name = if name.eq_ignore_ascii_case("timezone") { "TimeZone" } else { name };
     // Try the exact spelling first: internal callers use it on every statement.
     let at = PLACES.get(name).copied();
@@ -436,11 +437,12 @@ impl Settings {
         ];
         shown.into_iter().filter_map(|(name, value)| self.store(PLACES[name], value)).collect()
     }
-    /// Returns the number of open frames.
+    /// Returns the number of running functions with a SET clause or SECURITY DEFINER.
     pub(super) fn frames(&self) -> usize {
         self.frames.len()
     }
-    /// Pushes a frame with these settings and user. The frame is pushed even on an error, and must be left.
+    /// Applies a function's SET clauses and SECURITY DEFINER user. Even after an error, the caller must undo them with
+    /// `leave_frames`.
     pub(super) fn enter_frame(&mut self, settings: &[String], user: Option<(u32, String)>) -> SqlResult<()> {
         let mut settings = settings.iter().filter_map(|setting| setting.split_once('='));
         let outer = settings.clone().map(|(name, _)| (name.to_owned(), self.show(name).unwrap_or_default().to_owned()));
@@ -448,12 +450,12 @@ impl Settings {
         self.name_users();
         settings.try_for_each(|(name, value)| self.set(name, value).map(drop))
     }
-    /// Ends all frames but the first `depth`.
+    /// Undoes the SET clauses and SECURITY DEFINER users of all running functions but the outermost `depth`.
     pub(super) fn leave_frames(&mut self, depth: usize) {
         while self.frames.len() > depth
             && let Some(frame) = self.frames.pop()
         {
-            // Errors are ignored: they occur only for a setting that the frame could not change either.
+            // Errors are ignored: they occur only for a setting that the function's SET clause could not change either.
             frame.outer.iter().for_each(|(name, value)| drop(self.set(name, value)));
             self.name_users();
         }
@@ -468,7 +470,7 @@ impl Settings {
         let reported = ROWS.iter().zip(&self.values.rows).filter(|(row, _)| row.reported);
         reported.map(|(row, value)| (row.name.to_owned(), value.clone())).collect()
     }
-    /// SHOW: the setting's value. 42704 for an unknown one.
+    /// SHOW: the setting's value. Fails with 42704 for an unknown one.
     pub fn show(&self, name: &str) -> SqlResult<&str> {
         match place(name)? {
             SettingSlot::Row(at) => Ok(self.value(at)),
@@ -614,7 +616,7 @@ impl Settings {
         }
     }
 
-    /// The value in force of the setting at this place of [`ROWS`].
+    /// Returns the effective value of the setting at this index of [`ROWS`].
     fn value(&self, at: usize) -> &str {
         let (row, own) = (&ROWS[at], &self.values.rows[at]);
         if !own.is_empty() || !log_settings::NAMES.contains(&row.name) {
@@ -623,7 +625,7 @@ impl Settings {
         self.system.as_ref().and_then(|roles| roles.system_settings.get(row.name)).map_or(row.default, String::as_str)
     }
 
-    /// Takes the values of ALTER SYSTEM from the newest committed record of roles.
+    /// Loads the ALTER SYSTEM values, which are stored in the newest committed roles record.
     pub(super) fn reload(&mut self, roles: &Arc<Roles>) {
         if !self.system.as_ref().is_some_and(|known| Arc::ptr_eq(known, roles)) {
             self.system = Some(Arc::clone(roles));

@@ -66,7 +66,7 @@ fn means(said: &Datum, oid: u32, name: &str) -> bool {
     }
 }
 
-/// Fails for an unknown name, and returns `None` for an unknown oid.
+/// Handles a size function's argument that matches no object: an error for a name, and `None` for an oid.
 fn unknown(said: &Datum, kind: &str, state: SqlState) -> SqlResult<Option<Vec<KeyRange>>> {
     match said {
         Datum::Text(name) => Err(SqlError::new(state, format!("{kind} \"{}\" does not exist", name.as_str()))),

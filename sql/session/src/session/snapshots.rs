@@ -30,7 +30,7 @@ impl Session {
         Ok(format!("{:08X}-{:016X}-1", self.backend.pid, txn.read_ts().await?.0))
     }
 
-    /// SET TRANSACTION SNAPSHOT. 22023 unless the exporting transaction is still open, in the same database.
+    /// SET TRANSACTION SNAPSHOT. Fails with 22023 unless the exporting transaction is still open, in the same database.
     pub(super) async fn import_snapshot(&mut self, identifier: &str) -> SqlResult<RunningStatement> {
         let open = self.open(false)?;
         if open.txn.is_some() || open.pending.is_some() || !open.savepoints.is_empty() {

@@ -33,8 +33,8 @@ use table::write::{BulkWriter, ConflictCheck, Target, WriteOptions};
 /// The row count from which a bulk load saves more time than its catalog change costs.
 pub(super) const LEAST_ROWS: usize = 10_000;
 
-/// A table, and its successor with the staging storage id. Dropping this deletes the staged rows, unless the
-/// transaction has adopted them.
+/// A table, and its copy under the new storage id that a bulk load fills. Dropping this value deletes the loaded rows,
+/// unless the transaction has taken them over.
 pub(super) struct StagedTable {
     gateway: Arc<Gateway>,
     table: Table,
@@ -50,13 +50,15 @@ impl Drop for StagedTable {
     }
 }
 
-/// Returns whether a table can be staged: new rows need no check against other rows, and no index is being built.
+/// Returns whether a table may be bulk-loaded into new storage: new rows need no check against other rows, and no index
+/// is being built.
 pub(super) fn suits(table: &Table) -> bool {
     !table.checks_new_rows() && table.stored_indexes().all(|(_, public)| public)
 }
 
 impl Session {
-    /// Begins a bulk load, if the table allows one. `may_stage`: the statement is a transaction of its own, and has many rows.
+    /// Begins a bulk load, if the table allows one. `may_stage` allows loading an existing empty table into new
+    /// storage; it is set for a statement with many rows that is its own transaction.
     pub(super) async fn begin_load(&mut self, table: &Table, may_stage: bool) -> SqlResult<Option<BulkWriter>> {
         let (storage, gateway) = (table.storage_id, Arc::clone(&self.gateway));
         let writer = |table: &Table| {
@@ -82,7 +84,7 @@ impl Session {
         }
     }
 
-    /// Begins to stage rows for `table`. `None` unless the table is blank.
+    /// Allocates new storage for a bulk load of `table`. `None` if the table has ever had a row.
     async fn stage(&mut self, table: &Table) -> SqlResult<Option<StagedTable>> {
         let gateway = Arc::clone(&self.gateway);
         if !is_blank(&gateway, table).await? {
@@ -94,7 +96,7 @@ impl Session {
         Ok(Some(StagedTable { gateway, table: Arc::clone(table), successor: Arc::new(successor), is_taken: false }))
     }
 
-    /// Makes the staged rows part of the open transaction.
+    /// Makes the bulk-loaded rows part of the open transaction.
     async fn adopt(&mut self, mut staged: StagedTable) -> SqlResult<()> {
         let (gateway, table) = (Arc::clone(&self.gateway), Arc::clone(&staged.table));
         // Check before locking too, so that a table in use is not locked needlessly.

@@ -115,7 +115,7 @@ impl Session {
     /// Formats the parameters of a Bind message as `$1 = 'x', $2 = NULL`; `None` if there are none, or they are not logged.
     fn parameters(&self, portal: &Portal) -> Option<String> {
         let limit = self.settings.typed.log.parameter_max_length.unwrap_or(usize::MAX);
-        // The parameters of a simple statement are its own literals.
+        // Do not log the parameters of a simple-protocol statement: they are only its own literals.
         if portal.prepared.simple || portal.params.is_empty() || limit == 0 {
             return None;
         }

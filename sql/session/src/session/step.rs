@@ -1,4 +1,4 @@
-//! What a session hands to the protocol: fields, rows, tags.
+//! The responses that a session hands to the wire protocol: row descriptions, rows and command tags.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ pub struct CopyFormat {
     pub binary: bool,
 }
 
-/// The next thing the client should see.
+/// The next protocol response to send to the client.
 #[derive(Debug)]
 pub enum Step {
     /// RowDescription; only in the simple protocol.

@@ -20,8 +20,8 @@ use crate::{
 };
 use table::write::locking;
 
-/// The ids and names of what LOCK TABLE locks for a name: a table with its descendants, or a view with all that it reads (manual, LOCK).
-/// 42501 without a privilege that allows `mode`.
+/// The ids and names of what LOCK TABLE locks for a name: a table with its descendants, or a view with all that it
+/// reads (manual, LOCK). Fails with 42501 without a privilege that allows `mode`.
 fn lock_targets(
     catalog: &CatalogSnapshot,
     name: &RelationName,
@@ -67,7 +67,7 @@ impl Session {
         TableLockRequest { wait: true, timeout: self.lock_timeout(), label: locking::label(sql) }
     }
 
-    /// LOCK TABLE. 25P01 for a `single` statement, whose lock would end at once. 55P03 with NOWAIT.
+    /// Runs LOCK TABLE. Fails with 25P01 outside of a transaction block (`single`), and with 55P03 for NOWAIT.
     pub(super) async fn lock_tables(&mut self, lock: &Lock, sql: &str, single: bool) -> SqlResult<RunningStatement> {
         if single && !self.in_block() {
             let message = "LOCK TABLE can only be used in transaction blocks";
@@ -123,8 +123,7 @@ impl Session {
         }
     }
 
-    /// Returns whether the table, sequence or object with this id is unpublished, so that only this transaction sees
-    /// it.
+    /// Returns whether this transaction created the table, sequence or object with this id, so that no other sees it.
     pub(super) fn is_own(&self, id: u32) -> bool {
         !self.catalog.current().has(id)
     }
@@ -192,7 +191,7 @@ impl Session {
         self.begun().await.map(drop)
     }
 
-    /// Waits until no other session's lock conflicts with a weak lock on a table. With NOWAIT, returns `false` on a
+    /// Waits until no other session's table lock blocks a query or DML in `mode`. With NOWAIT, returns `false` on a
     /// conflict instead.
     pub(super) async fn wait_for_table(
         &mut self,

@@ -14,7 +14,8 @@ use crate::ddl::PendingDdl;
 use table::constraint::unique::has_duplicate;
 
 impl Session {
-    /// 55006 if a statement has dropped, truncated or rewritten such a table, or names one in ALTER TABLE or CREATE INDEX.
+    /// Fails with 55006 if a statement drops, truncates, rewrites, alters or indexes a table that the transaction's own
+    /// cursors or deferred checks still use.
     pub(super) async fn check_tables_not_in_use(
         &mut self,
         statement: Option<&Ddl>,
@@ -28,7 +29,7 @@ impl Session {
             let mut deferred = self.open(false)?.deferred.lock();
             (deferred.firing_tables(), deferred.foreign_key_tables(), deferred.unique_values(is_changed)?)
         };
-        // PostgreSQL queues the check of a unique constraint only for a value that has met a duplicate.
+        // PostgreSQL queues the check of a deferred unique constraint only for a value that had a duplicate.
         for ((table, index), values) in unique_values {
             let Some(table) = before.by_id(table) else { continue };
             let Some(index) = table.indexes.iter().find(|known| known.id == index) else { continue };
@@ -47,7 +48,7 @@ impl Session {
         let active = self.transaction.active_queries.iter().flat_map(|query| &query.tables);
         let read = Vec::from_iter(cursors.flat_map(|cursor| &cursor.plan.tables).chain(active).map(|(id, _)| *id));
         for table in read.iter().chain(&firings).chain(&checks).filter_map(|id| before.by_id(*id)) {
-            // The rows of a deferred trigger have the columns that their table had when they were written.
+            // The rows queued for a deferred trigger have the table's old columns, so those must not change.
             let is_replaced = after.catalog.by_id(table.id).is_none_or(|now| {
                 now.storage_id != table.storage_id || firings.contains(&table.id) && now.columns != table.columns
             });

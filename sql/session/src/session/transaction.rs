@@ -48,7 +48,7 @@ pub(super) struct OpenTransaction {
     pub txn: Option<Txn>,
     /// Whether `txn` was begun only to take locks, and nothing has been read at its snapshot yet.
     pub unread: bool,
-    /// now(), in microseconds since 1970 UTC.
+    /// The value of `now()`, in microseconds since 1970 UTC.
     pub now_us: i64,
     /// The transaction's uncommitted schema changes.
     pub pending: Option<Arc<PendingDdl>>,
@@ -64,7 +64,7 @@ pub(super) struct OpenTransaction {
     pub isolation: Isolation,
     /// The savepoints, oldest first. Of several with the same name, the latest is used.
     pub savepoints: Vec<Savepoint>,
-    /// The staging storage of a blank table, while this transaction's only statement bulk-loads it.
+    /// The new storage of an empty table, while this transaction's only statement bulk-loads it.
     pub staged: Option<super::staging::StagedTable>,
     /// The settings to restore at the transaction's end; `None` if no SET has run in it.
     pub settings: Option<ChangedSettings>,
@@ -82,9 +82,9 @@ impl OpenTransaction {
 /// The settings to restore when the transaction ends, for either outcome.
 #[derive(Clone)]
 pub(super) struct ChangedSettings {
-    /// After ROLLBACK.
+    /// The settings after ROLLBACK.
     pub rolled_back: Values,
-    /// After COMMIT: without what SET LOCAL changed.
+    /// The settings after COMMIT, which exclude the changes of SET LOCAL.
     pub committed: Values,
 }
 
@@ -92,26 +92,27 @@ pub(super) struct ChangedSettings {
 pub(super) struct Savepoint {
     pub name: String,
     pub place: kv::Savepoint,
-    /// For a PL/pgSQL block: the savepoints in the transactions that enclosing statements use to fill unpublished
-    /// tables.
+    /// For a PL/pgSQL block: the savepoints in the separate KV transactions through which enclosing statements write
+    /// tables created in this transaction.
     pub fills: Vec<(kv::Txn, kv::Savepoint)>,
     /// The access mode at the savepoint. RELEASE restores it too.
     pub read_only: bool,
-    /// The position in the transaction's row locks.
+    /// How far the transaction's list of row locks had grown; ROLLBACK TO releases the later ones.
     pub rows: kv::LockPlace,
-    /// The release of later row locks that an error has started. It must finish before rows are locked again.
+    /// The background release, started by an error, of the row locks taken since the savepoint. It must finish before
+    /// rows are locked again.
     pub unlocking: Option<LockRelease>,
-    /// The position in the transaction's advisory locks.
+    /// The number of transaction-level advisory locks taken before the savepoint.
     pub advisory: usize,
-    /// The positions in the transaction's weak and strong table locks.
+    /// The numbers of table locks taken before the savepoint: weak (query and DML) and strong (DDL) ones.
     pub tables: (usize, usize),
     /// The schema changes at the savepoint.
     pub schema: savepoint::DdlSavepoint,
-    /// The position in the pending NOTIFY and LISTEN actions.
+    /// The end of the pending NOTIFY and LISTEN actions at the savepoint.
     pub said: crate::notification::NotificationSavepoint,
     /// The settings at the savepoint.
     pub settings: (Values, Option<ChangedSettings>),
-    /// The position in the deferred constraint checks.
+    /// The end of the deferred constraint checks at the savepoint.
     pub deferred: DeferredSavepoint,
 }
 
@@ -129,7 +130,7 @@ pub(super) enum State {
 pub(super) struct Transaction {
     pub state: State,
     pub fence: Arc<SchemaFence>,
-    /// The transaction's strong table locks.
+    /// The transaction's strong table locks: those, like DDL's, that can conflict with queries or DML.
     pub tables: Arc<TableLocks>,
     /// The arrival time of the current message, until a transaction takes it as its start time. This makes the literal
     /// `'now'` equal `now()`.
@@ -138,7 +139,7 @@ pub(super) struct Transaction {
     pub unnamed_cursors: u64,
     /// The queries whose executors are on the stack, the innermost last.
     pub active_queries: Vec<Arc<CachedQuery>>,
-    /// The unpublished tables that the active queries write.
+    /// The tables created in this transaction that the running queries write.
     pub fills: OpenFills,
     /// A procedure has ended a transaction during the client's statement. Such a statement must not run again.
     pub was_ended_by_procedure: bool,
@@ -148,9 +149,10 @@ pub(super) struct Transaction {
     pub nextval_calls: u64,
     /// The catalog of the first query, if the transaction keeps that query's snapshot.
     pub snapshot_catalog: Option<Arc<CatalogSnapshot>>,
-    /// How the transaction's snapshot reads each newer storage, by storage id. `None` means that it reads it normally.
+    /// How the transaction's snapshot reads each table that was rewritten after it, by storage id. `None` means that no
+    /// special handling is needed.
     pub old_snapshots: BTreeMap<u32, Option<Arc<OldSnapshot>>>,
-    /// Counts the requests of the running statement, for EXPLAIN ANALYZE.
+    /// Counts the KV round trips of the running statement, for EXPLAIN ANALYZE.
     pub round_trips: Option<kv::RoundTrips>,
     /// The cumulative statistics, once the running statement has asked for them.
     pub cumulative: Option<Arc<super::cumulative_statistics::CumulativeStatistics>>,
@@ -219,7 +221,7 @@ impl Session {
         }
     }
 
-    /// Opens a transaction if none is open. 25P02 in a failed one.
+    /// Opens a transaction if none is open. Fails with 25P02 in a failed one.
     pub(super) fn open(&mut self, explicit: bool) -> SqlResult<&mut OpenTransaction> {
         self.transaction.check()?;
         if matches!(self.transaction.state, State::Idle) {
@@ -307,8 +309,8 @@ impl Session {
         self.open(false)
     }
 
-    /// Returns a statement's reader, and the separate transaction for its writes to unpublished tables, if there are
-    /// such tables.
+    /// Returns a statement's row reader. If the transaction has tables that others cannot see yet, also returns the
+    /// separate KV transaction for writing them.
     pub(super) async fn reader(&mut self) -> SqlResult<(Reader, Option<Txn>)> {
         let mut reader = Reader::new(self.txn().await?, Arc::clone(self.gateway.counters()));
         self.add_old_snapshots(&mut reader);
@@ -324,7 +326,7 @@ impl Session {
         Ok((reader.with_unpublished(unpublished, filling.clone()), Some(filling)))
     }
 
-    /// Commits a statement's writes to unpublished tables.
+    /// Commits the separate KV transaction with a statement's writes to tables that others cannot see yet.
     pub(super) async fn commit_filling(&mut self, filling: Option<Txn>) -> SqlResult<()> {
         let Some(filling) = filling.filter(|txn| txn.write_count() > 0) else { return Ok(()) };
         let gateway = Arc::clone(&self.gateway);
@@ -359,7 +361,7 @@ impl Session {
     pub(super) async fn commit(&mut self) -> SqlResult<()> {
         self.transaction.message_us = None;
         let committed = if matches!(self.transaction.state, State::Open(_)) {
-            // Redact errors as the current role: the end of the transaction may restore a role that sees more.
+            // Hide error details by the current role's privileges: the commit may restore a role that sees more.
             let catalog = self.snapshot();
             match std::panic::AssertUnwindSafe(self.commit_said()).catch_unwind().await {
                 Ok(committed) => committed.map_err(|error| catalog.redacted(error)),
@@ -436,8 +438,8 @@ impl Session {
             self.end(true);
             return Ok(());
         };
-        // Hold the table lock queues beyond the commit, so that waiters see the schema change before they get the
-        // tables.
+        // Keep the row locks that queue other sessions for these tables until after the commit, so that waiters see the
+        // schema change before they get the tables.
         let queues = self.transaction.tables.detach(&txn);
         let result = self.commit_txn(&txn, pending.as_ref(), explicit).await;
         match result {
@@ -499,7 +501,8 @@ impl Session {
         {
             txn.keep_commit_order();
         }
-        // Rows that were loaded or checked have later timestamps than the transaction. Their descriptor must not be visible before them.
+        // Bulk loads and validations ran at later timestamps than the transaction's start. The table's new descriptor
+        // must not become visible before them.
         let is_filled = |id: &u32| self.gateway.garbage().unpublished.contains(&garbage::Garbage::Storage(*id));
         let rests_on_rows =
             pending.is_some_and(|own| !own.changes.expected.is_empty() || own.unpublished.iter().any(is_filled));
@@ -512,8 +515,8 @@ impl Session {
         }
     }
 
-    /// Publishes a committed schema change to all gateways, and schedules its garbage. Returns `false` if not every
-    /// gateway has confirmed it.
+    /// Publishes a committed schema change to all gateways, and schedules the deletion of the data that it dropped.
+    /// Returns `false` if not every gateway has acknowledged the new catalog.
     async fn published(&mut self, version: Version, pending: PendingDdl) -> bool {
         let published = self.gateway.publish(version).await;
         match &published {

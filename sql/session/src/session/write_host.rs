@@ -27,8 +27,8 @@ use table::{
 use super::{Session, host::SessionHost, query::QueryOptions};
 use crate::thread;
 
-/// The first this many INSERTs of a statement's functions check their keys at once. Later checks are batched, so their
-/// errors may lack context.
+/// The number of INSERTs in a statement's functions that check uniqueness at once. Later INSERTs batch their checks, so
+/// their errors may lack context.
 const UNBATCHED_INSERTS: u64 = 16;
 /// Maximum number of analysed foreign key actions that a session caches.
 const MAX_ACTIONS: usize = 64;
@@ -60,8 +60,8 @@ impl SessionHost<'_> {
         self.inserts.keys.borrow_mut().take_from(statement, self)
     }
 
-    /// Runs the deferred uniqueness checks, and fails with 23505. Must be called before a function could catch that
-    /// error, commit or change the schema, and when the host ends.
+    /// Runs the batched uniqueness checks of functions' INSERTs, and fails with 23505. Must be called before a function
+    /// could catch that error, commit or change the schema, and when the calling statement ends.
     pub(super) fn verify_carried_keys(&self) -> SqlResult<()> {
         self.inserts.keys.borrow_mut().verify(self)
     }

@@ -1,7 +1,7 @@
 //! Transaction ids and snapshots of them, as SQL functions show them (manual, 9.26.8).
 //!
-//! A transaction gets its id when it first asks for it. The id is a new timestamp of PD, so ids grow in real time on all
-//! nodes. The start timestamp would not do: it may be a spare one, which PD issued before the transaction began.
+//! A transaction gets its id when it first asks for it. The id is a new PD timestamp, so ids grow in real time on all
+//! nodes. The start timestamp would not do: it may have been prefetched before the transaction began.
 
 use std::time::Duration;
 
@@ -17,9 +17,9 @@ pub(super) const PG_SNAPSHOT: u32 = 5038;
 /// The oid of the type `txid_snapshot`.
 pub(super) const TXID_SNAPSHOT: u32 = 2970;
 
-/// What other sessions see as the id of a transaction while it waits for PD's answer.
+/// The placeholder that other sessions see while a transaction is still fetching its id from PD.
 const PENDING_XID: u64 = u64::MAX;
-/// The pause before a snapshot asks again for an id that is pending.
+/// The pause before a snapshot function rechecks a transaction that is still fetching its id.
 const PENDING_PAUSE: Duration = Duration::from_millis(1);
 
 impl Session {
@@ -47,7 +47,7 @@ impl Session {
             let gateways = self.gateway.client().gateways().await?;
             let sessions = gateways.iter().flat_map(|(_, gateway)| &gateway.sessions);
             let xids = Vec::from_iter(sessions.map(|session| session.xid));
-            // A pending id may turn out to be below `xmax`.
+            // Retry while a transaction is still fetching its id, because that id may turn out to be below `xmax`.
             if !xids.contains(&PENDING_XID) {
                 break xids;
             }

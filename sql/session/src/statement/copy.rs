@@ -74,7 +74,7 @@ impl Columns {
     }
 }
 
-/// Parses a COPY statement. 0A000 for files and programs of the server.
+/// Parses a COPY statement. Fails with 0A000 for files and programs of the server.
 pub fn parse(sql: &str) -> SqlResult<CopyStatement> {
     let what = pg::Copy::parse(sql).map_err(|error| SqlError::located(error, sql))?;
     if what.on_server {

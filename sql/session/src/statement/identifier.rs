@@ -17,7 +17,7 @@ pub fn folded(ident: &Ident) -> String {
     name
 }
 
-/// The name of a relation. 42601 for more than three parts.
+/// The name of a relation. Fails with 42601 for more than three parts.
 pub fn relation_name(name: &ObjectName) -> SqlResult<RelationName> {
     if name.0.len() > 3 {
         return Err(SqlError::syntax(format!("improper qualified name (too many dotted names): {name}")));

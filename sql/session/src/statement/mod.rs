@@ -46,7 +46,7 @@ pub fn check_no_parameters(sql: &str) -> SqlResult<()> {
 pub enum Command {
     /// Nothing but blanks and comments.
     Empty,
-    /// A statement for the executor that has no sqlparser tree, and so gets no key plan.
+    /// A query or DML statement that sqlparser did not parse. It cannot use the fast path and runs in the executor.
     Rows,
     /// DDL that the crate `pg` runs, for objects other than tables and sequences, with its command tag.
     Define(&'static str),

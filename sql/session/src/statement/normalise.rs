@@ -22,7 +22,7 @@ pub const MAX_LITERALS: usize = 256;
 /// Longer statements are not cached either, because they too would only fill the cache.
 pub const MAX_SHAPE_BYTES: usize = 16 * 1024;
 
-/// A minus before these literals gives them a narrower type, so they stay in the shape.
+/// A minus before these literals gives them a narrower type, so they are not replaced by `?`.
 const TYPED_BY_SIGN: [&str; 2] = ["2147483648", "9223372036854775808"];
 
 /// The lexical form of a literal.
@@ -220,8 +220,8 @@ impl Scanner<'_> {
         }
     }
 
-    /// Skips a number. Returns `None` for one that is not plain decimal (`0x1F`, `1e`, `1_000`), which stays in the
-    /// shape.
+    /// Skips a number. Returns `None` for one that is not plain decimal (`0x1F`, `1e`, `1_000`), which is not replaced
+    /// by `?`.
     fn number(&mut self) -> Option<LiteralKind> {
         let mut kind = LiteralKind::Integer;
         self.skip_while(|byte| byte.is_ascii_digit());
@@ -266,7 +266,7 @@ impl Scanner<'_> {
         }
     }
 
-    /// Skips a parameter such as `$1`, or a dollar-quoted string. Both stay in the shape.
+    /// Skips a parameter such as `$1`, or a dollar-quoted string. Neither is replaced by `?`.
     fn dollar(&mut self) -> Option<()> {
         let start = self.at;
         self.at += 1;
@@ -282,8 +282,8 @@ impl Scanner<'_> {
         Some(())
     }
 
-    /// Skips an identifier, a keyword or a prefixed string (`E'…'`, `B'…'`, `X'…'`, `U&'…'`, `N'…'`). All stay in the
-    /// shape.
+    /// Skips an identifier, a keyword or a prefixed string (`E'…'`, `B'…'`, `X'…'`, `U&'…'`, `N'…'`). These are never
+    /// replaced by `?`.
     fn word(&mut self) -> Option<()> {
         let start = self.at;
         self.skip_while(is_word);

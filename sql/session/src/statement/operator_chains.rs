@@ -10,16 +10,17 @@ use sqlparser::{
     tokenizer::{Token, TokenWithSpan, Tokenizer},
 };
 
-/// Maximum number of operators, and of casts, along a path. DataFusion's planning time is cubic in their number.
+/// Maximum number of operators, and of casts, from an expression's root to a leaf. DataFusion's planning time is cubic
+/// in their number.
 const MAX_TERMS: usize = 100;
-/// Maximum number of comparisons, and of ANDs and ORs, along a path.
+/// Maximum number of comparisons, and of ANDs and ORs, from an expression's root to a leaf.
 const MAX_CONDITIONS: usize = 1000;
 /// Maximum number of UNIONs, INTERSECTs and EXCEPTs in a statement. They form a left-deep tree.
 const MAX_SET_OPERATIONS: usize = 100;
 /// The higher limit for set operations that are mostly UNIONs, which the planner flattens. Applies only if sqlparser
 /// does not parse the statement.
 const MAX_UNIONS: usize = 1000;
-/// Maximum number of nested groups. The parser's own limit is lower.
+/// Maximum nesting depth of parentheses, brackets and CASE. The parser's own limit is lower.
 const MAX_GROUPS: usize = 1000;
 
 /// The kinds of operators. Each is a position in [`Lengths`].
@@ -42,11 +43,11 @@ struct Group {
     is_case: bool,
     /// The next AND belongs to a BETWEEN.
     is_between: bool,
-    /// The operator counts of the current chain.
+    /// The number of operators of each kind in the current chain, such as `a + b + c`.
     own: Lengths,
-    /// The longest paths within the current chain's nested groups.
+    /// The longest operator chains inside the parentheses nested in the current chain.
     inner: Lengths,
-    /// The longest paths so far.
+    /// The longest operator chains found at this level so far.
     longest: Lengths,
 }
 
@@ -55,7 +56,7 @@ impl Group {
         self.own[kind as usize] += 1;
     }
 
-    /// Ends the chains of the first `kinds` kinds.
+    /// Ends the current operator chains of the first `kinds` operator kinds.
     fn end_chains(&mut self, kinds: usize) {
         for at in 0..kinds {
             self.longest[at] = self.longest[at].max(self.own[at] + self.inner[at]);
@@ -89,7 +90,7 @@ impl Group {
     }
 }
 
-/// The open groups. `outer` ends with the parent of `present`.
+/// The open levels of parentheses: `present` is the innermost, and `outer` has the enclosing ones.
 #[derive(Default)]
 struct Groups {
     outer: Vec<Group>,
@@ -109,7 +110,7 @@ impl Groups {
     }
 }
 
-/// 54001 for a statement with too long a chain. The count errs on the high side.
+/// Fails with 54001 if a statement chains too many operators. The count errs on the high side.
 pub(super) fn check(tokens: &[TokenWithSpan]) -> SqlResult<()> {
     check_scaled(tokens, 1, MAX_SET_OPERATIONS)
 }
@@ -119,12 +120,12 @@ pub(super) fn check_for_grammar(tokens: &[TokenWithSpan]) -> SqlResult<()> {
     check_scaled(tokens, 1, MAX_UNIONS)
 }
 
-/// 54001 for a text with a chain of more than `factor` times the usual limit.
+/// Fails with 54001 if a text has an operator chain longer than `factor` times the usual limit.
 pub fn check_text(sql: &str, factor: usize) -> SqlResult<()> {
     if sql.len() <= MAX_TERMS * factor {
         return Ok(());
     }
-    // The grammar reports lexical errors.
+    // Ignore lexical errors here; the parser reports them.
     let tokens = Tokenizer::new(&PostgreSqlDialect {}, sql).tokenize_with_location();
     tokens.map_or(Ok(()), |tokens| check_scaled(&tokens, factor, MAX_UNIONS))
 }
@@ -167,7 +168,7 @@ fn check_scaled(tokens: &[TokenWithSpan], factor: usize, max_sets: usize) -> Sql
     if is_long || has_many_sets { Err(SqlError::too_complex()) } else { Ok(()) }
 }
 
-/// Neither a word, nor a value, nor punctuation.
+/// Returns whether a token is an operator: neither a word, nor a value, nor punctuation.
 fn is_operator(token: &Token) -> bool {
     !matches!(
         token,

@@ -20,8 +20,8 @@ pub const THREAD_STACK_BYTES: usize = 16 << 20;
 pub const MAX_DEPTH: usize = 100;
 /// Longest statement, in bytes; the parser needs many times as much memory.
 pub const MAX_STATEMENT_BYTES: usize = 16 << 20;
-/// Operator chains in DDL may be this many times as long as in a query, because only the stack limits them and no
-/// planner.
+/// Operator chains in DDL may be this many times as long as in a query: they are never planned, so only the stack size
+/// limits them.
 const DEFINITION_CHAIN_FACTOR: usize = 10;
 
 fn check_length_in_bytes(sql: &str) -> SqlResult<()> {
@@ -66,7 +66,7 @@ pub fn parse_one(sql: &str) -> SqlResult<Command> {
     statement(sql, sql)
 }
 
-/// `parsed` is what the parser reads, `sql` what the client wrote: positions are counted in it.
+/// Parses the text `parsed` with sqlparser. Error positions refer to `sql`, the text that the client wrote.
 fn statement(parsed: &str, sql: &str) -> SqlResult<Command> {
     let dialect = PostgreSqlDialect {};
     let Ok(mut tokens) = Tokenizer::new(&dialect, parsed).tokenize_with_location() else { return by_grammar(sql) };

@@ -32,7 +32,8 @@ pub fn may_lock(sql: &str) -> bool {
     sql.as_bytes().windows(4).any(|word| word[..3].eq_ignore_ascii_case(b"for") && word[3].is_ascii_whitespace())
 }
 
-/// Takes the clauses outside of all parentheses out of a statement's tokens, and moves those inside to the end of their query.
+/// Removes the top-level locking clauses from a statement's tokens and returns them. Those inside parentheses move to
+/// the end of their subquery.
 pub fn take(tokens: Vec<TokenWithSpan>) -> SqlResult<(Vec<TokenWithSpan>, Vec<RowLockClause>)> {
     let (mut rest, mut clauses) = (Vec::with_capacity(tokens.len()), Vec::new());
     // The clauses collected at each enclosing level of parentheses.
@@ -63,7 +64,7 @@ pub fn take(tokens: Vec<TokenWithSpan>) -> SqlResult<(Vec<TokenWithSpan>, Vec<Ro
     Ok((rest, clauses))
 }
 
-/// The tokens of a clause's encoded form.
+/// Returns the tokens of a locking clause in a form that sqlparser accepts.
 fn spelled(clause: RowLockClause) -> Vec<Token> {
     let word = |word: &str| [Token::Whitespace(Whitespace::Space), Token::make_keyword(word)];
     let mut tokens: Vec<Token> = ["FOR", "UPDATE", "OF"].into_iter().flat_map(word).collect();

@@ -58,7 +58,7 @@ fn of_postgresql(name: &str) -> SqlResult<ColumnType> {
     Ok(ColumnType { pg_type, type_mod })
 }
 
-/// The type that a text names: `int`, `pg_catalog.int4`, `varchar(10)`, `text[]`. 42704, 0A000.
+/// The type that a text names: `int`, `pg_catalog.int4`, `varchar(10)`, `text[]`. Can fail with 42704 or 0A000.
 pub fn named(name: &str) -> SqlResult<PgType> {
     if let Some(row) = TYPES.iter().find(|row| row.name == name || row.sql_name == name) {
         return Ok(row.pg_type);

@@ -15,7 +15,7 @@ use planner::plan::{SystemRelation, SystemScan};
 
 use crate::{cluster, sequence::Sequences};
 
-/// All rows of the relation that a scan reads. 0A000 for a table that FlareDB does not fill yet.
+/// All rows of the relation that a scan reads. Fails with 0A000 for a table that FlareDB does not fill yet.
 pub async fn of_scan(
     scan: &SystemScan,
     snapshot: &Arc<CatalogSnapshot>,

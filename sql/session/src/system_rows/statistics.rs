@@ -84,7 +84,7 @@ fn describe(
             ("inherited", truth(false)),
             ("null_frac", Datum::Float4(summary.null_share as f32)),
             ("avg_width", int4(summary.width as i32)),
-            // A negative number is a share of the rows, for values that grow with the table.
+            // As in PostgreSQL, a negative `n_distinct` is a fraction of the rows, used if it grows with the table.
             ("n_distinct", Datum::Float4(if of_rows > 0.1 { -of_rows } else { summary.distinct } as f32)),
             (
                 "most_common_freqs",

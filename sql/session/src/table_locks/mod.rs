@@ -61,17 +61,18 @@ use crate::config::GatewayConfig;
 
 pub(crate) use self::weak::WeakLockRequest;
 
-/// Maximum number of strong locks per transaction. Each takes a row lock in some leader's memory, and a record.
+/// Maximum number of strong (DDL or LOCK TABLE) locks per transaction. Each takes a row lock in some leader's memory,
+/// and a stored record.
 const MAX_LOCKS: usize = 10_000;
 /// Backoff for waits that have to poll, because nothing notifies them.
 pub(crate) const FIRST_PAUSE: Duration = Duration::from_millis(10);
 pub(crate) const MAX_PAUSE: Duration = Duration::from_millis(200);
-/// How long a gateway waits for conflicting uses before it answers a callback. The first wait is short, so that a
-/// deadlock is detected early.
+/// How long a gateway waits for its sessions to release a table before it answers another's lock request. The first
+/// wait is short, so that a deadlock is detected early.
 const FIRST_LOOK: Duration = Duration::from_millis(5);
 const LOOK: Duration = Duration::from_millis(400);
 
-/// The strong locks of a session.
+/// A session's strong table locks: those, like DDL's, that can conflict with queries or DML.
 pub(crate) struct TableLocks {
     config: GatewayConfig,
     catalog: Arc<LeasedCatalog>,
@@ -137,8 +138,8 @@ impl TableLocks {
         self.state.lock().modes(table)
     }
 
-    /// Reads a table's holder record in a new transaction. On return, this gateway's catalog includes all changes of
-    /// former holders.
+    /// Reads the stored list of a table's lock holders in a new transaction. On return, this gateway's catalog includes
+    /// all schema changes of former holders.
     async fn read(&self, table: u32) -> SqlResult<(Txn, Vec<Holder>)> {
         self.read_in(self.config.client.begin().await?, table).await
     }
@@ -186,7 +187,8 @@ pub(crate) fn not_available(table: &str) -> SqlError {
     SqlError::new(SqlState::LOCK_NOT_AVAILABLE, format!("could not obtain lock on relation \"{table}\""))
 }
 
-/// Commits a table's holder record. Returns `false` on a write conflict or an unknown outcome; the caller then retries.
+/// Commits the stored list of a table's lock holders. Returns `false` on a write conflict or an unknown outcome; the
+/// caller then retries.
 async fn write(txn: Txn, table: u32, holders: &[Holder]) -> SqlResult<bool> {
     table_locks::put(&txn, table, holders)?;
     match txn.commit(CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None }).await {

@@ -1,4 +1,5 @@
-//! Acquisition and release of strong table locks.
+//! Acquisition and release of strong table locks: the modes that DDL and LOCK TABLE take beyond those of queries and
+//! DML.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -41,11 +42,11 @@ impl Drop for AcquireGuard<'_> {
     }
 }
 
-/// The result of one round of callbacks to all gateways.
+/// The result of asking all gateways once to acknowledge a table lock.
 struct PollResult {
     /// Whether every gateway that may be alive has acknowledged.
     done: bool,
-    /// The start timestamps of the transactions with conflicting uses.
+    /// The start timestamps of the transactions that still hold conflicting locks on the table.
     in_the_way: Vec<Timestamp>,
 }
 
@@ -57,16 +58,16 @@ enum Attempt {
     Deadlock(Box<Deadlock>),
 }
 
-/// How often a request lets the same transaction go first before their deadlock counts as a real one. The older of the two
-/// yields once more, so that the younger one gets the error.
+/// How often a lock request lets the same transaction go first to resolve a deadlock, before it counts as a real one.
+/// The older of the two yields once more, so that the younger one gets the error.
 const MAX_YIELDS: usize = 2;
-/// The time that a request leaves to others before it queues again.
+/// How long a lock request that has yielded its place waits before it queues again.
 const YIELD_PAUSE: std::time::Duration = std::time::Duration::from_millis(20);
 
 impl TableLocks {
-    /// Takes a strong lock for the transaction `txn`, whose session has `fence`. `entering` is a new transaction for
-    /// updating the table's record. Returns `false` if a NOWAIT request would have to wait. Fails with 40P01 or 55P03
-    /// like a row lock.
+    /// Takes a strong table lock for the transaction `txn`. `fence` tracks the tables that its session uses, and
+    /// `entering` is a new transaction for updating the table's list of lock holders. Returns `false` if a NOWAIT
+    /// request would have to wait. Fails with 40P01 or 55P03 like a row lock.
     pub(crate) async fn take(
         self: &Arc<Self>,
         (txn, mut entering): (&Txn, Txn),
@@ -105,8 +106,8 @@ impl TableLocks {
         }
     }
 
-    /// Queues for the lock, joins the holder record and calls the gateways back. Unless the lock is granted, the last
-    /// two steps are undone.
+    /// Queues for the table lock, adds the session to the stored list of holders, and has all gateways acknowledge the
+    /// lock. Unless the lock is granted, the last two steps are undone.
     async fn attempt(
         self: &Arc<Self>,
         (txn, entering): (&Txn, Txn),
@@ -120,7 +121,7 @@ impl TableLocks {
         let (queued, early) =
             join(txn.lock_rows(&[record::queue_key(table)], &ask.row_lock(row_mode)), self.read_in(entering, table))
                 .await;
-        // The record was read while queueing. That is safe, because writing it fails if it has changed since.
+        // Reuse the holder list that was read while queueing. That is safe: writing it fails if it has changed since.
         let early = early.ok().filter(|(_, holders)| holders.is_empty());
         match queued {
             Ok(_) => {}
@@ -139,15 +140,16 @@ impl TableLocks {
         fence.hold(table, mode);
         self.state.lock().held.push((table, mode));
         taking.taken = true;
-        // Check that the lease has held so far. If it expires later, the fence aborts the transaction.
+        // Check that the catalog lease has not lapsed so far. If it expires later, `SchemaFence` aborts the
+        // transaction.
         match self.catalog.lapses() == lapses && self.catalog.holds() {
             true => Ok(Attempt::Granted),
             false => Err(SqlError::serialization("The gateway's catalog lease ran out.")),
         }
     }
 
-    /// Joins a table's holder record once it lists no live holder that conflicts with `mode`. `early` is an earlier
-    /// read of the record, for the first attempt.
+    /// Adds the session to a table's stored list of lock holders once no live holder conflicts with `mode`. `early` is
+    /// an earlier read of that list, for the first attempt.
     async fn enter(
         &self,
         (table, mut early): (u32, Option<(Txn, Vec<Holder>)>),
@@ -215,8 +217,8 @@ impl TableLocks {
         Ok(dead)
     }
 
-    /// Cleans up after dead holders: publishes any schema change that they committed, and lowers their barriers on the
-    /// gateways.
+    /// Cleans up after lock holders whose sessions died: publishes any schema change that they committed, and has the
+    /// gateways unblock the table.
     async fn bury(&self, table: u32, dead: Vec<Holder>) -> SqlResult<()> {
         if dead.is_empty() {
             return Ok(());
@@ -228,7 +230,7 @@ impl TableLocks {
         Ok(())
     }
 
-    /// Calls all gateways back until every live one has acknowledged the lock.
+    /// Announces the table lock to all gateways, repeatedly, until every live one has acknowledged it.
     async fn call_back(
         &self,
         txn: &Txn,
@@ -258,8 +260,8 @@ impl TableLocks {
         }
     }
 
-    /// Runs a round of callbacks. Fails at the lock timeout, or on a deadlock between `txn` and the transactions
-    /// `in_the_way`.
+    /// Asks all gateways once to acknowledge the table lock. Fails at the lock timeout, or on a deadlock between `txn`
+    /// and the transactions `in_the_way`.
     async fn unless_ended(
         &self,
         round: impl Future<Output = SqlResult<PollResult>>,
@@ -320,21 +322,21 @@ impl TableLocks {
         Ok(PollResult { done: live?.iter().all(|gateway| acknowledged.contains(gateway)), in_the_way })
     }
 
-    /// Detaches the queue row locks from the ending transaction, so that [`TableLocks::end`] releases them later.
-    /// `None` if there are none.
+    /// Detaches the row locks that serve as table lock queues from the ending transaction, so that [`TableLocks::end`]
+    /// releases them later. `None` if there are none.
     pub(crate) fn detach(&self, txn: &Txn) -> Option<DetachedRows> {
         let held = &self.state.lock().held;
         let queues: Vec<Bytes> = held.iter().map(|(table, _)| record::queue_key(*table)).collect();
         (!queues.is_empty()).then(|| txn.detach_rows(&queues))
     }
 
-    /// Releases all locks of an ended transaction in the background, and then its queue row locks.
+    /// Releases all table locks of an ended transaction in the background, and then the row locks that queue waiters.
     pub(crate) fn end(self: &Arc<Self>, queues: Option<DetachedRows>) {
         self.give_back(self.held_since(0), queues);
     }
 
-    /// Like `end`, after a published schema change. Its commit has already left the records, so only the barriers and
-    /// queues remain.
+    /// Like `end`, after a published schema change. Its commit has already removed the session from the stored holder
+    /// lists, so this only unblocks the gateways and the queued waiters.
     pub(crate) fn end_published(&self, queues: Option<DetachedRows>) {
         for table in self.held_since(0) {
             let turn = self.state.lock().next_turn();
@@ -363,7 +365,8 @@ impl TableLocks {
         }
     }
 
-    /// Starts a background task that reduces the session's entries for these tables to the modes that it still holds.
+    /// Starts a background task that reduces the session's stored locks on these tables to the modes that it still
+    /// holds.
     fn give_back(self: &Arc<Self>, tables: impl IntoIterator<Item = u32>, queues: Option<DetachedRows>) {
         let tables: Vec<u32> = tables.into_iter().collect();
         if tables.is_empty() {
@@ -390,7 +393,8 @@ impl TableLocks {
         self.config.spawn.spawn(leaving.boxed());
     }
 
-    /// Writes the session's remaining modes to the record, retrying until that succeeds, and then lowers the barriers.
+    /// Stores the session's remaining lock modes in the table's holder list, retrying until that succeeds, and then has
+    /// the gateways unblock the table.
     async fn leave(self: &Arc<Self>, table: u32, holder: Holder) {
         let mut pause = FIRST_PAUSE;
         loop {
@@ -423,8 +427,8 @@ impl TableLocks {
         write(txn, table, &holders).await
     }
 
-    /// Sends a holder's new modes to the other gateways, in the background. A gateway that misses this finds out by
-    /// polling the record.
+    /// Sends a holder's new lock modes to the other gateways, in the background. A gateway that misses this finds out
+    /// by polling the stored holder list.
     fn spread(&self, table: u32, holder: Holder) {
         let client = self.config.client.clone();
         let SessionId { gateway, pid } = holder.session;

@@ -1,4 +1,4 @@
-//! Waiting at a barrier, for a weak lock.
+//! Makes queries and DML wait at a barrier: a gateway's in-memory note of another session's strong (DDL) table lock.
 
 use std::{pin::pin, time::Duration};
 
@@ -14,12 +14,12 @@ use kv::{RowLockMode, Txn};
 
 use super::{MAX_PAUSE, TableLockRequest, TableLocks};
 
-/// One in this many polls of the record also asks all nodes whether its holders are alive.
+/// One in this many polls of a table's stored lock holders also asks all nodes whether those sessions are alive.
 const LOOKS_FOR_DEAD: u32 = 10;
-/// The pause of a waiter while another waiter polls the record.
+/// How long a blocked statement sleeps while another one polls the table's stored lock holders.
 const IDLE_PAUSE: Duration = Duration::from_secs(1);
 
-/// A weak lock request that is blocked by a barrier.
+/// A table lock request of a query or DML that is blocked by another session's strong (DDL) lock.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WeakLockRequest {
     pub table: u32,
@@ -29,7 +29,7 @@ pub(crate) struct WeakLockRequest {
 }
 
 impl TableLocks {
-    /// Waits until no barrier blocks the request of transaction `txn`. With NOWAIT, returns `false` if one does.
+    /// Waits until no strong (DDL) table lock blocks the request of `txn`. With NOWAIT, returns `false` if one does.
     pub(crate) async fn wait(&self, txn: &Txn, wanted: WeakLockRequest, ask: &TableLockRequest) -> SqlResult<bool> {
         if !ask.wait {
             self.look(wanted, false).await?;
@@ -41,8 +41,8 @@ impl TableLocks {
         let mut lowered = pin!(self.lowered(wanted, ask));
         let waited = match select(lowered.as_mut(), pin!(txn.lock_rows(&key, &lock))).await {
             Either::Left((lowered, _)) => lowered,
-            // Reaching the head of the queue is not enough, because a leader change may have lost it. The barrier
-            // decides.
+            // Reaching the head of the lock queue is not enough, because a leader change may have lost the queue. Also
+            // wait until this gateway has unblocked the table.
             Either::Right((Ok(_), _)) => lowered.await,
             Either::Right((Err(error), _)) => Err(error.into()),
         };
@@ -56,7 +56,7 @@ impl TableLocks {
         self.catalog.barriers().stop(table, mode, held, self.me)
     }
 
-    /// Waits until no barrier blocks the request. Polls the record to remove barriers that have no holder.
+    /// Waits until this gateway unblocks the table. Polls the stored lock holders, in case a release was missed.
     async fn lowered(&self, wanted: WeakLockRequest, ask: &TableLockRequest) -> SqlResult<()> {
         let until = ask.until(&*self.config.clock);
         let (clock, barriers) = (&self.config.clock, self.catalog.barriers());
@@ -71,7 +71,7 @@ impl TableLocks {
                 return Err(kv::Error::LockTimeout.into());
             }
             select(lowered, clock.sleep(pause.min(left))).await;
-            // Only one waiter per gateway polls the record. The others wake up rarely, to take over if needed.
+            // Only one waiter per gateway polls the stored lock holders. The others wake up rarely, to take over.
             pause = IDLE_PAUSE;
             if let Some(look) = barriers.claim_look(wanted.table, clock.now(), MAX_PAUSE / 2) {
                 pause = MAX_PAUSE;
@@ -80,9 +80,11 @@ impl TableLocks {
         }
     }
 
-    /// Lowers the barriers whose holder is no longer in the record; with `thorough` also those of dead sessions.
+    /// Removes this gateway's blocks (barriers) on the table whose session is no longer a stored lock holder; with
+    /// `thorough` also those of dead sessions.
     async fn look(&self, wanted: WeakLockRequest, thorough: bool) -> SqlResult<()> {
-        // List the barriers before reading the record, so that the barrier of a newer holder is never taken for stale.
+        // List this gateway's blocks on the table before reading the stored holders, so that a newer holder's block is
+        // never taken for stale.
         let seen = self.catalog.barriers().on(wanted.table);
         let against = seen.iter().filter(|holder| holder.session != self.me);
         let against: Vec<Holder> = against.copied().collect();

@@ -20,13 +20,13 @@ use parking_lot::Mutex;
 
 use super::run_queue::{MAX_HOLD, Priority, RunQueue, SLICE, SliceTimes};
 
-/// How often a waiter checks for slots that are held too long. Any other use of the queue finds them too.
+/// How often a waiting thread checks for CPU slots that are held too long. Any other use of the queue finds them too.
 const STALL_CHECK: Duration = MAX_HOLD.saturating_mul(2);
 /// A thread reads the clock at only one in this many interrupt checks.
 const CHECKS_PER_READING: u32 = 8;
 
-/// Set when a short statement ends, and cleared when a long one ends a slice. Key plans count too, although they take
-/// no slot.
+/// Set when a short statement ends, and cleared when a long one ends a time slice. Fast-path statements count too,
+/// although they take no CPU slot.
 static SAW_SHORT: AtomicBool = AtomicBool::new(false);
 
 /// The operating system services that admission control needs. Each function applies to the calling thread.
@@ -34,22 +34,22 @@ static SAW_SHORT: AtomicBool = AtomicBool::new(false);
 pub struct ThreadControl {
     /// The CPU time that the thread has used.
     pub cpu_time: fn() -> Duration,
-    /// The time that the thread has waited for a core; zero where the system does not tell.
+    /// The time that the thread has waited for a CPU core; zero if the OS does not report it.
     pub run_delay: fn() -> Duration,
-    /// Tells the system that the thread now runs short statements, which mostly wait.
+    /// Tells the OS scheduler that the thread now runs short statements, which mostly wait.
     pub runs_short: fn(),
-    /// Tells the system that the thread now runs a long computation.
+    /// Tells the OS scheduler that the thread now runs a long computation.
     pub runs_long: fn(),
 }
 
-/// The CPU admission control of a process: its slots and their queue.
+/// The CPU admission control of a process: limits how many session threads compute at once, and queues the others.
 pub struct Admission {
     clock: Arc<dyn Clock>,
     threads: ThreadControl,
     queue: Mutex<RunQueue<oneshot::Sender<Slot>>>,
 }
 
-/// The right to compute, until it is dropped.
+/// A CPU slot: a session thread's permission to compute, until it is dropped.
 pub(super) struct Slot {
     admission: &'static Admission,
     number: u64,
@@ -62,7 +62,7 @@ impl Admission {
         Admission { clock, threads, queue: Mutex::new(RunQueue::new(cores)) }
     }
 
-    /// Waits for a slot.
+    /// Waits for a CPU slot, which permits the thread to compute.
     pub(super) async fn acquire(&'static self, priority: Priority) -> Slot {
         let mut granted = {
             let (now, mut queue) = (self.clock.now(), self.queue.lock());
@@ -83,7 +83,7 @@ impl Admission {
         }
     }
 
-    /// Frees a slot, and hands all free ones to waiters.
+    /// Frees a CPU slot, and hands all free ones to waiting threads.
     fn dispatch(&'static self, mut freed: Option<u64>) {
         loop {
             let (now, mut queue) = (self.clock.now(), self.queue.lock());
@@ -107,18 +107,19 @@ impl Drop for Slot {
 /// The CPU usage of a thread's running statement.
 struct Usage {
     admission: &'static Admission,
-    /// The held slot, and the time at which it was granted.
+    /// The CPU slot that the thread holds, and when it was granted.
     slot: Option<(Slot, Instant)>,
-    /// The time of the current slice that was used under earlier slots.
+    /// How much of the current time slice was used before the thread last waited.
     time: Duration,
-    /// The thread's CPU time at the end of the first slice. A slice ends by the clock, also while the kernel runs other threads.
+    /// The thread's CPU time at the end of its first time slice. Slices are measured by the wall clock, which also
+    /// advances while the kernel runs other threads.
     cpu_time: Option<Duration>,
     /// The number of slices of CPU time used since `cpu_time`. From 1 on, the statement counts as long.
     slices: u8,
     checks: u32,
-    /// The thread's times at the end of the last slice of a long statement.
+    /// The thread's run and wait times at the end of a long statement's last time slice.
     counted: Option<SliceTimes>,
-    /// A pause to take after the thread gets its next slot.
+    /// A pause to take after the thread gets its next CPU slot, which throttles a long statement.
     pause: Duration,
 }
 
@@ -137,7 +138,7 @@ impl Usage {
         }
     }
 
-    /// Returns the priority with which a thread without a slot requests the next one.
+    /// Returns the priority with which the thread requests its next CPU slot.
     fn next_priority(&mut self) -> Priority {
         let was_long = self.slices > 0;
         match self.time < SLICE {
@@ -174,7 +175,7 @@ fn with_usage<T>(change: impl FnOnce(&mut Usage) -> T) -> Option<T> {
     USAGE.with_borrow_mut(|usage| usage.as_mut().map(change))
 }
 
-/// Gives a slot to the calling thread, which is under admission control from then on.
+/// Gives a CPU slot to the calling thread, which is under admission control from then on.
 pub(super) fn occupy(slot: Slot) {
     let admission = slot.admission;
     USAGE.with_borrow_mut(|usage| {
@@ -194,7 +195,7 @@ pub(crate) fn is_slice_over() -> bool {
     is_over == Some(true)
 }
 
-/// Gives the thread's slot up, and waits for the next one.
+/// Gives up the thread's CPU slot, and waits for the next one.
 pub(crate) async fn next_slice() {
     end_slice();
     let next = with_usage(|usage| (usage.admission, usage.next_priority(), std::mem::take(&mut usage.pause)));
@@ -207,12 +208,12 @@ pub(crate) async fn next_slice() {
     }
 }
 
-/// Returns whether the thread has had no slot since ReadyForQuery.
+/// Returns whether the thread has had no CPU slot since the last ReadyForQuery.
 pub(super) fn needs_first_slot() -> bool {
     with_usage(|usage| usage.slot.is_none() && usage.time.is_zero()) == Some(true)
 }
 
-/// Releases the thread's slot. Call it before the thread waits.
+/// Releases the thread's CPU slot. Call it before the thread blocks.
 pub fn end_slice() {
     with_usage(|usage| {
         if let Some((_slot, since)) = usage.slot.take() {

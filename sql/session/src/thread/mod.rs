@@ -76,8 +76,8 @@ impl SessionThread {
         Worker::start(slot, self.is_lockstep, predecessors)
     }
 
-    /// Waits for a slot and starts a thread, as a new session's first statement would. Fails with 53000 if no thread
-    /// can be started.
+    /// Waits for a CPU slot and starts a thread, as a new session's first statement would. Fails with 53000 if no
+    /// thread can be started.
     pub async fn probe(mut self) -> SqlResult<()> {
         self.run(enter()).await
     }
@@ -122,7 +122,8 @@ pub(crate) async fn drive<T: Send + 'static>(future: impl Future<Output = T> + S
     SessionThread::default().run(future).await
 }
 
-/// Moves the caller to the session's thread, where it stays at least until ReadyForQuery. 53000 when no thread can be started.
+/// Moves the caller to the session's thread, where it stays at least until ReadyForQuery. Fails with 53000 when no
+/// thread can be started.
 pub(crate) async fn enter() -> SqlResult<()> {
     move_to_thread().await?;
     if admission::needs_first_slot() {
@@ -140,7 +141,7 @@ fn move_to_thread() -> impl Future<Output = SqlResult<()>> {
         }
         ThreadHandoff::Open | ThreadHandoff::Accepted => {
             OFFER.set(ThreadHandoff::Accepted);
-            // Some combinators poll only the futures that were woken.
+            // Wake this future, because some combinators poll only the futures that were woken.
             context.waker().wake_by_ref();
             Poll::Pending
         }
@@ -166,7 +167,7 @@ mod tests {
 
     use super::*;
 
-    /// The outer future is woken while an inner wait has the thread.
+    /// A wake-up of the outer future must not be lost while the thread is blocked in an inner wait.
     async fn nested_waits() {
         let (sender, receiver) = oneshot::channel();
         enter().await.unwrap();

@@ -17,19 +17,19 @@ use kv::Instant;
 
 /// How long a statement runs before it goes back into the queue.
 pub(super) const SLICE: Duration = Duration::from_millis(10);
-/// A slot held for this long is reclaimed, so that holders that cannot be interrupted do not block the queue.
+/// A CPU slot held this long is reclaimed, so that threads that cannot be interrupted do not block the queue.
 pub(super) const MAX_HOLD: Duration = Duration::from_millis(500);
-/// There are more slots than cores, because some holders wait for the disk or for a mutex.
+/// CPU slots (threads allowed to run) per core. More than one, because some wait for the disk or for a mutex.
 const SLOTS_PER_CORE: usize = 4;
-/// Statements that have used at least this many slices share the lowest priority.
+/// Statements that have used at least this many time slices share the lowest priority.
 const MAX_COUNTED_SLICES: u8 = 8;
 
-/// The process counts as starved when long statements wait for a core this many times as long as they run. Its own
-/// slots alone cause less waiting.
+/// The process counts as starved of CPU when long statements wait for a core this many times as long as they run.
+/// Contention among its own threads causes less waiting than that.
 const STARVED_WAIT_PER_RUN: u32 = 5;
-/// Long statements keep yielding for this long after the last short one.
+/// While CPU is scarce, long statements stay throttled for this long after the last short statement.
 const YIELD_FOR: Duration = Duration::from_secs(2);
-/// The longest pause of a long statement. Well below [`MAX_HOLD`], because it keeps its slot meanwhile.
+/// The longest pause of a throttled long statement. Well below [`MAX_HOLD`], because it keeps its CPU slot meanwhile.
 const MAX_PAUSE: Duration = Duration::from_millis(200);
 
 /// The kernel's scheduling times of a thread over some period.
@@ -40,7 +40,7 @@ pub(super) struct SliceTimes {
     pub waited: Duration,
 }
 
-/// The priority of a slot request. Smaller values are more urgent.
+/// The priority of a thread's request for a CPU slot. Smaller values are more urgent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Priority {
     /// A short statement resumes after a wait, with the rest of its slice.
@@ -59,28 +59,29 @@ impl Priority {
     }
 }
 
-/// A slot in use.
+/// A CPU slot in use.
 struct SlotHolder {
     slot: u64,
     since: Instant,
     is_long: bool,
 }
 
-/// The slots, and the threads that wait for one.
+/// The CPU slots (permissions to compute), and the threads that wait for one.
 pub(super) struct RunQueue<W> {
     cores: usize,
     /// The slots in use, in the order in which they were granted.
     holders: VecDeque<SlotHolder>,
     grants: u64,
-    /// Each waiter with the time of its arrival. No level is empty.
+    /// The waiting threads by priority, each with its arrival time. No list is empty.
     levels: BTreeMap<Priority, VecDeque<(Instant, W)>>,
-    /// When a waiter last got an extra turn. Extra turns come at fixed intervals, however many short statements run.
+    /// When a waiter was last served out of priority order, to prevent starvation. That happens at fixed intervals.
     extra_turn_at: Instant,
-    /// Only every second extra turn goes to the longest waiter, because on a slow machine all turns are extra ones.
+    /// Only every second out-of-order turn goes to the longest waiter, because on a slow machine every turn is one.
     takes_oldest: bool,
-    /// Young statements are taken from both ends of a level in turn, so one that follows a burst does not wait for all of it.
+    /// Alternates between the oldest and the newest waiter of a priority, so that a new statement behind a burst does
+    /// not wait for the whole burst.
     takes_newest: bool,
-    /// A decaying sum of the times of long statements' recent slices.
+    /// A decaying sum of the run and wait times of long statements' recent time slices.
     recent: SliceTimes,
     /// Short statements count as present until this time.
     has_short_until: Instant,
@@ -107,8 +108,8 @@ impl<W> RunQueue<W> {
         }
     }
 
-    /// Records a long statement's slice, and returns its pause before the next one. `saw_short` says that a short
-    /// statement has ended since the last call.
+    /// Records a long statement's time slice, and returns how long it must pause before the next one. `saw_short` says
+    /// that a short statement has ended since the last call.
     pub fn end_long_slice(&mut self, times: SliceTimes, saw_short: bool, now: Instant) -> Duration {
         self.recent =
             SliceTimes { ran: self.recent.ran * 7 / 8 + times.ran, waited: self.recent.waited * 7 / 8 + times.waited };

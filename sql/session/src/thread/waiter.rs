@@ -1,4 +1,4 @@
-//! How the session's thread waits: for a future, and in lockstep for its turn.
+//! How a session's thread blocks: on a future, and in deterministic (lockstep) mode until its task is polled.
 
 use std::{
     cell::{Cell, OnceCell},
@@ -18,8 +18,9 @@ use table::memory::thread_bytes;
 
 use super::admission::{end_slice, reset_usage};
 
-/// After this many ReadyForQuery messages without needing its thread, a session returns to its task. Tasks share
-/// wake-ups and frames to other nodes, which after about this many statements outweighs the cost of a new thread.
+/// After this many ReadyForQuery messages without needing its own thread, a session moves back to its async task. Tasks
+/// share wake-ups and network messages to other nodes, which after about this many statements outweighs the cost of a
+/// new thread.
 const MAX_UNUSED_ROUNDS: u32 = 16;
 /// `MAX_UNUSED_ROUNDS` for a thread that holds compiled functions, which a new thread would have to compile again.
 const MAX_UNUSED_ROUNDS_WITH_FUNCTIONS: u32 = 1000;
@@ -46,7 +47,7 @@ thread_local! {
     static LEAST_BYTES: Cell<i64> = const { Cell::new(0) };
 }
 
-/// The state of a job between the task and the thread.
+/// The state of a future that a session's async task has handed to its thread.
 #[derive(Default)]
 pub(super) enum Stage {
     #[default]
@@ -161,7 +162,8 @@ impl Waiter {
     }
 }
 
-/// Polls a future to its end, and parks the session's thread while it is pending. 57P01 once the session's task is gone.
+/// Polls a future to its end, and parks the session's thread while it is pending. Fails with 57P01 once the session's
+/// task is gone.
 pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> SqlResult<T> {
     let mut future = pin!(future);
     CURRENT.with(|current| {

@@ -65,7 +65,7 @@ impl Drop for Worker {
     fn drop(&mut self) {
         self.waiter.is_abandoned.store(true, SeqCst);
         self.waiter.notify();
-        // Join in lockstep, so that a crashed node's thread cannot act later in a simulation.
+        // In deterministic mode, join the thread, so that a crashed node's thread cannot act later in a simulation.
         if let Some(thread) = self.thread.take().filter(|_| self.waiter.is_lockstep) {
             drop(thread.join());
         }

@@ -266,7 +266,7 @@ impl kv::Clock for FastClock {
 }
 
 /// After ROLLBACK TO, the data of tables and indexes created since the savepoint is deleted: rows, index entries and
-/// garbage notes.
+/// their cleanup records.
 #[tokio::test]
 async fn what_a_savepoint_takes_back_is_deleted() {
     let mut local = local();

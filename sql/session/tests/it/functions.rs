@@ -39,7 +39,7 @@ const STANDS_FOR: [(&str, &str); 12] = [
 fn call(name: &str, kind: &str, types: &[&str]) -> String {
     let argument = |of: &&str| {
         let stands = STANDS_FOR.iter().find(|(pseudo, _)| pseudo == of).map_or(*of, |(_, stands)| stands);
-        // The planner would replace a strict call of a constant NULL.
+        // Wrap the NULL in a subquery, or the planner would fold a strict function's call to NULL.
         format!("(SELECT NULL::{stands})")
     };
     let arguments: Vec<String> = types.iter().map(argument).collect();

@@ -162,7 +162,7 @@ async fn agrees_after(statements: &[SessionStatement], plant: session::planted::
     }
 }
 
-/// Runs random statements on a gateway with the given planted bug. The error describes the fault that they found.
+/// Runs random statements on a gateway with the given injected bug. The error describes the fault that they found.
 fn searched(
     plant: session::planted::PlantedSlot,
     statement: impl Strategy<Value = SessionStatement>,

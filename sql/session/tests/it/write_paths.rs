@@ -12,7 +12,7 @@ use tracing::{Event, Metadata, Subscriber, field::Field, span};
 
 use super::support::{connect, gateway, local, rows};
 
-/// An insert of this many rows into a blank table becomes a bulk load.
+/// An insert of this many rows into a table that never had a row becomes a bulk load.
 const MANY: usize = 10_001;
 
 /// How a constraint restricts the write paths of its table.
@@ -20,9 +20,9 @@ const MANY: usize = 10_001;
 enum Class {
     /// Each row is checked as it is written.
     Row,
-    /// Rows are checked at the end of the statement. A blank table is not staged.
+    /// Rows are checked at the end of the statement, so even an empty table is not bulk-loaded.
     Linked,
-    /// The analyser computes the rows, so there is no key plan and COPY runs INSERT statements.
+    /// The analyser computes the rows, so INSERT cannot use the fast path and COPY runs as an INSERT.
     Computed,
 }
 
@@ -120,8 +120,8 @@ impl WritePath {
         written
     }
 
-    /// Returns the expected `write_path` for a table with this constraint, or `None` if this way does not apply to such
-    /// a table.
+    /// Returns the expected `write_path` for a table with this constraint, or `None` if these statements do not apply
+    /// to such a table.
     fn path_for(self, (table, .., class): Constraint) -> Option<&'static str> {
         let is_generated = table.contains("GENERATED");
         Some(match (self.path, class) {

@@ -46,9 +46,10 @@ use crate::expression::{Evaluator, Expression};
 
 /// The format version of an entry's value.
 const VERSION: u8 = 1;
-/// The byte before the columns of a guard key. No encoded first column starts with it.
+/// The marker byte of a guard key, which is locked while a deferrable unique value is checked. No encoded first column
+/// starts with this byte.
 const GUARD: u8 = 3;
-/// A non-unique special index truncates texts to this many characters. Its readers recheck the rows.
+/// A non-unique expression or partial index truncates texts to this many characters. Its readers recheck the rows.
 const KEPT_CHARACTERS: usize = 200;
 
 /// The key layout of a primary or secondary index: its prefix and columns, without the row key suffix.
@@ -135,12 +136,12 @@ pub struct IndexCodec {
     form: KeyForm,
     /// The hash shards of the table's rows, and the hashed column. Entries store row keys without the shard byte.
     row_shards: Option<(Shards, KeyColumn)>,
-    /// The compiled expressions of a special index, or the error if they no longer compile.
+    /// The compiled expressions of an expression, partial or inverted index, or the error if they no longer compile.
     computed: Option<Arc<SqlResult<IndexExpressions>>>,
 }
 
-/// The definition of a special index, which the planner matches against a query's conditions. In its expressions, a
-/// register number is a column's position in the table.
+/// The definition of an expression, partial or inverted index, which the planner matches against a query's conditions.
+/// In its expressions, a register number is a column's position in the table.
 #[derive(Clone, Debug)]
 pub struct IndexDefinition {
     /// The key expressions, after constant folding.
@@ -149,16 +150,16 @@ pub struct IndexDefinition {
     pub predicate: Option<Expr>,
     /// Whether the index is inverted: it has one entry for each term of a key.
     pub inverted: bool,
-    /// For each key, the kind of terms that the entries hold of it.
+    /// For each key of an inverted index, which kind of search terms its entries hold.
     pub terms: Vec<Option<TermKind>>,
 }
 
 /// The module that extracts the terms of an inverted index's key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TermKind {
-    /// [`pg::terms`].
+    /// The elements or other parts of a value, from [`pg::terms`].
     Parts,
-    /// [`pg::spatial_terms`].
+    /// The terms of a point or a network address, from [`pg::spatial_terms`].
     Spatial,
 }
 
@@ -172,7 +173,7 @@ impl TermKind {
     }
 }
 
-/// The compiled expressions of a special index.
+/// The compiled expressions of an expression, partial or inverted index.
 #[derive(Debug)]
 struct IndexExpressions {
     keys: Vec<Expression>,
@@ -182,7 +183,7 @@ struct IndexExpressions {
     labels: Vec<String>,
     inverted: bool,
     terms: Vec<Option<TermKind>>,
-    /// `None` if an expression is not immutable.
+    /// The definition for the planner; `None` if an expression is not immutable.
     definition: Option<IndexDefinition>,
 }
 
@@ -281,7 +282,7 @@ impl IndexCodec {
         IndexCodec { form, row_shards, descriptor: index.clone(), computed: None }
     }
 
-    /// Creates the codec of a special index, and compiles its expressions.
+    /// Creates the codec of an expression, partial or inverted index, and compiles its expressions.
     pub fn special(table: &TableDescriptor, index: &SpecialIndex) -> Self {
         let computed = IndexExpressions::new(table, index);
         let types: Vec<PgType> = match &computed {
@@ -319,7 +320,7 @@ impl IndexCodec {
         IndexCodec { descriptor, form, row_shards: row_shards(table), computed: Some(Arc::new(computed)) }
     }
 
-    /// Returns the key expressions of a special index as error messages show them. `None` for a plain index.
+    /// Returns the key expressions of an expression index as error messages show them. `None` for a plain index.
     pub fn labels(&self) -> Option<&[String]> {
         self.compiled().map(|computed| computed.labels.as_slice())
     }
@@ -328,12 +329,13 @@ impl IndexCodec {
         self.computed.as_deref()?.as_ref().ok()
     }
 
-    /// Fails if the expressions of a special index do not compile.
+    /// Fails if the index has key expressions or a predicate that do not compile.
     pub fn check(&self) -> SqlResult<()> {
         self.computed.as_deref().and_then(|computed| computed.as_ref().err()).cloned().map_or(Ok(()), Err)
     }
 
-    /// Returns the definition of a special index for the planner. `None` if its expressions are not immutable.
+    /// Returns an expression or partial index's definition for the planner. `None` if its expressions are not
+    /// immutable.
     pub fn definition(&self) -> Option<&IndexDefinition> {
         self.compiled()?.definition.as_ref()
     }
@@ -344,12 +346,12 @@ impl IndexCodec {
         self.compiled().is_some_and(|computed| computed.expressions().any(Expression::calls_users))
     }
 
-    /// The type of a special index's key.
+    /// Returns the type of a key of an expression, partial or inverted index.
     pub fn key_type(&self, key: usize) -> Option<ColumnType> {
         self.compiled()?.keys.get(key).map(Expression::gives)
     }
 
-    /// Returns the table position of a special index's key, if that key is a plain column. `None` for an expression.
+    /// Returns the table position of a key of an expression or partial index; `None` unless that key is a plain column.
     pub fn key_column(&self, key: usize) -> Option<usize> {
         self.compiled()?.keys.get(key)?.as_column()
     }
@@ -449,7 +451,8 @@ impl IndexCodec {
         Ok(Entry { key: stored_key(key, self.form.shards, &self.form.columns)?, value, unique })
     }
 
-    /// Returns the guard key for `key`, which is a result of [`KeyForm::key_of`]. Fails with 54000 if it is too long.
+    /// Returns the guard key that is locked while the unique value `key` (from [`KeyForm::key_of`]) is checked. Fails
+    /// with 54000 if it is too long.
     pub fn guard(&self, key: &[u8]) -> SqlResult<Bytes> {
         let (prefix, values) = key.split_at(PREFIX_LEN.min(key.len()));
         let mut guard = BytesMut::with_capacity(key.len() + 1);

@@ -99,7 +99,8 @@ pub fn encode(datum: &Datum, column: KeyColumn, out: &mut BytesMut) {
     }
 }
 
-/// Encodes a value of an opaque type in its canonical form, so that equal values get equal bytes.
+/// Encodes a value of an opaque type (one kept in PostgreSQL's binary form) canonically, so that equal values get equal
+/// bytes.
 fn encode_opaque(datum: &Datum, column: KeyColumn, out: &mut BytesMut) {
     let (oid, mut bytes) = (column.pg_type.oid(), BytesMut::new());
     binary::send(datum, column.pg_type.plain(), &FormatSettings::default(), &mut bytes);

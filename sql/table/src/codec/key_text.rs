@@ -20,7 +20,7 @@ pub fn shown_range(table: &TableDescriptor, form: &KeyForm, range: &KeyRange) ->
 
 /// Formats a region boundary inside a table as the values of a row key or of an index key.
 pub fn shown_border(table: &TableDescriptor, key: &[u8]) -> String {
-    // The values of a special index may be sort keys or terms, which have no text.
+    // An expression or inverted index may store sort keys or search terms, which cannot be shown as values.
     if let Some((_, _, id, values)) = split_prefix(key)
         && table.special_indexes.iter().any(|index| index.id == id)
     {

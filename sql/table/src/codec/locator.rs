@@ -21,9 +21,9 @@ use sha2::{Digest, Sha256};
 
 use super::TableCodec;
 
-/// The number of locators in each of the two exact forms.
+/// The number of `ctid` values in each of the two forms that contain the row's integer key.
 const FORM_SIZE: u64 = 1 << 46;
-/// The number of hash bits in each of the two exact forms.
+/// The number of row-version hash bits in each of the two `ctid` forms that contain the row's integer key.
 const VERSION_BITS: [u32; 2] = [16, 8];
 /// Locators below this number are exact: they contain the row's key.
 const EXACT: u64 = 2 * FORM_SIZE;
@@ -31,7 +31,7 @@ const EXACT: u64 = 2 * FORM_SIZE;
 /// scans.
 const OFFSETS: u64 = u16::MAX as u64;
 
-/// A row's locator.
+/// A row's locator: the number behind its `ctid`, which identifies one version of the row.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Locator(u64);
 
@@ -69,7 +69,7 @@ impl Locator {
         self.0 < EXACT
     }
 
-    /// The key of the row, for an exact locator and a table with an [`integer_key`].
+    /// Returns the row's key, if this `ctid` contains it and the table has an [`integer_key`].
     pub fn key(self, table: &TableDescriptor) -> Option<Bytes> {
         let number = (self.0 % FORM_SIZE) >> VERSION_BITS.get((self.0 / FORM_SIZE) as usize)?;
         let value = match integer_key(table)? {
@@ -91,7 +91,7 @@ impl Locator {
     }
 }
 
-/// Returns error 54000 for a locator that may match more than one row.
+/// Returns error 54000 for a hashed `ctid` that may match more than one row.
 pub fn ambiguous() -> SqlError {
     SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "ctid does not identify the rows of this table")
         .with_hint("Use the primary key.")

@@ -104,15 +104,15 @@ pub fn push_null(column_id: u32, out: &mut BytesMut) {
 /// A field's payload, before its column's type is known.
 #[derive(Clone, Copy, Debug)]
 pub enum Payload<'a> {
-    /// Kind 3.
+    /// An explicit NULL (field kind 3).
     Null,
-    /// Kind 0.
+    /// A zigzag varint (field kind 0).
     Varint(i64),
-    /// Kind 1.
+    /// Eight little-endian bytes (field kind 1).
     Fixed64([u8; 8]),
-    /// Kind 5.
+    /// Four little-endian bytes (field kind 5).
     Fixed32([u8; 4]),
-    /// Kind 2.
+    /// Length-prefixed bytes (field kind 2).
     Bytes(&'a [u8]),
 }
 
@@ -265,7 +265,7 @@ mod tests {
         let mut fields = Fields::new(StoredValue::Shared(&value)).unwrap();
         for (id, pg_type, datum) in row {
             let (column_id, payload) = fields.next_field().unwrap().unwrap();
-            // A numeric without a precision would be opaque.
+            // Give numerics a precision; without one they would be stored in PostgreSQL's binary form.
             let column_type = ColumnType { pg_type, type_mod: (38 << 16) + 4 };
             assert_eq!((column_id, StoredValue::Shared(&value).datum(payload, column_type).unwrap()), (id, datum));
         }

@@ -13,7 +13,7 @@ use proto::{KeyRange, keyspace::PREFIX_LEN};
 
 use super::key::{self, KeyColumn};
 
-/// The byte of shard 0. It is greater than any byte that starts a column or a guard key of a secondary index.
+/// The key byte of shard 0. It is greater than any byte that can follow the prefix in an unsharded secondary index.
 const FIRST_SHARD: u8 = 0x10;
 
 /// The hash shards of an index. The default is an index without shards.

@@ -18,7 +18,7 @@ use crate::spill::{RecordStore, SpillSpace};
 #[derive(Default)]
 pub struct DeferredEvents {
     log: Option<RecordStore>,
-    /// The ranges of the log that ROLLBACK TO has undone, in ascending order.
+    /// The ranges of the event log that ROLLBACK TO has undone, in ascending order.
     undone: Vec<Range<usize>>,
     now: DeferredSavepoint,
 }
@@ -26,7 +26,7 @@ pub struct DeferredEvents {
 /// The state of the deferred events at a savepoint, which ROLLBACK TO restores.
 #[derive(Clone, Debug, Default)]
 pub struct DeferredSavepoint {
-    /// The length of the log.
+    /// The length of the deferred event log at the savepoint.
     end: usize,
     /// The pending events, by constraint id and table id.
     pending: BTreeMap<(u32, u32), PendingEvents>,

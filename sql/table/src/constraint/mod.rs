@@ -38,7 +38,7 @@ pub struct ConstraintState {
     pub replica: bool,
     /// Memory and files for events.
     pub spill: SpillSpace,
-    /// The gateway's bug, if a test has planted one.
+    /// The bug that a test has injected into the gateway, if any, to check that the simulator finds it.
     pub plant: PlantedSlot,
 }
 

@@ -48,7 +48,7 @@ pub enum RowChange<'a> {
 
 /// Work that [`ConstraintEnforcer::advance`] hands to its caller.
 pub enum Step {
-    /// Lock these tables, by id, and continue with the catalog as of after the locks.
+    /// The caller must lock these tables (by id), and continue with the catalog as of after the locks.
     LockTables(Vec<(u32, Mode)>),
     /// Fire the trigger of this event.
     Trigger(Event),
@@ -67,7 +67,7 @@ pub struct EventQueue {
     records: RecordStore,
     /// The next record to run.
     position: usize,
-    /// The parents of the `Reference` events before this record have been prefetched.
+    /// The queue position up to which the rows referenced by foreign key checks have been locked in advance.
     prefetched_to: usize,
     /// The remaining groups of the current batch. The events of a group differ only in their values.
     pub(super) groups: VecDeque<Vec<Event>>,
@@ -121,8 +121,8 @@ impl ConstraintEnforcer<'_> {
         for (child, key) in written.referrers.iter().filter(|_| has_foreign_keys) {
             let Some((event, old)) = foreign::removal(table, *child, key, change).zip(old) else { continue };
             queue.push(&event)?;
-            // The write must fail if the row lock was lost, because another transaction could have added a child
-            // meanwhile.
+            // The write must fail if a leader change has lost the row lock, because another transaction could have
+            // added a referencing row meanwhile.
             if !self.reader.is_unpublished(table.storage_id) && !self.state.plant.has(Planted::UnguardedParent) {
                 self.reader.txn(table.storage_id).guard_rows([written.target.codec.key(old)?]);
             }
@@ -176,8 +176,8 @@ impl ConstraintEnforcer<'_> {
         Ok(())
     }
 
-    /// Runs or defers events up to the next one that needs the caller. Returns `None` when the queue is empty. Fails
-    /// with 23503 or 23505 on a violation.
+    /// Runs or defers constraint events until one needs the caller: a table lock, a trigger or an action's SQL. Returns
+    /// `None` when the queue is empty. Fails with 23503 or 23505 on a violation.
     pub async fn advance(&self, queue: &mut EventQueue, settings: &FormatSettings) -> SqlResult<Option<Step>> {
         loop {
             if let Some(statement) = queue.actions.pop_front() {
@@ -253,8 +253,8 @@ impl ConstraintEnforcer<'_> {
         }
     }
 
-    /// Locks the parents of several foreign keys in one round trip. In a long queue this includes the events after the
-    /// next triggers.
+    /// Locks the referenced rows of several foreign key checks in one round trip. In a long queue this includes the
+    /// checks behind the next triggers.
     async fn prefetch(&self, queue: &mut EventQueue) -> SqlResult<()> {
         let is_short = queue.groups.iter().map(Vec::len).sum::<usize>() <= ORDERED_EVENTS;
         let ahead = if is_short && queue.position > ORDERED_EVENTS { BATCH_EVENTS } else { 0 };

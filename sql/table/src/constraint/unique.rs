@@ -172,7 +172,8 @@ impl ConstraintEnforcer<'_> {
         Err(restless())
     }
 
-    /// Locks the guard keys, so that no other transaction can check these values until this one ends.
+    /// Locks a guard key for each unique value, so that no other transaction can check these values until this one
+    /// ends.
     async fn meet(&self, txn: &Txn, guards: &[Bytes]) -> SqlResult<()> {
         if self.state.plant.has(Planted::LookAlone) {
             return Ok(());

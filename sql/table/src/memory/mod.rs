@@ -23,8 +23,8 @@ use queue::MemoryQueue;
 
 /// A transaction checks the process's size each time it has grown by this many bytes.
 const STEP_BYTES: i64 = 4 << 20;
-/// The factor by which observed growth may continue before the next check. A buffer that has doubled fills its new
-/// half, and is copied at its next doubling: three times its last growth.
+/// The factor by which memory may grow unnoticed before the next check, relative to the last observed growth. A buffer
+/// that has doubled fills its new half, and is copied at its next doubling: three times its last growth.
 const UNSEEN_GROWTH: usize = 3;
 
 /// A statement counts as large, and may have to wait for memory, once it has grown by this many bytes.
@@ -74,9 +74,9 @@ pub fn bounded<T>(stopped: Option<Arc<AtomicBool>>, compute: impl FnOnce() -> pg
 pub struct Account {
     /// Bytes that the transaction has allocated since it last checked the process's size.
     unchecked: AtomicI64,
-    /// Bytes that the statement has allocated since its last request to the queue.
+    /// Bytes that the statement has allocated since it last asked the memory admission queue.
     unrequested: AtomicI64,
-    /// The statement's number in the queue; 0 while the statement is small.
+    /// The statement's number in the memory admission queue; 0 while the statement uses little memory.
     number: AtomicU64,
 }
 

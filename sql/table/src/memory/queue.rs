@@ -12,11 +12,12 @@ use std::{
 
 /// Growth of less than this many bytes is ignored as noise.
 const LEAST_GROWTH: usize = 4 << 20;
-/// The turn passes on if the process has not grown for this long: under high pressure, and under critical pressure.
+/// The right to allocate passes to the next statement if the process has not grown for this long: under high pressure,
+/// and under critical pressure.
 const LEVEL_FOR: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(12));
 /// A waiter that has not retried for this long is removed from the queue.
 const SILENT_FOR: Duration = Duration::from_secs(5);
-/// How long the statement with the turn waits at the limit for other large statements to end.
+/// How long the statement that may allocate waits at the memory limit for other large statements to end.
 const AT_LIMIT_FOR: Duration = Duration::from_secs(10);
 
 /// How close the process's memory use, excluding caches, is to its limit.
@@ -30,7 +31,7 @@ pub enum MemoryPressure {
     Critical,
 }
 
-/// The statement that may grow under pressure.
+/// The one statement that may allocate while memory is short.
 struct GrowthTurn {
     statement: u64,
     /// The process's peak memory use during this turn, in bytes, and when it was reached.

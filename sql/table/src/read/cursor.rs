@@ -24,7 +24,7 @@ use crate::codec::{IndexCodec, Shards};
 pub const FIRST_BATCH_ROWS: usize = 256;
 /// The factor by which each batch is larger than the one before.
 const BATCH_GROWTH: usize = 4;
-/// Maximum number of rows in a batch. The stores also limit a page's size in bytes.
+/// Maximum number of rows in a batch. The stores also limit the bytes of each scan response.
 const MAX_BATCH_ROWS: usize = 8192;
 /// Maximum number of keys or spans in one read call.
 const MAX_KEYS: usize = 1024;
@@ -48,21 +48,22 @@ pub struct IndexCursor {
     /// The keys that have not been read yet, in scan order. `ranges` is the same for ranges.
     keys: VecDeque<Bytes>,
     ranges: VecDeque<KeyRange>,
-    /// The buffered pages of the ranges that have been started.
+    /// The buffered scan responses (pages) of the ranges that have been started.
     pages: VecDeque<SpanPage>,
-    /// The read position in the first page, in bytes.
+    /// The read position in the first buffered scan response, in bytes.
     offset: usize,
     /// The rows that were fetched by key. `given` of them have been returned.
     rows: SmallVec<[(Bytes, Bytes); 1]>,
     given: usize,
-    /// Whether the pages hold index entries whose rows must still be fetched.
+    /// Whether the scan returns index entries whose rows must still be fetched.
     fetches_rows: bool,
     batch_rows: usize,
     filters: Vec<KeyFilter>,
     merged: Shards,
-    /// The page size when there are filters. It grows independently of `batch_rows`, because a page may yield no row.
+    /// Entries per scan request when there are filters. It grows independently of `batch_rows`, because the filters may
+    /// reject a whole response.
     filtered_page_rows: usize,
-    /// The read-ahead of the page that follows the first one.
+    /// The read-ahead request for the next part of the scan.
     ahead: Option<BoxFuture<'static, Result<Vec<SpanPage>, kv::Error>>>,
 }
 
@@ -125,7 +126,7 @@ impl IndexCursor {
         if self.pages.is_empty() && self.ranges.is_empty() && self.keys.is_empty() { Step::End } else { Step::Pending }
     }
 
-    /// Drops the pages of finished ranges, and returns whether the first remaining page has an unread entry.
+    /// Drops the scan responses of finished ranges, and returns whether the first remaining one has an unread entry.
     #[inline]
     fn has_entry(&mut self) -> bool {
         while let Some(page) = self.pages.front() {
@@ -143,8 +144,8 @@ impl IndexCursor {
         self.pages.front()?.rows.read(&mut self.offset)
     }
 
-    /// Puts new pages in front of the buffered ones. Trailing ranges that returned nothing yet go back to `ranges`, to
-    /// be read again together.
+    /// Puts new scan responses in front of the buffered ones. Trailing ranges that returned nothing yet go back to
+    /// `ranges`, to be read again together.
     fn accept(&mut self, pages: impl DoubleEndedIterator<Item = SpanPage>) {
         self.offset = 0;
         for page in pages.rev() {
@@ -253,7 +254,7 @@ impl IndexRead<'_> {
         Ok(())
     }
 
-    /// Reads pages for the cursors that have none.
+    /// Sends scan requests for the cursors that have no buffered entries.
     async fn read_pages(self, cursors: &mut [IndexCursor]) -> SqlResult<()> {
         let options = SpanOptions { limit: cursors[0].page_rows(), reverse: self.reverse };
         let first = &mut cursors[0];

@@ -25,7 +25,8 @@ pub struct KeyFilter {
 }
 
 impl KeyFilter {
-    /// Removes the failing entries from a page, and advances `page.rest` past keys that cannot pass.
+    /// Removes the entries that fail the filter from a scan response, and moves its resume range `page.rest` past keys
+    /// that cannot pass.
     pub(super) fn apply(&self, page: &mut SpanPage, reverse: bool) {
         if let Some(rest) = &page.rest
             && let Some((head, below)) = page.rows.iter().last().and_then(|(key, _)| self.rejection(key))

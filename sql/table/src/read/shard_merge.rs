@@ -13,8 +13,8 @@ use proto::KeyRange;
 
 use crate::codec::Shards;
 
-/// Reads the first page of an unsharded range, of at most `options.limit` rows. The page has stored keys, and its
-/// `rest` is an unsharded range.
+/// Reads up to `options.limit` rows from the start of a range across all hash shards, in value order. The returned keys
+/// include their shard byte; the resume range `rest` does not.
 pub(super) async fn first_page(
     txn: &Txn,
     shards: Shards,
@@ -22,7 +22,7 @@ pub(super) async fn first_page(
     options: SpanOptions,
 ) -> SqlResult<SpanPage> {
     let spans = shards.spread(range);
-    // Values are spread evenly, so reading twice each shard's share usually fills the page.
+    // Values are spread evenly, so reading twice each shard's share usually yields enough rows.
     let limit = options.limit.min(2 * options.limit.div_ceil(spans.len()) + 2);
     // One call per shard, because a call with several spans guarantees progress only in the first.
     let reads = Vec::from_iter(spans.chunks(1).map(|span| txn.scan_spans(span, SpanOptions { limit, ..options })));

@@ -15,7 +15,7 @@ use super::driver::{FileDriver, TemporaryFile};
 /// Bytes that every reservation may use without asking the pool, so that each operator can make progress and a short
 /// statement touches no shared counter. Reservations also grow in steps of this size.
 const FLOOR_BYTES: usize = 256 << 10;
-/// The floor is at most the pool's size divided by this number, so that the small pools of tests cause spills.
+/// A reservation's free allowance is at most the pool's size divided by this, so that small test pools cause spills.
 const FLOORS_IN_POOL: usize = 16;
 /// The pool size of a gateway without configured limits.
 const DEFAULT_MEMORY_BYTES: usize = 512 << 20;
@@ -114,7 +114,7 @@ impl SpillSpace {
 pub struct Reservation {
     space: SpillSpace,
     floor: usize,
-    /// Bytes taken from the pool, in addition to the floor.
+    /// Bytes taken from the pool, beyond the allowance that every reservation has for free.
     granted: usize,
 }
 

@@ -63,18 +63,19 @@ const ENTRY_BYTES: usize = 1 << 10;
 const NAP: Duration = Duration::from_secs(60);
 /// A table is analysed again after this many row changes plus a tenth of its rows, as in PostgreSQL's autovacuum.
 const LEAST_CHANGES: u64 = 50;
-/// Size of a scan page during an analysis, in bytes. Sessions on the same thread wait while a page is processed.
+/// Bytes per scan request during ANALYZE. Sessions on the same thread wait while a response is processed.
 const PAGE_BYTES: u64 = 256 << 10;
 
-/// Column blocks are built in advance for columns whose average width is at most this many bytes.
+/// ANALYZE has the stores prebuild their columnar cache for columns of at most this average width, in bytes.
 pub const NARROW_BYTES: u32 = 16;
-/// Column blocks are built in advance only for tables with at least this many rows. Smaller ones are scanned in
-/// milliseconds.
+/// ANALYZE has the stores prebuild their columnar cache only for tables with at least this many rows. Smaller ones are
+/// scanned in milliseconds.
 pub const BLOCKS_FROM_ROWS: u64 = 50_000;
 
-/// Minimum number of rows in one part of a parallel scan: two column blocks.
+/// Minimum number of rows in one part of a parallel scan: two blocks of the columnar cache.
 const PART_ROWS: u64 = 32_768;
-/// Maximum number of parts of a table. A scan of a quarter of the table still has one part for each scan partition.
+/// Maximum number of parts into which a table is cut for parallel scans. A scan of a quarter of the table still has one
+/// part for each scan partition.
 const PARTS: u64 = 16;
 
 /// The statistics of one table.
@@ -165,7 +166,7 @@ impl CacheEntry {
 }
 
 struct Cache {
-    /// By storage id.
+    /// The cached statistics, by the table's storage id.
     entries: LruCache<u32, CacheEntry>,
     bytes: usize,
 }
@@ -197,7 +198,7 @@ pub async fn read(client: &Client, storage_id: u32) -> SqlResult<Option<TableSta
     )))
 }
 
-/// The summaries of all analysed tables, by storage id.
+/// Returns the row counts, sizes and column estimates of all analysed tables, by storage id.
 pub async fn summaries(client: &Client) -> SqlResult<BTreeMap<u32, Summary>> {
     let (txn, mut all) = (client.begin().await?, BTreeMap::new());
     let mut scan =
@@ -211,7 +212,7 @@ pub async fn summaries(client: &Client) -> SqlResult<BTreeMap<u32, Summary>> {
     Ok(all)
 }
 
-/// Returns the positions of the columns whose blocks are built in advance. Empty for a small table.
+/// Returns the positions of the columns for which the columnar cache is prebuilt. Empty for a small table.
 fn narrow_columns(table: &Table, summary: &Summary) -> Vec<usize> {
     let is_narrow = |(_, column): &(usize, &ColumnDescriptor)| {
         summary.rows >= BLOCKS_FROM_ROWS
@@ -220,8 +221,8 @@ fn narrow_columns(table: &Table, summary: &Summary) -> Vec<usize> {
     table.visible().filter(is_narrow).map(|(at, _)| at).collect()
 }
 
-/// Reads the next page of a scan. With a `job`, the read is one of its batches, and `units` gives the page's share of
-/// its progress.
+/// Reads the next rows of a scan. With a background `job`, the read counts as one of its batches, and `units` says how
+/// much progress the rows represent.
 async fn next_page(
     scan: &mut kv::Scan,
     job: Option<&Job>,
@@ -332,7 +333,7 @@ impl Statistics {
         Ok(())
     }
 
-    /// Samples a table and stores its statistics. Returns the columns whose blocks should be built in advance.
+    /// Samples a table and stores its statistics. Returns the columns for which to prebuild the columnar cache.
     async fn sample(&self, table: &Table, job: Option<&Job>) -> SqlResult<Vec<usize>> {
         self.counters.clear(Counter::Unanalysed, pg::oids::oid_of(table.id));
         let (reader, mut sampler) = (self.client.begin().await?, sample::Sampler::default());

@@ -1,5 +1,5 @@
-//! Writes batches of rows that are already in memory and fire no trigger: those of key plans, COPY and foreign key
-//! actions.
+//! Writes batches of rows that are already in memory and fire no trigger: those of fast-path statements, COPY and
+//! foreign key actions.
 
 use catalog::{
     error::SqlResult,
@@ -10,7 +10,7 @@ use kv::{RowLockMode, Txn};
 
 use super::{ConflictCheck, PendingKeys, RowWriter, Target, sequential_order, target::Change};
 
-/// After this many rows, their keys are verified and the transaction may spill.
+/// After this many rows, their keys are checked for duplicates and the transaction's write buffer may spill.
 const FLUSH_ROWS: usize = 1024;
 /// Like `FLUSH_ROWS`, in bytes of row values. It is far below the amount by which a transaction's buffer may exceed its
 /// limit.
@@ -23,7 +23,7 @@ pub struct WriteOptions<'a> {
     pub conflict_check: ConflictCheck<'a>,
     /// The session's settings and time, for checks and index keys.
     pub settings: &'a FormatSettings,
-    /// The gateway's bug, if a test has planted one.
+    /// The bug that a test has injected into the gateway, if any, to check that the simulator finds it.
     pub plant: PlantedSlot,
 }
 
@@ -77,8 +77,8 @@ impl Target {
         self.write_each(txn, gone.len(), options, delete).await
     }
 
-    /// Calls `write` for each step, and verifies the pending keys at intervals. `write` returns the approximate number
-    /// of bytes that it wrote.
+    /// Calls `write` for each step, and at intervals checks the written keys for duplicates. `write` returns the
+    /// approximate number of bytes that it wrote.
     async fn write_each(
         &self,
         txn: &Txn,

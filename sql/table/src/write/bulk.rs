@@ -27,9 +27,9 @@ use crate::{
 /// The memory budget for the chunks of all indexes together, in bytes.
 const ENTRY_BYTES: usize = 3 * CHUNK_BYTES;
 
-/// Builds the column blocks of loaded rows while the next rows are read, so the first scan finds them.
+/// Has the stores build their columnar cache for loaded rows while the next rows are read, to speed up the first scan.
 struct BlockBuilder {
-    /// The blocks below this key are built or being built.
+    /// The columnar cache blocks below this key are built or being built.
     built_to: Bytes,
     /// The end key of the rows that are being loaded.
     loading_to: Option<Bytes>,
@@ -51,9 +51,9 @@ impl BlockBuilder {
         }
     }
 
-    /// Starts building the blocks of the chunk that has just been loaded. Called when the next load has started.
-    /// `last_key` is `None` if keys have not been ascending: no blocks are built then, because later loads would
-    /// invalidate them.
+    /// Starts building the columnar cache for the chunk that has just been loaded. Called when the next load has
+    /// started. `last_key` is `None` if keys have not been ascending: nothing is built then, because later loads would
+    /// invalidate it.
     async fn advance(&mut self, client: &Client, table: &Table, last_key: Option<&[u8]>) {
         if let Some(building) = self.building.take()
             && let Err(error) = building.await
@@ -125,7 +125,7 @@ impl BulkWriter {
         Ok(())
     }
 
-    /// Loads what is left, and waits for all loads and their column blocks.
+    /// Loads the remaining rows, and waits until all loads have ended and their columnar cache is built.
     pub async fn finish(&mut self) -> SqlResult<()> {
         self.rows.finish().await?;
         for _earlier_rows_then_the_last in 0..2 {

@@ -103,8 +103,8 @@ pub struct ConflictingRow {
 #[derive(Default)]
 pub struct ConflictCache {
     answers: BTreeMap<Bytes, LockedRow>,
-    /// [`Txn::spill_count`] at the prefetch. A later spill invalidates the results, because it removes writes from the
-    /// buffer that they do not reflect.
+    /// [`Txn::spill_count`] at the time of the prefetch. A later spill invalidates the cached results: they do not
+    /// reflect newer writes, and the spill removes those from the transaction's buffer.
     spills: u64,
 }
 

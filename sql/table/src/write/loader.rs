@@ -21,8 +21,8 @@ use crate::spill::{SpillFile, SpillSpace};
 
 /// Maximum size of a chunk, in bytes. A cancellation has to wait while a chunk is sorted.
 pub const CHUNK_BYTES: usize = 12 << 20;
-/// Number of pieces per run. The merge holds one piece of each run in addition to a chunk, so it merges about this many
-/// runs at a time.
+/// Number of pieces into which each sorted run is cut. The merge holds one piece of each run in addition to a chunk, so
+/// it merges about this many runs at a time.
 const PIECES: usize = 256;
 
 /// Loads keys into a range that no other transaction reads yet. After a failure the loaded keys remain.
@@ -84,7 +84,7 @@ impl Loader {
             none => none.insert(Runs::new(&self.space)?),
         };
         runs.add(run, self.chunk_bytes / PIECES)?;
-        // Merge before the merge would need more memory than a chunk. This also bounds the temporary file.
+        // Merge the sorted runs now, before merging them needs more memory than a chunk. This also bounds the file.
         if runs.merge_bytes >= self.chunk_bytes { self.load_runs().await } else { Ok(()) }
     }
 
@@ -118,7 +118,7 @@ impl Loader {
     }
 }
 
-/// A part of a run in the temporary file.
+/// A part of a sorted run in the temporary file.
 struct Piece {
     first_key: Bytes,
     offset: u64,

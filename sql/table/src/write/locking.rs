@@ -303,7 +303,7 @@ pub fn concurrent_change() -> SqlError {
     SqlError::serialization("Another transaction changed a row since this one began.")
 }
 
-/// The error of [`check_duplicate`].
+/// Returns the serialization failure (40001) that [`check_duplicate`] reports.
 pub(crate) fn read_as_absent() -> SqlError {
     SqlError::serialization("Another transaction inserted a key that this one has read as absent.")
 }

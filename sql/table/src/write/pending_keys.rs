@@ -11,7 +11,7 @@ use super::{ConflictCheck, RowLocking, Target, locking::check_duplicate, row_wri
 /// one row.
 const MAX_ENTRIES: usize = 200_000;
 
-/// The unverified keys of one table.
+/// The keys written to one table that have not been locked or checked for duplicates yet.
 #[derive(Default)]
 pub struct PendingKeys {
     /// New unique keys that must not exist in the stores, in write order, each with the key of its row.
@@ -42,7 +42,7 @@ impl PendingKeys {
         self.entries >= MAX_ENTRIES
     }
 
-    /// Takes over the keys of a later statement. Both lists are for [`ConflictCheck::Locked`].
+    /// Takes over the unchecked keys of a later statement. Both lists must be for [`ConflictCheck::Locked`].
     pub fn append(&mut self, later: PendingKeys) {
         self.new.extend(later.new);
         self.locks.extend(later.locks);

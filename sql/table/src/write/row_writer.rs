@@ -34,7 +34,7 @@ pub struct RowWriter<'a> {
     pub pending: &'a mut PendingKeys,
     /// Computes the keys of indexes over expressions.
     pub evaluator: &'a dyn Evaluator,
-    /// The gateway's bug, if a test has planted one.
+    /// The bug that a test has injected into the gateway, if any, to check that the simulator finds it.
     pub plant: PlantedSlot,
 }
 

@@ -1,4 +1,4 @@
-//! The compiled special indexes of tables. Each descriptor's expressions are compiled once.
+//! The compiled expression, partial and inverted indexes of tables. Each descriptor's expressions are compiled once.
 
 use std::sync::{Arc, LazyLock};
 
@@ -6,7 +6,7 @@ use catalog::{Table, descriptor::IndexEntryKind};
 
 use crate::{codec::IndexCodec, descriptor_cache::DescriptorCache};
 
-/// The special indexes of a table that have entries.
+/// Returns the codecs of a table's expression, partial and inverted indexes, except those that store no entries.
 pub fn of(table: &Table) -> Vec<Arc<IndexCodec>> {
     static COMPILED: LazyLock<DescriptorCache<Vec<Arc<IndexCodec>>>> = LazyLock::new(DescriptorCache::default);
     if table.special_indexes.is_empty() {

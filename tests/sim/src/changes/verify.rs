@@ -1,4 +1,5 @@
-//! Compares the replicas of regions by their hashes at marks in the Raft log, concurrently with faults and load.
+//! Checks that a region's replicas are identical, concurrently with faults and load. Each replica hashes its state when
+//! it applies a special Raft log entry, a "mark".
 
 use std::{collections::BTreeMap, pin::pin, time::Duration};
 
@@ -13,9 +14,9 @@ use rand::Rng;
 use super::{LedRegion, PATIENCE, RegionChanger};
 use crate::runtime::Owner;
 
-/// The maximum pause between two marks: long enough for regions to hibernate in between.
+/// The maximum pause between two replica consistency checks: long enough for regions to hibernate in between.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
-/// The interval between polls for the hash trees of a mark.
+/// The interval between polls for the replicas' hash trees during a consistency check.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 /// How long to poll for hash trees. Replicas that are down or lagging never deliver one.
 const LOOK_FOR: Duration = Duration::from_secs(1);
@@ -54,7 +55,8 @@ impl RegionChanger {
     pub async fn verify_all(&self) -> Comparison {
         let mut comparison = Comparison::default();
         for (n, led) in self.led().iter().enumerate() {
-            // Derive the mark ids from the time, so that they differ from those of the previous call.
+            // Derive the ids of the consistency checks from the time, so that they differ from those of the previous
+            // call.
             let said = self.verify_one(led, self.world.now().as_micros() as u64 + n as u64).await;
             comparison.compared += usize::from(said.len() == led.region.peers.len());
             comparison.found.extend(compare(&said));
@@ -62,11 +64,13 @@ impl RegionChanger {
         comparison
     }
 
-    /// Proposes a mark in a region's log, and collects each store's hash tree for it.
+    /// Proposes a log entry (a mark) at which each replica of a region hashes its state, and collects each store's hash
+    /// tree.
     async fn verify_one(&self, led: &LedRegion, id: u64) -> BTreeMap<StoreId, HashedReplica> {
         let (store, target): (StoreHandle, _) = (led.store.clone(), led.target());
         let marking = async move { drop(store.mark(&target, id).await) };
-        // Ignore the proposal's outcome: replicas may have applied the mark even after an error.
+        // Ignore the proposal's outcome: replicas may have applied the entry and hashed their state even after an
+        // error.
         let _ = select(pin!(marking), pin!(self.world.sleep(Owner::Harness, PATIENCE))).await;
         let end = self.world.now() + LOOK_FOR;
         let mut said = BTreeMap::new();

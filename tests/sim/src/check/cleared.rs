@@ -38,7 +38,7 @@ pub struct History {
     pub looks: Vec<Observation>,
 }
 
-/// One read of the set and the journal, from one snapshot.
+/// One read, from one snapshot, of the set and of the journal (a record of all inserts that is never cleared).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observation {
     /// When the read was called and answered.
@@ -63,8 +63,8 @@ impl Observation {
 
 /// The time bounds within which an element must be present or absent.
 struct ElementLifetime {
-    /// Whether the element was inserted together with a clear. The journal then shows it at commit, but the cleared set
-    /// only once every gateway has the new schema.
+    /// Whether the element was inserted in the transaction of a clear. The journal then shows it from the commit on,
+    /// but the set only once every gateway has loaded the new schema.
     with_emptying: bool,
     /// The element was inserted after this time.
     after: Duration,

@@ -21,7 +21,8 @@ const HEARD_WITHIN: Duration = Duration::from_millis(5_500);
 
 #[derive(Default)]
 struct Observations {
-    /// By (PD's store, store): when PD last got its heartbeat, in true time.
+    /// When PD last received a store's heartbeat, in simulation time. The key is (the store that PD runs on, the
+    /// sender).
     heard: BTreeMap<(StoreId, StoreId), Duration>,
     /// Each region as it was last reported to any PD.
     regions: BTreeMap<RegionId, Region>,

@@ -1,5 +1,4 @@
-//! The referee checks invariants that must hold between replicas at every instant, whether or not a client could
-//! notice.
+//! Checks invariants that must hold between replicas at every instant, whether or not a client could notice.
 //!
 //! - Election safety: a term of a region has one leader.
 //! - Log matching: replicas apply the same entry at the same index.
@@ -8,7 +7,7 @@
 //!
 //! - Live voters: no leader proposes a set of voters without a live quorum.
 //!
-//! Clients notice a violation only by chance and later. The referee reports it at the moment it happens.
+//! Clients notice a violation only by chance and later. This checker reports it at the moment it happens.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -110,8 +109,8 @@ impl RaftInvariantChecker {
         }
     }
 
-    /// Records that `store` holds a region's lease until `until` (`None`: no lease). Both times are true time. Fails if
-    /// another store's lease overlaps.
+    /// Records that `store` holds a region's leader lease until `until` (`None`: no lease). Both times are simulation
+    /// time, not a node's clock. Fails if another store's lease overlaps.
     pub fn lease(&self, region: &Region, store: StoreId, now: Duration, until: Option<Duration>) -> Result<(), String> {
         let mut seen = self.0.lock();
         let key = (region.id, store);

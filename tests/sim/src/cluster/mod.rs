@@ -48,7 +48,7 @@ pub trait SystemUnderTest: Send + Sync + Sized + 'static {
     type Client: Clone + Send + 'static;
     /// Starts a new incarnation from the contents of the machine's disk.
     fn boot(cluster: &Arc<Cluster<Self>>, machine: Machine) -> Self::Incarnation;
-    /// Waits until the incarnation serves, and returns a client on it, or the reason why it never will.
+    /// Waits until the booted node accepts requests. Returns a client on it, or the reason why it never will.
     fn serve(
         cluster: Arc<Cluster<Self>>,
         life: Self::Incarnation,

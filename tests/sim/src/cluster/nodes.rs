@@ -62,7 +62,7 @@ pub trait Application: Send + Sync + 'static {
     fn move_in(&self, floor: StartedNode) -> BoxFuture<'static, Result<Self::Client, String>>;
 }
 
-/// A started node with its simulation context, as passed to a `Application`.
+/// A started node with its simulation context, as passed to an `Application`.
 pub struct StartedNode {
     /// The node.
     pub node: Arc<Node>,
@@ -76,7 +76,7 @@ pub struct StartedNode {
     pub bug: Bug,
 }
 
-/// A `Application` that adds no layer: sessions run `kv` transactions directly.
+/// An `Application` that adds no layer: sessions run `kv` transactions directly.
 pub struct KvOnly;
 
 impl Application for KvOnly {
@@ -87,7 +87,7 @@ impl Application for KvOnly {
     }
 }
 
-/// The software of a cluster of whole nodes, each with a `Application` on top.
+/// The software of a cluster of whole nodes, each with an `Application` on top.
 pub struct Nodes<T: Application> {
     application: T,
     /// The scheduling and GC rules of the cluster's PD.
@@ -108,8 +108,9 @@ fn address(node: NodeIndex) -> String {
 }
 
 impl<T: Application> Nodes<T> {
-    /// Creates a cluster of `nodes` nodes, all down, with PD's scheduling disabled. The harness changes regions with
-    /// its own ids, and a store rejects a peer whose id is lower than that of one it has destroyed.
+    /// Creates a cluster of `nodes` nodes, all down, with PD's scheduling disabled. PD must not interfere because the
+    /// test harness changes regions with peer ids of its own, and a store rejects a peer whose id is lower than that of
+    /// one it has destroyed.
     pub fn cluster(world: World, nodes: usize, settings: Settings, application: T) -> Arc<Cluster<Self>> {
         let mut rules = node::Rules { gc: HASTY_GC, ..node::Rules::default() };
         rules.limits.operators = 0;
@@ -230,7 +231,7 @@ impl StoreRunner for Runner {
     }
 }
 
-/// Sends Raft frames to other nodes over the simulated network.
+/// Sends batches of Raft messages (frames) to other nodes over the simulated network.
 struct SimFrameSender<T: Application> {
     from: NodeIndex,
     cluster: Weak<Cluster<Nodes<T>>>,
@@ -245,7 +246,7 @@ impl<T: Application> FrameSender for SimFrameSender<T> {
         let (Some(cluster), Some(to)) = (self.cluster.upgrade(), index_of(address)) else { return };
         let messages = frame.messages.clone();
         cluster.send_raft((self.from, to), &messages, move |life| {
-            // The receiving node logs a refused frame itself.
+            // Ignore the error: the receiving node itself logs the Raft messages that it refuses.
             let _ = life.node.raft(frame.clone());
         });
     }
@@ -333,7 +334,7 @@ impl<T: Application> NodeRpc for SimRpc<T> {
     }
 }
 
-/// How often a node's GC and past-read counters are sampled.
+/// How often a node's counters of GC work and of historical reads are sampled.
 const COUNT_EVERY: Duration = Duration::from_secs(1);
 
 /// Spawns a task that adds the node's GC counts and its reads of past timestamps to the coverage report.

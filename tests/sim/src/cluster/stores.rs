@@ -48,7 +48,7 @@ impl Stores {
     }
 }
 
-/// Returns a store configuration three times as fast as the default, for more elections at similar proportions.
+/// Returns a store configuration whose timers run three times as fast as the default, so that a run has more elections.
 fn config(node: NodeIndex, bug: Bug, seed: u64) -> StoreConfig {
     let defaults = StoreConfig::new(store_of(node), seed);
     StoreConfig {

@@ -43,7 +43,7 @@ fn scale(time: Duration, ppm: i64) -> Duration {
 const UPTIME: Duration = Duration::from_secs(3600);
 
 impl NodeClock {
-    /// The true time at which this clock shows `instant`.
+    /// Returns the simulation time at which this drifting clock shows `instant`.
     pub fn true_time(&self, instant: Instant) -> Duration {
         scale(instant.0.saturating_sub(UPTIME), -self.drift_ppm)
     }

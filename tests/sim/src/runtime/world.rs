@@ -182,7 +182,7 @@ impl World {
         self.0.state.lock().coverage.add(what, by);
     }
 
-    /// Adds to the trace.
+    /// Adds an event to the trace, whose hash shows whether two runs of a seed were identical.
     pub fn trace(&self, label: &'static str, detail: u64) {
         self.0.state.lock().trace.add(label, detail);
     }
@@ -245,7 +245,7 @@ impl World {
         }
         state.now = at;
         if !state.alive(event.owner) {
-            // Dropping may run destructors that call back.
+            // Release the lock first: dropping the event may run destructors that call back into the world.
             drop(state);
             drop(event);
             return Ok(None);

@@ -26,9 +26,10 @@ use crate::{
 
 /// The number of lock names; small, so that they are contended.
 const NAMES: i64 = 2;
-/// The maximum of a short hold: long enough for a leader change.
+/// The maximum time for which a lock is normally held: long enough for a leader change.
 const HELD_MAX: Duration = Duration::from_secs(3);
-/// A hold that outlasts a lease, so that a holder that is cut off has to notice the loss.
+/// A time to hold a lock that outlasts the lock's lease, so that a holder that is cut off has to notice that it lost
+/// the lock.
 const HELD_LONG: Duration = Duration::from_secs(20);
 /// How long a session waits for a lock before it gives up.
 const PATIENCE: Duration = Duration::from_secs(5);

@@ -55,8 +55,8 @@ const REMOVE: &str = "DELETE FROM item WHERE id = $1";
 const BY_KEY: &str = "SELECT id, v FROM item WHERE id >= $1 AND id < $2";
 const BY_INDEX: &str = "SELECT id, v FROM item WHERE shelf = 0 AND v >= $1 AND v < $2";
 
-/// The GC retention. It outlasts the transactions of an absent node, which would otherwise be refused just for their
-/// age.
+/// How long GC keeps old versions. It outlasts the transactions of a paused or isolated node, which would otherwise be
+/// refused just for their age.
 const RETENTION_MS: u64 = 60_000;
 
 /// Returns PD rules with a long GC retention and without scheduling.

@@ -48,7 +48,8 @@ const MIRROR_OFF: &str = "DROP TRIGGER reflect ON ledger; DELETE FROM mirror; UP
 struct WorkloadState {
     /// A counter for unique keys and names.
     next: i64,
-    /// The amounts that each row may have (`None`: absent). A row with two possibilities is never written again.
+    /// The amounts that each row may have (`None`: absent). A write of unknown outcome leaves two possibilities, and
+    /// that row is never written again.
     rows: BTreeMap<i64, Vec<Option<i64>>>,
     /// The added columns that every gateway must know, identified by their default value.
     columns: BTreeSet<i64>,

@@ -58,7 +58,7 @@ use crate::{
 const START_AGAIN: Duration = Duration::from_millis(200);
 /// A short operation timeout, used for half of the boots. Faults then outlast commits, leaving their outcome unknown.
 const IMPATIENT: Duration = Duration::from_millis(800);
-/// How long such a client then keeps trying to learn a commit's outcome.
+/// How long a client with the short timeout keeps trying to learn a commit's outcome after that timeout.
 const IMPATIENT_GRACE: Duration = Duration::from_millis(300);
 
 /// The memory of a gateway's operators, small enough that a few hundred rows spill.
@@ -76,7 +76,7 @@ fn border(rng: &mut ChaCha8Rng) -> Bytes {
     key.freeze()
 }
 
-/// A `Application` that starts a SQL gateway at every boot of a node.
+/// An `Application` that starts a SQL gateway at every boot of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gateways {
     /// Half of the boots get a kv client with a short timeout.

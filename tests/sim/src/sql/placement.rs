@@ -30,7 +30,7 @@ use crate::{
 
 /// The zone of each node.
 pub const ZONES: [&str; 6] = ["a", "a", "b", "b", "c", "c"];
-/// The number of tables. The subjects in `intent` are the tables by number, followed by the cluster.
+/// The number of tables. The table `intent` has one row per table, by number, followed by one for the cluster.
 const TABLES: usize = 3;
 const CLUSTER: usize = TABLES;
 /// The time limit for placement to converge. PD leaves a region alone for a minute after a failed transfer, and
@@ -84,7 +84,7 @@ pub struct Placement {
     running: Arc<()>,
 }
 
-/// The statements that give a subject the policy at this position.
+/// Returns the statements that set entry `policy` of `POLICIES` on `subject`: a table number, or the cluster.
 fn statements(subject: usize, policy: usize) -> Vec<String> {
     let alter = |(name, value): (&str, String)| match (subject, policy) {
         (CLUSTER, 0) => format!("ALTER SYSTEM RESET {name}"),
@@ -115,7 +115,8 @@ impl Connection {
     }
 }
 
-/// Describes the first range whose regions violate their intended policy. `cluster` overrides the cluster's intent.
+/// Describes the first key range whose regions violate the policy recorded in the table `intent`. `cluster` overrides
+/// the recorded policy of the cluster.
 async fn misplaced(client: &mut SqlClient, cluster: Option<usize>) -> Result<Option<String>, SqlError> {
     let intents = client.connection()?.query("SELECT policy FROM intent ORDER BY subject").await?.rows;
     let intents = Vec::from_iter(intents.iter().map(|row| row[0] as usize));

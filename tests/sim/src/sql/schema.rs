@@ -30,7 +30,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(150);
 const THINK_MAX: Duration = Duration::from_millis(400);
 /// The number of recent journal entries that a read covers: as many as are added during the longest `Fault::Exile`.
 const JOURNAL_READ: u64 = 600;
-/// A generous time limit for deleting the garbage that a dead gateway has left.
+/// A generous time limit for deleting the obsolete table data that a crashed gateway's schema changes left behind.
 const GARBAGE_GOES: Duration = Duration::from_secs(300);
 /// The pause between two checks for leftover garbage.
 const LOOK_PAUSE: Duration = Duration::from_secs(5);
@@ -250,7 +250,8 @@ impl Schema {
             notes.history.cleared.len() - 1
         };
         let cleared = connection.clear(way, element.unwrap_or_default() as i64).await;
-        // A warning means that not every gateway has confirmed the commit, so it may become visible late.
+        // A warning means that some gateway has not confirmed loading the schema change, so the clear may become
+        // visible there late.
         let late = connection.was_warned();
         let mut notes = self.0.lock();
         match cleared {
@@ -287,7 +288,8 @@ impl Schema {
     }
 }
 
-/// Waits until all garbage of dead gateways is deleted. After the time limit, describes what is left.
+/// Waits until the obsolete table data left by crashed gateways is deleted. After the time limit, describes what is
+/// left.
 async fn garbage_left(client: &kv::Client, world: &World) -> Result<Option<String>, String> {
     let give_up = world.now() + GARBAGE_GOES;
     loop {

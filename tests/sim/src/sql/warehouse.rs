@@ -15,7 +15,7 @@ use session::{SqlError, SqlState};
 use super::{Connection, SessionActions, SqlClient, connection::is_unknown};
 use crate::{runtime::World, workload::SessionEnvironment};
 
-/// The number of bins in [`CREATE`]. They are few, so statements wait for each other.
+/// The number of rows (bins) that [`CREATE`] inserts. They are few, so statements wait for each other's row locks.
 const BINS: i64 = 8;
 /// How long a transaction holds its locks before it commits.
 const HOLD_MAX: Duration = Duration::from_millis(300);

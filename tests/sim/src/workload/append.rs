@@ -29,7 +29,7 @@ use crate::runtime::World;
 
 /// Lists in use at a time. Few, so that they are contended.
 const LISTS: usize = 5;
-/// Lists lie in this many tables: with the usual borders, in regions of their own.
+/// The number of tables that hold the lists. With the default region boundaries, each table has its own region.
 const TABLES: u64 = 3;
 /// The number of appends tried on a list before it is replaced. The checker keeps every read, so lists must stay short.
 const LONG: u64 = 40;
@@ -39,7 +39,8 @@ const OPERATIONS: std::ops::RangeInclusive<usize> = 2..=4;
 const THOUGHT_MAX: Duration = Duration::from_millis(40);
 /// The maximum pause between two transactions of a session.
 const PAUSE_MAX: Duration = Duration::from_millis(60);
-/// In haste, all sessions start a burst at this interval, so that their transactions overlap as much as possible.
+/// In the mode without think time (`in_haste`), all sessions start a burst of transactions at this interval, so that
+/// they overlap as much as possible.
 const BURST_EVERY: Duration = Duration::from_millis(400);
 /// The length of a burst. It is short because the checker keeps every operation.
 const BURST: Duration = Duration::from_millis(40);
@@ -58,7 +59,8 @@ struct WorkloadState {
     stopped: bool,
     sessions: u64,
     next_value: u64,
-    /// For each slot: the generation of its current list, and the number of appends tried on that list.
+    /// For each of the lists in use: how often it has been replaced by a new list, and the number of appends tried on
+    /// the current one.
     lists: [(u64, u64); LISTS],
     transactions: Vec<Transaction>,
     /// The highest timestamp of the commits that were acknowledged.
@@ -161,7 +163,8 @@ impl Append {
             notes.transactions.push(Transaction { session, invoked_ns, returned_ns: invoked_ns, outcome, operations });
             notes.transactions.len() - 1
         };
-        // A serializable transaction may be reordered to an earlier timestamp, so it is exempt from this check.
+        // The commit timestamp must exceed those of commits acknowledged earlier. A serializable transaction is exempt,
+        // because it may be ordered at an earlier timestamp.
         let follows = floor == CommitTsFloor::Pd && txn.write_count() > 0 && !txn.is_serializable();
         let acknowledged = self.notes.lock().newest_commit;
         let result = txn.commit(CommitOptions { floor, ..CommitOptions::default() }).await;
@@ -198,13 +201,13 @@ impl Append {
                 }
                 true => self.read(&txn, list, false, &mut operations).await?,
             }
-            // An autocommit statement knows no timestamp later than its own start.
+            // Like an autocommit statement, use only the start timestamp as the lower bound of the commit timestamp.
             self.end(&txn, seat, begun, operations, CommitTsFloor::StartTs).await?;
         }
         Ok(())
     }
 
-    /// Reads the newest version of one list, without a timestamp.
+    /// Reads the newest version of one list, without taking a snapshot timestamp.
     async fn look(&self, client: &Client, seat: &mut SessionEnvironment, session: u64) -> Result<(), Error> {
         let invoked_ns = nanos(&seat.world);
         let (list, _) = self.pick(&mut seat.rng, false);
@@ -311,7 +314,7 @@ fn nanos(world: &World) -> u64 {
     world.now().as_nanos() as u64
 }
 
-/// Returns the key of a list. The successive lists of one slot have adjacent keys.
+/// Returns the key of a list. A list and the lists that later replace it have adjacent keys.
 fn key(list: u64) -> Bytes {
     let (place, life) = (list % LISTS as u64, list / LISTS as u64);
     let table = keyspace::FIRST_USER_TABLE + (place % TABLES) as u32;

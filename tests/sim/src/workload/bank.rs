@@ -39,7 +39,7 @@ const SLOW_READERS: f64 = 0.04;
 const SLOW_MAX: Duration = Duration::from_secs(12);
 /// The maximum pause between two operations of a session.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
-/// The page size in bytes for scans of records and counters.
+/// The size in bytes of each page of results when scanning transfer records and counters.
 const PAGE_BYTES: u64 = 64 << 10;
 
 /// A future that a reader awaits midway through its reads.
@@ -160,7 +160,7 @@ impl Bank {
         }
     }
 
-    /// Checks the final state. `books` were read after the time `asked`.
+    /// Checks the final state. `books` holds the balances, records and counters that were read after the time `asked`.
     fn verdict(&self, ledger: &Ledger, books: &BankContents, asked: Duration) -> Result<(), String> {
         let (balances, records, counters) = books;
         ledger::check_snapshot(balances, ACCOUNTS, INITIAL)?;
@@ -365,7 +365,8 @@ pub(super) fn counter_key(counter: u64, value: u64) -> Bytes {
     key(counter, 3, value)
 }
 
-/// Returns a counter's value. If a deleted old key reappears next to the newest, returns the old value.
+/// Returns a counter's value. If a deleted old key has wrongly reappeared next to the newest, returns the old value,
+/// which the checker then reports.
 pub(super) async fn counted(txn: &kv::Txn, counter: u64) -> Result<Option<u64>, kv::Error> {
     let range = index_range(counter, 3);
     let mut scan = txn.scan(kv::ScanOptions { range, page_bytes: PAGE_BYTES, ..Default::default() });

@@ -25,14 +25,15 @@ use rand_chacha::ChaCha8Rng;
 use super::{SessionEnvironment, Workload};
 use crate::runtime::World;
 
-/// Keys below this number are written by transactions, the keys above by loads.
+/// Keys below this number are written by transactions, the keys above by bulk loads.
 const KEYS: u64 = 48;
-/// Rows of a load.
+/// The number of rows in one bulk load.
 const LOAD_ROWS: u64 = 5;
 /// The maximum pause between two operations of a session.
 const PAUSE_MAX: Duration = Duration::from_millis(80);
 
-/// Age of a follower read's timestamp: more than the lag of the closed timestamp.
+/// The age of a follower read's timestamp. It exceeds the lag of the closed timestamp, up to which followers may serve
+/// reads.
 const FOLLOWER_LAG_MS: u64 = 1_800;
 
 /// Cache limits so small that blocks and row cache segments are constantly merged, evicted and rejected.
@@ -40,15 +41,16 @@ pub const LIMITS: kv::CacheLimits = kv::CacheLimits {
     blocks: kv::BlockLimits { memory_bytes: 8 << 10, rows: 8 },
     rows: kv::RowCacheLimits { memory_bytes: 16 << 10, rows: 4 },
 };
-/// The scan spec that requests only keys.
+/// The scan request payload that asks the store for keys only.
 const ONLY_KEYS: Bytes = Bytes::from_static(b"keys");
-/// The scan spec that requests keys and values.
+/// The scan request payload that asks the store for keys and values.
 const WHOLE_ROWS: Bytes = Bytes::from_static(b"rows");
 
-/// The fragment that reduces a page to its [`Total`]. It is not applied to single rows, nor by the gateway's own store.
+/// The pushed-down operation that reduces a page of scanned rows to its [`Total`]. It is not applied to single rows,
+/// nor by the store on the reader's own node.
 const TOTAL: Bytes = Bytes::from_static(b"total");
 
-/// A partial aggregate of rows. In a chunk it is a pair without a key.
+/// A partial aggregate of rows. In a scan response it is encoded as a key-value pair with an empty key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Total {
     rows: u64,
@@ -72,7 +74,7 @@ impl Total {
     }
 }
 
-/// A store-side half of scans whose chunks are lists of pairs.
+/// A minimal store-side scan implementation, whose result chunks are lists of key-value pairs instead of Arrow batches.
 pub struct PairScan;
 
 struct Pairs(Bytes, Vec<KeyValue>);
@@ -137,7 +139,7 @@ impl StoreScan for PairScan {
 struct WorkloadState {
     stopped: bool,
     loads: u64,
-    /// The numbers of the keys of each acknowledged load.
+    /// The range of key numbers of each acknowledged bulk load.
     loaded: Vec<Range<u64>>,
 }
 

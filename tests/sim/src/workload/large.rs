@@ -19,12 +19,12 @@ use crate::{
     runtime::{Owner, World},
 };
 
-/// One in this many transfers pauses for longer than a lock's TTL.
+/// One in this many bank transfers pauses for longer than a lock's TTL.
 const SLOW_ONE_IN: u64 = 8;
-/// The length of that pause.
+/// How long a slow transfer pauses.
 const SLOW: Duration = Duration::from_secs(4);
 
-/// A `Application` whose transactions spill at every call of `make_room`.
+/// An `Application` whose transactions flush their buffered writes to the stores at every call of `make_room`.
 pub struct SpillingApplication;
 
 impl Application for SpillingApplication {
@@ -82,7 +82,8 @@ impl LargeClient {
         txn.insert(record_key(id, from), record(&transfer))?;
         drop(place);
         txn.commit(CommitOptions::default()).await?;
-        // A transaction that has lost its locks may read anything, but cannot commit. So check the reads only now.
+        // A transaction that has lost its locks may read anything, but cannot commit. So check its reads only after the
+        // commit has succeeded.
         if !(back && ahead) {
             self.world.fail(format!("transfer {id} has not read what it had written"));
         }

@@ -42,7 +42,7 @@ pub trait Workload<C>: Send + Sync + 'static {
     }
     /// Tells the sessions to end after their current operation.
     fn stop(&self);
-    /// Checks the final state through `client`, once the cluster is quiet. The outer error means that it must be
-    /// retried.
+    /// Checks the final state through `client`, once the cluster is quiet. The outer error means that the check must be
+    /// retried; the inner one is a violation.
     fn judge(self: Arc<Self>, client: C, world: World) -> BoxFuture<'static, Result<Result<(), String>, String>>;
 }

@@ -18,7 +18,7 @@ use crate::runtime::World;
 
 /// The number of registers; small, so that they are contended.
 pub const KEYS: usize = 4;
-/// The fraction of operations on the last register: so low that its region hibernates in between.
+/// The fraction of operations that use the last register: so low that its region hibernates in between.
 const SELDOM: f64 = 0.004;
 /// The maximum pause between two operations of a session.
 const PAUSE_MAX: Duration = Duration::from_millis(60);

@@ -28,11 +28,11 @@ use rand_chacha::ChaCha8Rng;
 use super::{SessionEnvironment, Workload};
 use crate::runtime::{Owner, World};
 
-/// The number of pairs; small, so that they are contended.
+/// The number of account pairs; small, so that they are contended.
 const PAIRS: u64 = 2;
 /// The maximum amount of a random deposit or withdrawal.
 const AMOUNT_MAX: i64 = 9;
-/// The maximum think time while holding the guard: long enough for a leader change.
+/// The maximum think time while holding the lock on a pair's guard row: long enough for a leader change.
 const THOUGHT_MAX: Duration = Duration::from_millis(500);
 /// How long a session waits for a row lock before it gives up.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -44,7 +44,7 @@ pub struct RowLockWorkload {
     accounts: Mutex<[Account; PAIRS as usize]>,
 }
 
-/// The expected total of a pair.
+/// The expected total balance of a pair of accounts.
 #[derive(Clone, Copy, Debug, Default)]
 struct Account {
     /// The sum of all changes that are known to have committed.
@@ -54,7 +54,7 @@ struct Account {
 }
 
 impl RowLockWorkload {
-    /// Records a change of a pair as having an unknown outcome, before its commit starts.
+    /// Records a change of a pair's balance as having an unknown outcome, before its commit starts.
     fn begin(&self, pair: u64, change: i64) {
         let account = &mut self.accounts.lock()[pair as usize];
         account.unknown.0 += change.min(0);
@@ -86,8 +86,8 @@ enum Side {
     Right = 2,
 }
 
-/// Returns a row's key. Guards (table 0) and the two sides are in separate tables, and so by default in separate
-/// regions.
+/// Returns a row's key. The guard rows that withdrawals lock (table 0) and the two accounts of a pair are in separate
+/// tables, and so by default in separate regions.
 fn key(table: u32, pair: u64) -> Bytes {
     let mut key = keyspace::index_prefix(keyspace::SQL_KEYSPACE, keyspace::FIRST_USER_TABLE + table, 1).to_vec();
     key.extend(pair.to_be_bytes());
@@ -95,7 +95,7 @@ fn key(table: u32, pair: u64) -> Bytes {
 }
 
 fn amount(value: Option<Bytes>) -> i64 {
-    // A missing purse gets a hugely negative amount, so that the next sum exposes it.
+    // A missing account gets a hugely negative balance, so that the next check of the sum exposes it.
     value.and_then(|value| value[..].try_into().ok()).map_or(i64::MIN / 4, i64::from_be_bytes)
 }
 
@@ -112,7 +112,7 @@ async fn locked(txn: &Txn, key: Bytes, mode: RowLockMode) -> Result<i64, Error> 
     Ok(amount(rows.into_iter().next().and_then(|row| row.value)))
 }
 
-/// Withdraws from one purse of a pair. Returns whether the pair had enough.
+/// Withdraws from one account of a pair. Returns whether the two accounts together had enough money.
 async fn take(
     guard: &RowLockWorkload,
     client: &Client,
@@ -124,7 +124,7 @@ async fn take(
     locked(&txn, key(0, pair), RowLockMode::Update).await?;
     let there = locked(&txn, key(own as u32, pair), RowLockMode::NoKeyUpdate).await?;
     let beside = amount(txn.at_fresh_snapshot().get(&key(other as u32, pair)).await?);
-    // Often withdraw everything, so that a second holder of the guard causes a debt.
+    // Often withdraw everything, so that the pair goes into debt if a second transaction wrongly holds the same lock.
     let wanted = match seat.rng.random_bool(0.6) {
         true => (there + beside).max(1),
         false => seat.rng.random_range(1..=AMOUNT_MAX),
@@ -142,7 +142,8 @@ async fn take(
 async fn give(guard: &RowLockWorkload, client: &Client, seat: &mut SessionEnvironment, pair: u64) -> Result<(), Error> {
     let txn = client.begin().await?;
     let side = if seat.rng.random() { Side::Left } else { Side::Right };
-    // A deposit needs no guard. Some take it in KEY SHARE mode, which blocks withdrawals but not other deposits.
+    // A deposit need not lock the pair's guard row. Some lock it in KEY SHARE mode, which blocks withdrawals but not
+    // other deposits.
     if seat.rng.random_bool(0.3) {
         locked(&txn, key(0, pair), RowLockMode::KeyShare).await?;
     }
@@ -230,7 +231,7 @@ impl Workload<Client> for RowLockWorkload {
                     return Ok(Err(format!("pair {pair} has {sum}, should have {known}, give or take {unknown:?}")));
                 }
             }
-            // Whatever happened to earlier lock holders, every guard must be lockable again.
+            // Whatever happened to earlier lock holders, every pair's guard row must be lockable again.
             let txn = client.begin().await.map_err(|error| error.to_string())?;
             for pair in 0..PAIRS {
                 locked(&txn, key(0, pair), RowLockMode::Update).await.map_err(|error| error.to_string())?;

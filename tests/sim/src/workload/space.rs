@@ -26,7 +26,7 @@ use crate::{
 
 const NAME: &str = "registers";
 
-/// A `Application` whose sessions use the public KV service.
+/// An `Application` whose sessions use the public KV service.
 #[derive(Default)]
 pub struct PublicKvApplication(SwapHistory);
 

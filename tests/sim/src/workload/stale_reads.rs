@@ -41,7 +41,7 @@ const RETENTION_MS: u64 = 10_000;
 const SOUGHT: usize = 3;
 /// The maximum pause between two operations of a session.
 const PAUSE_MAX: Duration = Duration::from_millis(60);
-/// A page size in bytes so small that a scan takes several pages.
+/// A limit on the bytes per scan response, so small that a scan takes several requests.
 const PAGE_BYTES: u64 = 60;
 
 /// Returns PD rules without scheduling, and with a GC retention that outlasts the timestamps being read.

@@ -355,7 +355,7 @@ fn children_have_parents() {
 #[cfg(feature = "sql")]
 #[test]
 fn rows_are_found_by_indexes_whatever_schema_they_were_written_by() {
-    // This workload has only a few long faults, so the full list is not required.
+    // This workload injects only a few long faults, so it need not cover all of `FAULTS`.
     let wanted = [
         "absences",
         "crashes",

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::diff::answer::Answer;
 
-/// The visible form of a difference. Shrinking must preserve it.
+/// How a difference between the two servers shows itself. Shrinking a program must preserve it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Symptom {
     /// A statement returns or changes different rows.
@@ -57,7 +57,8 @@ fn is_in(group: &[&str], state: &str) -> bool {
     group.iter().any(|prefix| state.starts_with(prefix))
 }
 
-/// Whether two answers are equal, or are errors of which either may come first. `None` is a wait.
+/// Returns whether two answers are equal, or are errors of which either may come first. `None` is a statement that
+/// waits for a lock.
 pub fn answers_agree(theirs: Option<&Answer>, ours: Option<&Answer>) -> bool {
     let (Some(Answer::Refused(a, _)), Some(Answer::Refused(b, _))) = (theirs, ours) else { return theirs == ours };
     // FlareDB checks for open cursors on a table (55006) after the DDL has read its rows.
@@ -101,7 +102,7 @@ impl Comparison {
         let (Some(theirs), Some(ours)) = (self.postgres.events.get(at), self.flaredb.events.get(at)) else {
             return Verdict::Equal;
         };
-        // Events of different steps mean that a waiting step has ended on one server only.
+        // If the two events belong to different steps, a step that waited for a lock has finished on one server only.
         let step = if self.waiters(at).contains(&ours.step) { ours.step } else { theirs.step };
         let outcomes = [theirs, ours].map(|event| match event.answer.as_ref().filter(|_| event.step == step) {
             None => WAIT,
@@ -188,7 +189,7 @@ impl Comparison {
         (is_definition && fails_next).then_some("whether PREPARE or EXECUTE rejects a statement")
     }
 
-    /// Whether a step names a partition while another session's open block has detached a different one.
+    /// Returns whether a step names a partition while another session's open transaction has detached a different one.
     fn names_sibling_of_detached(&self, step: usize) -> bool {
         let (own, others) = (self.flaredb.steps[step].tree.facts(), self.facts_of_open_blocks(step));
         own.contains(&&Fact::NamesPartition)
@@ -197,8 +198,8 @@ impl Comparison {
                 .any(|fact| matches!(fact, Fact::Detaches(name) if !own.contains(&&Fact::Uses(name.clone()))))
     }
 
-    /// Returns whether, between a step and the other sessions' open blocks, one side reindexes a table that the other
-    /// side does not write.
+    /// Returns whether a step reindexes a table that the other sessions' open transactions do not write, or the
+    /// reverse.
     fn is_reader_beside_reindex(&self, step: usize) -> bool {
         let (own, others) = (self.flaredb.steps[step].tree.facts(), self.facts_of_open_blocks(step));
         [(&own, &others), (&others, &own)].into_iter().any(|(rebuilder, reader)| {
@@ -206,7 +207,7 @@ impl Comparison {
         })
     }
 
-    /// The facts of the blocks that other sessions have open at a step.
+    /// Returns the recorded effects (`Fact`s) of the transactions that other sessions have open at a step.
     fn facts_of_open_blocks(&self, step: usize) -> Vec<&Fact> {
         let steps = &self.flaredb.steps;
         let is_open = |at: &usize| {
@@ -217,7 +218,8 @@ impl Comparison {
         (0..step).filter(is_open).flat_map(|at| steps[at].tree.facts()).collect()
     }
 
-    /// Returns the index of the BEGIN if a serializable block fails on one server only, after another session's commit.
+    /// Returns the index of the BEGIN if a serializable transaction fails on one server only, after another session's
+    /// commit.
     fn serializable_conflict(&self, at: usize, step: usize, outcomes: [&str; 2]) -> Option<usize> {
         let steps = &self.flaredb.steps;
         let (begin, level) = block_of(steps, step)?;

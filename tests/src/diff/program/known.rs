@@ -40,7 +40,7 @@ struct Statement<'a> {
     comparison: &'a Comparison,
     position: usize,
     steps: &'a [Step],
-    /// The statement's facts, including those of the functions, views and prepared statements that it uses.
+    /// The statement's recorded effects, including those of the functions, views and prepared statements that it uses.
     facts: Vec<&'a Fact>,
 }
 
@@ -55,12 +55,13 @@ impl<'a> Statement<'a> {
         self.facts.iter().filter(|fact| matches!(fact, Fact::Writes(id) if *id == table)).count()
     }
 
-    /// The facts of the table's triggers, defaults, policies and rules.
+    /// Returns the recorded effects of the table's triggers, defaults, policies and rules.
     fn attachments(&self, table: TableId) -> Vec<&'a Fact> {
         expand(self.steps, facts_of_steps_with(self.steps, &Fact::AttachesTo(table)))
     }
 
-    /// Returns the statement's facts, plus those of the triggers, defaults, policies and rules of the tables it writes.
+    /// Returns the statement's recorded effects, plus those of the triggers, defaults, policies and rules of the tables
+    /// it writes.
     fn with_attachments(&self) -> Vec<&'a Fact> {
         let written = (0..TABLES_MAX).filter(|table| self.writes(*table) > 0);
         written.flat_map(|table| self.attachments(table)).chain(self.facts.iter().copied()).collect()
@@ -79,7 +80,7 @@ fn facts_of_steps_with<'a>(steps: &'a [Step], fact: &Fact) -> Vec<&'a Fact> {
     steps.iter().map(|step| step.tree.facts()).filter(|facts| facts.contains(&fact)).flatten().collect()
 }
 
-/// Adds the facts of each object that is used, transitively.
+/// Adds the recorded effects of each function, view or prepared statement that `facts` use, transitively.
 fn expand<'a>(steps: &'a [Step], mut facts: Vec<&'a Fact>) -> Vec<&'a Fact> {
     let mut next = 0;
     while let Some(&fact) = facts.get(next) {

@@ -21,7 +21,8 @@ use crate::{diff::answer::Answer, known_failures, postgres::Postgres};
 
 /// The number of example seeds shown on each line of the summary.
 const SEEDS_SHOWN: usize = 5;
-/// The maximum number of runs of one program. Each rerun removes one more unspecified or known-failing step.
+/// The maximum number of runs of one program. Each rerun removes one more step whose outcome SQL leaves unspecified, or
+/// that is a known failure.
 const ROUNDS_MAX: usize = 5;
 
 /// How programs are run.
@@ -165,7 +166,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Shrinks a difference and records it. Returns the position of the step that caused it, or `None` for a failure.
+    /// Shrinks a program on which the servers differ, and records the result. Returns the position of the step that
+    /// caused a tolerated difference, or `None` for a real failure.
     async fn classify(
         &self,
         tester: &mut Tester,
@@ -197,7 +199,8 @@ impl Run<'_> {
             self.accept(seed, format!("known: {kind}"), &comparison);
             return Ok(Some(cause));
         }
-        // The numbers depend on the row order, and the PostgreSQL variants cannot cover every permutation.
+        // The values of a call-counting function depend on the row order, and PostgreSQL's reruns cannot cover every
+        // order.
         if let Some(at) = program.iter().rposition(|step| step.tree.facts().contains(&&Fact::DrawsNumber))
             && comparison.differs_by_permutation()
             && tester.depends_on_order(&program, &comparison).await?
@@ -238,8 +241,8 @@ fn command(seed: u64, columnar: &str) -> String {
     format!("./dev compat diff --programs 1 --seed {seed} --columnar {columnar}")
 }
 
-/// Runs the scripts in `text`, one per paragraph, and returns those whose answers differ. Parsed scripts carry no
-/// facts, so known failures are reported too.
+/// Runs the scripts in `text`, one per paragraph, and returns those whose answers differ. Known failures are reported
+/// too: recognising them needs the generator's `Fact`s, which parsed scripts lack.
 pub async fn replay_programs(text: &str, checks_integrity: bool) -> Result<Vec<String>> {
     let postgres = start_postgres().await?;
     let mut tester = Tester::new(&postgres, 0).await?;

@@ -20,9 +20,10 @@ use crate::{
 
 /// A statement that neither ends nor waits for a lock within this time is considered hung.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Lock polling where a wait is expected: the interval, and how many consecutive polls must show the wait.
+/// How to poll for a lock wait that is expected: the interval, and how many consecutive polls must show the wait.
 const EAGER_POLL: (Duration, usize) = (Duration::from_millis(8), 2);
-/// Lock polling where PostgreSQL did not wait. In total it lasts longer than FlareDB's deadlock detection.
+/// How to poll for a lock wait where PostgreSQL did not wait. In total it lasts longer than FlareDB's deadlock
+/// detection.
 const LAZY_POLL: (Duration, usize) = (Duration::from_millis(150), 3);
 
 /// Creates the roles that programs use. Run once per server.
@@ -230,15 +231,15 @@ impl Scheduler<'_> {
         Ok(())
     }
 
-    /// Sorts the tables' rows for `variant`. Sorting locks the tables, so a session in a block sorts them itself only
-    /// if no other session has a step before the block ends.
+    /// Physically reorders the tables' rows for `variant`. That locks the tables, so a session in a transaction does it
+    /// only if no other session has a step before that transaction ends.
     async fn sort_rows(&self, step: usize, variant: Variant) {
         let steps = &self.trace.steps;
         let boundary = steps[step..].iter().find(|later| later.ends_block() || later.session != steps[step].session);
         let is_alone = boundary.is_some_and(|later| later.session == steps[step].session);
         let in_session = is_alone || block_of(steps, step).is_none();
         let session = if in_session { self.session(step) } else { &self.server.sessions[&INSPECTOR] };
-        // The call fails in an aborted block, where the order does not matter.
+        // Ignore the result: the call fails in an aborted transaction, where the row order does not matter.
         session.query(&format!("SELECT tester.sort_rows('{}')", variant.sort_key)).await;
     }
 
@@ -270,7 +271,7 @@ impl Scheduler<'_> {
         Ok(events)
     }
 
-    /// Returns whether all running steps were waiting at this point of the reference run.
+    /// Returns whether all running steps were waiting for locks at this point of the run on PostgreSQL.
     fn expects_waits(&self, new_step: Option<usize>) -> bool {
         let Some(reference) = self.reference.filter(|_| self.server.dialect == Dialect::FlareDb) else { return true };
         let from_here = || reference.events.iter().skip_while(|event| Some(event.step) != new_step);

@@ -1,4 +1,4 @@
-//! Removes steps, and parts of statements, as long as a program keeps its difference.
+//! Removes steps, and parts of statements, from a program as long as the two servers still differ on it.
 
 use anyhow::Result;
 
@@ -40,7 +40,8 @@ impl<'a> Shrinker<'a> {
         Ok(again.verdict() == self.comparison.verdict())
     }
 
-    /// Shrinks until every remaining step and fact is needed, which is enough to recognise a known failure.
+    /// Shrinks the program until every remaining step and recorded effect (`Fact`) is needed for the difference. That
+    /// is enough to recognise a known failure.
     ///
     /// `suspects` are the positions of the likely causes. A good guess saves most attempts.
     pub async fn isolate(&mut self, suspects: &[usize]) -> Result<()> {
@@ -107,7 +108,8 @@ impl<'a> Shrinker<'a> {
         Ok(is_smaller)
     }
 
-    /// Tries the cuts that remove a fact if `removes_facts`, and all other cuts otherwise.
+    /// Tries to shrink each statement: with `removes_facts` by the cuts that remove a recorded effect (`Fact`),
+    /// otherwise by all other cuts.
     async fn cut_statements(&mut self, removes_facts: bool) -> Result<bool> {
         let mut progress = false;
         for at in (0..self.program.len()).rev() {

@@ -30,11 +30,11 @@ pub enum Isolation {
 pub enum Action {
     /// A statement of the simple protocol.
     Simple,
-    /// Opens a block.
+    /// Begins a transaction.
     Begin(Isolation),
-    /// Commits a block.
+    /// Commits the transaction.
     Commit,
-    /// Rolls a block back.
+    /// Rolls the transaction back.
     Rollback,
     /// A named statement of the extended protocol, with the value of `$1`.
     Bind(i32),

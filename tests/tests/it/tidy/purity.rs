@@ -1,10 +1,10 @@
-//! Checks that decision logic lives in pure cores: no clock, randomness, disk, socket, `async` or lock.
+//! Checks that decision logic lives in pure state machines: no clock, randomness, disk, socket, `async` or lock.
 
 use tests::source;
 
 use super::none;
 
-/// The folders and files that must be pure. Their I/O is done by thin drivers.
+/// The folders and files that must be pure state machines, without I/O. Separate driver code does their I/O.
 const PURE: &[&str] = &[
     "proto/src/",
     "history/src/",
@@ -85,7 +85,7 @@ const PURE: &[&str] = &[
     "server/src/pgwire/backend.rs",
 ];
 
-/// Source text that must not appear in a pure core.
+/// Source text that must not appear in the files listed in `PURE`.
 const IMPURE: &[&str] = &[
     "async fn",
     "async move",
@@ -103,7 +103,7 @@ const IMPURE: &[&str] = &[
     "std::env",
 ];
 
-/// Calls that only drivers may make: the call, the paths where it is allowed, and the alternative.
+/// Calls that only I/O code may make: the call, the paths where it is allowed, and the alternative.
 const DRIVER_CALLS: &[(&str, &[&str], &str)] = &[
     (
         "Instant::now",

@@ -52,7 +52,7 @@ macro_rules! table {
 }
 
 const APPEND: Table = table!("workload_append");
-/// The `glance` variant has its own table, so that both variants can run at the same time.
+/// The table of the `glance` variant (single autocommit reads). It is separate, so that both variants can run at once.
 const GLANCE: Table = table!("workload_glance");
 
 struct Lists {

@@ -147,7 +147,7 @@ pub(super) async fn run(verb: TpccCommand) -> anyhow::Result<()> {
     }
 }
 
-/// Indexes and foreign keys are added after the rows, as pgbench and pg_restore do it.
+/// Creates and loads the tables. Indexes and foreign keys are added after the rows, as pgbench and pg_restore do it.
 async fn init(session: &Session, options: &InitOptions) -> anyhow::Result<()> {
     let execute = async |statement: &str| session.batch(statement).await.with_context(|| statement.to_owned());
     let Size { warehouses, items, customers } = options.size;

@@ -31,7 +31,7 @@ pub(super) const ITEM_ID: Skew = Skew { a: 8_191, c: 2_903 };
 pub(super) struct Random(pub(super) ChaCha8Rng);
 
 impl Random {
-    /// The streams of one seed are independent of each other.
+    /// Creates the generator number `stream` of a seed. Different streams of one seed are independent.
     pub(super) fn new(seed: u64, stream: u64) -> Random {
         let mut generator = ChaCha8Rng::seed_from_u64(seed);
         generator.set_stream(stream);

@@ -1,4 +1,4 @@
-//! The wire encoding of a fragment's expressions. PURE.
+//! The wire encoding of the expressions that are pushed down to the stores. No I/O.
 //!
 //! The crate `datafusion-proto` is not used: it encodes whole plans, and would link every file format of DataFusion
 //! into the binary.
@@ -27,7 +27,7 @@ use crate::{
     scan::store::{from_ipc, to_ipc},
 };
 
-/// The maximum number of expression nodes in a fragment, which is sent with every request of the scan.
+/// The maximum number of expression nodes pushed down to the stores. They are sent with every request of the scan.
 const MOST_NODES: usize = 256;
 /// The maximum depth of an expression. prost decodes at most 100 levels of nested messages.
 const MOST_LEVELS: usize = 64;
@@ -54,7 +54,7 @@ const OPERATORS: [Operator; 15] = [
 /// The operation of a [`Node`]. Each variant's comment gives the meaning of the node's `detail`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 enum Kind {
-    /// `detail` is the index of a column of the page.
+    /// `detail` is the index of a column in the scanned batch.
     Column = 0,
     /// `detail` is the index of a constant.
     Constant = 1,
@@ -87,7 +87,7 @@ pub(super) struct Node {
     operands: Vec<Node>,
 }
 
-/// Encodes the expressions of one fragment.
+/// Encodes the expressions of one fragment (the operators pushed down to the stores).
 #[derive(Default)]
 pub(super) struct Encoder {
     constants: Vec<ArrayRef>,
@@ -149,7 +149,7 @@ impl Encoder {
     }
 }
 
-/// Compiles the expressions of one fragment.
+/// Compiles the encoded expressions of one fragment (the operators pushed down to the stores).
 pub(super) struct Decoder {
     pub(super) schema: SchemaRef,
     constants: Vec<ScalarValue>,

@@ -1,4 +1,4 @@
-//! Finds the operators of a physical plan that can be pushed down to the stores as fragments. PURE.
+//! Finds the operators of a physical plan that can be pushed down to the stores as fragments. No I/O.
 
 use std::sync::Arc;
 
@@ -25,8 +25,8 @@ use super::{
 };
 use crate::scan::exec::RegionScan;
 
-/// The maximum number of groups or top-N rows of a fragment: a quarter of a column block's rows. With more, the
-/// fragment would shrink a page too little.
+/// The maximum number of groups or top-N rows for a pushdown to the stores: a quarter of a column block's rows. With
+/// more, the pushdown would barely shrink the scan responses.
 const MOST_ROWS: usize = 4096;
 
 type Expr = Arc<dyn PhysicalExpr>;
@@ -107,7 +107,7 @@ impl<'a> Chain<'a> {
     }
 }
 
-/// Returns the scan below a filter, with a fragment of the conditions that stores can evaluate.
+/// Pushes a filter down: returns the scan below it, extended by the conditions that stores can evaluate.
 fn filter(node: &Arc<dyn ExecutionPlan>) -> Option<Arc<dyn ExecutionPlan>> {
     let (chain, mut encoder) = (Chain::of(node)?, Encoder::default());
     let conditions = Vec::from_iter(chain.conditions.iter().filter_map(|condition| encoder.node(condition)));
@@ -115,7 +115,7 @@ fn filter(node: &Arc<dyn ExecutionPlan>) -> Option<Arc<dyn ExecutionPlan>> {
     Some(Arc::new(chain.scan.with_fragment(chain.fragment(spec, encoder)?, chain.scan.properties())))
 }
 
-/// Returns the scan below a sort with a limit, with a top-N fragment.
+/// Pushes a sort with a LIMIT down: returns the scan below it, extended so that stores send only their top N rows.
 fn top(sort: &SortExec) -> Option<Arc<dyn ExecutionPlan>> {
     let fetch = sort.fetch().filter(|fetch| *fetch <= MOST_ROWS)? as u64;
     let (chain, mut encoder) = (Chain::of(sort.input())?, Encoder::default());
@@ -127,7 +127,8 @@ fn top(sort: &SortExec) -> Option<Arc<dyn ExecutionPlan>> {
     Some(Arc::new(chain.scan.with_fragment(chain.fragment(spec, encoder)?, chain.scan.properties())))
 }
 
-/// Returns a scan with an aggregating fragment, which replaces a partial aggregate and all nodes below it.
+/// Pushes a partial aggregate down: returns a scan that aggregates on the stores, and replaces the aggregate and all
+/// nodes below it.
 fn partial_aggregate(aggregate: &AggregateExec) -> Option<Arc<dyn ExecutionPlan>> {
     let is_plain = *aggregate.mode() == AggregateMode::Partial
         && !aggregate.group_expr().has_grouping_set()
@@ -138,7 +139,7 @@ fn partial_aggregate(aggregate: &AggregateExec) -> Option<Arc<dyn ExecutionPlan>
     let keys = aggregate.group_expr().expr().iter().map(|(key, _)| chain.inlined(key)).collect::<Option<Vec<_>>>()?;
     let mut grouping =
         GroupingSpec { keys: keys.iter().map(|key| encoder.node(key)).collect::<Option<_>>()?, calls: Vec::new() };
-    // A column without statistics counts as one value.
+    // Estimate the number of groups. A column without statistics counts as having one distinct value.
     let values = keys.iter().flat_map(collect_columns).filter_map(|column| chain.scan.distinct(column.index()));
     if values.product::<f64>() > MOST_ROWS as f64 {
         return None;

@@ -34,7 +34,7 @@ use super::{
     expr::{Decoder, Node},
 };
 
-/// The key in a schema's metadata that marks a page of states.
+/// The schema metadata key that marks a batch as holding partial aggregate states instead of rows.
 const STATES: &str = "flaredb.states";
 /// A partition emits its aggregate states when they exceed this many bytes. The query's memory pool does not count
 /// them.
@@ -72,7 +72,7 @@ struct Call {
 pub(super) struct Grouping {
     keys: Vec<Arc<dyn PhysicalExpr>>,
     calls: Vec<Call>,
-    /// The schema of a page of states: the group keys, then the state columns of each call.
+    /// The schema of a batch of partial aggregate states: the group keys, then the state columns of each call.
     pub(super) states: SchemaRef,
 }
 
@@ -97,7 +97,7 @@ impl Grouping {
         Some(Grouping { keys, calls, states: Arc::new(Schema::new(fields).with_metadata(mark)) })
     }
 
-    /// Returns the state columns of each call in a page of states.
+    /// Returns the columns of each aggregate call in a batch of partial aggregate states.
     fn states_of<'a>(&self, page: &'a RecordBatch) -> impl Iterator<Item = &'a [ArrayRef]> {
         self.calls.iter().scan(self.keys.len(), |at, call| {
             *at += call.width;
@@ -115,7 +115,7 @@ impl fmt::Display for Grouping {
     }
 }
 
-/// The states of a [`Grouping`] over some rows.
+/// The partial aggregate states of a [`Grouping`], for the rows added so far.
 pub(super) enum Groups {
     /// The single group of an aggregate without GROUP BY.
     One(Vec<Box<dyn Accumulator>>),
@@ -211,8 +211,8 @@ pub fn has_states(page: &RecordBatch) -> bool {
     page.schema_ref().metadata().contains_key(STATES)
 }
 
-/// Combines the pages of a scan whose fragment aggregates into batches of states with `schema`. Each input page holds
-/// either plain rows or states.
+/// Merges the responses of a scan with a pushed-down aggregate into batches of partial aggregate states with `schema`.
+/// Each response holds either plain rows or states.
 pub fn aggregated(
     fragment: Arc<Fragment>,
     pages: impl Stream<Item = Result<RecordBatch>> + Send + Unpin,

@@ -41,7 +41,7 @@ pub use self::{
     groups::{aggregated, has_states},
 };
 
-/// The wire format of a fragment.
+/// The wire format of a fragment: the filter, top-N sort or partial aggregate that is pushed down to the stores.
 #[derive(Clone, PartialEq, Message)]
 struct FragmentSpec {
     /// An Arrow IPC stream of one row: the constants of all expressions.
@@ -69,11 +69,11 @@ struct SortSpec {
     nulls_first: bool,
 }
 
-/// A compiled fragment.
+/// A compiled fragment: the filter, top-N sort or partial aggregate that a store runs on each batch of scanned rows.
 pub struct Fragment {
     /// The encoded fragment, as sent in `ScanRequest.fragment`.
     pub encoded: Bytes,
-    /// The schema of the pages that the fragment was compiled for.
+    /// The schema of the scanned batches that the fragment was compiled for.
     pub schema: SchemaRef,
     conditions: Vec<Arc<dyn PhysicalExpr>>,
     grouping: Option<Grouping>,
@@ -82,7 +82,8 @@ pub struct Fragment {
 }
 
 impl Fragment {
-    /// Compiles a fragment for pages of `schema`; `None` if the bytes are not a valid fragment for that schema.
+    /// Compiles an encoded fragment for batches of `schema`; `None` if the bytes are not a valid fragment for that
+    /// schema.
     pub fn decode(encoded: Bytes, schema: SchemaRef) -> Option<Self> {
         let spec = FragmentSpec::decode(encoded.clone()).ok()?;
         let decoder = Decoder::new(Arc::clone(&schema), &spec.constants)?;
@@ -109,13 +110,14 @@ impl Fragment {
         self.grouping.is_some()
     }
 
-    /// Whether the states of its aggregates have the types of `schema`.
+    /// Returns whether the fragment's partial aggregate states have the column types of `schema`.
     fn gives(&self, schema: &Schema) -> bool {
         let types = |schema: &Schema| Vec::from_iter(schema.fields().iter().map(|field| field.data_type().clone()));
         self.grouping.as_ref().is_some_and(|grouping| types(&grouping.states) == types(schema))
     }
 
-    /// Runs the fragment on a page. Returns the rows that may be needed, in page order, or their aggregate states.
+    /// Runs the pushed-down operators on one batch of scanned rows. Returns the rows that the query may need, in their
+    /// original order, or their partial aggregate states.
     pub fn run(&self, page: &RecordBatch) -> Result<RecordBatch> {
         let rows = self.filtered(page)?;
         let Some(grouping) = &self.grouping else { return self.top(rows) };
@@ -135,7 +137,7 @@ impl Fragment {
         let keys = self.order.iter().map(|key| key.evaluate_to_sort_column(&rows));
         let first = lexsort_to_indices(&keys.collect::<Result<Vec<SortColumn>>>()?, Some(self.fetch))?;
         let mut first = first.values().to_vec();
-        // Restore the page's order, because the plan relies on rows arriving in key order.
+        // Restore the rows' original order, because the plan relies on rows arriving in key order.
         first.sort_unstable();
         Ok(take_record_batch(&rows, &UInt32Array::from(first))?)
     }

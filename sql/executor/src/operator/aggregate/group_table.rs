@@ -94,7 +94,7 @@ impl GroupTable {
         Ok(Some((&mut self.groups, self.position - 1)))
     }
 
-    /// Replaces all groups by the next group of `overflow`.
+    /// Clears the table, and aggregates the next group from the rows that were spilled to `overflow`.
     fn collect_group(
         &mut self,
         node: NodeRef<Aggregate>,

@@ -80,7 +80,7 @@ impl InputRow {
 /// The state of one aggregate call in one group.
 struct Slot {
     accumulator: Accumulator,
-    /// The number of this group's inputs that wait in the call's sort.
+    /// The number of this group's input values that are buffered in the aggregate call's sorter, not accumulated yet.
     waiting: u64,
 }
 
@@ -160,7 +160,7 @@ impl Groups {
         Ok(())
     }
 
-    /// Exchanges the registers with the group's first row.
+    /// Swaps the values in the input registers with the saved first row of `group`.
     pub fn swap_first_row(&mut self, group: usize, row: &InputRow, execution: &mut Execution) {
         for (column, value) in row.columns.iter().zip(&mut self.first_rows[group * row.columns.len()..]) {
             std::mem::swap(&mut execution.state.registers[column.index()], value);

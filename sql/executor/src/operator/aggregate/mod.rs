@@ -23,8 +23,8 @@ pub(super) struct AggregateState {
     group: Groups,
     key: Vec<u8>,
     last_key: Option<Vec<u8>>,
-    /// Whether the input has delivered the first row of the next group. `group` saves the registers of that row that
-    /// the last result overwrote.
+    /// Whether the input has already delivered the first row of the next group. Returning the previous group overwrote
+    /// that row's registers, so `group` holds a copy.
     has_next_group: bool,
     is_started: bool,
     /// The hash tables that still have groups to return, each with its grouping set's number, in reverse order.

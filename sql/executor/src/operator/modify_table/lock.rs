@@ -26,12 +26,13 @@ pub(super) struct RowLocks {
     pub ahead: VecDeque<LockState>,
     /// The maximum number of rows in the next lock request: twice as many as the last batch covered.
     window: Option<usize>,
-    /// The transaction of the last lock request, and its [`Txn::spill_count`] at that time. After a later spill, that
-    /// request's results may miss the transaction's own writes.
+    /// The transaction of the last lock request, and its [`Txn::spill_count`] at that time. If the transaction spills
+    /// its write buffer later, that request's results may miss the spilled writes.
     asked: Option<(Txn, u64)>,
     /// The keys of rows that were locked for a write but not written.
     pub unwritten: Vec<Bytes>,
-    /// The keys of the first rows and of the latest row that an optimistic statement has processed without locking.
+    /// The keys of the first rows and of the latest row that were processed without locking (optimistic mode). After an
+    /// error they are checked for conflicts with other transactions.
     pub unlocked: Vec<Bytes>,
 }
 
@@ -61,7 +62,8 @@ pub(super) fn mode_by_columns(table: &ResultTable) -> RowLockMode {
     if table.assigns_key { RowLockMode::KeyWrite } else { RowLockMode::NoKeyWrite }
 }
 
-/// Requests a combined lock and read if the statement is certain to lock the row that its scan finds by primary key.
+/// Asks the scan to lock its row while reading it, if the statement is certain to lock the row that the scan finds by
+/// primary key.
 pub(super) fn locking_read(node: &ModifyTable, plan: &Plan) -> LockingRead {
     let mode = match node.kind {
         WriteKind::Update => RowLockMode::NoKeyWrite,
@@ -118,8 +120,8 @@ impl ModifyTableCall<'_, '_> {
             && (node.input.is_repeatable || !effects.is_volatile || !interleaves())
     }
 
-    /// Returns whether only the stores can tell if this statement has already changed a row, because the transaction
-    /// has spilled its writes.
+    /// Returns whether the stores must be asked if this statement has already changed a row, because the transaction
+    /// has spilled its write buffer to them.
     fn needs_store(&self, txn: &Txn) -> bool {
         let may_repeat = matches!(self.node.old_row, OldRow::Stored { may_repeat: true, .. });
         (may_repeat || self.node.effects.is_observed || !self.state.is_only_write) && txn.has_spilled()
@@ -203,8 +205,8 @@ impl ModifyTableCall<'_, '_> {
         })
     }
 
-    /// Records a row that an optimistic statement processes without a lock. Call it before evaluating anything on the
-    /// row.
+    /// Records a row that is processed without a lock, because the commit will detect conflicts (optimistic mode). Call
+    /// it before evaluating anything on the row.
     pub(super) fn note_unlocked(&mut self, key: &Bytes) {
         if self.state.is_optimistic {
             self.state.locks.unlocked.truncate(BATCH_ROWS);

@@ -77,8 +77,8 @@ impl Operator for ModifyTableState {
                 _ if effects.is_volatile || effects.calls_users || effects.has_triggers || effects.queues_events => {
                     false
                 }
-                // A row that moves between partitions may take a key before another row releases it, which the commit
-                // would miss.
+                // Not optimistic: a row that moves between partitions may take a unique key before another row releases
+                // it, and the commit would miss that duplicate.
                 WriteKind::Update if node.relation.tables().nth(1).is_some() => false,
                 _ => is_root && self.is_only_write && !effects.is_observed && takes_no_locks(&node, execution.plan),
             };
@@ -211,8 +211,8 @@ impl ModifyTableCall<'_, '_> {
             error = earlier;
         }
         match self.execution.verify_keys(false) {
-            // A duplicate found by a spill has already aborted the transaction. Keep that error, not the resulting
-            // 40001.
+            // A duplicate key found while spilling the write buffer has already aborted the transaction. Report that
+            // error, not the resulting 40001.
             Err(earlier)
                 if earlier.sqlstate != SqlState::SERIALIZATION_FAILURE
                     || error.sqlstate != SqlState::UNIQUE_VIOLATION =>

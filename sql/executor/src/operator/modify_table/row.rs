@@ -33,11 +33,12 @@ use super::{
 };
 use crate::operator::row_buffer::{recheck, row_address};
 
-/// The maximum size of [`UnfinishedUpdates`], in bytes. Rows further apart than this cannot take over each other's
-/// keys.
+/// The maximum size of [`UnfinishedUpdates`], in bytes. Within one UPDATE, a row can only take over a unique key that a
+/// later row releases if both fit in this buffer.
 const MAX_UNFINISHED_BYTES: usize = 16 << 20;
 
-/// Updated rows whose new unique keys are written only after later rows have released theirs; see [`sequential_order`].
+/// Updated rows whose new unique keys are written only after later rows have released their old keys; see
+/// [`sequential_order`].
 #[derive(Default)]
 pub(super) struct UnfinishedUpdates {
     rows: Vec<(Arc<ResultTable>, Change, NewVersion)>,
@@ -74,7 +75,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         Ok(None)
     }
 
-    /// INSERT, and WHEN NOT MATCHED. Returns whether a row was written.
+    /// Processes an input row of INSERT, or of MERGE's WHEN NOT MATCHED. Returns whether a row was written.
     pub(super) fn write_unmatched(&mut self) -> SqlResult<bool> {
         let Some(WriteAction { command: WriteCommand::Insert(values), .. }) = self.choose_action(false)? else {
             return Ok(false);
@@ -88,7 +89,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         }
     }
 
-    /// UPDATE, DELETE and MERGE. Returns whether a row was written.
+    /// Processes an input row of UPDATE, DELETE or MERGE. Returns whether a row was written.
     pub(super) fn write_joined(&mut self, identity: &RowIdentity, value: ColumnId) -> SqlResult<bool> {
         let node = self.node;
         while let Some((oid, key)) =

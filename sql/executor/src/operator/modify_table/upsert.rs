@@ -94,8 +94,8 @@ impl<'a> ModifyTableCall<'a, '_> {
         Ok(false)
     }
 
-    /// Returns the existing row that has one of `keys`, decoded. `None` means no conflict, and the keys are then
-    /// reserved.
+    /// Returns the decoded existing row that has one of the unique `keys`. `None` means no conflict; the keys are then
+    /// locked for the insert.
     fn find_conflict(
         &mut self,
         table: &ResultTable,

@@ -36,7 +36,7 @@ pub(super) struct CorrectionMerge {
 }
 
 impl CorrectionMerge {
-    /// `None` if the scan needs no corrections.
+    /// Prepares the merging of dead rows (see `table::dead_rows`) into a scan; `None` if the scan needs none.
     pub(super) fn new(node: &Scan, execution: &Execution) -> SqlResult<Option<Box<Self>>> {
         if !execution.state.reader.needs_corrections() {
             return Ok(None);
@@ -61,7 +61,8 @@ impl CorrectionMerge {
         })))
     }
 
-    /// Begins a run. A key-set scan gets all extra rows, because its filter tests all conditions.
+    /// Restarts for a new run of the scan. A key-set (bitmap) scan gets all extra rows, because its filter rechecks all
+    /// conditions.
     pub(super) fn rescan(&mut self, node: &Scan, execution: &mut Execution) -> SqlResult<()> {
         let mut ranges = match &node.access {
             Access::Index(scan) => match scan.spans(execution).map_err(|error| execution.whole_error(error))? {
@@ -111,7 +112,8 @@ impl CorrectionMerge {
         !self.ready.is_empty()
     }
 
-    /// The next row, unless the cursor's next row may come before it.
+    /// Returns the next row that is ready; `None` if the index cursor must first advance, as its next row may sort
+    /// earlier.
     pub(super) fn pop(&mut self) -> Option<OrderedRow> {
         self.ready.pop_front()
     }

@@ -19,7 +19,8 @@ use crate::{
     sorter::Sorter,
 };
 
-/// An intersection reads its inputs up to each of these key counts in turn, until one input is exhausted.
+/// An intersection reads each of its index inputs up to the first of these key counts, then up to the next, until one
+/// input is exhausted.
 const INTERSECTION_LIMITS: [usize; 3] = [FIRST_BATCH_ROWS - 1, 4_000, 100_000];
 /// Fetching a row costs about as much as reading this many index entries.
 const ENTRIES_PER_ROW: usize = 8;
@@ -135,7 +136,7 @@ fn visit_index(
 }
 
 /// Passes the row keys of `ctid`s to `sink`. Hashed `ctid`s that the statement did not compute itself need a full table
-/// scan. The second such scan remembers all rows, so there is never a third.
+/// scan. The second such scan remembers the `ctid` of every row, so there is never a third.
 fn visit_locators(
     node: NodeRef<Scan>,
     locators: &[Locator],

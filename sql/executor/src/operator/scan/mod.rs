@@ -26,13 +26,13 @@ use table::{
 use self::{corrections::CorrectionMerge, key_set::RowKeys, output::Output, sample::Sampler};
 use crate::execution::{Demand, Execution, LockingRead, NodeRef, Operator};
 
-/// The maximum number of queued prefetch announcements. It exceeds a lookup join's batch size, and bounds the queue
-/// when all announced runs are skipped.
+/// The maximum number of scan runs queued by `prefetch`. It exceeds a lookup join's batch size, and bounds the queue if
+/// the join skips all the runs that it announced.
 const MAX_ANNOUNCEMENTS: usize = 2048;
 
 /// A future run of the scan, announced through `prefetch`.
 struct PrefetchHint {
-    /// The outer registers, serialized.
+    /// The serialized values of the outer registers for which the run was announced.
     outer: SmallVec<[u8; 24]>,
     /// The error from computing the run's spans. It is raised only if the run takes place.
     error: Option<Box<SqlError>>,
@@ -44,7 +44,7 @@ pub(super) struct ScanState {
     announcements: VecDeque<PrefetchHint>,
     /// The cursor of each announced run, parallel to `announcements`.
     queue: VecDeque<IndexCursor>,
-    /// Whether a run has started on the queue, so that the next announcement begins a new batch.
+    /// Whether a run has already used the prefetch queue, so that the next `prefetch` call begins a new batch.
     is_queue_used: bool,
     outer: Vec<u8>,
     /// For a key-set scan: the row keys not yet passed to `cursor`.
@@ -151,7 +151,8 @@ impl Operator for ScanState {
 }
 
 impl ScanState {
-    /// Loads the next row from the correction merge that passes the filter. Returns `false` if none is ready.
+    /// Loads the next row that passes the filter from `corrections`, which merges dead rows into the scan. Returns
+    /// `false` if no row is ready.
     #[cold]
     fn next_merged(&mut self, node: &Scan, execution: &mut Execution) -> SqlResult<bool> {
         let (Some(merge), Some(output)) = (&mut self.corrections, &mut self.output) else { return Ok(false) };
@@ -165,7 +166,8 @@ impl ScanState {
         Ok(false)
     }
 
-    /// Returns the prefetched cursor of the starting run, if it was announced. Drops earlier announcements as skipped.
+    /// Returns the prefetched cursor for the run that is starting, if `prefetch` announced it. Runs announced before it
+    /// were skipped, and are dropped.
     fn announced(&mut self, node: NodeRef<Scan>, execution: &Execution) -> Option<SqlResult<IndexCursor>> {
         self.announcements.front()?;
         self.is_queue_used = true;
@@ -198,7 +200,8 @@ impl ScanState {
     }
 }
 
-/// The transaction that a scan reads through. Under EXPLAIN ANALYZE it counts its requests for the node.
+/// Returns the transaction that a scan reads through. Under EXPLAIN ANALYZE, its requests are counted for the scan
+/// node.
 fn txn_of<'a>(node: NodeRef<Scan>, execution: &'a Execution) -> std::borrow::Cow<'a, kv::Txn> {
     let txn = execution.state.reader.txn(node.table.storage_id);
     match execution.state.instrumentation.get(node.header.id) {
@@ -207,8 +210,8 @@ fn txn_of<'a>(node: NodeRef<Scan>, execution: &'a Execution) -> std::borrow::Cow
     }
 }
 
-/// Performs a [`LockingRead`]. Returns `None` if the row is locked by another or has changed since the snapshot; it is
-/// then read normally and locked later.
+/// Reads and locks a row in one request ([`LockingRead`]). Returns `None` if another transaction has locked the row, or
+/// has changed it since the snapshot; it is then read normally and locked later.
 fn read_with_lock(node: NodeRef<Scan>, key: &Bytes, execution: &mut Execution) -> SqlResult<Option<IndexCursor>> {
     let LockingRead::Wanted(id, mode) = execution.state.writes.locking_read else { return Ok(None) };
     if id != node.header.id || execution.state.reader.is_unpublished(node.table.storage_id) {

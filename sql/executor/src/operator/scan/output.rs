@@ -31,7 +31,7 @@ pub(super) struct Output {
 struct Locators {
     codec: TableCodec,
     current: Locator,
-    /// The hashed locators that this run has returned, to detect collisions.
+    /// The hashed `ctid`s that this run of the scan has returned, to detect collisions.
     given: Option<KeySet>,
 }
 

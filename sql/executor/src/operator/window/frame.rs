@@ -1,4 +1,4 @@
-//! The peers and the frame of the current row. Positions count from the partition's first row.
+//! Finds the peer group and the window frame of the current row. Positions count from the partition's first row.
 
 use std::ops::Range;
 

@@ -48,7 +48,7 @@ impl Partition {
         self.input.rescan(demand);
     }
 
-    /// The peer group and the bytes of a row that has been read.
+    /// Returns the peer group number and the serialized values of a buffered row.
     fn record(&mut self, row: usize) -> SqlResult<(i64, &[u8])> {
         let record = self.store.as_mut().map_or(Ok(None), |store| store.get(row))?;
         let (group, bytes) =
@@ -122,7 +122,7 @@ impl PartitionReader<'_, '_> {
         Ok(row)
     }
 
-    /// Puts a row that has been read into the registers.
+    /// Loads a row of the partition, which must already have been read from the input, into the registers.
     pub fn load(&mut self, row: usize) -> SqlResult<()> {
         self.execution.tick()?;
         if row + 1 == self.partition.length && self.partition.input_position == InputPosition::Inside {

@@ -39,7 +39,7 @@ impl<'a> Rewriter<'a> {
         renamed.chain(self.added_columns(relation)).collect()
     }
 
-    /// Returns true if a new or renamed column of a relation other than `own` could capture the unqualified `name`.
+    /// Returns true if the unqualified `name` could resolve to a new or renamed column of a relation other than `own`.
     fn is_contested(&self, name: &str, own: u32) -> bool {
         let mut others = self.references.addresses.iter().filter(|used| used.column == 0 && used.oid != own);
         others.any(|used| self.new_column_names(used.oid).contains(&name))
@@ -55,8 +55,8 @@ impl<'a> Rewriter<'a> {
         (table.map_or(&name.qualifier, |new| &new.name).clone(), renamed.unwrap_or(name.column.as_str()).to_owned())
     }
 
-    /// Resolves tokens to a column of a write's target table. The analysed tree cannot: it has a view's base table
-    /// instead, and omits the ON CONFLICT arbiter.
+    /// Resolves the tokens `first` to `last` to a column of a write's target table. The analysed tree is no help here:
+    /// it replaces a view by its base table, and omits the ON CONFLICT target.
     fn target_column(&self, table: &RangeVar, first: usize, last: usize) -> Option<ColumnUse> {
         let (old, column) = (self.old.relation(relation_oid(self.runtime, table)?)?, self.source.word(last).to_owned());
         let alias = table.alias.as_ref().and_then(|alias| alias.aliasname.as_deref());
@@ -99,7 +99,7 @@ impl<'a> Rewriter<'a> {
         self.column(&column, first, last)
     }
 
-    /// The outermost name of a column that fits the dotted name at token `first`.
+    /// Returns the name by which the dotted name at token `first` refers to `column`, preferring the outermost join's.
     fn name_in_text<'c>(&self, column: &'c ColumnUse, first: usize) -> &'c ColumnName {
         let (source, last) = (&self.source, self.source.name_end(first));
         let fits = |name: &&ColumnName| {
@@ -148,7 +148,7 @@ impl<'a> Rewriter<'a> {
         Vec::from_iter(columns.iter().map(item).filter(|item| seen.insert(item.clone()))).join(", ")
     }
 
-    /// Rewrites a column that INSERT, SET or ON CONFLICT lists.
+    /// Updates the name of a target column listed in INSERT, SET or ON CONFLICT, after a rename.
     pub(super) fn assignment(&mut self, table: &RangeVar, location: i32) -> Option<()> {
         let (table, at) = (relation_oid(self.runtime, table)?, self.source.at(location)?);
         let number = self.old.relation(table)?.column_number(self.source.word(at))?;
@@ -158,8 +158,8 @@ impl<'a> Rewriter<'a> {
         Some(())
     }
 
-    /// Rewrites a renamed field of a row value. Fields have no location: they follow a bracket, a parameter or an
-    /// assigned column.
+    /// Rewrites the references to a renamed field of a row value. The parse tree has no location for fields, so they
+    /// are found as the tokens after a bracket, a parameter or an assigned column.
     pub(super) fn field(&mut self, origin: Origin, sites: &NameLocations) -> Option<()> {
         let new = quoted(self.new_column_name(origin)?);
         let (source, old) = (&self.source, self.old.relation(origin.0)?.column(origin.1)?.name.clone());

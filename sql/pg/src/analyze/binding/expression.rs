@@ -29,9 +29,9 @@ use crate::{
 pub enum TextKind {
     /// An expression over a table's row.
     Expression,
-    /// An expression assigned to the type with this oid and modifier: DEFAULT, GENERATED or USING.
+    /// A DEFAULT, GENERATED or USING expression, with an assignment cast to the type with this oid and modifier.
     Assignment(u32, i32),
-    /// A condition over VALUE, which has the type with this oid.
+    /// A domain's CHECK condition. The oid is the type of its VALUE.
     DomainCheck(u32),
     /// The text after PARTITION BY.
     PartitionKey,
@@ -104,7 +104,7 @@ pub fn has_subquery(expression: &str) -> bool {
     NameLocations::of(&TextKind::Expression.parse(expression).unwrap_or_default().1).has_subquery
 }
 
-/// Returns true if a bound expression uses a sequence, the catalog, or session state beyond the user, the time and the
+/// Returns true if a stored expression uses a sequence, the catalog, or session state beyond the user, the time and the
 /// format settings.
 pub fn needs_session(expression: &str) -> bool {
     const SEQUENCES: [&str; 4] = ["nextval", "currval", "setval", "lastval"];
@@ -130,7 +130,7 @@ pub fn rename_column(expression: &str, old: &str, new: &str) -> Result<String> {
 }
 
 impl AnalyzerCatalog {
-    /// Returns this catalog extended with the alias schemas that `text` uses.
+    /// Returns this catalog extended with the alias schemas (`pg_object_<id>`, which name an object by id) in `text`.
     pub(crate) fn with_aliases(&self, text: &str) -> Result<Cow<'_, AnalyzerCatalog>> {
         let mut names = Cow::Borrowed(self);
         if !aliases::ids(text).is_empty() {
@@ -176,8 +176,9 @@ impl AnalyzerCatalog {
         Ok(Rewrite { text: bound.split_off(kind.prefix().len()), references, trees })
     }
 
-    /// Binds a text of the table with id `table`, or of a domain. `self` and `facts` resolve the names in the text, and
-    /// `new` supplies the names to write.
+    /// Binds a stored expression of the table with id `table`, or of a domain: rewrites its names and constants so that
+    /// they depend on no session setting. The names are resolved in `self` and `facts`, and written as spelled in
+    /// `new`.
     ///
     /// Returns any analysis error, or 0A000 if no bound text with the same meaning can be produced.
     pub fn bind_text(
@@ -228,7 +229,7 @@ impl AnalyzerCatalog {
         Ok(source.finish()[kind.prefix().len()..].trim_end().to_owned())
     }
 
-    /// Returns the functions, operators, types and relations, including built-in ones, that a table's bound text
+    /// Returns the functions, operators, types and relations, including built-in ones, that a table's stored expression
     /// references.
     pub fn references(&self, table: u32, text: (TextKind, &str)) -> Result<Vec<Address>> {
         let all = self.rewrite_text(Some(table), text, &SessionSnapshot::without_path(), self)?.references.addresses;

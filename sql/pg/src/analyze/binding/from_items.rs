@@ -25,7 +25,7 @@ impl Rewriter<'_> {
     pub(super) fn range_items(&mut self, sites: &NameLocations) {
         let joins = std::mem::take(&mut self.references.joins);
         let functions = std::mem::take(&mut self.references.range_functions);
-        // A new column must neither capture a name of the text nor take part in a NATURAL JOIN.
+        // Collect the words of the text: a newly added column must not shadow one of them or join a NATURAL JOIN.
         let tokens = (0..self.source.count()).map(|at| self.source.word(at).to_owned());
         let mut taken = BTreeSet::from_iter(tokens.chain(joins.iter().flat_map(column_names)));
         sites.from_tables.iter().for_each(|table| _ = self.table_item(table, &mut taken));
@@ -45,7 +45,7 @@ impl Rewriter<'_> {
         let name = alias.and_then(|alias| alias.aliasname.as_deref()).unwrap_or(old.name.as_str()).to_owned();
         let first = self.source.at(table.location)?;
         let last = self.source.name_end(first);
-        // `t *` and `ONLY (t)` end one token later.
+        // The table reference ends one token later in the forms `t *` and `ONLY (t)`.
         let last = last + usize::from(self.source.is(last + 1, "*") || (!table.inh && self.source.is(first - 1, "(")));
         let needs_name = self.mode == RenameMode::Aliases && self.new.catalog().relation(old.oid)?.name != old.name;
         self.alias(last, &RangeItem { name, aliases, slots }, needs_name, taken)

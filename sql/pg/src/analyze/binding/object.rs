@@ -33,7 +33,7 @@ pub struct BoundObject {
     /// The objects that the statements reference. A table column is numbered by its 1-based position among visible
     /// columns.
     pub references: BTreeSet<Address>,
-    /// The name-independent meaning of the statements.
+    /// A summary of what the statements mean, independent of names, to verify that a rewrite has not changed it.
     pub fingerprint: Fingerprint,
 }
 
@@ -67,8 +67,9 @@ impl AnalyzerCatalog {
         Ok(query.perms.iter().map(|perm| (perm.relid, crate::analyze::privileges::through(perm))).collect())
     }
 
-    /// Binds the statements of object `id`. `self` and each statement's facts resolve the names. `new` contains the
-    /// object and supplies the names to write.
+    /// Binds the statements of object `id`: rewrites their names and constants so that they depend on no session
+    /// setting. The names are resolved in `self` with each statement's session snapshot, and written as spelled in
+    /// `new`, which contains the object.
     ///
     /// The object's current name is written into its statements, and statements that renamed it are dropped.
     pub fn bind_object(
@@ -109,7 +110,7 @@ impl AnalyzerCatalog {
     }
 }
 
-/// Binds one statement of an object.
+/// Rewrites one statement of an object's definition, so that its names no longer depend on the search path.
 struct Binder<'a> {
     id: u32,
     object: &'a Object,
@@ -209,8 +210,8 @@ impl Binder<'_> {
         Some(())
     }
 
-    /// Writes a function's real qualified name. A function that is looked up by exact argument types needs no alias
-    /// schema.
+    /// Writes a function's real schema-qualified name. A function that is looked up by exact argument types is
+    /// unambiguous, so it need not be named by id through an alias schema.
     fn exact_function(&self, source: &mut Source<'_>, first: usize, function: u32) -> Option<()> {
         let (catalog, last) = (self.new.catalog(), source.name_end(first));
         let function = catalog.function(function)?;
@@ -256,8 +257,8 @@ impl Binder<'_> {
         }
     }
 
-    /// Returns the old catalog with a hidden copy of this rule or function, and the copy's oid. rupg can analyse a rule
-    /// or a function body only from a catalog entry.
+    /// Returns the old catalog with a temporary copy of this rule or function added, and the copy's oid. The copy is
+    /// needed because rupg can analyse a rule or a function body only from a catalog entry.
     fn with_copy(&self, runtime: &Runtime<'_>) -> Result<(Cow<'_, Catalog>, u32)> {
         let mut catalog = Cow::Borrowed(&**self.old.catalog());
         let (text, mut path) = (self.text.to_owned(), Env::search_path(runtime));

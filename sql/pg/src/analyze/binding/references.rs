@@ -138,8 +138,8 @@ impl Env for Collector<'_> {
     }
 }
 
-/// Wraps a string literal or a row constructor in a cast to `to`. Only these take their type from an assignment's
-/// target.
+/// Wraps a string literal or a row constructor in a cast to `to`. Other expressions are unchanged, because only these
+/// two take their type from the column that they are assigned to.
 pub(super) fn assigned(expression: &Node, to: Option<&TypeName>) -> Node {
     let is_untyped = match expression {
         Node::A_Const(constant) => matches!(constant.val, Some(Node::String(_))),
@@ -338,8 +338,8 @@ impl<'a> Collector<'a> {
             return;
         }
         let origin = range_table::origin(catalog, relation, number);
-        // Number a function's computed columns, such as the ordinality, separately, because they shift when a row type
-        // grows.
+        // Number a function's computed columns, such as WITH ORDINALITY's, separately from its result columns: their
+        // positions shift when the result's row type gains an attribute.
         let is_computed = |number: &i16| range_table::origin(catalog, relation, *number).0 == 0;
         let position = match &relation.function {
             Some(_) if origin.0 == 0 => -(1..=number).filter(is_computed).map(|_| 1_i16).sum::<i16>(),

@@ -72,7 +72,7 @@ fn follow_attributes(of: u32, value: &mut Value, old: &Catalog, new: &Catalog) {
     }
 }
 
-/// Rewrites one text.
+/// Rewrites the names and constants of one stored SQL text, so that it depends on no session setting.
 pub(super) struct Rewriter<'a> {
     pub source: Source<'a>,
     pub references: References,
@@ -172,7 +172,8 @@ impl<'a> Rewriter<'a> {
         Some(())
     }
 
-    /// Rewrites the function name at token `first`, qualifying a user-defined function with its alias schema.
+    /// Rewrites the function name at token `first`. A user-defined function is qualified with its alias schema,
+    /// `pg_object_<id>`, which pins the overload.
     pub(super) fn function(&mut self, first: usize, function: u32) -> Option<()> {
         let Some(id) = object_of(function) else {
             let row = builtin::proc_by_oid(function).filter(|row| row.namespace == INFORMATION_SCHEMA)?;
@@ -182,8 +183,9 @@ impl<'a> Rewriter<'a> {
         self.rename(first, name, &qualified(&aliases::schema(id), name))
     }
 
-    /// Rewrites the call at `location`. The analyser merges equal expressions of the select list, GROUP BY and ORDER
-    /// BY, so a call without its own reference uses the most similar one.
+    /// Rewrites the function name of the call at `location`. The analyser merges equal expressions of the select list,
+    /// GROUP BY and ORDER BY, so a call that is missing from the analysed tree takes the function of the most similar
+    /// call.
     fn call(&mut self, location: i32) -> Option<()> {
         let (source, first) = (&self.source, self.source.at(location)?);
         let last = source.name_end(first);
@@ -205,8 +207,9 @@ impl<'a> Rewriter<'a> {
         })
     }
 
-    /// Pins operators: `OPERATOR(schema.name)` gets the alias schema. Any other operator gets a marker comment instead,
-    /// because the `OPERATOR` form would change its precedence.
+    /// Pins each user-defined operator to its object id. In `OPERATOR(schema.name)` the schema becomes the alias
+    /// `pg_object_<id>`. A bare operator gets a marker comment instead, because the `OPERATOR` form would change its
+    /// precedence.
     fn operators(&mut self, sites: &NameLocations) {
         let source = &mut self.source;
         let uses =
@@ -265,7 +268,7 @@ impl<'a> Rewriter<'a> {
                 self.source.append(at, &format!(" {}", aliases::marker(id)));
             }
         }
-        // BETWEEN may read its left operand as two types. Use the longer text, which includes the time and the zone.
+        // BETWEEN may coerce one literal to two date/time types. Use the longer text, which has the time and the zone.
         for (at, text) in texts.iter().filter_map(|(at, all)| Some((*at, all.iter().max_by_key(|text| text.len())?))) {
             if text != self.source.word(at) {
                 self.source.replace(at, at, &format!("'{}'", text.replace('\'', "''")));

@@ -25,7 +25,8 @@ struct WriteParts<'a> {
     /// The bit of the command's privilege.
     privilege: u32,
     from: &'a [Option<Node>],
-    /// UPDATE or DELETE without WHERE. rupg leaves such a statement out of an action that reads neither OLD nor NEW.
+    /// UPDATE or DELETE without WHERE. rupg does not embed such a statement in a rule action that reads neither OLD nor
+    /// NEW.
     is_unconditional: bool,
 }
 
@@ -50,7 +51,8 @@ fn firing_statement(action: &Node) -> Option<&Node> {
     rows.subquery.as_ref().filter(|inner| WriteParts::of(inner).is_some())
 }
 
-/// Returns the entries of `all` that are not in `inner`, assigned to the owner of the relation `owner` (0: the user).
+/// Returns the privilege requirements of `all` that are not in `inner`, to be checked against the owner of the relation
+/// `owner`, or against the user if `owner` is 0.
 fn difference(mut all: Vec<PermInfo>, inner: &[PermInfo], owner: u32) -> Vec<PermInfo> {
     for perm in inner {
         if let Some(at) = all.iter().position(|own| own == perm) {
@@ -62,8 +64,8 @@ fn difference(mut all: Vec<PermInfo>, inner: &[PermInfo], owner: u32) -> Vec<Per
 }
 
 impl BoundRules<'_> {
-    /// Assigns the privileges of `query`, the analysed `product` of the user's statement `original`, to the roles that
-    /// need them.
+    /// Decides which role needs each privilege of `query`. `product` is a statement that rules made from the user's
+    /// statement `original`, and `query` is its analysed form.
     pub(crate) fn assign_privileges(
         &self,
         original: &Node,
@@ -120,7 +122,7 @@ impl BoundRules<'_> {
         self.names.catalog().rules().filter(|rule| Some((rule.relation, rule.event)) == fired).collect()
     }
 
-    /// Returns the privileges that a write needs when it is embedded as the source of NEW and OLD.
+    /// Returns the privileges that a write needs when a rule action embeds it as the source of NEW and OLD.
     fn privileges_of(&self, statement: &Node, parameters: &Params) -> Result<Vec<PermInfo>> {
         let rows = RangeSubselect { lateral: false, subquery: Some(statement.clone()), alias: None };
         let select = SelectStmt { fromClause: vec![Some(Node::RangeSubselect(Box::new(rows)))], ..Default::default() };

@@ -24,8 +24,8 @@ const MIN_OFFSET: usize = 1 << 16;
 /// Applies rules to one statement, and analyses the results.
 pub(crate) struct BoundRules<'a> {
     statement: &'a str,
-    /// The analyser catalog, with the rule texts shifted to start at `offset`, so that a location identifies its
-    /// source.
+    /// The analyser catalog, with the rules' source locations shifted to start at `offset`. A node's location then
+    /// tells whether it comes from the user's statement or from a rule.
     pub(super) names: AnalyzerCatalog,
     pub(super) offset: usize,
     pub(super) facts: SessionSnapshot,
@@ -84,7 +84,8 @@ impl<'a> BoundRules<'a> {
         }
     }
 
-    /// Returns the objects that names in rule texts resolved to, although no rule is bound to them.
+    /// Returns the functions and operators that names in rule texts wrongly resolved to: those that no rule referred to
+    /// when it was created.
     fn strangers(&self, query: &Query) -> Result<BTreeSet<u32>> {
         let runtime = Runtime::naming(&self.facts, &self.names);
         let mut collector = Collector::new(&runtime, self.names.catalog());

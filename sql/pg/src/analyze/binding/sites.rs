@@ -19,7 +19,7 @@ pub(super) struct NameLocations {
     pub arbiters: Vec<(RangeVar, i32)>,
     pub types: Vec<TypeName>,
     pub calls: Vec<i32>,
-    /// `OPERATOR(schema.name)`.
+    /// The locations of operators written as `OPERATOR(schema.name)`.
     pub operators: Vec<i32>,
     pub columns: Vec<ColumnRef>,
     /// The columns that INSERT, SET and ON CONFLICT list, with their table.
@@ -31,7 +31,7 @@ pub(super) struct NameLocations {
     /// The SQL value functions, such as CURRENT_SCHEMA.
     pub keywords: Vec<i32>,
     pub has_subquery: bool,
-    /// The WITH queries in scope.
+    /// The names of the WITH queries in scope.
     queries: Vec<String>,
     /// The table of the write whose own clauses are being visited.
     target: Option<Box<RangeVar>>,

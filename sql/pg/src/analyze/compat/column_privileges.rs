@@ -26,7 +26,8 @@ fn writes(query: &Query) -> impl Iterator<Item = (&Query, &Write)> {
     all.filter_map(|query| Some((query, query.write.as_ref()?)))
 }
 
-/// If a statement would be refused, stops requiring INSERT on the trailing columns that only receive their defaults.
+/// Stops requiring the INSERT privilege on trailing columns that only receive their defaults, if the statement would
+/// otherwise be refused.
 ///
 /// An explicit DEFAULT does need the privilege, and is visible only in the parse tree `source`.
 pub(crate) fn omit_defaults(query: &mut Query, source: Option<&Node>, names: &AnalyzerCatalog, runtime: &Runtime<'_>) {

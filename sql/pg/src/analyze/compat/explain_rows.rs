@@ -24,12 +24,12 @@ use crate::{
     runtime::Runtime,
 };
 
-/// The names of a marker's WITH queries.
+/// The names of the WITH queries in the placeholder query that stands in for an EXPLAIN.
 const STATEMENT: &str = "text of EXPLAIN";
 const PROBE: &str = "query of EXPLAIN";
 
-/// Returns the marker query for an EXPLAIN, or `None` for any other statement. `has_variables` is false for the text of
-/// an EXECUTE.
+/// Returns the marker query for an EXPLAIN: a placeholder SELECT that carries the EXPLAIN's text through the PL/pgSQL
+/// interpreter. `None` for any other statement. `has_variables` is false for the text of an EXECUTE.
 pub(crate) fn marker(text: &str, has_variables: bool) -> Option<String> {
     Lexer::new(text).next_token().ok().filter(|first| first.kind == token::EXPLAIN)?;
     let Node::ExplainStmt(explain) = tree(text).ok()? else { return None };
@@ -52,7 +52,7 @@ pub(crate) fn marker(text: &str, has_variables: bool) -> Option<String> {
     ))
 }
 
-/// Returns the EXPLAIN text that a marker query carries, or `None` for any other query.
+/// Returns the EXPLAIN text that a placeholder query made by `marker` carries, or `None` for any other query.
 pub(crate) fn statement(query: &Query) -> Option<&str> {
     query.ctes.first().filter(|cte| cte.name == STATEMENT)?.query.targets.first()?.expr.as_const()?.as_str()
 }
@@ -85,7 +85,7 @@ pub(crate) fn with_arguments(
     substitute(text, query, &arguments, runtime)
 }
 
-/// Returns a query that produces `rows` in the output column of `marker`.
+/// Returns a query that produces EXPLAIN's output `rows`, in the output column of the placeholder query `marker`.
 pub(crate) fn result(marker: &Query, rows: &[String]) -> Query {
     let target = |column: &Target| {
         let rows = Array::one(rows.iter().map(|row| Some(Value::Text(row.clone()))).collect());

@@ -43,7 +43,7 @@ thread_local! {
     static PLAIN_BODIES: RefCell<BTreeSet<u64>> = const { RefCell::new(BTreeSet::new()) };
 }
 
-/// A statement or an expression of a body.
+/// An SQL statement or expression within a PL/pgSQL body.
 struct Fragment {
     tokens: Range<usize>,
     /// The source text, with PL/pgSQL's INTO clause blanked out.
@@ -53,7 +53,8 @@ struct Fragment {
     tree: Node,
 }
 
-/// The corrected body; `None` if it needs no correction. `trigger_row` is the type of NEW and OLD.
+/// Returns the PL/pgSQL body with the workarounds for rupg applied, or `None` if it needs none. `trigger_row` is the
+/// type of NEW and OLD.
 pub(crate) fn body(function: &Function, trigger_row: Option<u32>, env: &dyn Env) -> Option<String> {
     let mut edits = newer_keywords::quotes(&function.src);
     text_casts::mark(&function.src, env, &mut edits);
@@ -97,7 +98,8 @@ pub(crate) fn body(function: &Function, trigger_row: Option<u32>, env: &dyn Env)
     edited
 }
 
-/// Replaces each EXPLAIN in a body with its marker query. Returns `None` if there is no EXPLAIN.
+/// Replaces each EXPLAIN in a PL/pgSQL body with a placeholder SELECT that carries its text, because rupg accepts rows
+/// only from queries. Returns `None` if there is no EXPLAIN.
 fn with_explain_markers(body: &str) -> Option<String> {
     let (tokens, mut edits) = (Tokens::new(body), Edits::default());
     let starts = (1..tokens.all.len()).filter(|at| tokens.is(*at, &["explain"]) && precedes_query(&tokens, at - 1));
@@ -120,7 +122,7 @@ pub(crate) fn dynamic_column(name: &str) -> Option<(bool, Vec<u32>)> {
     Some((name.starts_with(DYNAMIC_CURSOR), types.split(' ').filter_map(|oid| oid.parse().ok()).collect()))
 }
 
-/// The corrected statement of an EXECUTE; `None` if it needs no correction.
+/// Returns the SQL of a PL/pgSQL EXECUTE with the workarounds for rupg applied, or `None` if it needs none.
 pub(crate) fn dynamic_statement(text: &str, parameters: &[u32], env: &dyn Env) -> Option<String> {
     let mut edits = crate::compat::source::script_edits(text, &Scope::new(env, parameters));
     early_folding::protect_patterns(&Tokens::new(text), &mut edits);

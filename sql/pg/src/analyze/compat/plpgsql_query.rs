@@ -26,7 +26,7 @@ use crate::{compat::source::scope::strings, parse::tokens::Tokens};
 /// generation.
 #[derive(Default)]
 pub(crate) struct PlanningDetector {
-    /// The number of session requests since the last environment request.
+    /// How often the interpreter has requested the session since it last requested the analyser's environment.
     session_requests: Cell<Option<u32>>,
     has_planned: Cell<bool>,
 }
@@ -44,15 +44,16 @@ impl PlanningDetector {
         self.has_planned.set(self.session_requests.take() >= Some(2) || self.has_planned.get());
     }
 
-    /// Returns whether a plan may have been built, and resets the detector. Planning an EXECUTE never requests the
-    /// generation, so this call stands in for that request.
+    /// Returns whether the interpreter may have built a plan since the last call, and resets the detector. Planning an
+    /// EXECUTE never requests the catalog generation, so this call counts as that request.
     pub(crate) fn take(&self) -> bool {
         self.note_generation();
         self.has_planned.take()
     }
 }
 
-/// Returns true if the interpreter's folding may have removed something from the query that the planner needs.
+/// Returns true if the PL/pgSQL interpreter's constant folding may have removed something from the query that FlareDB's
+/// planner needs.
 pub(crate) fn needs_source(query: &Query) -> bool {
     let mut needs = false;
     visit(query, &mut |query| {
@@ -69,7 +70,7 @@ pub(crate) fn call_stack(spi: &dyn Spi) -> Result<String> {
     if raised.state() == SqlState::RAISE_EXCEPTION { Ok(raised.message().to_owned()) } else { Err(raised) }
 }
 
-/// The running statement, expression or assignment.
+/// The statement, expression or assignment that the PL/pgSQL interpreter is running, parsed from its source text.
 pub(crate) struct Source {
     pub tree: Node,
     /// The tree is the value of an assignment, which casts it to the type of its variable.
@@ -176,8 +177,8 @@ impl Variables for BoundVariables {
     }
 }
 
-/// Analyses `source` with the variables of `folded`. Returns `None` if the result types differ. 42703 if constant
-/// folding has dropped a variable.
+/// Analyses the original `source` again, taking the PL/pgSQL variables from the interpreter's constant-folded query
+/// `folded`. Returns `None` if the result types differ. 42703 if constant folding has dropped a variable.
 pub(crate) fn analyse_again(source: &Source, folded: &Query, env: &dyn Env) -> Result<Option<Query>> {
     let (names, mut variables) = (source.names(), BTreeMap::new());
     visit(folded, &mut |query| {
@@ -202,7 +203,8 @@ pub(crate) fn analyse_again(source: &Source, folded: &Query, env: &dyn Env) -> R
     Ok(is_same.then_some(query))
 }
 
-/// Returns true if folding has removed a window key, or has left the readers of a WITH query with different columns.
+/// Returns true if the interpreter's simplification has broken the query: it removed a window's sort or partition key,
+/// or left the readers of a WITH query with different columns.
 pub(crate) fn is_damaged(folded: &Query) -> bool {
     let (mut is_damaged, mut with_queries) = (false, BTreeMap::new());
     let is_removed = |target: &Target| target.expr.as_const().is_some_and(|value| value.is_null());

@@ -18,7 +18,7 @@ use crate::{
 /// The prefix of the column alias. It is followed by the oid of the variable's type.
 const COLUMN_PREFIX: &str = "assignment to row type ";
 
-/// Adds the column alias to each expression that a body assigns to a composite variable.
+/// Marks each expression that a PL/pgSQL body assigns to a composite variable with a column alias naming the type.
 pub(crate) fn mark(tokens: &Tokens<'_>, scope: &Scope<'_>, edits: &mut Edits) {
     let row_type = |at: usize| scope.type_of(&tokens.name(at)).filter(|of| types::is_complex(*of));
     for at in (1..tokens.all.len()).filter(|at| tokens.is(at + 1, &[":=", "="]) && tokens.is(at - 1, &BEFORE_STATEMENT))

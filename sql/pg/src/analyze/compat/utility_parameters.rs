@@ -29,7 +29,7 @@ use crate::{
     runtime::Runtime,
 };
 
-/// The name of the probe's WITH query.
+/// The name of the WITH query that identifies a probe: a query analysed only to find which names are variables.
 const PROBE: &str = "query of CREATE TABLE AS";
 
 /// The value of a variable or a parameter.
@@ -69,8 +69,8 @@ pub(crate) fn query_of(text: &str) -> Option<Node> {
     create.query.filter(|query| is_table && matches!(query, Node::SelectStmt(_)))
 }
 
-/// Returns the probe query for a CREATE TABLE AS. It fits on one line if possible, and reads FOUND so that it can leave
-/// that variable unchanged.
+/// Returns the probe for a CREATE TABLE AS: a query that is analysed only to find which names are PL/pgSQL variables.
+/// The probe fits on one line if possible, and reads FOUND so that it can leave that variable unchanged.
 pub(crate) fn probe(statement: &str) -> Option<String> {
     let (Node::SelectStmt(select), tokens) = (query_of(statement)?, Tokens::new(statement)) else { return None };
     let (start, count) = (tokens.until(0, &["as"]) + 1, tokens.until(0, &[]));
@@ -87,7 +87,8 @@ pub(crate) fn probe(statement: &str) -> Option<String> {
     parse(&text).is_ok().then_some(text)
 }
 
-/// Inserts a probe query before each CREATE TABLE AS of a body. Returns `None` if there is none.
+/// Inserts a probe query, which reveals the variables in use, before each CREATE TABLE AS of a PL/pgSQL body. Returns
+/// `None` if there is no such statement.
 pub(crate) fn with_probes(body: &str) -> Option<String> {
     let (tokens, mut edits) = (Tokens::new(body), Edits::default());
     for at in (1..tokens.all.len()).filter(|at| tokens.is(*at, &["create"]) && tokens.is(at - 1, &BEFORE_STATEMENT)) {
@@ -99,7 +100,8 @@ pub(crate) fn with_probes(body: &str) -> Option<String> {
     edits.apply(body)
 }
 
-/// Returns the row count that a probe must report to leave FOUND unchanged, or `None` if the query is not a probe.
+/// Returns the row count that a probe query (see `probe`) must report to leave PL/pgSQL's FOUND unchanged, or `None`
+/// for any other query.
 pub(crate) fn probe_count(query: &Query, parameters: &[Value]) -> Option<u64> {
     let filter = query.filter.as_ref().filter(|_| query.ctes.iter().any(|cte| cte.name == PROBE))?;
     let found = filter.find(0, &mut |expr, _| value_of(expr, parameters));

@@ -118,7 +118,7 @@ fn put_arguments(expr: &mut Expr, depth: usize, arguments: &[Expr]) {
 }
 
 impl ConstantFolder<'_> {
-    /// Inlines a call whose arguments are folded.
+    /// Replaces a call of an SQL function by the function's body, if possible. The arguments must be constant-folded.
     pub(super) fn inline(&mut self, expr: &mut Expr) -> Result<()> {
         let ExprKind::Func(call) = &mut expr.kind else { return Ok(()) };
         if matches!(call.oid, TEXT_ANY_CONCAT | ANY_TEXT_CONCAT)

@@ -1,6 +1,7 @@
-//! Applies the corrections that edit source text: one walk over the parse tree, which tracks the visible names.
+//! Applies the workarounds for rupg that edit SQL source text, in one walk over the parse tree that tracks the visible
+//! names.
 //!
-//! The edited text has the same meaning in PostgreSQL as the original, and needs no further correction.
+//! The edited text has the same meaning in PostgreSQL as the original, and needs no further workaround.
 
 pub(crate) mod scope;
 
@@ -56,8 +57,8 @@ fn queries(statement: &mut Node) -> Vec<&mut Node> {
     }
 }
 
-/// Returns true if the statement may need a text edit: it has a function in FROM, a `*` or a call in VALUES, or DEFAULT
-/// in DO UPDATE. Otherwise only references to variables can need one.
+/// Returns true if the statement may need a text-level workaround for rupg: it has a function in FROM, a `*` or a call
+/// in VALUES, or DEFAULT in DO UPDATE. Otherwise only references to variables can need one.
 pub(crate) fn has_candidates(statement: &mut Node) -> bool {
     let mut found = false;
     for query in queries(statement) {
@@ -75,7 +76,7 @@ pub(crate) fn has_candidates(statement: &mut Node) -> bool {
     found
 }
 
-/// Returns the text edits for a statement that was parsed from `text`.
+/// Returns the edits of `text` that work around rupg's differences, for a statement parsed from that text.
 pub(crate) fn edits(text: &str, mut statement: Node, mut scope: Scope<'_>) -> Edits {
     if let Node::RuleStmt(rule) = &statement
         && let Some(table) = &rule.relation
@@ -125,7 +126,7 @@ pub(crate) fn sql_body(function: &Function, env: &dyn Env) -> Option<String> {
     script_edits(&function.src, &scope).apply(&function.src)
 }
 
-/// The state of the walk, which consumes parts of its tree.
+/// The state of a walk over a parse tree that collects text edits. The walk consumes parts of the tree.
 struct Walk<'a> {
     tokens: Tokens<'a>,
     scope: Scope<'a>,
@@ -198,7 +199,8 @@ impl Walk<'_> {
         self.children(&mut item);
         self.scope.items.extend(hidden);
         self.scope.items.truncate(before);
-        // Prefer the corrected call, because its type depends on its corrected arguments.
+        // Put the call into scope with its workarounds applied, because its result type depends on the rewritten
+        // arguments.
         self.scope.items.push(if is_call && !has_subquery { item } else { visible });
     }
 

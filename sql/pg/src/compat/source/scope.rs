@@ -16,7 +16,7 @@ pub(crate) type Columns = Vec<Option<String>>;
 pub(crate) struct RowVariable {
     pub name: String,
     pub columns: Columns,
-    /// rupg expands `name.*` in select lists and in `ROW()` by itself.
+    /// True if rupg itself expands `name.*` in select lists and in `ROW()`, so that no workaround is needed there.
     pub is_expandable: bool,
 }
 
@@ -291,7 +291,7 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// Analyses one select-list item over the visible items. `None` if that fails.
+    /// Analyses one select-list item against the FROM items in scope. `None` if the analysis fails.
     fn analyze(&self, value: &Node) -> Option<Vec<Target>> {
         let target = ResTarget { val: Some(value.clone()), ..ResTarget::default() };
         let ctes = self.queries.iter().map(|query| Some(Node::CommonTableExpr(Box::new(query.clone())))).collect();

@@ -18,8 +18,8 @@ use super::{installed, is_distinct};
 use crate::parse::parsed::qualified;
 
 thread_local! {
-    /// The last input catalog and its rewritten copy. Cached, because the interpreter recompiles whenever the catalog
-    /// changes.
+    /// The last catalog passed to `for_interpreter`, and its rewritten copy. Reusing the copy keeps the PL/pgSQL
+    /// interpreter from recompiling, which it does whenever it gets a different catalog.
     static LAST: RefCell<Option<(Arc<Catalog>, Arc<Catalog>)>> = const { RefCell::new(None) };
 }
 

@@ -75,11 +75,12 @@ pub(crate) fn complete(all: &mut Vec<SessionType>, catalog: &Catalog) {
     for known in all {
         let SessionType::Domain(domain) = known else { continue };
         for (_, stored) in &mut domain.checks {
-            // On error, store an empty text, which fails when a value is checked. `check` has already rejected such a
-            // domain.
+            // On error, store an empty expression text, which fails when the constraint is evaluated. This should not
+            // happen, because `check` rejects such a domain at creation.
             *stored = prepared(stored, catalog).unwrap_or_default();
         }
-        // Add a dummy constraint: without one, PL/pgSQL folds comparisons of constants before `lower` sees them.
+        // Add a dummy constraint: without one, PL/pgSQL folds comparisons of constants before the `lower` pass can make
+        // them case-insensitive.
         if exactly(domain.rows.oid).is_some_and(|base| base.is_text) {
             let always = node::write(&Expr::constant(Value::Bool(true), oid::BOOL, -1, None));
             domain.checks.push((String::new(), always.unwrap_or_default()));
@@ -93,8 +94,8 @@ fn prepared(stored: &str, catalog: &Catalog) -> Result<String> {
     node::write(&expr)
 }
 
-/// Returns the entry that shadows a type's domain. It poses as a domain's array type, whose row rupg copies from the
-/// template that [`install`] added.
+/// Returns the type entry that shadows the domain with which an extension's base type is emulated. The entry poses as a
+/// domain's array type, whose row rupg copies from the template that [`install`] added.
 fn hiding(row: &Type) -> SessionType {
     let rows = NewDomainRows {
         oid: row.oid + SPARE_OIDS + 2,
@@ -174,7 +175,8 @@ pub(crate) fn check_modifier(oid: u32, type_mod: i32) -> Result<()> {
     }
 }
 
-/// Fails with 0A000 for a new object in which rupg would compare base type values without going through `lower`.
+/// Fails with 0A000 for a new object in which rupg would compare values of an extension's type as plain text, bypassing
+/// the `lower` pass that substitutes their sort keys.
 pub(crate) fn check(statement: &Node, catalog: &Catalog) -> Result<()> {
     if installed(catalog).next().is_none() {
         return Ok(());
@@ -202,7 +204,8 @@ pub(crate) fn check(statement: &Node, catalog: &Catalog) -> Result<()> {
     }
 }
 
-/// Returns the value that `pg_type` shows for a base type in `column`, or `None` if the domain's value is correct.
+/// Returns the value that `pg_type` shows in `column` for an extension's base type, or `None` if the value of the
+/// domain that emulates the type is correct.
 pub(crate) fn shown(oid: u32, column: &str, catalog: &Catalog) -> Option<Value> {
     let base = exactly(oid)?;
     let function = |suffix: &str| {
@@ -222,7 +225,7 @@ pub(crate) fn shown(oid: u32, column: &str, catalog: &Catalog) -> Option<Value> 
     }
 }
 
-/// Translates a rupg error caused by the shadowing enum row into 0A000.
+/// Translates into 0A000 a rupg error that arises because an extension's base type is presented to rupg as an enum.
 pub(crate) fn refusal(error: &Error) -> Option<Error> {
     let is_about = |begin: &str| {
         let name = error.message().strip_prefix(begin)?.split([':', ' ']).next()?;

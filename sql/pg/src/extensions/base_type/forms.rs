@@ -10,10 +10,11 @@ use rupg_types::{Array, Record, Recv, Value, oid};
 use super::{BaseType, below, element, is_distinct, within};
 use crate::parse::row_text::{fields, split_row};
 
-/// Transforms one value of a base type, given as its output text. `None` leaves the value unchanged.
+/// Transforms one value of an extension's base type, given as its output text. `None` leaves the value unchanged.
 pub(super) type Change<'a> = &'a dyn Fn(&BaseType, &str) -> Result<Option<Value>>;
 
-/// Applies `change` to each base type value nested in `value`. `field` returns the new type of a row's field.
+/// Applies `change` to each value of an extension's base type nested in `value`. `field` returns the new type of a
+/// row's field.
 pub(super) fn change_each(of: u32, value: &mut Value, change: Change<'_>, field: fn(u32) -> u32) -> Result<()> {
     match value {
         Value::Text(text) => {
@@ -46,7 +47,7 @@ pub(crate) fn fit(of: u32, mut value: Value, type_mod: i32) -> Result<Value> {
     Ok(value)
 }
 
-/// Parses a value of any type, handling the base types nested in it.
+/// Parses a value of any type, using the extensions' own input functions for their types nested in it.
 pub(crate) fn input(of: u32, text: &str, type_mod: i32, session: &dyn Session) -> Result<Value> {
     if !needs_own_input(of, session) {
         crate::parse::number_syntax::check_input(of, text, session)?;
@@ -70,7 +71,7 @@ pub(crate) fn input(of: u32, text: &str, type_mod: i32, session: &dyn Session) -
     Ok(Value::Record(Box::new(Record::new(types, values.collect::<Result<_>>()?))))
 }
 
-/// Returns true if the type is, or contains, a base type that is not text-like.
+/// Returns true if the type is, or contains, an extension's base type other than a text-like one such as `citext`.
 fn needs_own_input(of: u32, session: &dyn Session) -> bool {
     of >= FIRST_NORMAL_OID
         && (is_distinct(of)
@@ -83,7 +84,7 @@ fn array_of<T>(array: Array<T>, read: impl Fn(T) -> Result<Value>) -> Result<Val
     Ok(Value::Array(Box::new(Array { dims: array.dims, values })))
 }
 
-/// Decodes the binary format of a base type or its array type. `None` for any other type.
+/// Decodes the binary format of an extension's base type or its array type. `None` for any other type.
 pub(crate) fn receive(of: u32, type_mod: i32, bytes: &[u8]) -> Option<Result<Value>> {
     let (_, base) = within(of)?;
     let one = |bytes: &[u8]| whole(bytes, |bytes| (base.receive)(bytes).map(Value::Text));
@@ -106,7 +107,7 @@ fn whole(bytes: &[u8], read: impl FnOnce(&mut Recv<'_>) -> Result<Value>) -> Res
     }
 }
 
-/// Replaces each nested base type value with its binary format, which rupg then sends unchanged.
+/// Replaces each nested value of an extension's base type with its binary format, which rupg then sends unchanged.
 pub(crate) fn sendable(of: u32, value: &Value) -> Result<Cow<'_, Value>> {
     if of < FIRST_NORMAL_OID && !matches!(of, oid::RECORD | oid::RECORD_ARRAY) {
         return Ok(Cow::Borrowed(value));

@@ -28,7 +28,7 @@ const MATCHES_FOLDED: u32 = 1238;
 /// `pg_proc.oid` of `texticregexne`.
 const DIFFERS_FOLDED: u32 = 1239;
 
-/// Lowers a query and all queries inside of it.
+/// Replaces the casts, comparisons and sorts of extension types with function calls, in a query and its subqueries.
 pub(super) fn query(query: &mut Query, catalog: &Catalog) -> Result<()> {
     let members = query.relations.iter_mut().filter_map(|relation| relation.subquery.as_mut());
     let with = query.ctes.iter_mut().map(|cte| &mut cte.query);
@@ -40,7 +40,7 @@ pub(super) fn query(query: &mut Query, catalog: &Catalog) -> Result<()> {
     pass.set_operation(query)
 }
 
-/// Lowers an expression.
+/// Replaces the casts and comparisons of extension types in an expression with function calls.
 pub(super) fn expression(expr: &mut Expr, catalog: &Catalog) -> Result<()> {
     if let ExprKind::SubLink(link) = &mut expr.kind {
         link.alternative = None;
@@ -117,7 +117,7 @@ struct Pass<'a> {
 }
 
 impl Pass<'_> {
-    /// True when values of the type may contain values of base types.
+    /// Returns true if values of the type may contain values of an extension's base type.
     fn contains(&self, of: u32) -> bool {
         if of < FIRST_NORMAL_OID {
             return matches!(of, oid::RECORD | oid::RECORD_ARRAY);
@@ -152,8 +152,8 @@ impl Pass<'_> {
                 (Function::Replace, &mut call.args)
             }
             ExprKind::Func(call) => {
-                // Turn the operator into a plain call: rupg negates an operator by its oid, which would restore the old
-                // function.
+                // Turn the operator into a plain call: rupg negates an operator by its oid, which would undo the
+                // replacement of its function.
                 if MATCHES.contains(&operator_name(call.oid)) {
                     call.form = FuncForm::Call;
                 }
@@ -223,8 +223,8 @@ impl Pass<'_> {
             if !items(query).any(|item| item.target == at) {
                 continue;
             }
-            // Skip implicit casts, which a set operation adds to a member's targets after the member has chosen its
-            // order.
+            // Look through implicit casts, which a set operation adds to a branch's targets after the branch's sort
+            // operators were chosen.
             let sorted = query.targets[at].expr.strip_implicit();
             if !self.needs_key(sorted) {
                 continue;
@@ -239,8 +239,8 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// Adds a sort key column to each member of a UNION, INTERSECT or EXCEPT, and makes the operations compare that
-    /// column.
+    /// Adds a sort key column for each extension-typed column to the branches of a UNION, INTERSECT or EXCEPT, and
+    /// makes the operations compare the sort keys.
     fn set_operation(&self, query: &mut Query) -> Result<()> {
         let Some(op) = &mut query.set_op else { return Ok(()) };
         for (at, (of, _)) in op.columns.clone().into_iter().enumerate() {

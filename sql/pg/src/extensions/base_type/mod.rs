@@ -36,7 +36,7 @@ use crate::oids::object_of;
 
 pub(crate) use retype::{expression as retype_expression, mark_casts};
 
-/// A cast between a base type and the type with this oid. The function is never called with NULL.
+/// A cast between an extension's base type and the type with this oid. The function is never called with NULL.
 type Cast = (u32, fn(&Value) -> Result<Value>);
 
 /// The definition of an extension's base type. Its functions take and return values as their output text.
@@ -74,13 +74,13 @@ pub(crate) struct Modifier {
 /// The installed base types of all databases, by oid. Oids are never reused.
 static INSTALLED: RwLock<BTreeMap<u32, &'static BaseType>> = RwLock::new(BTreeMap::new());
 
-/// Returns the base type with exactly this oid, without looking through domains.
+/// Returns the extension's base type with exactly this oid, without looking through domains.
 pub(crate) fn exactly(oid: u32) -> Option<&'static BaseType> {
     object_of(oid)?;
     INSTALLED.read().unwrap_or_else(PoisonError::into_inner).get(&oid).copied()
 }
 
-/// Returns the oid and the definition of the base type that `oid` is, or is a domain over.
+/// Returns the oid and the definition of the extension's base type that `oid` is, or is a domain over.
 pub(crate) fn below(mut oid: u32) -> Option<(u32, &'static BaseType)> {
     loop {
         object_of(oid)?;
@@ -102,12 +102,12 @@ pub(crate) fn within(oid: u32) -> Option<(u32, &'static BaseType)> {
     below(element(oid).unwrap_or(oid))
 }
 
-/// Returns true for a base type that is not text-like, and for its arrays.
+/// Returns true for an extension's base type that, unlike `citext`, does not behave like text, and for its arrays.
 fn is_distinct(oid: u32) -> bool {
     within(oid).is_some_and(|(_, base)| !base.is_text)
 }
 
-/// The base types that a catalog has.
+/// Returns the extension base types that are installed in a catalog.
 pub(crate) fn installed(catalog: &Catalog) -> impl Iterator<Item = &'static BaseType> {
     catalog.types().filter_map(|row| exactly(row.oid))
 }
@@ -125,12 +125,13 @@ pub(crate) fn retype(query: &mut Query, catalog: &Catalog, declared: Option<&[u3
     }
 }
 
-/// Lowers a retyped query so that it can run. 42846 for a cast that does not exist, 0A000 for an unsupported use.
+/// Replaces the casts, comparisons and sorts of extension types with function calls, after `retype`. 42846 for a cast
+/// that does not exist, 0A000 for an unsupported use.
 pub(crate) fn lower(query: &mut Query, catalog: &Catalog) -> Result<()> {
     if installed(catalog).next().is_some() { lower::query(query, catalog) } else { Ok(()) }
 }
 
-/// Retypes and lowers an expression without subqueries: a domain's CHECK or a trigger's WHEN.
+/// Like `retype` followed by `lower`, for an expression without subqueries: a domain's CHECK or a trigger's WHEN.
 pub(crate) fn prepare(expr: &mut Expr, catalog: &Catalog) -> Result<()> {
     if installed(catalog).next().is_none() {
         return Ok(());
@@ -139,7 +140,7 @@ pub(crate) fn prepare(expr: &mut Expr, catalog: &Catalog) -> Result<()> {
     lower::expression(expr, catalog)
 }
 
-/// If `expr` is a lowered sort key call, returns its argument.
+/// If `expr` is a sort key call that `lower` added for an extension's type, returns its argument.
 pub(crate) fn keyed(expr: &Expr) -> Option<&Expr> {
     match &expr.kind {
         rupg_analyze::ExprKind::Func(call) if call.oid == runtime::Function::Key.oid() => call.args.first(),
@@ -178,7 +179,7 @@ fn operator_name(function: u32) -> &'static str {
     builtin::operators().iter().find(|row| row.code == function).map_or("", |row| row.name)
 }
 
-/// Returns the name of the function's operator if it is one that base types redefine: a comparison or pattern match.
+/// Returns the name of the function's operator if extension types redefine it: a comparison or pattern match.
 pub(crate) fn own_operator(function: u32) -> Option<&'static str> {
     Some(operator_name(function))
         .filter(|name| [&COMPARISONS[..], &LIKES, &MATCHES].iter().any(|all| all.contains(name)))

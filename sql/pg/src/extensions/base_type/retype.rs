@@ -21,7 +21,7 @@ use crate::parse::{
     walk::{clauses_mut, visit_mut},
 };
 
-/// The type modifier that marks such a cast during the pass.
+/// The type modifier that marks a temporary cast from `citext` to `text`, which the parent expression may remove.
 const MARKED: i32 = -2;
 
 /// Rewrites each `x::text` to `x::text::varchar::text`, so that it survives analysis, which drops a cast from `text` to
@@ -40,13 +40,13 @@ pub(crate) fn mark_casts(node: &mut Node) {
     }
 }
 
-/// Retypes a query. If `declared` is `None`, all parameters count as explicitly typed.
+/// Restores the `citext` types in a query. If `declared` is `None`, all parameters count as explicitly typed.
 pub(super) fn query(query: &mut Query, declared: Option<&[u32]>) {
     Pass { declared, ..Pass::default() }.query(query);
     visit_mut(query, &mut |query| query.exprs_mut().into_iter().for_each(remove_marks));
 }
 
-/// Retypes an expression outside of a query.
+/// Restores the `citext` types in an expression outside of a query.
 pub(crate) fn expression(expr: &mut Expr) {
     Pass::default().expr(expr);
     remove_marks(expr);
@@ -100,7 +100,8 @@ pub(super) fn convert(expr: &mut Expr, citext: u32) {
     }
 }
 
-/// Changes the type of a `text` expression to `citext`, and wraps it in a marked cast back to `text`.
+/// Changes the type of a `text` expression to `citext`, and wraps it in a cast back to `text` that is marked as
+/// removable.
 fn mark(expr: &mut Expr, citext: u32) {
     let (ty, location) = (expr.ty, expr.location);
     if is_plain(ty) {
@@ -111,7 +112,7 @@ fn mark(expr: &mut Expr, citext: u32) {
     }
 }
 
-/// Removes a marked cast. Returns the oid of `citext` if there was one.
+/// Removes the temporary cast to `text` that `mark` added. Returns the oid of `citext` if there was such a cast.
 fn unmark(expr: &mut Expr) -> Option<u32> {
     *expr = hidden(expr).filter(|_| expr.typmod == MARKED)?.clone();
     text_type(expr.ty)
@@ -173,7 +174,7 @@ impl Pass<'_> {
         query.write.iter_mut().flat_map(clauses_mut).for_each(|part| self.query(part));
     }
 
-    /// Retypes a set operation. A column is `citext` if no member supplies a typed `text`.
+    /// Restores `citext` in a set operation: a column gets that type if no branch supplies an explicitly typed `text`.
     fn set_operation(&mut self, query: &mut Query) {
         let Some(op) = &mut query.set_op else { return };
         for (at, (plain, _)) in op.columns.clone().into_iter().enumerate().filter(|(_, (of, _))| is_plain(*of)) {
@@ -194,7 +195,8 @@ impl Pass<'_> {
         each_operation(op, &mut |op| self.inner_operation(op, &query.relations));
     }
 
-    /// Retypes a `citext` set operation nested in a `text` one, so that `lower` detects and rejects such a tree.
+    /// Gives a nested set operation the type `citext` even inside a `text` one, so that `lower` detects and rejects
+    /// such a tree.
     fn inner_operation(&self, op: &mut SetOp, relations: &[Relation]) {
         let mut members = Vec::new();
         for part in [&op.left, &op.right] {
@@ -227,8 +229,8 @@ impl Pass<'_> {
         Some(citext)
     }
 
-    /// Like `unify`, for operands. Next to plain `citext` the analyser types a literal correctly, so a `text` there was
-    /// explicit.
+    /// Like `unify`, for an operator's operands. The analyser already types a literal next to a plain `citext`
+    /// correctly, so a `text` operand there was cast explicitly.
     fn unify_operands(&self, exprs: Vec<&mut Expr>) -> Option<u32> {
         let is_domain = |inner: &Expr| exactly(element(inner.ty).unwrap_or(inner.ty)).is_none();
         exprs.iter().any(|expr| expr.typmod == MARKED || hidden(expr).is_some_and(is_domain)).then_some(())?;
@@ -268,7 +270,8 @@ impl Pass<'_> {
         self.unify(results)
     }
 
-    /// Retypes one node whose children are already retyped. Returns the oid of `citext` if the result has that type.
+    /// Restores `citext` in one node whose children are done. Returns the oid of `citext` if the node's result has that
+    /// type.
     fn node(&self, expr: &mut Expr) -> Option<u32> {
         match &mut expr.kind {
             ExprKind::Var(var) => {
@@ -285,7 +288,8 @@ impl Pass<'_> {
                 None
             }
             ExprKind::Coalesce(args) | ExprKind::MinMax { args, .. } => self.unify(args.iter_mut().collect()),
-            // Skip an IN list, which has no location and is typed together with its left operand.
+            // Skip the array that stands for an IN list (it has no source location): it is typed together with the left
+            // operand of IN.
             ExprKind::Array { element, elements, .. } if expr.location.is_some() => {
                 self.unify(elements.iter_mut().collect()).inspect(|citext| *element = *citext)
             }
@@ -310,7 +314,7 @@ impl Pass<'_> {
         }
     }
 
-    /// Retypes `x IN (…)`.
+    /// Restores the `citext` types in `x IN (…)`.
     fn list(&self, args: &mut [Expr]) -> Option<u32> {
         let [left, list @ Expr { location: None, .. }] = args else { return None };
         match &mut list.kind {

@@ -1,4 +1,5 @@
-//! The functions that lowered statements call. Each function works for all base types.
+//! The functions that implement the casts, comparisons and sorts of extension base types. `lower` inserts their calls.
+//! Each function works for all such types.
 
 use std::{cmp::Ordering, sync::Once};
 
@@ -19,11 +20,11 @@ use crate::{
 /// The functions, in the order of [`FUNCTIONS`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Function {
-    /// Replaces each nested base type value with its sort key.
+    /// Replaces each nested value of an extension's type with its sort key.
     Key,
-    /// A cast from or to a base type. The second argument is the type modifier.
+    /// A cast from or to an extension's type. The second argument is the type modifier.
     Cast,
-    /// Replaces each nested base type value with JSON, if its type has a cast to `json`.
+    /// Replaces each nested value of an extension's type with JSON, if the type has a cast to `json`.
     Json,
     /// Lower-cases non-ASCII letters, whose case rupg's regular expressions do not handle.
     FoldWide,

@@ -40,7 +40,7 @@ pub struct ResultRelation {
     pub(crate) members: BTreeMap<u32, (Table, OnceLock<Arc<ResultTable>>)>,
 }
 
-/// The triggers of the named relation for one operation, each list in the order of their names.
+/// The triggers of the statement's target relation for one operation. Each list is sorted by trigger name.
 #[derive(Debug)]
 pub struct StatementTriggers {
     /// The operation.

@@ -27,7 +27,8 @@ use table::{
 use super::key_type::{KeyType, Placement};
 use crate::predicate::PatternKind;
 
-/// The maximum number of spans that several value lists may multiply to. Further columns are left to the scan's filter.
+/// The maximum number of key ranges that IN lists on several columns may multiply to. Conditions on further columns are
+/// left to the scan's filter.
 const MAX_COMBINATIONS: usize = 10_000;
 /// The initial capacity of a key buffer in bytes, enough for most keys.
 const KEY_CAPACITY: usize = 48;
@@ -86,7 +87,7 @@ pub enum KeyBound {
 /// hash shards. A range over all shards becomes one span per shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Spans {
-    /// Whole keys.
+    /// Complete keys, for point lookups.
     Keys(Vec<Bytes>),
     /// Non-empty key ranges.
     Ranges(Vec<KeyRange>),
@@ -190,7 +191,7 @@ impl KeyBound {
     }
 }
 
-/// The position and the key of each label of an enum, in the direction of its column.
+/// Returns the position and the encoded key of each label of an enum, in the sort direction of the index column.
 fn label_keys(column: &KeyType) -> SqlResult<Vec<(usize, BytesMut)>> {
     let mut keys = Vec::new();
     for (position, (label, _)) in column.labels.unwrap_or_default().iter().enumerate() {

@@ -22,7 +22,7 @@ pub struct KeyType {
     pub class: u32,
     /// Set if the keys hold only this many leading characters of a text.
     pub kept_characters: Option<usize>,
-    /// Whether one key stands for equal but distinct values: −0 and 0, or 1.0 and 1.00 without a fixed scale.
+    /// Whether equal but distinguishable values share one key: −0 and 0, or 1.0 and 1.00 without a fixed scale.
     is_canonical: bool,
     /// For an opaque type: whether the keys sort like the values.
     is_ordered: bool,
@@ -31,7 +31,7 @@ pub struct KeyType {
     pub labels: Option<&'static [(u32, String)]>,
 }
 
-/// How a search value relates to the key that was written for it.
+/// How a search value relates to the index key that `encode` has written for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Placement {
     /// The key represents exactly this value.

@@ -56,7 +56,8 @@ impl UtilityStatement for DatabaseStatement {
 }
 
 impl Session {
-    /// Makes a database as a copy of its template, and commits. 55006 while others use the template, 42501 for another role's database.
+    /// Makes a database as a copy of its template, and commits. Fails with 55006 while others use the template, 42501
+    /// for another role's database.
     async fn create_database(
         &mut self,
         statement: &DatabaseStatement,

@@ -56,7 +56,7 @@ fn dispatch(parsed: &pg::ParsedStatement, sql: &str, database: &str) -> SqlResul
             return Ok(ClassifiedStatement::Command(Command::CreateAs(create.into())));
         }
         Some(Utility::Ddl(ddl)) => {
-            // Key plans compile the expressions of tables, so these have the limits of a query.
+            // The fast-path compiler also parses a table's expressions, so they get the same nesting limits as a query.
             operator_chains::check_text(sql, 1)?;
             shared(WithText { statement: *ddl, sql: sql.to_owned() })
         }
@@ -113,7 +113,7 @@ impl UtilityStatement for WithText<Ddl> {
 }
 
 impl Session {
-    /// CREATE TABLE. PostgreSQL's own analysis checks generated columns, and finds the place of an error in the text.
+    /// Runs CREATE TABLE. PostgreSQL's analyser checks generated columns, and supplies error positions.
     async fn create_table(
         &mut self,
         change: SchemaStatement<'_>,
@@ -203,7 +203,8 @@ impl Session {
         Ok(RunningStatement::done("CREATE TABLE"))
     }
 
-    /// The qualified name that a new table gets, and whether a relation has that name already. 3F000 without a schema for it.
+    /// The qualified name that a new table gets, and whether a relation has that name already. Fails with 3F000 without
+    /// a schema for it.
     pub(in crate::session) fn new_relation(&self, create: &CreateTable) -> SqlResult<(RelationName, bool)> {
         let catalog = self.snapshot();
         let schema =

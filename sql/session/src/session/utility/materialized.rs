@@ -123,7 +123,7 @@ impl Session {
         }
         let query = snapshot.query_of(table.id);
         let query = query.ok_or_else(|| SqlError::internal(format!("{shown} has lost its query")))?;
-        // The analyser does not find the hidden view by name, so its marker must be in the text.
+        // The analyser loads the hidden view with the stored query only if the text contains that view's marker.
         let query =
             format!("TABLE {} {}", aliases::marker(query.id), RelationName::qualified(&query.schema, &query.name));
         let change = Change::Open { name, anew: !concurrently };

@@ -1,5 +1,5 @@
-//! Utility statements that the session runs directly, without a plan. To add one, add a file here and an entry in
-//! [`READERS`] or `ddl::dispatch`.
+//! Utility statements (DDL, VACUUM and the like), which run without the planner and the executor. To add one, add a
+//! file here and an entry in [`READERS`] or `ddl::dispatch`.
 
 mod access;
 mod database;
@@ -24,12 +24,12 @@ use crate::statement::{
     Command, SplitStatement, namespace_grant, parse::check_size, parse_one, split::skip_blank, split_points,
 };
 
-/// A utility statement that the session runs directly.
+/// A utility statement (DDL, VACUUM and the like), which runs without the planner and the executor.
 pub trait UtilityStatement: fmt::Debug + Send + Sync {
     /// Runs the statement. `single` means that it is alone in its message and outside of a transaction.
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>>;
-    /// Returns whether the statement runs several steps in one transaction. If it is `single`, a conflict then retries
-    /// all of them.
+    /// Returns whether the statement runs several steps in one transaction. Outside of a transaction block, a conflict
+    /// then retries all of them.
     fn has_steps(&self) -> bool {
         false
     }

@@ -62,7 +62,7 @@ impl UtilityStatement for Reindex {
     }
 }
 
-/// 25001 for a form that commits by itself, unless the statement is a transaction of its own.
+/// Fails with 25001 if a form of REINDEX that commits internally is used inside a transaction block.
 fn check_single(single: bool, form: &str) -> SqlResult<()> {
     let message = format!("REINDEX {form} cannot run inside a transaction block");
     if single { Ok(()) } else { Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message)) }

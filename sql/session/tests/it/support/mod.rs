@@ -33,7 +33,7 @@ pub async fn gateway(local: &kv::local::LocalKv) -> Arc<Gateway> {
     planted_gateway(local, session::planted::PlantedSlot::default()).await
 }
 
-/// Creates and starts a gateway with a planted bug.
+/// Creates and starts a gateway with a deliberately injected bug.
 pub async fn planted_gateway(local: &kv::local::LocalKv, plant: session::planted::PlantedSlot) -> Arc<Gateway> {
     start(Gateway::with_plant(config(local), plant)).await
 }

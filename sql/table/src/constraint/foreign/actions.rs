@@ -103,13 +103,13 @@ impl ConstraintEnforcer<'_> {
             return self.change_children(queue, own, &events, settings).await;
         }
         if self.state.locking.isolation == Isolation::RepeatableRead {
-            // The action's statement reads the transaction's snapshot and would miss newer children. Locking the
-            // current children first fails with 40001 if there are any.
+            // The action's SQL statement reads the transaction's snapshot and would miss newer referencing rows. So
+            // lock the current referencing rows first, which fails with 40001 if any is newer.
             let mut children = self.children_of_removed(child, key, &events)?;
             while children.next_locked(&self.state.locking, own.lock_mode()).await?.is_some() {}
         }
-        // Each partition has its own event. Only those of the oldest constraint, which come first, run the statement on
-        // the root.
+        // Each partition has its own event, but the statement on the root table must run only once: for the events of
+        // the oldest constraint, which come first.
         let partitions = catalog.descendants(root.id).into_iter().filter(|table| table.family.partitioned_by.is_none());
         let copies = partitions.flat_map(|table| table.foreign_keys.iter().map(move |key| (table, key)));
         let oldest = copies
@@ -124,8 +124,8 @@ impl ConstraintEnforcer<'_> {
             )?;
         }
         if own.action == Action::SetDefault {
-            // The default may equal the removed key, so check again. This check is part of the action and is never
-            // deferred.
+            // After SET DEFAULT the rows may still reference the removed key, so check again. This check is part of the
+            // action and is never deferred.
             for event in &mut events {
                 if let EventKind::Removal { action, .. } = &mut event.kind {
                     *action = Action::NoAction;
@@ -170,7 +170,7 @@ impl ConstraintEnforcer<'_> {
         Ok(())
     }
 
-    /// Deletes or updates the children, page by page, and queues their own events.
+    /// Deletes or updates the referencing rows in batches, and queues the checks and actions that this causes.
     async fn change_children(
         &self,
         queue: &mut EventQueue,
@@ -206,7 +206,7 @@ impl ConstraintEnforcer<'_> {
         Ok(())
     }
 
-    /// For ON UPDATE CASCADE, maps the [`name_of`] the children's old values to the parent's new values.
+    /// For ON UPDATE CASCADE, maps each old key (encoded by [`name_of`]) to the referenced row's new values.
     fn new_keys<'e>(&self, action: KeyAction<'_>, events: &'e [Event]) -> SqlResult<BTreeMap<Bytes, &'e [Datum]>> {
         let (types, mut new_keys) = (types_of(action.child, &action.key.columns), BTreeMap::new());
         for (old, new) in removed_keys(events).filter(|_| !action.on_delete) {

@@ -18,7 +18,7 @@ use crate::{
 };
 
 impl ConstraintEnforcer<'_> {
-    /// Checks a group of [`EventKind::Reference`], and locks the parents.
+    /// Checks that the rows of [`EventKind::Reference`] events reference existing rows, and locks those.
     pub(in crate::constraint) async fn check_references(
         &self,
         child: &Table,
@@ -54,8 +54,8 @@ impl ConstraintEnforcer<'_> {
             .map_or(Ok(()), |values| Err(orphan(child, parent, key, &values)))
     }
 
-    /// Returns the values of the first of `rows` that still has them. A row whose values have changed is checked by a
-    /// later event.
+    /// Returns the foreign key values of the first of `rows` that still has them. A row whose values have changed since
+    /// is checked by a later event.
     async fn remaining(
         &self,
         child: &Table,

@@ -24,9 +24,9 @@ use crate::{
 
 /// Maximum number of key spans in one request.
 const SPANS_AT_ONCE: usize = 1024;
-/// Maximum number of children that are fetched or locked in one batch.
+/// Maximum number of referencing rows that are fetched or locked in one batch.
 const ROWS_AT_ONCE: usize = 1024;
-/// The size of the first batch. It is smaller, because one child is enough to fail a statement.
+/// The size of the first batch. It is smaller, because one referencing row is enough to fail a statement.
 const FIRST_ROWS: usize = 64;
 
 /// Chooses the index whose leading columns cover most of the foreign key's columns. Returns its position in
@@ -51,18 +51,18 @@ fn best_index(
     best
 }
 
-/// A scan for the children of some keys. Each child is returned as a [`Change`] without an old row.
+/// A scan for the rows that reference some keys. Each is returned as a [`Change`] without an old row.
 pub(super) struct ChildScan<'a> {
     pub target: Arc<Target>,
     /// A fresh snapshot, with the transaction's writes up to the start of the scan.
     pub view: Txn,
     key: &'a ForeignKeyDescriptor,
     types: Vec<PgType>,
-    /// The [`name_of`] each wanted key.
+    /// The referenced keys to search for, encoded by [`name_of`].
     names: BTreeSet<Bytes>,
     /// The scanned index's position in [`Target::indexes`], or `None` for the primary key.
     index: Option<usize>,
-    /// Whether the spans hold only children, apart from truncated long texts with the same prefix.
+    /// Whether the scanned ranges hold only referencing rows, apart from truncated long texts with the same prefix.
     is_exact: bool,
     is_unpublished: bool,
     spans: VecDeque<KeyRange>,

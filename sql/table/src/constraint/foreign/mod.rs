@@ -58,8 +58,8 @@ impl ConstraintEnforcer<'_> {
     }
 }
 
-/// Whether a written row needs an event for one of its foreign keys. A deferrable key gets one on every insert, even
-/// for NULLs, because a pending event must block DDL on the table.
+/// Whether a written row needs a queued check of one of its foreign keys. A deferrable key gets one on every insert,
+/// even for NULLs, because a pending check must block DDL on the table.
 pub(super) fn needs_check(key: &ForeignKeyDescriptor, old: Option<&[Datum]>, new: &[Datum]) -> bool {
     match old {
         None if key.is_deferrable() => true,

@@ -1,4 +1,4 @@
-//! Checks that the parent rows of a foreign key exist, and locks them so that their keys stay.
+//! Checks that the rows which a foreign key references exist, and locks them so that their keys cannot change.
 
 use bytes::Bytes;
 use catalog::{

@@ -135,9 +135,10 @@ struct Generator {
     routines: Vec<String>,
     /// Whether the statement under construction may use `$1`, an integer.
     has_parameter: Cell<bool>,
-    /// The table that most statements of the current episode use.
+    /// The table that most statements use in the current phase (episode) of the program.
     focus: TableId,
-    /// Whether sessions interleave in the current episode. Their statements then aim at the same rows.
+    /// Whether sessions interleave in the current phase (episode) of the program. Their statements then target the same
+    /// rows.
     is_contended: bool,
     serial: Cell<u32>,
     steps: Vec<Step>,
@@ -150,7 +151,8 @@ pub fn generate(seed: u64, columnar: &'static str) -> Vec<Step> {
     let drawn = FEATURES.into_iter().filter(|(_, percent)| random.random_ratio(*percent, 100));
     let mut features: Vec<Feature> = drawn.map(|(feature, _)| feature).collect();
     if features.contains(&Feature::LargeTable) {
-        // A function call for each row of a large table would take longer than many whole programs.
+        // Drop the features that call a function per row: on a large table that would take longer than many whole
+        // programs.
         features
             .retain(|feature| !matches!(feature, Feature::Triggers | Feature::VolatileFunctions | Feature::Routines));
     }
@@ -220,7 +222,7 @@ impl Generator {
         tree
     }
 
-    /// Draws a relation, preferring the episode's table. `filter` must accept tables and partitioned tables.
+    /// Draws a relation, preferring the `focus` table. `filter` must accept tables and partitioned tables.
     fn relation_where(&self, filter: impl Fn(RelationKind) -> bool) -> Relation {
         let weight = |relation: &Relation| {
             let weight = if relation.kind == RelationKind::Partition { 1 } else { 4 };

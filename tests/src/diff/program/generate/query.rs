@@ -101,7 +101,8 @@ impl Generator {
         )
     }
 
-    /// A query over an unspecified set of distinct values, whose answer is nevertheless fixed.
+    /// Generates a query that reads an unspecified subset of distinct values, but whose answer is the same for any
+    /// subset.
     fn invariant_query(&self, source: Tree) -> Tree {
         let values = choose!(self;
             1 => sql!("SELECT DISTINCT x.id AS v FROM {} x LIMIT 2", source),

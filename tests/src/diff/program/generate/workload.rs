@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use super::{Fact, Feature, Generator, Tree};
 use crate::diff::program::step::{Action, Isolation, Step};
 
-/// No new episode begins once the workload has this many steps.
+/// No new phase (episode) is generated once the program's workload has this many steps.
 const WORKLOAD_STEPS: usize = 24;
 
 /// The generator's model of a session's state.
@@ -45,7 +45,8 @@ impl Generator {
         }
     }
 
-    /// The first session opens a block and runs a statement. Then the steps of all sessions interleave.
+    /// Generates interleaved transactions: the first session begins one and runs a statement, then the steps of all
+    /// sessions mix.
     fn interleaving(&self, sessions: &mut [SessionModel]) -> Vec<Step> {
         let mut first = VecDeque::from(self.transaction(&mut sessions[0], false));
         let mut steps = Vec::from_iter(first.drain(..2));
@@ -82,7 +83,8 @@ impl Generator {
         steps
     }
 
-    /// One statement, or a few that belong together. `is_alone` means that no other session has an open block.
+    /// Generates one statement, or a few that belong together. `is_alone` means that no other session has an open
+    /// transaction.
     fn operation(&self, session: &mut SessionModel, is_alone: bool) -> Vec<Step> {
         let (name, in_block) = (session.name, session.in_block);
         let all = |trees: Vec<Tree>| Vec::from_iter(trees.into_iter().map(|tree| Step::simple(name, tree)));
