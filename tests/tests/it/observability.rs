@@ -129,7 +129,8 @@ async fn a_trace_leads_from_a_statement_to_the_log_write_on_another_node() {
     let (collector, listener) = (Collector::default(), tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap());
     let endpoint = format!("--otlp-endpoint=http://{}", listener.local_addr().unwrap());
     let service = TraceServiceServer::new(collector.clone());
-    tokio::spawn(tonic::transport::Server::builder().serve_with_incoming(service, TcpIncoming::from(listener)));
+    let mut tasks = tokio::task::JoinSet::new();
+    tasks.spawn(tonic::transport::Server::builder().serve_with_incoming(service, TcpIncoming::from(listener)));
     let cluster = Cluster::launch_with(2, &[&endpoint], false);
     for node in cluster.nodes() {
         node.ctl(&["cluster", "wait-ready"]).expect("the node serves");

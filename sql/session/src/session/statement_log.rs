@@ -119,7 +119,7 @@ impl Session {
     }
 
     /// Returns the prepared statement that an EXECUTE names; `None` for any other statement.
-    fn executed_by(&self, prepared: &Prepared) -> Option<&Prepared> {
+    fn executed_by(&self, prepared: &PreparedStatement) -> Option<&PreparedStatement> {
         let PlanKind::Command(command) = &prepared.plan.kind else { return None };
         let Statement::Execute { name: Some(name), .. } = &**command else { return None };
         self.statements.get(&relation_name(name).ok()?.name).map(|executed| &**executed)
