@@ -112,7 +112,7 @@ impl Window {
 
 impl AffinityCounter {
     /// Counts a request. The affinity (the region's main gateway) is decided once a window has as many requests as
-    /// `least_per_s` gives in [`WINDOW`]. Returns true if it has changed and should be reported to PD now.
+    /// `least_per_s` gives in `WINDOW`. Returns true if it has changed and should be reported to PD now.
     pub fn count(&mut self, now: Instant, request: &Request<'_>, least_per_s: u64) -> bool {
         self.window.add(request);
         let elapsed = now.since(*self.window.since.get_or_insert(now));
