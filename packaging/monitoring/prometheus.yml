@@ -9,7 +9,7 @@ scrape_configs:
   - job_name: flaredb
     static_configs:
       # The --http-listen address of every node.
-      - targets: ["127.0.0.1:5633", "127.0.0.1:5634", "127.0.0.1:5635"]
+      - targets: ["127.0.0.1:5634", "127.0.0.1:5635", "127.0.0.1:5636"]
     # Nodes with --certs-dir ask for the client certificate of a role that has pg_monitor:
     #   flaredb cert create-client prometheus --ca-dir ca --certs-dir certs
     #   CREATE ROLE prometheus LOGIN IN ROLE pg_monitor;
