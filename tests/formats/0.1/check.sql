@@ -19,8 +19,6 @@ SELECT count(*) FROM pg_class, flaredb.check_table(oid) WHERE relkind = 'r' AND 
 
 TABLE flaredb.namespace_grants
 
-SELECT table_name, replicas FROM flaredb.placement WHERE table_name = 'note'
-
 SHOW log_min_duration_statement
 
 SET ROLE ann; SELECT name FROM person

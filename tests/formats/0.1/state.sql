@@ -30,8 +30,6 @@ GRANT SELECT ON NAMESPACE carts TO ann
 
 ALTER SYSTEM SET log_min_duration_statement = '1min'
 
-ALTER TABLE note SET (replicas = 1)
-
 INSERT INTO person (name, mood) VALUES ('ann', 'glad'), ('bob', 'sad'), ('gone', 'sad');
 INSERT INTO sample VALUES (1.50, 1, -2, 1099511627776, 0.25, true, '\x00ff', '2026-01-02', '2026-01-02 03:04:05+00', '1 mon 2 days',
     '00000000-0000-4000-8000-000000000001', '{"a": "x", "b": [1, 2]}', '{red,blue}', (7, 'seven'), 9.99, '10.0.0.1/8', '[1,5)',

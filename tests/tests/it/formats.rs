@@ -23,7 +23,7 @@ use tests::cluster::{Cluster, Node, output, rows};
 const FAMILIES: [(&str, Cf); 3] = [("data", Cf::Data), ("lock", Cf::Lock), ("meta", Cf::Meta)];
 
 /// The recorded cluster has no region with a higher id.
-const MAX_REGION_ID: u64 = 100;
+const MAX_REGION_ID: u64 = 1_000;
 
 /// Runs each paragraph of a file as one message. Returns the results, a paragraph for each.
 async fn run(node: &Node, file: &Path) -> String {
@@ -56,13 +56,13 @@ fn log_ends(data_dir: &Path) -> BTreeMap<RegionId, Position> {
     (1..=MAX_REGION_ID).map(RegionId).filter_map(|id| Some((id, log.load(id).unwrap()?.last))).collect()
 }
 
-/// Dumps each region's Raft log after its position in `starts`, as a line `log REGION INDEX TERM HARD_STATE ENTRY…`.
+/// A line `log REGION INDEX TERM HARD_STATE ENTRY…` for each region, with its entries after its position in `starts`.
 fn dump_log(data_dir: &Path, starts: &BTreeMap<RegionId, Position>) -> String {
     let (log, mut text) = (FileLog::open(&data_dir.join("log")).unwrap(), String::new());
-    for (id, start) in starts {
-        let (state, mut entries) = (log.load(*id).unwrap().expect("a log"), Vec::new());
-        log.entries(*id, LogIndex(start.index.0 + 1), LogIndex(state.last.index.0 + 1), u64::MAX, &mut entries)
-            .unwrap();
+    for id in (1..=MAX_REGION_ID).map(RegionId) {
+        let Some(state) = log.load(id).unwrap() else { continue };
+        let (start, mut entries) = (starts.get(&id).unwrap_or(&state.truncated), Vec::new());
+        log.entries(id, LogIndex(start.index.0 + 1), LogIndex(state.last.index.0 + 1), u64::MAX, &mut entries).unwrap();
         let messages =
             [state.hard_state.write_to_bytes()].into_iter().chain(entries.iter().map(Message::write_to_bytes));
         let messages = Vec::from_iter(messages.map(|bytes| hex::encode(bytes.unwrap()))).join(" ");

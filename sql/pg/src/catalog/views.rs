@@ -135,7 +135,7 @@ mod tests {
     use crate::{AnalyzerCatalog, SessionSnapshot, Statement};
 
     /// The number of system views that are treated as tables, with rows from the caller or none at all.
-    const APART: usize = 35;
+    const APART: usize = 32;
 
     #[test]
     fn every_view_gives_its_columns() {

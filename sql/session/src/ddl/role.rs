@@ -19,23 +19,20 @@ use postgres_protocol::password::scram_sha_256;
 use uuid::Uuid;
 
 use super::{PendingDdl, membership, owner};
-use crate::{
-    login::{Verifier, parse_rules},
-    session::{
-        log_settings,
-        settings::{Settings, needs_superuser},
-    },
-};
+use crate::login::{Verifier, parse_rules};
 
 /// The prefix of role names that PostgreSQL reserves.
 const RESERVED: &str = "pg_";
 
 /// Runs a role statement, and returns its command tag and notices. Errors match PostgreSQL's.
+///
+/// The caller has checked the values of session settings. `needs_superuser` tells which of them only a superuser may change.
 pub async fn run(
     client: &kv::Client,
     pending: &mut PendingDdl,
     statement: &RoleStatement,
     format: &FormatSettings,
+    needs_superuser: fn(&str) -> bool,
 ) -> SqlResult<(&'static str, Vec<SqlError>)> {
     let catalog = Arc::clone(&pending.catalog);
     let before = catalog.roles().clone();
@@ -64,7 +61,7 @@ pub async fn run(
             tag
         }
         RoleStatement::Set { role, database, assignment, tag } => {
-            set_default(&catalog, &mut roles, (role.as_ref(), database.as_deref()), assignment)?;
+            set_default(&catalog, &mut roles, (role.as_ref(), database.as_deref()), assignment, needs_superuser)?;
             tag
         }
         RoleStatement::Comment { role, text } => {
@@ -80,7 +77,7 @@ pub async fn run(
             roles.login_rules.clone_from(text);
             "ALTER SYSTEM"
         }
-        RoleStatement::SystemSetting { name, value } if log_settings::NAMES.contains(&name.as_str()) => {
+        RoleStatement::SystemSetting { name, value } if !placement::PARAMETERS.contains(&name.as_str()) => {
             set_system_setting(&catalog, &mut roles, name, value.as_deref()).map(|()| "ALTER SYSTEM")?
         }
         RoleStatement::NamespaceGrant { grants, select, update, namespaces, roles: grantees } => {
@@ -115,16 +112,13 @@ fn first_memberships(name: &str, options: &RoleOptions) -> [MembershipChange; 3]
     )
 }
 
-/// ALTER SYSTEM for a session setting. Fails with 42501 unless the user is a superuser, and with 22023 for a bad value.
+/// ALTER SYSTEM for a session setting. Fails with 42501 unless the user is a superuser.
 fn set_system_setting(catalog: &CatalogSnapshot, roles: &mut Roles, name: &str, value: Option<&str>) -> SqlResult<()> {
     refuse(catalog, &[(true, &format!("permission denied to set parameter \"{name}\""))])?;
-    let Some(value) = value else {
-        roles.system_settings.remove(name);
-        return Ok(());
+    match value {
+        Some(value) => roles.system_settings.insert(name.to_owned(), value.to_owned()),
+        None => roles.system_settings.remove(name),
     };
-    let mut settings = Settings::default();
-    settings.set(name, value)?;
-    roles.system_settings.insert(name.to_owned(), settings.show(name)?.to_owned());
     Ok(())
 }
 
@@ -153,14 +147,8 @@ fn grant_on_namespaces(
     Ok(if grants { "GRANT" } else { "REVOKE" })
 }
 
-/// Sets or resets a placement parameter of the cluster. Fails with 0A000 for another setting, 42501 for others than
-/// superusers.
+/// Sets or resets a placement parameter of the cluster. Fails with 42501 unless the user is a superuser.
 fn set_placement(pending: &mut PendingDdl, name: &str, value: Option<&str>) -> SqlResult<()> {
-    if !placement::PARAMETERS.contains(&name) {
-        let hint =
-            format!("ALTER SYSTEM sets hba, {}, {}.", placement::PARAMETERS.join(", "), log_settings::NAMES.join(", "));
-        return Err(SqlError::unsupported(format!("ALTER SYSTEM for \"{name}\"")).with_hint(hint));
-    }
     refuse(&pending.catalog, &[(true, &format!("permission denied to set parameter \"{name}\""))])?;
     let mut roles = (**pending.catalog.roles()).clone();
     match value {
@@ -255,6 +243,7 @@ fn set_default(
     roles: &mut Roles,
     (role, database): (Option<&RoleName>, Option<&str>),
     Assignment { name, value }: &Assignment,
+    needs_superuser: fn(&str) -> bool,
 ) -> SqlResult<()> {
     let role = role.map(|role| altered(catalog, roles, role)).transpose()?.map(|role| role.oid);
     let database = database.map(|name| catalog.database(name)).transpose()?;

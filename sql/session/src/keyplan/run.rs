@@ -371,10 +371,7 @@ fn changes_of(plan: &ModifyPlan, work: &ExecutionState<'_>, rows: Vec<(Bytes, Ve
 fn assigns_key(plan: &ModifyPlan) -> bool {
     let table = &plan.target.table;
     let is_key = |at: &usize| table.key.contains(at) || unique_columns(table).any(|unique| unique == *at);
-    let Some(assignments) = &plan.assignments else { return false };
-    // A generated column may change with any assigned column.
-    let generated = table.visible().filter(|(_, column)| column.generated.is_some()).map(|(at, _)| at);
-    assignments.iter().map(|(at, _)| *at).chain(generated).any(|at| is_key(&at))
+    plan.assignments.iter().flatten().any(|(at, _)| is_key(at))
 }
 
 /// Returns the row lock mode for the rows under `keys`. An UPDATE that assigns a key column reads the rows first,

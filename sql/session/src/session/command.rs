@@ -661,7 +661,8 @@ impl Session {
             SchemaStatement::Define(sql, tag) => return self.define(pending, sql, tag).await.map(|()| tag),
             SchemaStatement::Access(change) => return self.change_access(pending, change).await,
             SchemaStatement::Role(statement) => {
-                role::run(gateway.client(), pending, statement, &self.settings.format).await?
+                role::run(gateway.client(), pending, statement, &self.settings.format, super::settings::needs_superuser)
+                    .await?
             }
             SchemaStatement::Database(statement) => {
                 let all = self.catalog.current();

@@ -9,7 +9,7 @@ use std::time::Duration;
 pub(super) const TRACE_SAMPLE_RATE: &str = "flaredb.trace_sample_rate";
 
 /// The names of these settings.
-pub(crate) const NAMES: [&str; 9] = [
+pub(super) const NAMES: [&str; 9] = [
     "deadlock_timeout",
     "log_connections",
     "log_disconnections",

@@ -58,7 +58,7 @@ mod identity;
 mod ignored_settings;
 mod integrity;
 mod local;
-pub(crate) mod log_settings;
+mod log_settings;
 mod nested;
 mod old_snapshot;
 mod output;

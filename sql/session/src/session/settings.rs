@@ -181,7 +181,7 @@ pub(super) fn default_of_ignored(name: &str) -> Option<&'static str> {
 }
 
 /// Whether only a superuser may change the setting.
-pub(crate) fn needs_superuser(name: &str) -> bool {
+pub(super) fn needs_superuser(name: &str) -> bool {
     name.eq_ignore_ascii_case(TRACE_SAMPLE_RATE) || super::tables::context_of(name).starts_with("superuser")
 }
 

@@ -80,6 +80,8 @@ impl Operator for ModifyTableState {
                 // Not optimistic: a row that moves between partitions may take a unique key before another row releases
                 // it, and the commit would miss that duplicate.
                 WriteKind::Update if node.relation.tables().nth(1).is_some() => false,
+                // A change of a key must wait for FOR KEY SHARE, and the commit does not look for that lock.
+                WriteKind::Update if node.relation.table.as_ref().is_none_or(|table| table.assigns_key) => false,
                 _ => is_root && self.is_only_write && !effects.is_observed && takes_no_locks(&node, execution.plan),
             };
         self.load = (is_root && self.is_only_write && load::is_possible(&node)).then(Box::default);

@@ -11,7 +11,10 @@ mod two_phase;
 
 use std::{fmt, sync::Arc};
 
-use catalog::error::{SqlResult, SqlState};
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    placement,
+};
 use futures::future::BoxFuture;
 use pg::{
     ddl::SetConstraints,
@@ -19,7 +22,13 @@ use pg::{
     settings::{Assignment, SetRole},
 };
 
-use super::{Session, command::SchemaStatement, log_settings::LogClass, portal::RunningStatement, settings::ROLE};
+use super::{
+    Session,
+    command::SchemaStatement,
+    log_settings::{self, LogClass},
+    portal::RunningStatement,
+    settings::{ROLE, Settings},
+};
 use crate::statement::{
     Command, SplitStatement, namespace_grant, parse::check_size, parse_one, split::skip_blank, split_points,
 };
@@ -111,9 +120,30 @@ impl UtilityStatement for pg::RoleStatement {
                 session.settings.clone().set(name, value)?;
                 session.note_ignored_setting(name, value);
             }
+            if let Self::SystemSetting { name, value } = self
+                && !placement::PARAMETERS.contains(&name.as_str())
+            {
+                let checked = Self::SystemSetting { name: name.clone(), value: system_value(name, value.as_deref())? };
+                return session.schema_change(SchemaStatement::Role(&checked), single).await;
+            }
             session.schema_change(SchemaStatement::Role(self), single).await
         })
     }
+}
+
+/// Returns the value of ALTER SYSTEM for a session setting in the form of SHOW.
+///
+/// Fails with 0A000 for a setting that ALTER SYSTEM cannot change, and with 22023 for a bad value.
+fn system_value(name: &str, value: Option<&str>) -> SqlResult<Option<String>> {
+    if !log_settings::NAMES.contains(&name) {
+        let hint =
+            format!("ALTER SYSTEM sets hba, {}, {}.", placement::PARAMETERS.join(", "), log_settings::NAMES.join(", "));
+        return Err(SqlError::unsupported(format!("ALTER SYSTEM for \"{name}\"")).with_hint(hint));
+    }
+    let Some(value) = value else { return Ok(None) };
+    let mut settings = Settings::default();
+    settings.set(name, value)?;
+    Ok(Some(settings.show(name)?.to_owned()))
 }
 
 impl UtilityStatement for AlterDomain {
