@@ -44,7 +44,7 @@ impl Session {
                 let catalog = self.snapshot();
                 let mut ids = Vec::with_capacity(names.len());
                 for name in names {
-                    ids.extend(deferrable(&catalog, name)?);
+                    ids.extend(deferrable_ids(&catalog, name, statement.deferred)?);
                 }
                 Some(ids)
             }
@@ -104,42 +104,50 @@ impl Session {
     }
 }
 
-/// Returns the ids of the deferrable constraints with this name, in any schema if the name is unqualified. Fails with
-/// 42704 if there is none, and 42809 if none is deferrable.
-fn deferrable(catalog: &CatalogSnapshot, name: &RelationName) -> SqlResult<Vec<u32>> {
-    let inside = |schema: &str| name.schema.as_deref().is_none_or(|said| said == schema);
-    let tables = catalog.tables().filter(|table| inside(&table.schema) && table.has_constraint(&name.name));
-    let (mut ids, mut known) = (Vec::new(), false);
-    for table in tables {
-        known = true;
-        let key = table.foreign_keys.iter().find(|key| key.name == name.name);
-        ids.extend(key.filter(|key| key.is_deferrable()).map(|key| key.id));
-        let index = table.indexes.iter().find(|index| index.constraint && index.name == name.name);
-        let Some(index) = index.filter(|index| index.is_deferrable()) else { continue };
-        ids.push(index.id);
-        // The indexes of partitions have their own names.
-        for partition in catalog.referenced_partitions(table.id).into_iter().skip(1) {
-            let mut indexes = partition.indexes.iter().filter(|own| own.is_deferrable());
-            ids.extend(indexes.find(|own| own.is_like((partition, table), index)).map(|own| own.id));
+/// Returns the ids of the deferrable constraints that SET CONSTRAINTS means by `name`. An unqualified name means those of
+/// the first schema on the search path that has any constraint of this name (manual, SET CONSTRAINTS).
+///
+/// Fails with 3F000 for an unknown schema, with 42704 for an unknown constraint, and with 42809 if `defer` is set and one
+/// of the constraints is not deferrable.
+fn deferrable_ids(catalog: &CatalogSnapshot, name: &RelationName, defer: bool) -> SqlResult<Vec<u32>> {
+    let searched = catalog.searched();
+    let schemas = match name.schema.as_deref().map(|schema| searched.meant(schema)) {
+        Some(schema) if catalog.has_schema(schema) || schema == &*searched.temporary => vec![schema],
+        Some(built_in) => catalog::oids::namespace(built_in).map(|_| vec![built_in])?,
+        None => searched.schemas().collect(),
+    };
+    for schema in schemas {
+        let constraints = constraints_named(catalog, schema, &name.name)?;
+        if defer && constraints.contains(&None) {
+            let message = format!("constraint \"{}\" is not deferrable", name.name);
+            return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
+        }
+        if !constraints.is_empty() {
+            return Ok(constraints.into_iter().flatten().collect());
         }
     }
-    for trigger in catalog
-        .objects()
-        .filter(|object| object.kind == pg::ObjectKind::Trigger && object.name == name.name && inside(&object.schema))
-    {
-        let Some(deferrable) = analyzer_catalog::about(trigger.id, catalog)?.is_deferrable_trigger(trigger.id) else {
-            continue;
-        };
-        known = true;
-        ids.extend(deferrable.then_some(trigger.id));
+    Err(SqlError::new(SqlState::UNDEFINED_OBJECT, format!("constraint \"{}\" does not exist", name.name)))
+}
+
+/// Returns one element for each constraint of a schema with this name: its id if it is deferrable, or else `None`.
+fn constraints_named(catalog: &CatalogSnapshot, schema: &str, name: &str) -> SqlResult<Vec<Option<u32>>> {
+    let mut ids = Vec::new();
+    for table in catalog.tables().filter(|table| table.schema == schema && table.has_constraint(name)) {
+        let key = table.foreign_keys.iter().find(|key| key.name == name && key.is_deferrable());
+        let index = table.indexes.iter().find(|index| index.constraint && index.name == name && index.is_deferrable());
+        ids.push(key.map(|key| key.id).or(index.map(|index| index.id)));
+        let Some(index) = index else { continue };
+        // The matching indexes of the table's partitions are included, although they have other names.
+        for partition in catalog.referenced_partitions(table.id).into_iter().skip(1) {
+            let mut indexes = partition.indexes.iter().filter(|own| own.is_deferrable());
+            ids.extend(indexes.find(|own| own.is_like((partition, table), index)).map(|own| Some(own.id)));
+        }
     }
-    if !known {
-        let message = format!("constraint \"{}\" does not exist", name.name);
-        return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
-    }
-    if ids.is_empty() {
-        let message = format!("constraint \"{}\" is not deferrable", name.name);
-        return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
+    for trigger in catalog.objects() {
+        if trigger.kind == pg::ObjectKind::Trigger && trigger.name == name && trigger.schema == schema {
+            let deferrable = analyzer_catalog::about(trigger.id, catalog)?.is_deferrable_trigger(trigger.id);
+            ids.extend(deferrable.map(|deferrable| deferrable.then_some(trigger.id)));
+        }
     }
     Ok(ids)
 }

@@ -7,6 +7,8 @@
 //! The first two steps are settings, so transactions and savepoints undo them. The last step is a settings frame, which
 //! ends with its function. Roles are held by oid, so a session never switches to a new role that reuses a name.
 
+use std::collections::BTreeMap;
+
 use catalog::{
     access::denied,
     error::{Severity, SqlError, SqlResult, SqlState},
@@ -25,18 +27,27 @@ impl Session {
     pub(super) fn begin_settings(&mut self, startup: &Startup) -> SqlResult<()> {
         self.reload_system_settings();
         self.assign(SESSION_AUTHORIZATION, None, false)?;
-        let roles = self.snapshot().roles().clone();
+        let (roles, mut sources) = (self.snapshot().roles().clone(), BTreeMap::new());
         for default in roles.defaults_of(self.backend.role, self.backend.database.id) {
             // No privilege check: it was done when ALTER ROLE or ALTER DATABASE stored this default.
             if let Err(error) = self.apply_setting(&default.name, Some(&default.value), false) {
                 self.notices.push(error.with_severity(Severity::Warning));
+                continue;
             }
+            let source = match (default.database, default.role) {
+                (Some(_), Some(_)) => "database user",
+                (Some(_), None) => "database",
+                (None, Some(_)) => "user",
+                (None, None) => "global",
+            };
+            sources.insert(default.name.clone(), source);
         }
         for (name, value) in start_options::all(&startup.parameters)? {
-            self.check_setting(&name, self.settings.actor().user)?;
+            self.check_setting_privilege(&name, self.settings.actor().user)?;
             self.apply_setting(&name, Some(&value), false)?;
+            sources.insert(name.to_lowercase(), "client");
         }
-        self.settings.begin();
+        self.settings.begin(sources);
         self.changes = self.settings.reported();
         Ok(())
     }
@@ -44,10 +55,6 @@ impl Session {
     /// Changes a setting, for SET, RESET and `set_config`. A `value` of `None` resets it. With `local`, the change ends
     /// with the transaction.
     pub(super) fn assign(&mut self, name: &str, value: Option<&str>, local: bool) -> SqlResult<()> {
-        if super::tables::context_of(name).ends_with("backend") {
-            let message = format!("parameter \"{}\" cannot be set after connection start", name.to_lowercase());
-            return Err(SqlError::new(SqlState::CANT_CHANGE_RUNTIME_PARAM, message));
-        }
         self.check_setting(name, self.settings.actor().user)?;
         self.apply_setting(name, value, local)?;
         value.into_iter().for_each(|value| self.note_ignored_setting(name, value));
@@ -86,8 +93,19 @@ impl Session {
         Ok(())
     }
 
-    /// Fails with 42501 for a setting that only superusers may change.
+    /// Checks that `user` may change a setting in a running session. Fails with 42501 without the privilege, and with
+    /// 55P02 for a setting that is fixed at login.
     pub(super) fn check_setting(&self, name: &str, user: u32) -> SqlResult<()> {
+        self.check_setting_privilege(name, user)?;
+        if super::tables::context_of(name).ends_with("backend") {
+            let message = format!("parameter \"{}\" cannot be set after connection start", name.to_lowercase());
+            return Err(SqlError::new(SqlState::CANT_CHANGE_RUNTIME_PARAM, message));
+        }
+        Ok(())
+    }
+
+    /// Fails with 42501 if only superusers may change the setting and `user` is none.
+    fn check_setting_privilege(&self, name: &str, user: u32) -> SqlResult<()> {
         match needs_superuser(name) && !self.snapshot().roles().is_superuser(user) {
             true => Err(denied(format!("permission denied to set parameter \"{}\"", name.to_lowercase()))),
             false => Ok(()),

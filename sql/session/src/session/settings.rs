@@ -45,6 +45,8 @@ enum Kind {
     Integer(i32, i32),
     /// Milliseconds, with an optional unit.
     Duration,
+    /// Like `Duration`, but at least 1 ms.
+    PositiveDuration,
     /// A time zone.
     TimeZone,
     /// How dates are written, and the order of day, month and year.
@@ -149,7 +151,7 @@ const ROWS: &[Row] = &[
     row(READ_FROM, "leader", Kind::OneOf(&["leader", "nearest"]), false),
     row(COLUMNAR, "auto", Kind::OneOf(&["auto", "force", "off"]), false),
     row("plan_cache_mode", "auto", Kind::OneOf(&["auto", "force_generic_plan", "force_custom_plan"]), false),
-    row("deadlock_timeout", "1s", Kind::Duration, false),
+    row("deadlock_timeout", "1s", Kind::PositiveDuration, false),
     row("log_connections", "off", BOOL, false),
     row("log_disconnections", "off", BOOL, false),
     row("log_duration", "off", BOOL, false),
@@ -211,6 +213,8 @@ const LEVELS: &[&str] = &["read uncommitted", "read committed", "repeatable read
 pub struct Settings {
     values: Arc<StoredValues>,
     start: Arc<StoredValues>,
+    /// `pg_settings.source` of each setting that got a value at login, by its name in lower case.
+    start_sources: Arc<BTreeMap<String, &'static str>>,
     /// The settings for the input and output formats of values.
     pub format: FormatSettings,
     /// The parsed search path.
@@ -396,6 +400,7 @@ impl Default for Settings {
             analysis_key: values.analysis_key(),
             values,
             start,
+            start_sources: Arc::default(),
             format,
             path,
             typed,
@@ -408,8 +413,15 @@ impl Default for Settings {
 
 impl Settings {
     /// Makes the current values the session's initial values, to which RESET returns.
-    pub(super) fn begin(&mut self) {
+    pub(super) fn begin(&mut self, sources: BTreeMap<String, &'static str>) {
         self.start = Arc::clone(&self.values);
+        self.start_sources = Arc::new(sources);
+    }
+    /// Returns where a setting's initial value came from, in the words of `pg_settings.source`.
+    pub(super) fn start_source(&self, name: &str) -> &'static str {
+        let is_of_cluster = self.system.as_ref().is_some_and(|roles| roles.system_settings.contains_key(name));
+        let fallback = if is_of_cluster { "configuration file" } else { "default" };
+        self.start_sources.get(&name.to_lowercase()).copied().unwrap_or(fallback)
     }
     pub(super) fn identity(&self) -> Identity {
         self.values.identity
@@ -724,7 +736,14 @@ impl Settings {
                 number.to_string()
             }
             Kind::DurationOrOff | Kind::BytesOrUnlimited if value.trim() == "-1" => "-1".to_owned(),
-            Kind::Duration | Kind::DurationOrOff => shown_duration(duration(value).ok_or_else(invalid)?),
+            Kind::PositiveDuration if duration(value) == Some(0) => {
+                let message =
+                    format!("0 ms is outside the valid range for parameter \"{}\" (1 .. {})", row.name, i32::MAX);
+                return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
+            }
+            Kind::Duration | Kind::PositiveDuration | Kind::DurationOrOff => {
+                shown_duration(duration(value).ok_or_else(invalid)?)
+            }
             Kind::BytesOrUnlimited => log_settings::shown_bytes(log_settings::byte_count(value).ok_or_else(invalid)?),
             Kind::Fraction => check_threshold(row.name, value).map(|()| value.trim().to_owned())?,
             Kind::TimeZone => time_zone::kept(value)?,
@@ -849,7 +868,7 @@ mod tests {
         for (name, value) in crate::session::start_options::all(startup)? {
             settings.set(&name, &value)?;
         }
-        settings.begin();
+        settings.begin(BTreeMap::new());
         Ok(settings)
     }
 

@@ -105,11 +105,8 @@ fn pg_settings(now: &Settings) -> SystemTable {
         let Some(known) = DESCRIBED.get(&name.to_lowercase()) else { continue };
         let shown = |value: &str| text(in_unit(value, known.unit));
         let value_in = |settings: &Settings| settings.show(name).map_or(Datum::Null, shown);
-        let source = match () {
-            () if start.show(name).is_ok_and(|first| first != value) => "session",
-            () if default.show(name).is_ok_and(|first| first != value) => "client",
-            () => "default",
-        };
+        let is_changed = start.show(name).is_ok_and(|first| first != value);
+        let source = if is_changed { "session" } else { now.start_source(name) };
         let mut row = vec![
             ("name", text(name)),
             ("setting", shown(value)),

@@ -109,6 +109,14 @@ pub const BUGS: &[Bug] = &[
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::IgnoreLocks),
     #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::PrimaryAlone),
+    #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::LateSecondary),
+    #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::FreeUnapplied),
+    #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::ServeTheDead),
+    #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::StaleBlock),
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::SkipNewerRows),

@@ -81,7 +81,7 @@ impl Operator for ModifyTableState {
                 // it, and the commit would miss that duplicate.
                 WriteKind::Update if node.relation.tables().nth(1).is_some() => false,
                 // A change of a key must wait for FOR KEY SHARE, and the commit does not look for that lock.
-                WriteKind::Update if node.relation.table.as_ref().is_none_or(|table| table.assigns_key) => false,
+                WriteKind::Update if assigns_key(&node)? => false,
                 _ => is_root && self.is_only_write && !effects.is_observed && takes_no_locks(&node, execution.plan),
             };
         self.load = (is_root && self.is_only_write && load::is_possible(&node)).then(Box::default);
@@ -113,6 +113,12 @@ impl Operator for ModifyTableState {
 fn writes(plan: &Plan) -> impl Iterator<Item = &ModifyTable> {
     let roots = plan.ctes.iter().map(|cte| &cte.root).chain([&plan.root]);
     roots.filter_map(|root| if let NodeKind::ModifyTable(modify) = &*root.kind { Some(modify) } else { None })
+}
+
+/// Returns whether an UPDATE of a single table assigns a column that a foreign key could reference.
+fn assigns_key(node: &ModifyTable) -> SqlResult<bool> {
+    let relation = &node.relation;
+    relation.tables().next().map_or(Ok(false), |table| Ok(relation.member(pg::oids::oid_of(table.id))?.assigns_key))
 }
 
 /// Returns whether neither the input nor any subquery locks a row. The commit compares a locked row with the version
