@@ -1,8 +1,9 @@
-//! Benchmarks PD's pure core on a large model cluster whose stores execute every step instantly.
+//! Benchmarks PD's scheduling logic, without any I/O, on a large model cluster whose stores execute every step
+//! instantly.
 //! Usage: `./dev bench pd-scale [STORES [REGIONS]]`.
 //!
-//! Each phase disturbs the cluster, and then PD plans once a simulated second until it finds nothing to do.
-//! The times are those of PD's core alone.
+//! Each phase disturbs the cluster, and then PD plans once per simulated second until it finds nothing to do. The
+//! reported times are those spent in PD alone.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -36,7 +37,8 @@ fn key(position: u64) -> Bytes {
     Bytes::copy_from_slice(&position.to_be_bytes())
 }
 
-/// PD's cores, together with the true state of the model cluster.
+/// PD's state (its view of the cluster, its operators and its rules), together with the true state of the model
+/// cluster.
 struct Model {
     cluster: Cluster,
     operators: Operators,
@@ -47,7 +49,7 @@ struct Model {
     next_id: u64,
 }
 
-/// The cost of one phase.
+/// The cost of one benchmark phase: how many region changes PD planned, and how long the planning took.
 struct Phase {
     operators: usize,
     /// The duration of each planning round, sorted.
@@ -204,7 +206,8 @@ impl Model {
         (count, took)
     }
 
-    /// Plans until nothing is left to do. Panics if that takes too long, or leaves a region that breaks its policy.
+    /// Runs planning rounds until PD plans no more changes. Panics if that takes `ROUNDS_MAX` rounds, or if a region
+    /// still violates its placement policy afterwards.
     fn settle(&mut self) -> Phase {
         let mut phase = Phase { operators: 0, rounds: Vec::new() };
         loop {

@@ -2,7 +2,8 @@
 
 use std::{env, process::Command};
 
-/// Sets the flags only for a native release build on the target where Rust links with its own LLD.
+/// Sets the linker flags. They apply only to a native release build for x86-64 Linux, where Rust links with its own
+/// LLD.
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
     let is = |name: &str, value: &str| env::var(name).is_ok_and(|said| said == value);

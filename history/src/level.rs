@@ -11,11 +11,11 @@ use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-/// An isolation level.
+/// An isolation level that a history is recorded at or checked against, from the weakest to the strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Level {
-    /// PostgreSQL's default.
+    /// READ COMMITTED, PostgreSQL's default level.
     ReadCommitted,
     /// Snapshot isolation, which PostgreSQL calls REPEATABLE READ.
     RepeatableRead,
@@ -52,10 +52,10 @@ impl FromStr for Level {
     }
 }
 
-/// The guarantee that a history is checked against.
+/// The guarantee that a history is checked against: an isolation level, with or without real-time order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Guarantee {
-    /// The isolation level.
+    /// The isolation level that the history must satisfy.
     pub level: Level,
     /// Whether a transaction that returned before another began must be ordered before it, also at levels below strict.
     /// A single PostgreSQL server guarantees that, and so does FlareDB.
@@ -73,7 +73,8 @@ impl Guarantee {
         Guarantee { level, realtime: level == Level::Strict }
     }
 
-    /// Returns whether this guarantee forbids an anomaly of `kind` whose cycle needs the edges of `order`.
+    /// Returns whether this guarantee forbids an anomaly of `kind`. `order` says whether the anomaly shows in data
+    /// dependencies alone, or only together with session order or real-time order.
     pub fn forbids(self, kind: Kind, order: Order) -> bool {
         let by_order = order == Order::Data || self.realtime || self.level == Level::Strict;
         by_order && self.level >= kind.forbidden_from()
@@ -112,7 +113,7 @@ pub enum Kind {
     StaleRead,
     /// No order of the operations on one register explains the answers.
     NotLinearizable,
-    /// Money was made or lost.
+    /// The balances of the bank workload do not add up: money was created or lost.
     WrongSum,
     /// A session drew a smaller value from a sequence after a larger one.
     Backwards,
@@ -124,7 +125,7 @@ pub enum Kind {
     GNonadjacent,
     /// A cycle with two anti-dependencies in a row: write skew.
     G2,
-    /// A constraint over several rows was broken, though each transaction kept it.
+    /// Each transaction preserved a constraint over several rows, but together they broke it.
     WriteSkew,
 }
 
@@ -163,14 +164,14 @@ impl Kind {
     }
 }
 
-/// The kinds of edges that an anomaly's dependency cycle needs, beyond data dependencies.
+/// Which kinds of edges an anomaly's dependency cycle contains. Each variant includes the variants before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Order {
-    /// Data dependencies only.
+    /// The cycle consists of data dependencies only.
     Data,
-    /// Also the order of transactions within a session.
+    /// The cycle also needs the order of transactions within a session.
     Process,
-    /// Also real-time order.
+    /// The cycle also needs real-time order: one transaction returned before another began.
     Realtime,
 }
 

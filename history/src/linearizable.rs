@@ -16,12 +16,12 @@
 
 use std::{collections::HashSet, time::Duration};
 
-/// What an operation did to its register.
+/// A write or a read of a register, with the value written or read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Wrote this value.
     Write(u64),
-    /// Saw this value (0: none was ever written).
+    /// A read that returned this value. 0 means that the register had never been written.
     Read(u64),
 }
 
@@ -34,10 +34,11 @@ impl Action {
     }
 }
 
-/// One operation as its client saw it. Reads without an answer carry no information and must be left out.
+/// One write or read of a register, as its client saw it. Callers must leave out reads that got no answer, because they
+/// carry no information.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Operation {
-    /// When it was called.
+    /// The time at which the client started the operation.
     pub called: Duration,
     /// When it returned; `None`: the outcome is unknown.
     pub returned: Option<Duration>,
@@ -109,8 +110,8 @@ struct Search {
 }
 
 impl Search {
-    /// Returns whether all `must` answered operations can be ordered. Depth-first, with a stack of (operation, previous
-    /// value).
+    /// Returns whether there is a linearization that includes all answered operations, of which there are `must`. The
+    /// search is depth-first. Its stack holds each ordered operation with the register's previous value.
     fn explain(&mut self, must: usize) -> bool {
         let mut answered = 0;
         let mut stack: Vec<(usize, u64)> = Vec::new();
@@ -155,9 +156,9 @@ impl Search {
         }
     }
 
-    /// Returns an operation that may come next: one called before any unordered operation returned. Prefers a read of
-    /// the current value if nothing was tried yet (`from` is 0); otherwise returns the first write at index `from` or
-    /// later.
+    /// Returns an operation that may come next in the linearization. It must have been called before any of the
+    /// remaining operations returned. On the first try (`from` is 0), a read of the current value is preferred.
+    /// Otherwise the result is the first such write at index `from` or later.
     fn candidate(&self, from: usize) -> Option<usize> {
         let mut write = None;
         let mut horizon = Duration::MAX;
@@ -225,7 +226,7 @@ mod tests {
 
     #[test]
     fn a_value_that_comes_and_goes_is_found() {
-        // An unknown write takes effect once, not twice.
+        // A write of unknown outcome takes effect at most once, so its value cannot come back after being overwritten.
         let history = [op(Write(1), 1, 0), op(Read(1), 2, 3), op(Write(2), 4, 5), op(Read(2), 6, 7), op(Read(1), 8, 9)];
         assert!(check(&history).is_err());
         // Reads that are concurrent with two writes must agree on the order of the writes.

@@ -67,7 +67,7 @@ proptest! {
         prop_assert!(verdict.anomalies().is_empty(), "{verdict}");
     }
 
-    /// Removing an acknowledged append from every read must be detected.
+    /// If an acknowledged append is removed from all reads of a valid history, the checker must reject the history.
     #[test]
     fn lost_appends_are_found(wishes in wishes(40), which in any::<prop::sample::Index>()) {
         let mut history = serial(&wishes);
@@ -120,7 +120,7 @@ proptest! {
     }
 }
 
-/// 100,000 transactions of 16 sessions, in lists of up to 32 values.
+/// Checks a history of 100,000 transactions from 16 sessions, whose lists have up to 32 values.
 #[test]
 fn long_histories_are_quick() {
     let mut history = Vec::new();
@@ -139,7 +139,7 @@ fn long_histories_are_quick() {
         history.push(Transaction { session: n % 16, invoked_ns, returned_ns, outcome: Outcome::Ok, operations });
     }
     assert!(verdict(&history).anomalies().is_empty());
-    // One wrong read in the middle is found among all of them.
+    // The checker must find a single wrong read in the middle of the long history.
     let at = history.iter().position(|t| t.invoked_ns > 500_000 && matches!(t.operations[0], Operation::List(..)));
     let Operation::List(_, values) = &mut history[at.expect("one reads")].operations[0] else { unreachable!() };
     values.clear();

@@ -18,15 +18,15 @@ pub const FORMAT: u32 = 1;
 pub enum Workload {
     /// Transfers between accounts.
     Bank,
-    /// Single values, written and read in statements of their own.
+    /// Writes and reads of single values (registers), one per transaction.
     Register,
     /// Appends to and reads of lists, several per transaction.
     Append,
-    /// Pairs of people, at least one of whom must be on call.
+    /// A test for write skew: in each pair of people, at least one must stay on call.
     WriteSkew,
     /// Inserts of values that must be unique.
     Unique,
-    /// Values drawn from a sequence.
+    /// Calls of `nextval` on one sequence.
     Sequence,
 }
 
@@ -37,7 +37,7 @@ pub struct Header {
     pub format: u32,
     /// The workload, which selects the checker.
     pub workload: Workload,
-    /// The level the transactions ran at.
+    /// The isolation level that the transactions ran at.
     pub level: Level,
     /// The initial accounts; only for the bank workload.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -47,7 +47,7 @@ pub struct Header {
 /// The initial state of the bank workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Accounts {
-    /// How many accounts, numbered from 0.
+    /// The number of accounts. They are numbered from 0.
     pub count: u64,
     /// The initial balance of each account.
     pub initial: i64,
@@ -57,7 +57,7 @@ pub struct Accounts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Outcome {
-    /// Committed.
+    /// The server acknowledged the commit.
     Ok,
     /// Certainly not committed, now or later.
     Fail,
@@ -68,7 +68,7 @@ pub enum Outcome {
 /// One transfer between accounts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transfer {
-    /// Unique in the history.
+    /// The transfer's id, which is unique in the history.
     pub id: u64,
     /// The account that is debited.
     pub from: u64,
@@ -84,27 +84,28 @@ pub struct Transfer {
 pub enum Operation {
     /// Appended a value to a list: (key, value). Each value is appended to a key at most once per history.
     Append(u64, u64),
-    /// Saw the list of this key.
+    /// Read a list: (key, values).
     List(u64, Vec<u64>),
-    /// Wrote the register of this key.
+    /// Wrote a value to a register: (key, value).
     Write(u64, u64),
-    /// Saw the register of this key; `None`: never written.
+    /// Read a register: (key, value). The value is `None` if the register had never been written.
     Read(u64, Option<u64>),
-    /// Moved money.
+    /// Transferred money from one account to another.
     Transfer(Transfer),
-    /// Saw all balances, in the order of the accounts.
+    /// Read the balances of all accounts, ordered by account number.
     Balances(Vec<i64>),
-    /// Saw the records of all transfers.
+    /// Read the ledger, which has a record of every transfer.
     Ledger(Vec<Transfer>),
-    /// Read which of the two members of a pair are on call.
+    /// Read which of the two members of a pair are on call: (pair, one flag per member). Used by the write-skew
+    /// workload.
     Pair(u64, [bool; 2]),
-    /// Put one member of a pair on or off call: (pair, member, on call).
+    /// Put one member of a pair on or off call: (pair, member, on call). Used by the write-skew workload.
     OnCall(u64, u8, bool),
-    /// Inserted a value that must be unique.
+    /// Inserted this value into a column with a unique constraint.
     Insert(u64),
     /// Read all inserted values.
     Rows(Vec<u64>),
-    /// Drew from the sequence.
+    /// Got this value from the sequence (`nextval`).
     Drawn(i64),
 }
 
@@ -113,11 +114,11 @@ pub enum Operation {
 pub struct Transaction {
     /// The session number. A session runs one transaction at a time, and takes a new number after an unknown outcome.
     pub session: u64,
-    /// When it began, in nanoseconds of one monotonic clock for the whole history.
+    /// When the transaction began, in nanoseconds. All times of a history come from one monotonic clock.
     pub invoked_ns: u64,
     /// When the client learned the outcome, on the same clock.
     pub returned_ns: u64,
-    /// How it ended.
+    /// Whether the transaction committed, failed or has an unknown outcome.
     pub outcome: Outcome,
     /// The operations in execution order. Reads without an answer are left out.
     pub operations: Vec<Operation>,
@@ -130,10 +131,10 @@ impl Transaction {
     }
 }
 
-/// A whole history.
+/// The record of one workload run: a header and all transactions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct History {
-    /// The format, workload and isolation level.
+    /// The history's format version, workload and isolation level.
     pub header: Header,
     /// The transactions, in any order.
     pub transactions: Vec<Transaction>,
@@ -145,7 +146,7 @@ pub enum MalformedHistory {
     /// A line is not a valid JSON header or transaction.
     #[error("line {line}: {reason}")]
     Line {
-        /// The line number, from 1.
+        /// The number of the invalid line, counted from 1.
         line: usize,
         /// The JSON parser's error message.
         reason: String,
@@ -153,10 +154,10 @@ pub enum MalformedHistory {
     /// The input has no header line.
     #[error("the history is empty: its first line says what it is")]
     Empty,
-    /// The header names an unknown format version.
+    /// The history's header has a format version that this build does not know.
     #[error("format {0} of histories is not known here, only format {FORMAT}")]
     Format(u32),
-    /// The transaction at this index returned before it was called.
+    /// The transaction at this index has a return time that is earlier than its start time.
     #[error("transaction {0} returned before it was called")]
     Backwards(usize),
     /// A value was written twice to one key. The checkers need unique values to tell writes apart.

@@ -4,10 +4,10 @@ use std::fmt::Write;
 
 use crate::{Operation, Outcome, Transaction, Transfer};
 
-/// Longer lists are shortened to this many of their last values.
+/// The maximum number of values shown of a list. Of a longer list, only the last values are shown.
 const SHOWN_MAX: usize = 12;
 
-/// `T3 (session 1, 20..30 ns, ok): append 5 to 1, list 1 [4 5]`
+/// Formats a transaction as one line, such as `T3 (session 1, 20..30 ns, ok): append 5 to 1, list 1 [4 5]`.
 pub(crate) fn transaction(at: usize, t: &Transaction) -> String {
     let outcome = match t.outcome {
         Outcome::Ok => "ok",

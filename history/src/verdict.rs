@@ -12,7 +12,8 @@ const TOLD_MAX: usize = 4;
 pub struct Anomaly {
     /// The kind of the anomaly.
     pub kind: Kind,
-    /// The kinds of edges that the cycle needs; `Order::Data` if the anomaly is not a cycle.
+    /// Whether the anomaly's dependency cycle relies on session order or real-time order. It is `Order::Data` if the
+    /// cycle relies on neither, or if the anomaly is not a cycle.
     pub order: Order,
     /// The transactions involved and why they contradict each other: one or more lines, without a final newline.
     pub story: String,

@@ -1,4 +1,4 @@
-//! The encoding of keys in the storage engine. PURE.
+//! The encoding of keys in the storage engine. Pure logic, without I/O.
 //!
 //! ```text
 //! cf data   key ‖ !commit_ts (u64 BE)     → version record     newest version of a key first
@@ -17,7 +17,7 @@ use proto::Timestamp;
 pub const TS_LEN: usize = 8;
 const _: () = assert!(TS_LEN == raftstore::engine::GROUP_SUFFIX_LEN, "the versions of a key are one key group");
 
-/// `key ‖ !ts`: a version in `data`, a rollback record in `lock`.
+/// Returns the engine key `key ‖ !ts`. It names a version in the `data` column family, and a rollback record in `lock`.
 pub fn versioned(key: &[u8], ts: Timestamp) -> Bytes {
     let mut out = BytesMut::with_capacity(key.len() + TS_LEN);
     out.put_slice(key);

@@ -45,7 +45,8 @@ use tokio::sync::watch;
 
 use crate::newest::NewestReads;
 
-/// The state that a store's reads and one-phase commits share.
+/// Orders a store's reads with its 1PC and async commits, so that no commit lands below a snapshot that was already
+/// read.
 #[derive(Default)]
 pub struct ConcurrencyManager {
     /// A timestamp at or above every snapshot read on this store, and not above what PD has issued.
@@ -64,14 +65,15 @@ struct Locks {
     by_key: BTreeMap<Bytes, MemoryLock>,
     /// The number of commit timestamps chosen so far.
     turns: u64,
-    /// The highest commit timestamp chosen by a serializable 1PC.
+    /// The highest commit timestamp chosen by a 1PC that validates serializable reads. Later commits must not use a
+    /// lower one.
     chosen_by_reader: Timestamp,
 }
 
 /// The `turn` of a lock whose commit timestamp is not chosen yet.
 const NO_TURN: u64 = u64::MAX;
 
-/// A period in which one leader has served an unchanged key range.
+/// A period in which a region has had the same leader term and the same key range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LeadershipPeriod {
     /// The leader's term.
@@ -84,7 +86,8 @@ struct MemoryLock {
     start_ts: Timestamp,
     /// The commit timestamp; zero until it is chosen.
     commit_ts: Timestamp,
-    /// The order in which `commit_ts` was chosen among this store's writes, or `NO_TURN` before it is chosen.
+    /// This write's number in the order in which the store's writes chose their commit timestamps; `NO_TURN` until it
+    /// has chosen.
     turn: u64,
     /// Closes when the write is done, because its sender is dropped.
     done: watch::Receiver<()>,
@@ -113,8 +116,8 @@ impl ConcurrencyManager {
         Timestamp(self.max_ts.load(Ordering::SeqCst))
     }
 
-    /// A write in flight on one of `keys` that may commit at or below `read_ts`. Call after
-    /// [`ConcurrencyManager::raise`].
+    /// Returns an in-flight write on one of `keys` that may commit at or below `read_ts`, and that the read must wait
+    /// for. Call [`ConcurrencyManager::raise`] first.
     pub fn in_flight_on<'a>(&self, keys: impl IntoIterator<Item = &'a Bytes>, read_ts: Timestamp) -> Option<InFlight> {
         if self.locked.load(Ordering::SeqCst) == 0 {
             return None;
@@ -123,7 +126,7 @@ impl ConcurrencyManager {
         keys.into_iter().find_map(|key| locks.by_key.get(key).filter(|l| l.blocks(read_ts)).map(MemoryLock::in_flight))
     }
 
-    /// Like `in_flight_on`, for a range.
+    /// Returns an in-flight write in `range` that may commit at or below `read_ts`, and that the read must wait for.
     pub fn in_flight_in(&self, range: &KeyRange, read_ts: Timestamp) -> Option<InFlight> {
         self.in_flight_beside(Timestamp::MAX, range, read_ts)
     }
@@ -133,7 +136,8 @@ impl ConcurrencyManager {
         self.find(range, |lock| lock.start_ts != own && lock.blocks(read_ts))
     }
 
-    /// Returns an in-flight write in `range` that chose its commit timestamp earlier than `chosen`, and at or below it.
+    /// Returns an in-flight write in `range` that is ordered before `chosen`: it chose its commit timestamp earlier,
+    /// and that timestamp is not higher.
     pub fn in_flight_before(&self, chosen: ChosenCommitTs, range: &KeyRange) -> Option<InFlight> {
         self.find(range, |lock| lock.turn < chosen.turn && lock.commit_ts <= chosen.commit_ts)
     }
@@ -160,7 +164,8 @@ impl ConcurrencyManager {
         &self.newest
     }
 
-    /// Publishes in-memory locks on `keys`, whose latches the caller holds. Dropping the result removes them.
+    /// Locks `keys` in memory for a 1PC or async commit, so that reads wait for the write. The caller must hold their
+    /// latches. Dropping the result removes the locks.
     pub fn publish(self: &Arc<Self>, keys: Vec<Bytes>, start_ts: Timestamp) -> MemoryLockGuard {
         let mut locks = self.locks.lock();
         let (sender, done) = watch::channel(());
@@ -173,13 +178,14 @@ impl ConcurrencyManager {
         MemoryLockGuard { concurrency: self.clone(), keys, _done: sender }
     }
 
-    /// Whether `max_ts` covers all reads before `leadership`.
+    /// Returns whether `max_ts` is known to be at or above all reads of the region from before `leadership` began,
+    /// including those served by earlier leaders.
     pub fn is_synced(&self, region: RegionId, leadership: LeadershipPeriod) -> bool {
         self.synced.lock().get(&region) == Some(&leadership)
     }
 
-    /// Makes `max_ts` cover all reads before `leadership`. `fresh` must have been issued by PD after `leadership`
-    /// began.
+    /// Raises `max_ts` above all reads of the region from before `leadership` began. For that, PD must have issued
+    /// `fresh` after `leadership` began.
     pub fn sync(&self, region: RegionId, leadership: LeadershipPeriod, fresh: Timestamp) {
         self.raise(fresh);
         self.newest.name_life(fresh);
@@ -199,15 +205,15 @@ impl MemoryLock {
     }
 }
 
-/// A commit timestamp, and the order in which it was chosen among this store's writes.
+/// A commit timestamp that this store has chosen. `turn` counts such choices, and orders writes with equal timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChosenCommitTs {
-    /// The commit timestamp.
+    /// The timestamp at which the write commits.
     pub commit_ts: Timestamp,
     turn: u64,
 }
 
-/// A write in flight; while this lives, reads above its commit timestamp wait for it.
+/// The in-memory locks of an in-flight write. Until the guard is dropped, reads that might see the write wait for it.
 pub struct MemoryLockGuard {
     concurrency: Arc<ConcurrencyManager>,
     keys: Vec<Bytes>,
@@ -215,8 +221,8 @@ pub struct MemoryLockGuard {
 }
 
 impl MemoryLockGuard {
-    /// Returns whether one of the write's keys was read without a timestamp since this store reported the count
-    /// `known`. Such reads that start later wait for the write.
+    /// Returns whether the newest version of one of the write's keys may have been read since this store reported the
+    /// read count `known` (`newest.rs`). Reads that start after this call wait for the write.
     pub fn was_read_since(&self, known: Option<wire::NewestReads>) -> bool {
         self.concurrency.newest.any_since(known, &self.keys)
     }
@@ -230,13 +236,13 @@ impl MemoryLockGuard {
         commit_ts
     }
 
-    /// Like `choose_commit_ts`, for a serializable transaction with reads. Also keeps later commits from choosing a
-    /// lower timestamp, which would invalidate those reads. `floor` must have been issued by PD.
+    /// Chooses the commit timestamp of a 1PC that validates serializable reads. Also keeps later commits from choosing
+    /// a lower timestamp, which would invalidate those reads. `floor` must have been issued by PD.
     pub fn choose_as_reader(&self, floor: Timestamp) -> ChosenCommitTs {
         let mut locks = self.concurrency.locks.lock();
         let before = self.concurrency.max_ts().max(floor);
-        // Raise `max_ts` to `before`, not to the commit timestamp: repeated commits would otherwise climb above what PD
-        // has issued.
+        // Raise `max_ts` only to `before`, one below the commit timestamp. Otherwise each commit would raise it by one,
+        // and it could pass PD's latest timestamp.
         self.concurrency.raise(before);
         let commit_ts = before.next();
         locks.chosen_by_reader = locks.chosen_by_reader.max(commit_ts);
@@ -341,7 +347,7 @@ mod tests {
         shared.raise(Timestamp(50));
         let write = shared.publish(vec![key("a")], Timestamp(10));
         assert!(!write.take_commit_ts(Timestamp(49)));
-        // The highest read timestamp so far is 50, that of this transaction's own validation.
+        // A commit at exactly `max_ts` (50) is allowed: that read may be the transaction's own validation.
         assert!(write.take_commit_ts(Timestamp(50)));
         assert!(shared.in_flight_on([&key("a")], Timestamp(49)).is_none());
         assert!(shared.in_flight_on([&key("a")], Timestamp(50)).is_some());

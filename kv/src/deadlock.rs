@@ -1,4 +1,4 @@
-//! Deadlock detection across stores. PURE.
+//! Deadlock detection across stores. Pure logic, without I/O.
 //!
 //! A store with waiters reports all its active waits periodically ([`REPORT_EVERY`]). Each report replaces that store's
 //! previous one. PD's node combines the reports into one wait-for graph:
@@ -41,7 +41,7 @@ pub const MAX_WAITS: usize = 10_000;
 /// Returns the pause after a report of `waits` waits. Long reports are sent less often, so that they take a bounded
 /// share of the CPU.
 pub fn report_pause(waits: usize) -> Duration {
-    /// The pause grows by [`REPORT_EVERY`] for each this many waits.
+    /// The number of reported waits that lengthens the pause by one [`REPORT_EVERY`].
     const WAITS_PER_STEP: usize = 100;
     (REPORT_EVERY * (1 + waits / WAITS_PER_STEP) as u32).min(FORGET / 2)
 }
@@ -52,12 +52,13 @@ pub struct Deadlock {
     /// The youngest transaction, which loses the least work. If reordering a lock queue ends the deadlock, the
     /// transaction to move ahead in that queue.
     pub victim: Timestamp,
-    /// The waits, starting with the victim's. Each one waits for the waiter of the next.
+    /// The waits that form the cycle, starting with the victim's. The holder of each wait is the waiter of the next.
     pub cycle: Vec<WaitEdge>,
 }
 
 impl Deadlock {
-    /// Returns the wait of the cycle that can be ended by reordering a lock queue, if there is one.
+    /// Returns the cycle's soft wait, if it has one: a wait caused only by the order of a lock queue. Reordering that
+    /// queue ends the deadlock.
     pub fn soft_wait(&self) -> Option<&WaitEdge> {
         self.cycle.first().filter(|wait| wait.soft)
     }
@@ -184,8 +185,9 @@ fn cycle_of(graph: &BTreeMap<Timestamp, Vec<Edge<'_>>>, victim: Timestamp) -> Op
     None
 }
 
-/// Removes the waits between two transactions of the same client from a cycle. Rotates the cycle to its first wait that
-/// is caused only by queue order, if any. Returns `None` if no waits remain.
+/// Turns a cycle of waits into a `Deadlock`. Drops the artificial waits between two transactions of one client, and
+/// starts the cycle at a soft wait (one caused only by queue order) if there is one. Returns `None` if all waits are
+/// artificial.
 fn between_clients(mut cycle: Vec<WaitEdge>) -> Option<Deadlock> {
     let soft = cycle.iter().position(|wait| wait.soft);
     let first = soft.or_else(|| cycle.iter().position(|wait| !wait.key.is_empty()))?;

@@ -31,13 +31,13 @@ pub enum RpcError {
 /// A store's response, with the result of a pushed-down scan. A local call passes the chunk without encoding it.
 #[derive(Clone, Default)]
 pub struct Reply {
-    /// The response message.
+    /// The store's response as it goes over the wire, except for `ScanResponse.chunk`.
     pub response: KvResponse,
-    /// The decoded form of `ScanResponse.chunk`, which it replaces.
+    /// The columnar result of a pushed-down scan, already decoded. It is used instead of `ScanResponse.chunk`.
     pub chunk: Option<ScanChunk>,
 }
 
-/// Calls of the kv service of any store, this node's own included (without serialising).
+/// Sends requests to the kv service of any store. Calls to this node's own store skip serialization.
 #[async_trait]
 pub trait Rpc: Send + Sync + 'static {
     /// Sends `request` to `store` and waits for its answer, at most the header's deadline.
@@ -73,11 +73,11 @@ pub trait Pd: Send + Sync + 'static {
     }
     /// Allocates `count` consecutive unique ids, and returns the first.
     async fn alloc_ids(&self, count: u32) -> Result<u64, PdError>;
-    /// The region that holds `key`, and who leads it as far as PD knows.
+    /// Returns the region that holds `key`, with its leader as far as PD knows it.
     async fn region_of(&self, key: &[u8]) -> Result<RegionStatus, PdError>;
     /// Up to `limit` regions that touch `range`, in key order.
     async fn regions(&self, range: &KeyRange, limit: u32) -> Result<Vec<RegionStatus>, PdError>;
-    /// All stores.
+    /// Returns the status of all stores that PD knows.
     async fn stores(&self) -> Result<Vec<StoreStatus>, PdError>;
     /// The current cluster version, which says which formats may be written.
     async fn cluster_version(&self) -> Result<proto::wire::ClusterVersion, PdError>;
@@ -106,9 +106,9 @@ pub trait Pd: Send + Sync + 'static {
     /// Returns whether a gateway may hold a catalog lease. `false` is final: its last lease has expired even by its own
     /// clock.
     async fn gateway_alive(&self, gateway: u64) -> Result<bool, PdError>;
-    /// Returns the gateways that hold a catalog lease, or may believe so. The id 0 represents unknown gateways with a
-    /// lease from an earlier PD leader. A gateway that is not listed can no longer commit or return results under its
-    /// past leases.
+    /// Returns the ids of the gateways (SQL nodes) that may still hold a catalog lease. A gateway that is not listed
+    /// can no longer commit or return results under its past leases. The id 0 stands for unknown gateways that got a
+    /// lease from an earlier PD leader.
     async fn live_gateways(&self) -> Result<Vec<u64>, PdError>;
     /// Publishes a catalog version, and returns once no live gateway uses an older one. `entry` describes the version's
     /// changes; PD may forward it to gateways unless it is empty.
@@ -152,19 +152,21 @@ pub trait StoreScan: Send + Sync + 'static {
     /// Returns a sink that turns one batch of rows into a chunk. `spec` is `ScanRequest.pushdown`; a bad one is refused
     /// with the reason.
     fn start(&self, spec: &Bytes) -> Result<Box<dyn ScanSink>, String>;
-    /// Returns `None` if a chunk built for the spec `held` has everything that `wanted` needs. Otherwise returns the
-    /// spec of a chunk to replace it.
+    /// Checks whether a cached result, built for the scan spec `held`, can serve a scan with the spec `wanted`. Returns
+    /// `None` if it can. Otherwise returns the spec with which to rebuild the cached result.
     fn widen(&self, held: &Bytes, wanted: &Bytes) -> Result<Option<Bytes>, String>;
     /// Extracts the columns that the scan spec `wanted` needs from a result that was built for the spec `held`.
     fn project(&self, chunk: &ScanChunk, held: &Bytes, wanted: &Bytes) -> Result<ScanChunk, String>;
     /// Copies rows of `chunks`, which were built for the same spec, into a new chunk. Each slice is an index into
     /// `chunks` and a range of that chunk's rows.
     fn splice(&self, chunks: &[ScanChunk], slices: &[(usize, Range<usize>)]) -> Result<ScanChunk, String>;
-    /// Returns the minimum and maximum of each column of a chunk built for `spec`. A column may be left out.
+    /// Returns the minimum and maximum of each column of `chunk`, a scan result built for `spec`. Columns may be left
+    /// out.
     fn statistics(&self, chunk: &ScanChunk, spec: &Bytes) -> Result<Vec<proto::wire::Interval>, String>;
     /// Memory of a chunk, in bytes.
     fn bytes(&self, chunk: &ScanChunk) -> usize;
-    /// Encodes a chunk for the wire. May first apply the operators of `fragment` (`ScanRequest.fragment`) to it.
+    /// Encodes a columnar scan result for the wire. May first run the query operators in `fragment`
+    /// (`ScanRequest.fragment`) on it.
     fn encode(&self, chunk: &ScanChunk, fragment: &Bytes) -> Result<Bytes, String>;
     /// Decodes a chunk from the wire.
     fn decode(&self, bytes: Bytes) -> Result<ScanChunk, String>;
@@ -174,7 +176,7 @@ pub trait StoreScan: Send + Sync + 'static {
 pub trait ScanSink: Send {
     /// Adds one row.
     fn push(&mut self, key: &[u8], value: &[u8]) -> Result<(), String>;
-    /// Returns the chunk built from the added rows.
+    /// Returns the columnar result built from the rows passed to `push`.
     fn finish(self: Box<Self>) -> Result<ScanChunk, String>;
 }
 

@@ -25,7 +25,7 @@ pub enum Error {
     /// Another transaction holds the row lock, and the caller chose not to wait.
     #[error("the row {} is locked by another transaction", hex(key))]
     RowLocked {
-        /// The row.
+        /// The key of the locked row.
         key: Bytes,
     },
     /// The wait for a row lock exceeded the caller's timeout.
@@ -34,17 +34,17 @@ pub enum Error {
     /// The transaction was chosen as the victim of a deadlock.
     #[error("transactions wait for each other in a circle")]
     Deadlock(Box<crate::deadlock::Deadlock>),
-    /// An insert found a live row under its key.
+    /// An insert has failed because its key already has a value.
     #[error("key {} already exists", hex(key))]
     AlreadyExists {
-        /// The key.
+        /// The duplicate key.
         key: Bytes,
     },
     /// The transaction was rolled back: by its owner, or by another one that found its locks expired. Run it again.
     #[error("the transaction was rolled back")]
     Aborted,
-    /// The commit would land at or above `CommitOptions::max_commit_ts`: the gateway's catalog lease has run out.
-    /// Nothing was written. Renew the lease, then run it again.
+    /// The commit timestamp would be at or above `CommitOptions::max_commit_ts`, because the gateway's catalog lease
+    /// has expired. Nothing was written. Renew the lease, then run the transaction again.
     #[error("the commit timestamp reached the fence of the gateway's catalog lease")]
     Fenced,
     /// The response to a commit was lost, and the outcome could not be determined in time. The transaction may or may
@@ -60,7 +60,7 @@ pub enum Error {
     /// A size limit was exceeded; the text names it.
     #[error("too large: {0}")]
     TooLarge(String),
-    /// A timestamp that PD cannot have issued.
+    /// A request has used a timestamp that PD cannot have issued, or a historical transaction has tried to write.
     #[error("bad timestamp: {0}")]
     BadTimestamp(String),
     /// The snapshot is below the GC safe point, so its versions may be deleted. Begin again with a newer one.
@@ -71,7 +71,7 @@ pub enum Error {
         /// The oldest readable timestamp.
         safe_point: Timestamp,
     },
-    /// Stored bytes do not decode, or a pushed-down scan was refused.
+    /// An internal error: stored data or a response is malformed, or a store has refused a pushed-down scan.
     #[error("{0}")]
     Corrupt(String),
 }

@@ -1,4 +1,5 @@
-//! Flow control: delays writes in proportion to their size while compaction or a follower is behind. PURE.
+//! Flow control: delays writes in proportion to their size while compaction or a follower is behind. Pure logic,
+//! without I/O.
 //!
 //! RocksDB stalls the store loop once its limits are reached, and a follower that lags beyond the retained log needs a
 //! snapshot. Well before either happens, each write is delayed by a time proportional to its bytes and to the square of
@@ -15,7 +16,8 @@ use raftstore::Instant;
 
 /// A write with at least this many bytes counts as large.
 pub(crate) const LARGE_WRITE_BYTES: usize = 32 << 10;
-/// The throughput allowed to small writes, and separately to large ones, at the highest backlog. In bytes per second.
+/// The write rate allowed when the backlog is at its maximum, in bytes per second. Small and large writes each get this
+/// rate.
 const LEAST_RATE: f64 = (4 << 20) as f64;
 /// The maximum delay of a write: half of the client's first request timeout.
 const MAX_DELAY: Duration = Duration::from_millis(500);
@@ -27,20 +29,21 @@ const MAX_REGIONS: usize = 1024;
 /// How far a region's log is replicated, as its leader knows.
 #[derive(Clone, Copy, Debug)]
 pub struct Replication {
-    /// A quorum has the entries up to here.
+    /// The log index up to which a quorum has the entries.
     pub committed: LogIndex,
-    /// All peers have the entries up to here, except those that are silent or wait for a snapshot.
+    /// The log index up to which all peers have the entries. Peers that do not respond or need a snapshot are ignored.
     pub replicated: LogIndex,
 }
 
 /// The flow control state of one store.
 #[derive(Default)]
 pub(crate) struct FlowControl {
-    /// The time at which the delays of all admitted small writes end.
+    /// The time until which small writes are delayed. Each delayed small write moves it further out.
     small_paid_at: Instant,
-    /// The time at which the delays of all admitted large writes end.
+    /// The time until which large writes are delayed. Each delayed large write moves it further out.
     large_paid_at: Instant,
-    /// The large writes that some follower may lack: the commit index at their admission, and their bytes.
+    /// For each region, the large writes that a follower may still lack. Each entry has the commit index at the time of
+    /// the write, and the write's size in bytes.
     unreplicated: BTreeMap<RegionId, VecDeque<(LogIndex, usize)>>,
 }
 
@@ -63,7 +66,8 @@ impl FlowControl {
         }
         let (writes, (low, high)) = (self.unreplicated.entry(region).or_default(), FOLLOWER_LAG_BYTES);
         writes.retain(|(after, _)| *after >= log.replicated);
-        // Uncommitted writes do not count as follower lag, and their writers are already waiting.
+        // Count only committed writes as follower lag. The writers of uncommitted ones are already waiting for the
+        // quorum.
         let committed = writes.iter().filter(|(after, _)| *after < log.committed);
         let lag: usize = committed.map(|(_, bytes)| bytes).sum();
         if lag > high || writes.len() > 2 * high / LARGE_WRITE_BYTES {

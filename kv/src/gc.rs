@@ -1,4 +1,5 @@
-//! Garbage collection: finds the versions and rollback records that are no longer needed. PURE over engine snapshots.
+//! Garbage collection: finds the versions and rollback records that are no longer needed. It only reads an engine
+//! snapshot.
 //!
 //! No transaction reads or prewrites below the safe point, and no lock of a transaction that began below it is left. So
 //! the versions at or below it are final, and one version of each key is enough:
@@ -30,7 +31,8 @@ use crate::{
 pub struct PageLimit {
     /// Maximum number of records examined.
     pub records: usize,
-    /// Maximum number of records to delete. A step may delete one more when it finishes a key.
+    /// Maximum number of garbage records that one step returns. The last step may return one more, a key's delete
+    /// marker.
     pub goes: usize,
 }
 
@@ -51,11 +53,13 @@ pub struct GcSweep {
     marker_first: bool,
     /// The current user key; empty before the first.
     key: Vec<u8>,
-    /// Whether the current key's newest put or delete at or below the safe point was found.
+    /// Whether the sweep has passed the version of the current key that is visible at the safe point. All older
+    /// versions are garbage.
     decided: bool,
-    /// The engine key of the current key's newest version at or below the safe point, if that is a delete marker.
+    /// The engine key of the current key's delete marker, if that is its newest version at the safe point. It is
+    /// deleted after the older versions.
     marker: Option<Bytes>,
-    /// The commit timestamp of the key's last visited version, if it is above the safe point.
+    /// The commit timestamp of the current key's next newer version, if that is above the safe point.
     above: Option<Timestamp>,
     next_garbage: Option<Timestamp>,
 }
@@ -74,7 +78,7 @@ impl GcSweep {
         }
     }
 
-    /// Turns the planted bug `marker_first` on or off.
+    /// For tests: injects a bug that removes delete markers before the older versions that they hide.
     #[must_use]
     pub fn markers_first(mut self, marker_first: bool) -> Self {
         self.marker_first = marker_first;
@@ -123,7 +127,8 @@ impl GcSweep {
         }
         let kind = Version::decode(user, record)?.kind;
         let stays = commit_ts > self.safe_point || (kind == WriteKind::Put && !self.decided);
-        // This version becomes garbage once the safe point reaches the next newer version.
+        // A version that is retained for now becomes garbage once the safe point reaches the next newer version,
+        // `above`.
         if let Some(above) = self.above.take_if(|_| stays) {
             self.pending(above);
         }
@@ -160,8 +165,9 @@ impl GcSweep {
     }
 }
 
-/// Returns the rollback records in `from..end` of transactions that began below `safe_point`. They are obsolete,
-/// because such prewrites are refused as too old. Also returns the lowest `start_ts` of the retained records.
+/// Finds the rollback records in `from..end` of transactions that began below `safe_point`. They are obsolete, because
+/// stores refuse the prewrites of such transactions anyway. Also returns the lowest `start_ts` among the rollback
+/// records that are kept.
 pub fn rollbacks(
     snapshot: &dyn Snapshot,
     from: &[u8],

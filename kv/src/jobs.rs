@@ -40,8 +40,8 @@ const HISTORY: usize = 100;
 /// The jobs of one node.
 pub struct JobScheduler {
     clock: Arc<dyn Clock>,
-    /// Locked during a batch. Holds the pause that is due before the next batch, and the time at which that pause
-    /// starts.
+    /// A mutex that lets one batch run at a time. It contains the pause that is due before the next batch, and the time
+    /// at which that pause began.
     turn: tokio::sync::Mutex<(Duration, Instant)>,
     table: Mutex<JobTable>,
 }
@@ -112,7 +112,7 @@ impl Job {
         }
     }
 
-    /// Counts work that is done, in the unit of the job's kind.
+    /// Adds `done` to the job's progress. The unit, such as regions or rows, depends on the kind of job.
     pub fn advance(&self, done: u64) {
         self.update(|status| status.done += done);
     }
@@ -131,7 +131,7 @@ impl Job {
         self.scheduler.clock.sleep(RETRY_PAUSE)
     }
 
-    /// Ends the job with its result, which is returned.
+    /// Ends the job as succeeded or failed, according to `result`, and returns `result`.
     pub fn end<T, E: Display>(self, result: Result<T, E>) -> Result<T, E> {
         match &result {
             Ok(_) => self.succeed(),

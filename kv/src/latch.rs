@@ -1,4 +1,4 @@
-//! Latches: commands that write the same key take turns, first come first served. PURE.
+//! Latches: commands that write the same key take turns, first come first served. Pure logic, without I/O.
 //!
 //! A command takes the latches of all its keys in one step before it reads them, and holds the latches until its writes
 //! are applied. A latch is identified by a 64-bit hash of its key, so even a command with thousands of keys blocks only
@@ -34,10 +34,12 @@ pub struct Latches {
 
 #[derive(Debug)]
 struct Command {
-    /// The number of key queues in which the command is not first, plus the commands it waits for due to `acquire_all`.
+    /// How many things the command still waits for: one for each key queue in which it is not first, and one for each
+    /// earlier command that lists it in `followers`.
     missing: usize,
     hashes: Vec<u64>,
-    /// Later commands that wait for this one, because either of the two latches all keys.
+    /// Later commands that wait for this one outside of the key queues, because one of the two has called
+    /// `acquire_all`.
     followers: Vec<CommandId>,
 }
 
@@ -75,7 +77,8 @@ impl Latches {
         self.add(id, hashes, missing)
     }
 
-    /// Like `acquire`, for all keys. For the rare commands that change a whole range at once.
+    /// Queues a command for the latches of all keys, as needed to change a whole range at once. Returns `true` if it
+    /// may run now.
     pub fn acquire_all(&mut self, id: CommandId) -> bool {
         self.commands.values_mut().for_each(|earlier| earlier.followers.push(id));
         self.barriers.push(id);
@@ -122,7 +125,7 @@ impl Latches {
     }
 }
 
-/// FNV-1a: the same in every run, unlike the standard hasher's random keys.
+/// Hashes a key with FNV-1a. Unlike Rust's default hasher, it gives the same result in every run.
 pub(crate) fn hash(key: &[u8]) -> u64 {
     key.iter().fold(0xcbf2_9ce4_8422_2325, |h, &byte| (h ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
 }

@@ -1,4 +1,4 @@
-//! Keeps reads without a timestamp, which return a key's newest version, ordered with transactions.
+//! Orders the reads that return a key's newest version, and so have no timestamp, with concurrent transactions.
 //!
 //! Such a read is ordered after every transaction that ended before it began, but it does not ask PD for that time. A
 //! later write of the key must not commit below that time, even if its transaction took its timestamp long ago:
@@ -32,10 +32,11 @@ const PLACES: usize = 1 << 14;
 
 /// Records one store's reads without a timestamp, so that later writes of the same keys can be ordered after them.
 pub(crate) struct NewestReads {
-    /// Identifies this process of the store: the first timestamp that it took from PD for its commits. Zero until then.
+    /// The id of this store process, which changes with each restart. It is the first timestamp that the process took
+    /// from PD for its commits, and zero until then.
     life: AtomicU64,
     count: AtomicU64,
-    /// The sequence number of the last read in each slot.
+    /// For each slot of the key hash, the sequence number of the last read of a key in that slot.
     last: Box<[AtomicU64]>,
 }
 
@@ -53,27 +54,27 @@ impl NewestReads {
         self.place(key).fetch_max(number, Ordering::SeqCst);
     }
 
-    /// Records a read of the newest version of all keys, so that every later write is ordered after it.
+    /// Records a read as if it had covered all keys, so that every later write on this store is ordered after it.
     pub(crate) fn note_all(&self) {
         let number = self.count.fetch_add(1, Ordering::SeqCst) + 1;
         self.last.iter().for_each(|place| _ = place.fetch_max(number, Ordering::SeqCst));
     }
 
-    /// Sets the id of this store process to a timestamp that it has requested from PD. Only the first call has an
+    /// Sets the id of this store process (`life`) to `fresh`, a unique timestamp from PD. Only the first call has an
     /// effect.
     pub(crate) fn name_life(&self, fresh: Timestamp) {
         let _ = self.life.compare_exchange(0, fresh.0, Ordering::SeqCst, Ordering::SeqCst);
     }
 
-    /// Returns this store process's id and read count, which gateways send back with their commits. `None` until the id
-    /// is set.
+    /// Returns the id of this store process and its count of reads so far. Responses carry them, and clients send them
+    /// back with their commits. Returns `None` until the id is set.
     pub(crate) fn told(&self) -> Option<wire::NewestReads> {
         let life = self.life.load(Ordering::SeqCst);
         (life != 0).then(|| wire::NewestReads { life, count: self.count.load(Ordering::SeqCst) })
     }
 
-    /// Returns whether one of `keys` may have been read after this store reported `known`, or at any time if `known` is
-    /// `None`.
+    /// Returns whether the newest version of one of `keys` may have been read after this store reported the read count
+    /// `known`. If `known` is `None` or from another process, any recorded read counts.
     pub(crate) fn any_since(&self, known: Option<wire::NewestReads>, keys: &[Bytes]) -> bool {
         let life = self.life.load(Ordering::SeqCst);
         let known = known.filter(|known| known.life == life).map_or(0, |known| known.count);

@@ -1,4 +1,5 @@
-//! The rows of a scan response in one buffer, so that a row costs neither an allocation nor a reference count. PURE.
+//! The rows of a scan response in one buffer, so that a row costs neither an allocation nor a reference count. Pure
+//! logic, without I/O.
 //!
 //! ```text
 //!   (key length u32 LE ‖ value length u32 LE ‖ key ‖ value)*
@@ -18,7 +19,7 @@ pub(crate) fn push(out: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     out.extend_from_slice(value);
 }
 
-/// Keys with their values, in the order of a scan.
+/// The rows (keys and values) of a scan response, in scan order, packed into one buffer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PackedRows {
     buffer: Bytes,
@@ -75,7 +76,7 @@ impl PackedRows {
         Some((key, value))
     }
 
-    /// Each key with its value.
+    /// Iterates over the rows, as key and value.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         let mut offset = 0;
         std::iter::from_fn(move || self.read(&mut offset))

@@ -4,78 +4,90 @@
 /// A deliberate bug. Each breaks one rule of the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {
-    /// Store: a 1PC takes its commit timestamp without regard to the reads that were served (`max_ts`), and a read
-    /// does not wait for writes in flight.
+    /// Injected store bug: a 1PC takes its commit timestamp without regard to the reads that were served (`max_ts`),
+    /// and a read does not wait for writes in flight.
     SkipMaxTs,
-    /// Client: after the primary's commit the secondaries' locks are rolled back, by the owner and by whoever
-    /// resolves them: half of a transaction is lost.
+    /// Injected client bug: the secondary keys of a committed transaction are rolled back instead of committed, so part
+    /// of the transaction is lost.
     DropSecondaryCommit,
-    /// Store: reads ignore locks.
+    /// Injected store bug: reads ignore locks.
     IgnoreLocks,
-    /// Client: an expired async commit is committed after checking only its primary, not its secondaries.
+    /// Injected client bug: an expired async commit is committed after checking only its primary, not its secondaries.
     PrimaryAlone,
-    /// Store: checking a missing lock of an async commit writes no rollback record, so a late prewrite succeeds.
+    /// Injected store bug: a check that finds an async commit's lock missing writes no rollback record, so a late
+    /// prewrite still succeeds.
     LateSecondary,
-    /// Client: a request whose answer was lost counts as refused: committed writes are reported as failed.
+    /// Injected client bug: a request whose response was lost counts as failed, so committed writes may be reported as
+    /// failed.
     LostIsRefused,
-    /// Public KV: compare-and-swap compares in one transaction and writes in another.
+    /// Injected bug in the public KV service: compare-and-swap compares in one transaction and writes in another.
     SwapUnchecked,
-    /// Store: the commit's check of row locks without a write always succeeds, even after a leader change.
+    /// Injected store bug: the check at commit that row locks are still held always succeeds, even after a leader
+    /// change.
     TrustLostRowLocks,
-    /// Client: row locks are checked before the commit timestamp is issued, so another transaction may take them and
-    /// read in between.
+    /// Injected client bug: a commit verifies its row locks before it fetches its timestamp. Another transaction may
+    /// lock and read the rows in between.
     ProveBeforeTimestamp,
-    /// Store: the row locks of a commit are released even if its proposal was refused, for example because of a split.
+    /// Injected store bug: the row locks of a commit are released even if its proposal was refused, for example because
+    /// of a split.
     FreeUnapplied,
-    /// Client and store: snapshots in use are not reported, and reads below the safe point are not refused.
+    /// Injected bug in client and store: snapshots in use are not reported, and reads below the safe point are not
+    /// refused.
     GcUnderReader,
-    /// Store: writes from a gateway process that has been replaced by a restart are still executed.
+    /// Injected store bug: writes from a gateway process that has been replaced by a restart are still executed.
     ServeTheDead,
-    /// Store: a delete marker is collected before the versions it hides.
+    /// Injected store bug: garbage collection removes a delete marker before the older versions that it hides.
     GcMarkerFirst,
-    /// Client: a write under a row lock is not checked against what was committed since the lock was granted.
+    /// Injected client bug: a write under a row lock is not checked against what was committed since the lock was
+    /// granted.
     TrustRowLocks,
-    /// Client: a serializable transaction commits without validating its reads.
+    /// Injected client bug: a serializable transaction commits without validating its reads.
     SkipValidation,
-    /// Client: reads are validated after the commit is decided, so a committed transaction may be reported as failed.
+    /// Injected client bug: reads are validated after the commit is decided, so a committed transaction may be reported
+    /// as failed.
     ValidateAfterDecision,
-    /// Client: a transaction is serialized before its commit timestamp, although committed readers have missed its
-    /// writes.
+    /// Injected client bug: the reads of committed transactions are forgotten. A writer can then be serialized before a
+    /// reader that did not see its writes.
     ForgetCommittedReads,
-    /// Client: a serializable read may miss the writes of a transaction that was serialized before its snapshot.
+    /// Injected client bug: a serializable read may miss the writes of a transaction that was serialized before its
+    /// snapshot.
     IgnoreNotices,
-    /// Client: a lock that fell back to two-phase commit, because its leader has served a later read, is treated as an
-    /// async commit's lock.
+    /// Injected client bug: an async commit counts as committed although a leader has fallen back to two-phase commit.
     TakeUndecided,
-    /// Client: a rollback to a savepoint does not undo spilled writes.
+    /// Injected client bug: a rollback to a savepoint does not undo spilled writes.
     KeepDropped,
-    /// Store: a reader is told that a spilled transaction will commit above its snapshot, but the lock's
-    /// `min_commit_ts` is not raised.
+    /// Injected store bug: a reader is told that a large transaction will commit above its snapshot, but that
+    /// transaction's `min_commit_ts` is not raised.
     PassUnsaid,
-    /// Store: followers are allowed to serve a timestamp at or below which a 1PC may still commit.
+    /// Injected store bug: the leader allows follower reads at a timestamp, although a 1PC may still commit at or below
+    /// it.
     ResolveUnannounced,
-    /// Store: validation does not raise `max_ts`, so later commits may land at or below the validated timestamp.
+    /// Injected store bug: validation does not raise `max_ts`, so later commits may land at or below the validated
+    /// timestamp.
     ValidateUnannounced,
-    /// Store: a serializable 1PC raises `max_ts` to its own commit timestamp, so that repeated commits climb above what
-    /// PD has issued.
+    /// Injected store bug: a serializable 1PC raises `max_ts` to its own commit timestamp, so that repeated commits
+    /// climb above what PD has issued.
     ClimbAboveIssued,
-    /// Store: a read of the newest version does not wait for in-flight writes.
+    /// Injected store bug: a read of the newest version does not wait for in-flight writes.
     PassWritesInFlight,
-    /// Store: commit timestamps are chosen without regard to reads of newest versions.
+    /// Injected store bug: a write may be ordered before an earlier read of its key's newest version (`newest.rs`).
     ForgetNewestReads,
-    /// Store: a scan of a column block ignores newer versions of its keys.
+    /// Injected store bug: a scan of a column block ignores newer versions of its keys.
     StaleBlock,
-    /// Store: a scan that skips a column block by its min/max statistics also skips the newer versions of its keys.
+    /// Injected store bug: a scan that skips a column block by its min/max statistics also skips the newer versions of
+    /// its keys.
     SkipNewerRows,
-    /// Store: the row cache answers a read with a version above the read's timestamp.
+    /// Injected store bug: the row cache answers a read with a version above the read's timestamp.
     CachedFromTheFuture,
-    /// Store: a leader that should take a commit's lower bound from PD uses the transaction's start timestamp instead.
+    /// Injected store bug: a leader that should take a commit's lower bound from PD uses the transaction's start
+    /// timestamp instead.
     SkipLeaderFloor,
-    /// Store: a write that was computed from a follower's version of its row is not checked against the leader's.
+    /// Injected store bug: a write that was computed from a follower's version of its row is not checked against the
+    /// leader's.
     TrustSpeculativeRead,
 }
 
-/// The bug planted in a client or a service, if any.
+/// The deliberate bug that a test has injected into a client or a store, if any.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PlantedSlot {
     #[cfg(feature = "planted-bugs")]
@@ -83,7 +95,7 @@ pub struct PlantedSlot {
 }
 
 impl PlantedSlot {
-    /// Plants `bug`.
+    /// Returns a slot in which `bug` is injected.
     #[cfg(feature = "planted-bugs")]
     pub fn of(bug: Planted) -> Self {
         PlantedSlot { bug: Some(bug) }

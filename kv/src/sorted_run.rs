@@ -1,4 +1,4 @@
-//! Sorted runs: rows in key order, packed into one piece of memory. PURE.
+//! Sorted runs: rows in key order, packed into one piece of memory. Pure logic, without I/O.
 //!
 //! ```text
 //!   run := row*        row := key length u32 LE ‖ value length u32 LE ‖ key ‖ value        keys ascend strictly
@@ -48,7 +48,7 @@ impl SortedRun {
         Ok(SortedRun(packed))
     }
 
-    /// The packed rows.
+    /// Returns the run's encoded form: all rows in one buffer.
     pub fn bytes(&self) -> &Bytes {
         &self.0
     }
@@ -68,8 +68,8 @@ impl SortedRun {
         self.rows().last().map(|(key, _)| key)
     }
 
-    /// Splits the run before the first row for which `belongs` is false, given its key and the offset of its end. The
-    /// first part has at least one row.
+    /// Splits the run before the first row for which `belongs` returns false. `belongs` gets the row's key, and the
+    /// run's size in bytes up to and including that row. The first part always has at least one row.
     pub fn split(&self, belongs: impl Fn(&[u8], usize) -> bool) -> (SortedRun, SortedRun) {
         let mut border = 0;
         for (key, value) in self.rows() {
@@ -103,7 +103,7 @@ impl SortedRunBuilder {
         self.0.len()
     }
 
-    /// Sorts by key; [`Error::AlreadyExists`] for a key that comes twice.
+    /// Sorts the rows by key. Fails with [`Error::AlreadyExists`] if a key occurs twice.
     pub fn sort(self) -> Result<SortedRun, Error> {
         if rows(&self.0).is_sorted_by(|a, b| a.0 < b.0) {
             return Ok(SortedRun(self.0.into()));

@@ -32,9 +32,10 @@ pub trait RegionStore: Send + Sync + 'static {
     fn past_snapshot(&self, target: &Target, at: Timestamp) -> Option<RegionSnapshot>;
     /// Returns the regions that this store leads and that are not hibernating.
     fn led_awake(&self) -> Vec<Arc<Region>>;
-    /// Allows follower reads of `regions` at `ts`. The caller guarantees that no later proposal is visible at `ts`, and
-    /// that all earlier ones that may be are applied. If this store still holds the lease, other replicas may serve
-    /// `ts` once they reach its current applied index.
+    /// Publishes `ts` for follower reads of `regions`: a replica may serve it once it has reached this leader's current
+    /// applied index. Only regions whose lease this store still holds are published.
+    ///
+    /// The caller guarantees that every write that is visible at `ts` has already been applied here.
     fn resolve(&self, ts: Timestamp, regions: Vec<(RegionId, Epoch)>);
     /// Replicates and applies a batch. If `target.term` is set, the batch is only proposed in that term, because it was
     /// computed under that leader's latches.
@@ -45,14 +46,14 @@ pub trait RegionStore: Send + Sync + 'static {
     async fn propose(&self, target: &Target, batch: Batch) -> Result<(), ProposeError>;
     /// Roughly the bytes that a range takes on this store's disk.
     fn approximate_bytes(&self, range: &KeyRange) -> Result<u64, EngineError>;
-    /// How far compaction is behind the writes, 0 to 100.
+    /// Returns how far the engine's compaction lags behind the writes, from 0 (not at all) to 100.
     fn compaction_debt(&self) -> u32;
     /// Returns how far a region's log is replicated, or `None` if this store does not lead it.
     fn replication(&self, region: RegionId) -> Option<Replication>;
     /// Builds a file for [`Batch::ingest`].
     fn sorted_file(&self, records: &SortedRecords<'_>) -> Result<Bytes, EngineError>;
-    /// Returns the status of all replicas at some time after the call, and a later engine snapshot, which is not
-    /// checked against any lease. Wakes no region.
+    /// Returns the current status of all replicas, and an engine snapshot taken afterwards. Checks no leader lease, and
+    /// wakes no hibernating region.
     async fn look(&self) -> (Vec<ReplicaStatus>, Arc<dyn Snapshot>);
 }
 

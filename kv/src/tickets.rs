@@ -1,11 +1,11 @@
-//! Tickets: units that a committed version reserves, and that its leader hands out from memory, each at most once.
-//! PURE.
+//! Tickets: sequence values that a commit has reserved, and that the region's leader hands out from memory. Pure logic,
+//! without I/O.
 //!
 //! A sequence commits some values ahead and deposits them as tickets. Most `nextval` calls on all nodes then need no
 //! commit, and still get their values in order (PostgreSQL logs its sequences ahead for the same reason). Tickets may
 //! be lost, but are never handed out twice:
 //!
-//! - They are valid only while their version is the key's newest.
+//! - They are valid only while the version that reserved them is the newest of the sequence's key.
 //! - A deposit names one leader and term, so it reaches only one store's memory. That store ignores duplicates of it.
 
 use std::collections::BTreeMap;
@@ -28,8 +28,8 @@ pub(crate) struct TicketStock {
 #[derive(Debug, Default)]
 pub(crate) struct TicketTable {
     stocks: BTreeMap<Bytes, TicketStock>,
-    /// The newest version whose tickets were dropped. New tickets up to this version are ignored, because they may be
-    /// duplicates of ones already handed out.
+    /// The highest commit timestamp among the tickets (cached sequence values) that were evicted. Deposits up to this
+    /// timestamp are ignored, because they may be duplicates whose values were already handed out.
     forgotten: Timestamp,
 }
 

@@ -1,7 +1,8 @@
-//! A region's affinity: which gateway sends its short requests, and which commits it shares with other regions. PURE.
+//! Determines a region's affinity: which SQL gateway sends most of its short requests (such as point reads and
+//! prewrites), and which other regions take part in its commits. This module does no I/O.
 //!
-//! PD moves the region's leader accordingly (`pd::scheduler::colocate_leader`). Scans with a push-down do not count,
-//! because they benefit from running on many stores.
+//! PD moves the region's leader accordingly (`pd::scheduler::colocate_leader`). Scans with pushed-down work do not
+//! count, because they benefit from running on many stores.
 
 use std::time::Duration;
 
@@ -13,8 +14,8 @@ use raftstore::Instant;
 const WINDOW: Duration = Duration::from_secs(3);
 /// A counting window with too few requests is extended up to this length, and then discarded.
 const LONGEST_WINDOW: Duration = Duration::from_secs(12);
-/// A region's first affinity (its main gateway) is decided after this shorter time, if a single gateway has sent all
-/// requests, and at least as many as the minimum rate gives in [`EARLY_SECONDS`].
+/// A shorter counting window for a region that has no affinity (main SQL gateway) yet. It applies only if a single
+/// gateway has sent all requests, and their number is at least the minimum rate times [`EARLY_SECONDS`].
 const EARLY_WINDOW: Duration = Duration::from_millis(250);
 const EARLY_SECONDS: u64 = 15;
 /// How long a region's affinity (its main gateway) stays valid without a new decision.
@@ -27,9 +28,9 @@ const PRIMARIES: usize = 12;
 
 /// A short request, such as a point read or a prewrite. These are counted to find the gateway that uses a region most.
 pub struct Request<'a> {
-    /// The store of the gateway that sent it; 0 when unknown.
+    /// The store on the node whose SQL gateway sent the request; 0 if unknown.
     pub gateway: StoreId,
-    /// The number of requests that this one counts as.
+    /// The request's weight in the count: 1, or the number of timestamps for a timestamp request.
     pub count: u64,
     /// The commit that the request is part of, if any.
     pub commit: Option<Commit<'a>>,
@@ -58,15 +59,16 @@ struct Window {
 /// The share of a region's requests that a gateway must send to attract the region's leader.
 #[derive(Clone, Copy, Default)]
 pub enum Majority {
-    /// Two thirds of all requests.
+    /// The gateway must send two thirds of all the region's requests.
     #[default]
     TwoThirds,
-    /// A third more than any other gateway. Used for timestamp requests, because a busy leader also requests the
-    /// timestamps of other gateways' commits.
+    /// The gateway must send a third more requests than any other gateway. This weaker rule is used for timestamp
+    /// requests, because a busy leader's node also requests the timestamps for other gateways' commits.
     Relative,
 }
 
-/// Counts the short requests of one region during one leadership.
+/// Counts one region's short requests (such as point reads) by SQL gateway, to find the gateway that uses the region
+/// most. The counts start over with each leadership term.
 #[derive(Default)]
 pub struct AffinityCounter {
     /// The rule that decides which gateway, if any, counts as the region's main user.
@@ -111,8 +113,8 @@ impl Window {
 }
 
 impl AffinityCounter {
-    /// Counts a request. The affinity (the region's main gateway) is decided once a window has as many requests as
-    /// `least_per_s` gives in `WINDOW`. Returns true if it has changed and should be reported to PD now.
+    /// Counts a request. Once the counting window has `least_per_s` × `WINDOW` requests, it decides which SQL gateway
+    /// uses the region most. Returns `true` if that gateway has changed, which PD should be told now.
     pub fn count(&mut self, now: Instant, request: &Request<'_>, least_per_s: u64) -> bool {
         self.window.add(request);
         let elapsed = now.since(*self.window.since.get_or_insert(now));
@@ -128,8 +130,8 @@ impl AffinityCounter {
             return false;
         }
         let window = std::mem::take(&mut self.window);
-        // Only a new gateway is reported at once. New primary keys can wait, because a region with commits is part of
-        // every periodic heartbeat to PD.
+        // Only a change of the main gateway is reported to PD at once. The sampled primary keys of commits can wait,
+        // because every periodic heartbeat includes the regions that had commits.
         let (before, affinity) = (self.current(now).map(|known| known.gateway_store), window.affinity(self.majority));
         let is_news = before != Some(affinity.gateway_store);
         self.decided = Some((now, affinity));
@@ -140,8 +142,8 @@ impl AffinityCounter {
         self.decided.as_ref().filter(|(at, _)| now.since(*at) < KEPT_FOR).map(|(_, affinity)| affinity)
     }
 
-    /// Returns the region's affinity, for the leader of `term` to report to PD. Counts from an earlier term are
-    /// dropped, because PD may already have moved the leader because of them.
+    /// Returns the region's affinity (its main SQL gateway and sampled commits), which the leader of `term` reports to
+    /// PD. Counts from an earlier term are dropped, because PD may already have acted on them.
     pub fn affinity(&mut self, now: Instant, term: Term) -> Option<Affinity> {
         if self.term.replace(term).is_some_and(|before| before != term) {
             (self.window, self.decided) = Default::default();
@@ -158,7 +160,8 @@ mod tests {
         Instant(Duration::from_secs(seconds))
     }
 
-    /// Counts one window from second `from` on, with `counts` requests from the gateways 1, 2, …
+    /// Feeds `tally` one counting window that starts at second `from`. Gateways 1, 2, … send `counts` requests. Returns
+    /// whether the region's main gateway has changed.
     fn window(tally: &mut AffinityCounter, from: u64, counts: &[u64]) -> bool {
         let request = |gateway, count| Request { gateway: StoreId(gateway), count, commit: None };
         (1..).zip(counts).for_each(|(gateway, count)| assert!(!tally.count(at(from), &request(gateway, *count), 10)));

@@ -1,4 +1,4 @@
-//! Measures the CPU usage of this process. PURE.
+//! Computes the CPU usage of this process from readings that the caller passes in. This module does no I/O.
 
 use std::time::Duration;
 

@@ -14,9 +14,9 @@ use crate::{AddressBook, FrameSender};
 /// The identity of the sending store.
 #[derive(Clone, Debug)]
 pub struct Sender {
-    /// The cluster.
+    /// The id of the cluster that the sending store belongs to.
     pub cluster: ClusterId,
-    /// This store.
+    /// The sending store's id.
     pub store: StoreId,
     /// The UUID of the store's data directory.
     pub uuid: Bytes,
@@ -40,7 +40,8 @@ impl FrameTransport {
 
 impl Transport for FrameTransport {
     fn send(&self, to: StoreId, messages: Vec<RaftMessage>) {
-        // A store without an address has lost its data directory, so drop its messages.
+        // Drop messages for a store without a known address. A store loses its address when its data directory is wiped
+        // and a new store takes the address over.
         let Some(address) = self.book.address(to) else { return };
         let Sender { cluster, store, uuid, boot_id } = self.sender.clone();
         let frame = RaftFrame {

@@ -81,7 +81,7 @@ impl Identity {
         Ok(Some(Identity { uuid, boot_id, record, store: store.map(StoreId), engine }))
     }
 
-    /// The cluster, once known.
+    /// Returns the cluster's id, or `None` while this data directory has no founding record.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.record.as_ref().map(|r| ClusterId(r.cluster_id))
     }

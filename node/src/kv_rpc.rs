@@ -33,14 +33,14 @@ pub struct KvRpc {
     pub book: Arc<AddressBook>,
     /// Encodes and decodes the columnar results of pushed-down scans.
     pub scan: Option<Arc<dyn StoreScan>>,
-    /// Counts the requests to this store's regions.
+    /// The load meter, which counts the requests that this store's regions serve.
     pub load: Arc<LoadMeter>,
     /// The clock for the load meter.
     pub clock: Arc<dyn Clock>,
 }
 
 impl KvRpc {
-    /// Answers another node's request.
+    /// Serves a kv request from another node. Refuses it if its cluster id or protocol version does not match.
     pub async fn answer(&self, request: KvRequest) -> KvResponse {
         let header = request.header.clone().unwrap_or_default();
         if header.cluster_id != self.cluster.0 {

@@ -22,11 +22,11 @@ use crate::{
     split_keys::Sample,
 };
 
-/// The minimum length of a measuring window. Each window has half the weight in the average, so a one-second burst
-/// causes no split.
+/// The minimum length of a load measuring window. The latest window has half the weight in the moving average, so a
+/// one-second burst does not cause a split by load.
 const WINDOW: Duration = Duration::from_secs(5);
-/// The number of sampled keys of a region, spread over about one [`WINDOW`]. Enough to find the median within a few
-/// percent.
+/// The number of request keys sampled per region, spread over about one [`WINDOW`]. That is enough to find the median
+/// key, for a split by load, within a few percent.
 const SAMPLES: usize = 64;
 /// A region without a request for this long is forgotten.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
@@ -34,10 +34,11 @@ const FORGET_AFTER: Duration = Duration::from_secs(60);
 const REGIONS_MAX: usize = 100_000;
 /// The number of shards of the per-region counters, so that requests to different regions rarely contend for a mutex.
 const SHARDS: usize = 16;
-/// The rate of short requests that a region needs for its main gateway (its affinity) to be decided within one window.
+/// The minimum rate of short requests (such as point reads) at which one counting window is enough to decide which SQL
+/// gateway uses a region most.
 const LEAST_REQUESTS_PER_S: u64 = 20;
-/// The rate of timestamp requests from which PD may move to the gateway that sends most of them. It is higher than
-/// `LEAST_REQUESTS_PER_S`, because moving PD costs more than moving an ordinary leader.
+/// The minimum rate of timestamp requests at which PD's leader may move to the node that sends most of them. It is
+/// higher than `LEAST_REQUESTS_PER_S`, because moving PD costs more than moving an ordinary leader.
 const LEAST_TIMESTAMPS_PER_S: u64 = 200;
 
 #[derive(Default)]
@@ -48,7 +49,7 @@ struct Meter {
     average: RegionLoad,
     /// The sampled keys of recent requests, oldest first.
     samples: VecDeque<Sample>,
-    /// The number of requests that had a key.
+    /// The number of requests with a key so far. Its hash decides whether a request is sampled.
     keyed: u64,
     tally: AffinityCounter,
 }
@@ -83,7 +84,8 @@ impl Default for LoadMeter {
     }
 }
 
-/// The facts about a request that the meter needs, extracted before the request is consumed.
+/// The facts about a kv request that the load meter needs. They are extracted before the kv service consumes the
+/// request.
 pub struct RequestSample {
     region: RegionId,
     write: bool,
@@ -91,7 +93,8 @@ pub struct RequestSample {
     bytes: u64,
     /// The store of the sending gateway, if this is a short request, such as a point read or a prewrite.
     gateway: Option<StoreId>,
-    /// Set for a prewrite. Has the primary key if the transaction has more keys than the request.
+    /// `Some` for a prewrite. The inner value is the transaction's primary key, if the transaction writes more keys
+    /// than this request contains.
     prewrite: Option<Option<Bytes>>,
 }
 
@@ -103,7 +106,8 @@ impl RequestSample {
             Asked::Get(r) => (false, r.keys.first(), true),
             Asked::Tickets(r) => (false, Some(&r.key), true),
             Asked::LockRows(r) => (false, r.keys.first(), true),
-            // Long scans, such as those of ANALYZE and backups, are recognised by their explicit response size limit.
+            // A scan counts as a short request unless it has pushed-down work or an explicit response size limit. Long
+            // scans, such as those of ANALYZE and backups, set that limit.
             Asked::Scan(r) => {
                 (false, r.range.as_ref().map(|r| &r.start_key), r.pushdown.is_empty() && r.max_bytes == 0)
             }
@@ -131,7 +135,8 @@ impl LoadMeter {
         &self.shards[(region.0 % SHARDS as u64) as usize]
     }
 
-    /// Counts an answered request. `chunk_bytes` is the size of a scan's result that is not in the response's rows.
+    /// Adds a served request to its region's load. `chunk_bytes` is the size of a scan's columnar result, which is not
+    /// part of the response's rows.
     pub fn count(&self, now: Instant, request: RequestSample, response: &KvResponse, chunk_bytes: usize) {
         if response.region_error.is_some() {
             return;
@@ -180,7 +185,8 @@ impl LoadMeter {
         std::mem::take(&mut self.news.lock())
     }
 
-    /// Returns the affinity of a region that this store leads in `term`: its main gateway, and what it commits with.
+    /// Returns the affinity of a region that this store leads in `term`: the SQL gateway that uses it most, and the
+    /// primary keys of recent commits that it shares with other regions.
     pub fn affinity(&self, now: Instant, region: RegionId, term: Term) -> Option<Affinity> {
         self.shard(region).lock().get_mut(&region)?.tally.affinity(now, term)
     }

@@ -36,7 +36,7 @@ const LOOK_AROUND: Duration = Duration::from_millis(500);
 /// Why a node could not join a cluster, or must leave it.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum FoundingError {
-    /// The problem needs an administrator's decision.
+    /// The node cannot join or stay in the cluster until an administrator intervenes. The string is the reason.
     #[error("{0}")]
     Refused(String),
     /// The disk failed.
@@ -47,7 +47,7 @@ pub enum FoundingError {
 /// The result of cluster bootstrap for this data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FoundingOutcome {
-    /// This directory is a member of the cluster with this store id, and may start.
+    /// The data directory is a member of the cluster under this store id, and its store may start.
     As(StoreId),
     /// This directory knows the cluster but is not an initial member, so it must be registered with PD as a new store.
     Newcomer,
@@ -71,14 +71,14 @@ impl State {
     }
 }
 
-/// The cluster bootstrap state machine with its durable state. A founding record is synced under the lock, so that two
-/// cannot be accepted at once.
+/// Drives cluster bootstrap for one data directory, and persists the result. A founding record is synced to disk while
+/// the mutex is held, so that two different records cannot be accepted concurrently.
 pub struct Membership {
     address: String,
     state: Mutex<State>,
 }
 
-/// The action to perform after the lock is released.
+/// The next bootstrap action, which is decided under the state mutex and performed after releasing it.
 enum NextAction {
     Wait(String),
     Again,
@@ -104,7 +104,7 @@ impl Membership {
     pub fn uuid(&self) -> Bytes {
         self.state.lock().identity.uuid.clone()
     }
-    /// How often a process was started on the directory.
+    /// Returns the boot id: the number of times that a process has been started on this data directory.
     pub fn boot_id(&self) -> u64 {
         self.state.lock().identity.boot_id
     }
@@ -256,8 +256,8 @@ impl Membership {
         join_all(to.into_iter().map(give)).await;
     }
 
-    /// For a running node: probes the addresses of `--join` until all answer, and passes each round's answers to
-    /// `heard`. Returns the reason to stop the node if one of them belongs to another cluster.
+    /// Probes the addresses of `--join` until all answer, and passes each round's answers to `heard`. Used after the
+    /// node has started. If one address belongs to another cluster, returns the reason to stop this node.
     pub async fn look_around(
         &self,
         rpc: &dyn NodeRpc,

@@ -74,15 +74,15 @@ pub struct NodeConfig {
     pub join: Vec<String>,
     /// The number of user regions of a new cluster, 1 to [`record::MAX_USER_REGIONS`].
     pub user_regions: u32,
-    /// Random; becomes the UUID of an empty data directory.
+    /// A random UUID, which becomes the data directory's identity if the directory is still empty.
     pub fresh_uuid: [u8; UUID_LEN],
-    /// Random, not 0; becomes the id of a cluster that this node proposes.
+    /// A random, non-zero id, which becomes the cluster id if this node creates a new cluster.
     pub fresh_cluster_id: u64,
     /// The store's settings. Its store id and boot id are filled in at startup.
     pub store: StoreConfig,
     /// The settings of the transaction client.
     pub client: kv::ClientConfig,
-    /// Bounds of the column blocks and of the row cache.
+    /// The size limits of the store's columnar cache and row cache.
     pub caches: kv::CacheLimits,
     /// The pause between two regions of the background replica check, while this node is PD. Zero disables the check.
     pub verify_every: Duration,
@@ -97,25 +97,25 @@ pub struct NodeConfig {
 pub struct Drivers {
     /// The state engine of the store.
     pub engine: Arc<dyn Engine>,
-    /// The Raft log.
+    /// The engine that stores the Raft logs of all regions.
     pub log: Arc<dyn LogEngine>,
     /// Runs the store's state machine, on threads or in the simulator.
     pub runner: Arc<dyn StoreRunner>,
-    /// Calls to other nodes.
+    /// Sends RPCs to other nodes.
     pub rpc: Arc<dyn NodeRpc>,
-    /// Raft traffic to other nodes.
+    /// Sends Raft messages and snapshots to other nodes.
     pub frames: Arc<dyn FrameSender>,
     /// The node's clock.
     pub clock: Arc<dyn Clock>,
-    /// Background tasks of this node.
+    /// Spawns this node's background tasks.
     pub spawn: Arc<dyn Spawn>,
-    /// The SQL layer's implementation of pushed-down scans.
+    /// Executes the query fragments that the SQL layer pushes down into scans. The SQL layer supplies it.
     pub scan: Option<Arc<dyn StoreScan>>,
     /// Reports the space of the store's disk.
     pub disk: DiskProbe,
-    /// The CPU time of the process.
+    /// Reports the CPU time that this process has used.
     pub cpu: CpuProbe,
-    /// The build, and the cluster version in the data directory.
+    /// This node's build, and the cluster version that is stored in its data directory.
     pub version: Arc<crate::NodeVersion>,
 }
 
@@ -128,7 +128,7 @@ pub enum StartError {
     /// The node's data could not be opened.
     #[error(transparent)]
     Boot(#[from] BootError),
-    /// The problem needs an administrator; the text has the reason.
+    /// The node cannot start until an administrator intervenes. The string is the reason.
     #[error("{0}")]
     Refused(String),
 }
@@ -441,7 +441,7 @@ impl Node {
         }
     }
 
-    /// Hands the leadership of every region to another store, and waits until that is done, at most `limit`.
+    /// Transfers the leadership of all this store's regions to other stores. Waits up to `limit` for that to finish.
     pub async fn drain(&self, limit: Duration) {
         if let Some(running) = self.running.get() {
             // The next heartbeat reports this flag, so that PD moves no leadership back here.
@@ -451,8 +451,8 @@ impl Node {
     }
 }
 
-/// Makes all stores reject requests from this node's earlier processes, so that PD need not wait for their catalog
-/// leases to expire. Retries while any store does not answer.
+/// Makes all stores reject requests from this node's earlier processes (those before its last restart). PD then need
+/// not wait for the catalog leases of those processes to expire. Retries until every store has answered.
 async fn outlive(client: kv::Client, pd: PdClient, clock: Arc<dyn Clock>) {
     loop {
         match client.outlive().await {
@@ -467,7 +467,7 @@ async fn outlive(client: kv::Client, pd: PdClient, clock: Arc<dyn Clock>) {
 /// Accessors for the rest of the process. `client`, `serve_gateway`, `pd_client`, `store_handle` and `verifier` panic
 /// before [`Node::start`].
 impl Node {
-    /// The cluster, once known.
+    /// Returns the cluster's id, or `None` while the node has no founding record.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.membership.cluster()
     }
@@ -519,7 +519,7 @@ impl Node {
     pub fn verify_counts(&self) -> Option<Arc<VerifyCounts>> {
         self.running.get().map(|r| r.verified.clone())
     }
-    /// Returns the counters of this node's garbage collection, once it runs.
+    /// Returns the counters of this node's garbage collection; `None` before the node has started.
     pub fn gc_counts(&self) -> Option<Arc<GcCounts>> {
         self.running.get().map(|r| r.old_versions.counts())
     }
@@ -535,7 +535,7 @@ impl Node {
     pub fn pd_counts(&self) -> Option<::pd::Counts> {
         self.running.get().and_then(|r| r.role.counts())
     }
-    /// The replicas of this store.
+    /// Returns the status of all replicas on this node's store; empty before the node has started.
     pub fn replicas(&self) -> Vec<RegionStatus> {
         let Some(running) = self.running.get() else { return vec![] };
         let now = self.drivers.clock.now();
@@ -581,7 +581,7 @@ impl Node {
         }
     }
 
-    /// Answers a request to this store's regions.
+    /// Serves another node's kv request to one of this store's regions.
     pub async fn kv(&self, request: KvRequest) -> KvResponse {
         match self.running.get() {
             Some(running) => running.kv_rpc.answer(request).await,

@@ -23,11 +23,12 @@ use tokio::sync::watch;
 
 use crate::{load::LoadMeter, region_size::SizeHistogramBuilder, split_keys, warm_up::WarmUp};
 
-/// Maximum number of failed steps queued for the next heartbeat. PD notices further failures by its own timeout.
+/// The maximum number of operator step failures queued for the next heartbeat to PD. Further failures are dropped, and
+/// PD notices them when the step times out.
 const FAILURES_MAX: usize = 1_000;
 /// Maximum number of running steps. PD's own limits are far lower.
 const STEPS_MAX: usize = 1_000;
-/// The pause between two steps of a [`SizeHistogramBuilder`], while it looks for split keys.
+/// The pause between two calls that advance a [`SizeHistogramBuilder`], while it searches a region for split keys.
 const OUTLINE_PAUSE: Duration = Duration::from_millis(1);
 
 /// The failure of a step of a PD operator, such as a split or a leader transfer.
@@ -87,7 +88,8 @@ impl StepRunner {
         std::mem::take(&mut *self.failures.lock())
     }
 
-    /// Starts each of `steps` whose region has no running step.
+    /// Starts the operator steps that PD has sent, each in a background task. Skips a step if its region already has
+    /// one running.
     pub fn begin(self: &Arc<Self>, steps: Vec<RegionStep>) {
         for step in steps {
             let (region, name) = (RegionId(step.region_id), (step.operator_id, step.index));

@@ -15,7 +15,7 @@ use crate::eventual::EventualWriter;
 pub struct PublicKv {
     /// The namespace registry, and the operations of strongly consistent namespaces.
     pub spaces: Namespaces,
-    /// The operations of eventually consistent namespaces.
+    /// Serves the reads and writes of eventually consistent namespaces.
     pub eventual: Arc<EventualWriter>,
 }
 

@@ -23,11 +23,11 @@ const READ_BYTES: u64 = 512 << 10;
 /// A region's size when it was last measured.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RegionSize {
-    /// The approximate bytes on disk.
+    /// The region's approximate size on disk, in bytes.
     pub bytes: u64,
     /// The approximate number of records, extrapolated from the size of the first few.
     pub keys: u64,
-    /// The applied index at the time of the measurement.
+    /// The replica's applied index when the size was measured. The region is measured again once the index changes.
     applied: LogIndex,
     version: u64,
     /// The number of the `RegionSizes::round` call that measured the region, so that the oldest can be measured first.
@@ -45,8 +45,8 @@ struct State {
 pub struct RegionSizes(Mutex<State>);
 
 impl RegionSizes {
-    /// Runs one round: measures the least recently measured regions of `led` that have changed since. Returns whether
-    /// more are left to measure.
+    /// Measures a few of the regions in `led` that have changed since their last measurement, the least recently
+    /// measured first. Returns whether more regions are waiting to be measured.
     pub fn round(&self, store: &StoreHandle, engine: &dyn Engine, led: &[&ReplicaStatus]) -> bool {
         let mut state = self.0.lock();
         state.round += 1;
@@ -119,21 +119,21 @@ fn walk(
     Ok(more.then(|| Bytes::copy_from_slice(cursor.key())))
 }
 
-/// The bytes read in one step: a few milliseconds of work.
+/// The bytes that one call of `advance` reads when it scans a region: a few milliseconds of work.
 const PAGE_BYTES: u64 = 1 << 20;
 /// The number of engine size estimates in one call of `advance`: a few milliseconds of work.
 const ESTIMATES_AT_A_TIME: usize = 16;
 /// A region with fewer bytes in SST files is scanned instead of estimated, because the memtable may hold most of it.
 const ESTIMATED_FROM_BYTES: u64 = 8 << 20;
-/// A bucket of the size histogram holds at most 1/N of the bytes of one part of the split, where N is this value.
+/// The minimum number of size histogram buckets for each part of a planned split.
 const SPANS_OF_A_PART: u64 = 32;
 
 /// Builds a histogram of a region's bytes over its keys, to choose split keys. Works in steps of a few milliseconds.
 ///
-/// A large region is halved until the engine estimates each span as small. That takes some hundred seeks, whatever the
-/// number of records.
+/// A large region is not scanned. Its range is bisected until the engine's size estimate for each piece is small. That
+/// takes a few hundred seeks, however many records there are.
 pub struct SizeHistogramBuilder {
-    /// The ranges of engine keys that are not in the histogram yet, the lowest last.
+    /// A stack of the key ranges that are not in the histogram yet. The range with the lowest keys is on top.
     rest: Vec<KeyRange>,
     /// Maximum estimated bytes of a histogram bucket; `None` if the region is scanned instead of estimated.
     span_bytes: Option<u64>,
@@ -149,7 +149,7 @@ impl SizeHistogramBuilder {
         Ok(SizeHistogramBuilder { rest: vec![range.clone()], span_bytes, outline: SizeHistogram::default() })
     }
 
-    /// Does one step of the work. Returns whether more is left.
+    /// Adds a few milliseconds' worth of the region to the histogram. Returns whether more work is left.
     pub fn advance(&mut self, engine: &dyn Engine) -> Result<bool, EngineError> {
         match self.span_bytes {
             Some(most) => (0..ESTIMATES_AT_A_TIME).try_for_each(|_| self.estimate(engine, most))?,
@@ -203,7 +203,7 @@ mod tests {
     fn cuts(tables: &[(u32, u32)], parts: usize) -> (Vec<Bytes>, usize) {
         let directory = tempfile::tempdir().unwrap();
         let engine = RocksEngine::open(directory.path(), RocksOptions::default()).unwrap();
-        // The values must not compress, and a block of a file has 16 of them.
+        // Use random values, so that compression does not shrink the SST file. One SST block holds 16 of them.
         let noise = Vec::from_iter(
             std::iter::successors(Some(1u32), |n| Some(n.wrapping_mul(1_664_525).wrapping_add(1_013_904_223)))
                 .map(|n| n.to_be_bytes()[0])

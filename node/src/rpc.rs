@@ -29,8 +29,8 @@ pub trait NodeRpc: Send + Sync + 'static {
     async fn accept(&self, address: &str, request: AcceptRequest) -> Result<AcceptResponse, CallError>;
     /// Sends a PD request to a node.
     async fn pd(&self, address: &str, request: PdRequest) -> Result<PdResponse, CallError>;
-    /// Sends a heartbeat to PD's node. Calls to one address keep their order; an implementation may use one stream for
-    /// all.
+    /// Sends a store heartbeat to PD's node. Heartbeats to one address stay in order, and an implementation may send
+    /// them all on one stream.
     async fn heartbeat(&self, address: &str, request: HeartbeatRequest) -> Result<HeartbeatResponse, CallError>;
     /// Calls a node's kv service.
     async fn kv(&self, address: &str, request: KvRequest) -> Result<KvResponse, CallError>;

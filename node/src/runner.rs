@@ -26,7 +26,7 @@ pub trait StoreRunner: Send + Sync + 'static {
 
 /// Runs a store on `raftstore`'s threads.
 pub struct StoreThreads {
-    /// The state engine.
+    /// The engine that holds the applied state of all regions.
     pub engine: Arc<dyn Engine>,
     /// The Raft log.
     pub log: Arc<dyn LogEngine>,

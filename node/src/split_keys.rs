@@ -1,7 +1,7 @@
-//! Chooses the keys at which a region is split. PURE.
+//! Chooses the keys at which a region is split. This module does no I/O.
 //!
-//! By size: `region_size::SizeHistogramBuilder` passes keys with their bytes to an [`SizeHistogram`], which divides
-//! them into parts of similar size. The boundary of a table or index is preferred if it is nearly as good:
+//! By size: `region_size::SizeHistogramBuilder` passes keys with their bytes to a [`SizeHistogram`], which divides them
+//! into parts of similar size P. The boundary of a table or index (t5, t6, t7 below) is preferred if it is close:
 //!
 //! ```text
 //!   bytes     0 ──────────── P ──────────── 2P ──────────── 3P
@@ -10,37 +10,39 @@
 //! ```
 //!
 //! By load: near the median of the sampled keys, provided it divides both the older and the newer samples about evenly.
-//! That excludes append workloads, where all future load lands after today's median. A key that many commits span is
-//! not chosen, because each of them would then need two regions.
+//! That excludes append workloads, where all future load lands after the current median. A key is not chosen if many
+//! commits write on both sides of it, because each of them would then need two regions.
 
 use bytes::Bytes;
 use proto::{KeyRange, keyspace};
 
-/// A table or index boundary becomes the split key if it is within 1/N of a part's size from the ideal split point.
+/// A table or index boundary is used as the split key if it is close to the ideal split point: within one part's size
+/// divided by this value.
 const BORDER_TOLERANCE: u64 = 4;
 /// A histogram bucket is closed once it holds 1/N of all bytes seen so far, where N is this value.
 const SPAN_PART: u64 = 1024;
 /// The minimum number of samples for a split by load.
 const SAMPLES_MIN: usize = 16;
-/// A split key may be at most 1/N of all samples away from the median, in both the older and the newer samples.
+/// Limits how unevenly a split by load may divide the sampled keys. In both the older and the newer half of the
+/// samples, the split key's rank may differ from the median by the sample count divided by this value.
 const UNEVEN_PART: usize = 6;
-/// At most one in this many sampled commits may have keys on both sides of a split key.
+/// A key is rejected for a split by load if more than one in this many sampled commits write on both sides of it.
 const SPANNING_PART: usize = 3;
 
-/// A request that was sampled.
+/// The keys of one sampled request, used to choose the key for a split by load.
 #[derive(Clone, Debug)]
 pub struct Sample {
     /// The request's first key.
     pub first: Bytes,
-    /// The request's last key, if it is a prewrite.
+    /// The request's last key if the request is a prewrite, and otherwise `None`.
     pub last: Option<Bytes>,
 }
 
-/// The distribution of a region's bytes over its keys. It grows with the logarithm of the bytes, and with the number of
-/// tables and indexes.
+/// A histogram of a region's bytes over its keys. The number of buckets grows with the logarithm of the region's size,
+/// and with the number of its tables and indexes.
 #[derive(Debug, Default)]
 pub struct SizeHistogram {
-    /// The first key and the bytes of each bucket. A bucket lies within one index.
+    /// The first key and the size in bytes of each bucket. No bucket crosses a table or index boundary.
     spans: Vec<(Bytes, u64)>,
     total: u64,
 }
@@ -64,7 +66,8 @@ impl SizeHistogram {
     }
 }
 
-/// A key above `first` and up to `last`, halfway at the first byte that differs. `None` unless `first` is below `last`.
+/// Returns a key roughly midway between two keys, with `first` < key <= `last`. It halves the gap at the first byte
+/// that differs. Returns `None` unless `first` < `last`.
 pub fn between(first: &[u8], last: &[u8]) -> Option<Bytes> {
     let at = first.iter().zip(last).take_while(|(one, other)| one == other).count();
     let high = *last.get(at).filter(|_| first < last)?;
@@ -76,7 +79,7 @@ pub fn between(first: &[u8], last: &[u8]) -> Option<Bytes> {
 #[derive(Debug)]
 struct SplitKeyFinder {
     range: KeyRange,
-    /// The target size of each part, in bytes.
+    /// The target size of each region that results from the split, in bytes.
     part: u64,
     /// Maximum number of split keys.
     most: usize,
@@ -187,15 +190,16 @@ fn middle(range: &KeyRange, mut samples: Vec<Bytes>) -> Option<Bytes> {
         half.sort_unstable();
         &*half
     });
-    // Score each sampled key as a split key: its larger distance from the medians of the older and the newer samples.
+    // Score a candidate split key by how many samples lie between it and the median. Do that for the older and the
+    // newer half of the samples, and take the worse result.
     let uneven = |key: &Bytes| {
         let of = |half: &Vec<Bytes>| half.partition_point(|k| k < key).abs_diff(half.len() / 2);
         times.map(of).into_iter().max()
     };
     let keys = times.into_iter().flatten().filter(|key| **key > range.start);
     let best = keys.min_by_key(|key| (uneven(key), *key))?;
-    // Accept a distance of up to a third of either half of the samples. A single hot key or a moving hot spot exceeds
-    // that, and no split would divide its load.
+    // Reject the best key if it is still further from a half's median than a third of that half. That happens with a
+    // single hot key or a moving hot spot, whose load no split would divide.
     uneven(best).is_some_and(|uneven| uneven * UNEVEN_PART <= count).then(|| best.clone())
 }
 

@@ -1,4 +1,4 @@
-//! What a node knows of the cluster version, and the record of it in the node's data directory.
+//! Tracks the cluster version that this node has learned, and persists it in the node's data directory.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ pub type SyncVersion = Arc<dyn Fn(ClusterVersion) -> Result<(), String> + Send +
 /// The cluster version as one node knows it. It has been synced to the data directory, and it never goes back.
 pub struct NodeVersion {
     build: Build,
-    /// `None` until a new data directory has found its cluster.
+    /// The cluster version stored in the data directory; `None` until a new directory has joined a cluster.
     synced: Mutex<Option<ClusterVersion>>,
     sync: SyncVersion,
 }
@@ -37,7 +37,7 @@ impl NodeVersion {
         ClusterVersion::or_first(*self.synced.lock())
     }
 
-    /// Takes a version from the founding record or from PD, and syncs it if it is new.
+    /// Adopts a cluster version from the founding record or from PD, and syncs it to disk if it is new.
     ///
     /// After an error the node must stop: its build does not support the version, or the disk has failed.
     pub fn learn(&self, version: Option<ClusterVersion>) -> Result<(), String> {

@@ -1,8 +1,9 @@
-//! Warms up a leadership transfer: the old leader makes the new one build the column blocks that it has itself.
+//! Warms up the columnar cache of a region's next leader. The old leader makes the transfer's target build the same
+//! column blocks (cached row ranges in columnar form) that the old leader has.
 //!
-//! Otherwise each transfer by PD would make the next scan of the region as slow as a first one. The leader skips a
-//! transfer step while its warm-up runs, and PD repeats the step, so a cancelled operator moves no leadership. An
-//! urgent transfer happens first, and is warmed up afterwards.
+//! Otherwise the first scan after each leader transfer by PD would run on a cold cache. The leader ignores a transfer
+//! step while the warm-up runs, and PD sends the step again, so a cancelled operator moves no leadership. An urgent
+//! transfer happens first, and its target is warmed up afterwards.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -11,13 +12,14 @@ use parking_lot::Mutex;
 use proto::{Region, StoreId};
 use raftstore::Instant;
 
-/// The longest time that a leader transfer waits for its target to build column blocks. It is short, because a request
-/// to evict the leader would have to wait for this transfer.
+/// The longest time that a leader transfer waits for its target to warm up its columnar cache. It is short, because an
+/// urgent request to move the leader off this store would have to wait for this transfer.
 const WAIT_AT_MOST: Duration = Duration::from_secs(5);
 /// The age at which a cache warm-up is forgotten. PD has ended the leader transfer's operator by then.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
 
-/// Background jobs that make a region's next leader build the column blocks that this store has cached.
+/// Runs the background jobs that warm up the columnar cache of a region's next leader, with the key ranges that this
+/// store has cached.
 pub struct WarmUp {
     service: Service,
     client: Client,
@@ -28,13 +30,13 @@ pub struct WarmUp {
 }
 
 impl WarmUp {
-    /// Creates the warm-ups for the column blocks of `service`.
+    /// Creates the runner of cache warm-ups. `service` is this store's kv service, which holds its columnar cache.
     pub fn new(service: Service, client: Client, clock: Arc<dyn Clock>, spawn: Arc<dyn Spawn>) -> Arc<Self> {
         Arc::new(WarmUp { service, client, clock, spawn, ahead: Mutex::default() })
     }
 
-    /// Returns whether the leader transfer to `store` must wait for that store to build its column blocks. The first
-    /// call for an operator starts that warm-up.
+    /// Returns whether the leader transfer to `store` must wait for that store to warm up its columnar cache. The first
+    /// call for an operator starts the warm-up.
     pub fn holds_back(self: &Arc<Self>, operator: u64, region: &Arc<Region>, store: StoreId) -> bool {
         if self.service.blocks_in(&region.range).is_empty() {
             return false;
@@ -50,7 +52,8 @@ impl WarmUp {
         true
     }
 
-    /// Makes the replica on `store` build the column blocks that it lacks, in the background, while it has free memory.
+    /// Starts a background job that makes `store` load the region into its columnar cache, as far as this store has the
+    /// region cached and `store` has free memory.
     pub fn begin(self: &Arc<Self>, operator: u64, region: &Arc<Region>, store: StoreId) {
         if self.service.blocks_in(&region.range).is_empty() {
             return;

@@ -1,7 +1,7 @@
 //! Gateways' leases on catalog versions, which determine when a DDL statement is complete.
 //!
-//! A gateway may use the catalog version it acknowledged until its lease ends; its commits carry the lease's
-//! end as a fence. A published version is *settled* when no transaction can commit under an older one:
+//! A SQL gateway may use the catalog version that it has acknowledged until its lease ends. Its commit timestamps must
+//! be below the lease's end. A published version is *settled* when no transaction can commit under an older one:
 //!
 //! ```text
 //!   publish(8) ──▶ gateway a  acknowledged 8                      ok
@@ -19,8 +19,8 @@ use std::collections::BTreeMap;
 
 use proto::Timestamp;
 
-/// How long a lease runs. Long enough for a renewal to survive a fail-over of PD (≤ 3 s), short enough
-/// that a DDL does not wait long for a dead gateway.
+/// The duration of a gateway's catalog lease, in ms. It is long enough for a renewal to survive a fail-over of PD (≤ 3
+/// s), and short enough that a DDL statement does not wait long for a dead gateway.
 pub const LEASE_MS: u64 = 8_000;
 /// The maximum number of gateways with a live lease. It is far above any real cluster and bounds a faulty client.
 pub const MAX_GATEWAYS: usize = 4_096;
@@ -28,7 +28,7 @@ pub const MAX_GATEWAYS: usize = 4_096;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Lease {
     acknowledged: u64,
-    /// The gateway's commit timestamps must be below this.
+    /// The end of the catalog lease. The gateway's commit timestamps must be below it.
     expires_at: Timestamp,
 }
 
@@ -37,7 +37,8 @@ struct Lease {
 pub struct LeaseGrant {
     /// The catalog version that the gateway should use.
     pub published: u64,
-    /// The lease's end; `ZERO` when there is none (acknowledge the published version first).
+    /// The end of the gateway's catalog lease. `ZERO` means that it has no lease, and must first acknowledge the
+    /// published catalog version.
     pub expires_at: Timestamp,
     /// Whether the gateway acknowledged a version that it had not before. If so, a DDL statement that waits for this
     /// gateway may be complete.
@@ -64,12 +65,12 @@ impl CatalogLeases {
         CatalogLeases { published, inherited_until, leases: BTreeMap::new() }
     }
 
-    /// The version that gateways should work with.
+    /// Returns the latest published catalog version, which all SQL gateways should use.
     pub fn published(&self) -> u64 {
         self.published
     }
 
-    /// Returns whether leases granted by an earlier PD have to be taken into account.
+    /// Returns whether gateways may still hold catalog leases that an earlier PD granted and this PD does not know.
     pub fn is_inherited(&self) -> bool {
         self.inherited_until > Timestamp::ZERO
     }
@@ -100,12 +101,14 @@ impl CatalogLeases {
         Some(LeaseGrant { published: self.published, expires_at, news })
     }
 
-    /// Ends the leases of gateways that are gone and whose requests can no longer commit ([`crate::gateways`]).
+    /// Ends the catalog leases of these gateways early. Their processes must have ended, and their requests must be
+    /// unable to commit ([`crate::gateways`]).
     pub fn end(&mut self, gateways: &[u64]) {
         self.leases.retain(|gateway, _| !gateways.contains(gateway));
     }
 
-    /// Stops waiting for an earlier PD's leases, once each of their holders is gone or has a lease from this PD.
+    /// Stops waiting for the catalog leases that an earlier PD granted. Call it once every possible holder has either
+    /// ended or obtained a lease from this PD.
     pub fn end_inherited(&mut self) {
         self.inherited_until = Timestamp::ZERO;
     }
@@ -120,9 +123,10 @@ impl CatalogLeases {
         self.leases.iter().filter(move |(_, lease)| lease.acknowledged >= version).map(|(gateway, _)| *gateway)
     }
 
-    /// Returns the gateways that may still use a catalog version older than `version` at PD's time `at`; id 0
-    /// represents the leases of an earlier PD. If there are none, no transaction can commit under an older version.
-    /// `at` must be a timestamp that PD has issued, so that every later one is above it.
+    /// Returns the gateways that may still use a catalog version older than `version` at timestamp `at`. Id 0 stands
+    /// for the unknown leases of an earlier PD. If the list is empty, no transaction can commit under an older version.
+    ///
+    /// `at` must be a timestamp that PD has issued, so that all later timestamps are above it.
     pub fn waiting_for(&self, version: u64, at: Timestamp) -> Vec<u64> {
         let inherited = (self.inherited_until > at).then_some(0);
         let behind = |(&gateway, lease): (&u64, &Lease)| {
@@ -150,7 +154,7 @@ mod tests {
         /// A gateway (first field) renews its lease while lagging some versions (second field) behind the published
         /// one.
         Renew(u64, u64),
-        /// A DDL publishes the next version.
+        /// A DDL statement publishes the next catalog version.
         Publish,
         /// This many milliseconds pass.
         Pass(u64),
@@ -168,7 +172,8 @@ mod tests {
     }
 
     proptest! {
-        /// Once a version is settled, no gateway holds a lease on an older version, from any PD.
+        /// Once PD stops waiting for a catalog version, no gateway holds a lease on an older one, from this or any
+        /// earlier PD.
         #[test]
         fn settled_means_that_nobody_commits_under_an_older_version(steps in prop::collection::vec(step(), 1..120)) {
             let (mut now, mut published) = (1_000_u64, 1_u64);
@@ -183,7 +188,8 @@ mod tests {
                         let grant = pd.renew(gateway, version, at).expect("few gateways");
                         prop_assert_eq!(grant.published, published);
                         if grant.expires_at > at {
-                            // The gateway may have acknowledged a newer version earlier, so `version` is a lower bound.
+                            // Record `version` as a lower bound of the version that the gateway uses, since it may have
+                            // acknowledged a newer one earlier.
                             granted.push((gateway, version, grant.expires_at));
                         }
                     }

@@ -1,7 +1,7 @@
 //! PD's view of the cluster: the stores, the regions, and their leaders.
 //!
-//! Stores are durable; regions are only what leaders reported (and, until they do, what the founding record
-//! says), kept as a map without overlaps:
+//! Store records are persisted. Regions are known only from their leaders' reports or, until the first report, from the
+//! cluster's initial layout. They form a map without overlaps:
 //!
 //! ```text
 //!   by start key   ""──r1──│──r2 (leader s1, t7)──│──r5──│ …
@@ -40,7 +40,7 @@ pub const MAX_SCAN: usize = 10_000;
 /// The contents of a store's last heartbeat.
 #[derive(Clone, Debug, PartialEq)]
 struct Report {
-    /// The arrival time, on PD's monotonic clock.
+    /// When the heartbeat arrived, in ms on PD's monotonic clock.
     at_ms: u64,
     /// The store's wall clock in that heartbeat.
     wall_ms: u64,
@@ -66,7 +66,7 @@ struct StoreView {
 #[derive(Clone, Debug, Default)]
 struct Leaderships {
     regions: BTreeSet<RegionId>,
-    /// The total load of those regions.
+    /// The total load of the regions that the store leads.
     load: Load,
 }
 
@@ -77,7 +77,7 @@ pub enum ReportOutcome {
     Taken,
     /// The report was ignored, because newer information is known.
     Stale,
-    /// The message can't be read.
+    /// The report was ignored, because it is malformed.
     Malformed,
 }
 
@@ -103,9 +103,10 @@ pub struct StoreSummary<'a> {
 /// The CPU load of a store's process. The gap between the two thresholds keeps leaders from moving back and forth.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CpuLevel {
-    /// Below 65 % of the cores: leaders may move to the store to be near the clients that use them.
+    /// CPU usage is below 65 %. Leaders may move to this store to be near the clients that use them.
     Spare,
-    /// From 65 % to 85 %: leaders that are on the store to be near their clients stay, but no more move there.
+    /// CPU usage is 65 % to 85 %. Leaders that were placed on this store to be near their clients stay, but no more
+    /// move there.
     Busy,
     /// 85 % or more: even leaders that are on the store to be near their clients may be moved away.
     Overloaded,
@@ -121,14 +122,14 @@ impl CpuLevel {
     }
 }
 
-/// The stores' wall clocks, relative to PD's monotonic clock.
+/// The median of the stores' wall clocks, kept as an offset from PD's monotonic clock.
 #[derive(Clone, Copy, Debug)]
 pub struct StoreClocks {
     median_offset_ms: Option<i64>,
 }
 
 impl StoreClocks {
-    /// Returns the lower median of the stores' wall clocks, or `Unknown` until a majority of the stores has reported.
+    /// Returns the stores' median wall clock time at `now`, or `Unknown` until a majority of the stores has reported.
     pub fn witness(self, now: ClockReading) -> ClockWitness {
         let median = self.median_offset_ms.map(|offset| now.monotonic_ms.saturating_add_signed(offset));
         median.map_or(ClockWitness::Unknown, ClockWitness::Median)
@@ -140,7 +141,7 @@ impl StoreClocks {
 pub struct Cluster {
     /// When this PD became leader, on its monotonic clock. A store's silence is measured from then at the earliest.
     since_ms: u64,
-    /// A store that is silent for longer is down.
+    /// A store counts as down after this many milliseconds without a heartbeat.
     down_after_ms: u64,
     stores: BTreeMap<StoreId, StoreView>,
     regions: BTreeMap<RegionId, RegionView>,
@@ -281,7 +282,8 @@ impl Cluster {
         ReportOutcome::Taken
     }
 
-    /// Handles a full report of `store`: clears the leader of each region that it was thought to lead but did not list.
+    /// Handles a heartbeat in which `store` lists all regions that it leads (`led`). Any other region that PD thought
+    /// it led is marked as having no known leader.
     pub fn retain_led(&mut self, store: StoreId, led: &BTreeSet<RegionId>) {
         let Some(known) = self.by_leader.get_mut(&store) else { return };
         for id in known.regions.extract_if(.., |id| !led.contains(id)) {
@@ -360,7 +362,8 @@ impl Cluster {
     pub fn region_of(&self, key: &[u8]) -> Option<&RegionView> {
         self.from(key).next().filter(|v| v.region.range.contains(key))
     }
-    /// Returns up to `limit` regions that overlap `range`, in key order. [`MAX_SCAN`] is the cap, and the limit for 0.
+    /// Returns up to `limit` regions that overlap `range`, in key order. A `limit` of 0 or above [`MAX_SCAN`] means
+    /// `MAX_SCAN`.
     pub fn regions(&self, range: &KeyRange, limit: usize) -> Vec<&RegionView> {
         let limit = if limit == 0 { MAX_SCAN } else { limit.min(MAX_SCAN) };
         self.from(&range.start)
@@ -492,9 +495,9 @@ impl Cluster {
         now.monotonic_ms.saturating_sub(self.reshaped_ms.get(&region).copied().unwrap_or(self.since_ms))
     }
 
-    /// Returns whether PD knows enough to plan: all stores have reported, or a majority has and `SETTLE_MS` has passed,
-    /// or the silent stores count as down (they can be the majority after an unsafe recovery). Only reported regions
-    /// are planned for.
+    /// Returns whether this PD has heard from enough stores to start planning. It waits for all stores, but only for
+    /// `SETTLE_MS` once a majority has reported. Without a majority (possible after an unsafe recovery), it waits until
+    /// the silent stores count as down. Regions that no leader has reported are never planned for.
     pub fn has_settled(&self, now: ClockReading) -> bool {
         let members: Vec<_> = self.stores.values().filter(|s| s.record.state() != StoreState::Removed).collect();
         let heard = members.iter().filter(|s| s.report.is_some()).count();
@@ -537,7 +540,7 @@ impl Cluster {
     fn median_offset(&self) -> Option<i64> {
         let voting: Vec<_> = self.stores.values().filter(|s| s.record.state() != StoreState::Removed).collect();
         let reports = voting.iter().filter_map(|s| s.report.as_ref());
-        // Both values are far from the limits of i64, unless a store reports a bogus time.
+        // The casts to i64 are safe, and the subtraction saturates only if a store reports a bogus wall clock time.
         let mut offsets: Vec<_> = reports.map(|r| (r.wall_ms as i64).saturating_sub(r.at_ms as i64)).collect();
         if offsets.len() * 2 <= voting.len() {
             return None;

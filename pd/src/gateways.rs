@@ -1,5 +1,5 @@
 //! Tracks which SQL gateways may still believe that they hold a catalog lease. A gateway's advisory locks may be given
-//! to others only once it can no longer believe that. This module is a pure state machine without I/O.
+//! to others only after its lease has expired by its own clock. This module is a pure state machine without I/O.
 //!
 //! A gateway measures its lease on its own monotonic clock, and so does PD here. PD's timestamps are unsuitable: they
 //! can jump forward when a node with a faster wall clock becomes PD. An earlier PD may have granted leases up to the
@@ -21,8 +21,8 @@ use proto::StoreId;
 
 use crate::catalog_lease::{LEASE_MS, MAX_GATEWAYS};
 
-/// How long a gateway may believe in its lease after a request: the lease, plus a second of long polling and clock
-/// drift.
+/// How long after its lease request a gateway may still consider its catalog lease valid, in ms: the lease duration,
+/// plus a margin for a second of long polling and for clock drift.
 const BELIEF_MS: u64 = LEASE_MS + 2_000;
 
 /// Identifies one run of a store's process.
@@ -42,14 +42,16 @@ struct LastHeartbeat {
     over: bool,
 }
 
-/// The time of each gateway's last lease request.
+/// Tracks when each SQL gateway last requested a catalog lease, to tell which gateways may still be alive.
 #[derive(Clone, Debug, Default)]
 pub struct Gateways {
     since_ms: u64,
     heard: BTreeMap<u64, LastHeartbeat>,
-    /// The stores whose gateway has a lease from this PD, and whose earlier processes are proven to have ended.
+    /// The stores whose SQL gateway has a catalog lease from this PD, and has proved that the store's earlier processes
+    /// have ended.
     known: BTreeSet<StoreId>,
-    /// Whether all stores are in `known`, so that no unknown gateway can hold a lease from an earlier PD.
+    /// Whether all stores are in `known`. If so, no gateway that this PD does not know can hold a catalog lease from an
+    /// earlier PD.
     knows_all: bool,
 }
 
@@ -72,8 +74,8 @@ impl Gateways {
         !over
     }
 
-    /// Marks the gateways of the store's processes before `by` as ended, and returns those that were newly marked. The
-    /// caller has proof that none of their requests can still be written.
+    /// Marks as ended the gateways that ran in earlier processes of the store that `by` belongs to. Returns the ids of
+    /// the newly marked ones. The caller must have proof that none of their requests can still write.
     pub fn outlived(&mut self, by: Process) -> Vec<u64> {
         let earlier = |heard: &LastHeartbeat| heard.process.store == by.store && heard.process.boot_id < by.boot_id;
         let ended = self.heard.iter_mut().filter(|(_, heard)| earlier(heard) && !heard.over);
@@ -84,8 +86,8 @@ impl Gateways {
         ended.map(over).collect()
     }
 
-    /// Records that the gateway of `store` has a lease from this PD and has proved that the store's earlier processes
-    /// have ended. Returns `true` once: when this first holds for all of `stores`, the cluster's stores.
+    /// Records that the gateway of `store` has a catalog lease from this PD, and has proved that the store's earlier
+    /// processes have ended. Returns `true` the first time that this holds for all of the cluster's `stores`.
     pub fn knows(&mut self, store: StoreId, stores: impl IntoIterator<Item = StoreId>) -> bool {
         self.known.insert(store);
         let knows_all = stores.into_iter().all(|store| self.known.contains(&store));
@@ -97,8 +99,8 @@ impl Gateways {
         self.heard.get(&gateway).map(|heard| heard.process.store)
     }
 
-    /// Returns whether the gateway may still believe that it holds a lease. After `false` it has noticed the expiry, or
-    /// its process has ended.
+    /// Returns whether the gateway may still believe that it holds a catalog lease. `false` means that the lease has
+    /// expired by the gateway's own clock, or that its process has ended.
     pub fn is_alive(&self, gateway: u64, now_ms: u64) -> bool {
         let heard = self.heard.get(&gateway);
         let since = if self.knows_all { None } else { Some(self.since_ms) };
@@ -106,7 +108,8 @@ impl Gateways {
         !heard.is_some_and(|heard| heard.over) && last.is_some_and(|last| now_ms.saturating_sub(last) < BELIEF_MS)
     }
 
-    /// Returns the gateways that may believe that they hold a lease. Id 0 represents unknown gateways of an earlier PD.
+    /// Returns the gateways that may still believe that they hold a catalog lease. Id 0 stands for any unknown gateways
+    /// that got a lease from an earlier PD.
     pub fn alive(&self, now_ms: u64) -> Vec<u64> {
         let older = (!self.knows_all && now_ms.saturating_sub(self.since_ms) < BELIEF_MS).then_some(0);
         let believes = |heard: &LastHeartbeat| !heard.over && now_ms.saturating_sub(heard.at_ms) < BELIEF_MS;

@@ -46,7 +46,7 @@ pub fn window() -> Bytes {
 pub fn next_id(sequence: crate::ids::Sequence) -> Bytes {
     key(KIND_IDS, sequence as u64)
 }
-/// The key of the oldest catalog version that gets a lease.
+/// Returns the key that stores the oldest catalog version for which a SQL gateway may get a lease.
 pub fn catalog_version() -> Bytes {
     key(KIND_CATALOG, 0)
 }

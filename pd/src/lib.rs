@@ -19,7 +19,7 @@
 //!
 //! # Placement
 //!
-//! Once a second PD examines the cluster and decides what should change:
+//! Every second, PD examines the cluster and decides what should change:
 //!
 //! ```text
 //!   Cluster + Operators + Rules ──▶ view ────▶ checkers (fix), schedulers (optimize) ──▶ Plans
@@ -77,13 +77,13 @@ pub use tso::Tso;
 /// A reading of the monotonic and wall clocks of PD's node. Callers pass it in, because PD's logic reads no clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClockReading {
-    /// Milliseconds of a clock that never steps back; only differences mean something.
+    /// The node's monotonic clock, in ms. Only differences between two readings are meaningful.
     pub monotonic_ms: u64,
     /// Milliseconds since the Unix epoch by the node's wall clock. It may be wrong.
     pub wall_ms: u64,
 }
 
-/// Invariants that a test may break on purpose.
+/// Bugs that a test can inject into PD on purpose, to check that they are detected. Each breaks one invariant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {
     /// Timestamps are issued before their upper bound is persisted, so a new PD may issue lower ones.

@@ -35,7 +35,7 @@ pub trait MetaStore: Send + Sync + 'static {
     async fn write(&self, writes: Vec<MetaWrite>) -> Result<(), MetaError>;
     /// Returns whether this term's leader lease is valid. Cheap; `false` does not prove that the leadership is lost.
     fn holds_lease(&self) -> bool;
-    /// Confirms that this term was still the current one at some instant after the call began, by the lease or else by
-    /// asking a quorum.
+    /// Confirms that this node still led region 1 in this term at some instant after the call began. It uses the leader
+    /// lease if that is valid, and otherwise asks a quorum.
     async fn confirm(&self) -> Result<(), MetaError>;
 }

@@ -9,8 +9,9 @@ use crate::{
     scheduling_view::{SchedulingView, StoreStats},
 };
 
-/// For each label level, widest first, the number of pairs of stores that share its value. Lower is better, compared
-/// lexicographically: a shared zone is worse than any number of shared racks.
+/// How poorly a set of stores is spread over failure domains. For each label level (zone, rack, …), widest first, it
+/// counts the pairs of stores with the same label value. Lower is better, and scores compare lexicographically: a
+/// shared zone is worse than any number of shared racks.
 pub type IsolationScore = [usize; LABEL_LEVELS];
 
 /// Counts, for each label level (zone, rack, …), the pairs of `stores` that share a value. Lower is better.
@@ -29,7 +30,8 @@ fn added_crowding(others: &[&StoreStats], new: &StoreStats) -> IsolationScore {
     std::array::from_fn(|level| new.labels[level].map_or(0, |_| sharing(level)))
 }
 
-/// Greedily picks `replicas` of the stores, each sharing the fewest labels with those before. Ties go to the first.
+/// Picks `replicas` stores from `open`, spread over failure domains. Each pick is the store that shares the fewest
+/// labels with the earlier picks, and ties go to the first in `open`.
 pub fn spread(mut open: Vec<&StoreStats>, replicas: usize) -> Vec<&StoreStats> {
     let mut chosen = Vec::new();
     while chosen.len() < replicas
@@ -40,13 +42,14 @@ pub fn spread(mut open: Vec<&StoreStats>, replicas: usize) -> Vec<&StoreStats> {
     chosen
 }
 
-/// Returns how many pairs of stores share a label value, per level, among the stores that [`spread`] picks.
+/// Returns the isolation score of the best placement of `replicas` replicas on the `open` stores that [`spread`] finds.
 pub fn least_crowding(open: Vec<&StoreStats>, replicas: usize) -> IsolationScore {
     crowding_of(&spread(open, replicas))
 }
 
-/// Returns the best allowed store, outside `taken`, for a new replica beside those on `kept`. It ranks by leader
-/// preference (if `kept` has no preferred store), then by fewest labels shared with `kept`, then by least data.
+/// Returns the best allowed store for a new replica of the region. `kept` are the stores whose replicas stay, and
+/// `taken` those that must not be picked. If `kept` has no store that matches the leader preference, such stores rank
+/// first. Then the fewest labels shared with `kept` wins, then the least data.
 pub fn best_store(
     survey: &SchedulingView<'_>,
     view: &RegionView,
@@ -90,7 +93,8 @@ pub fn replace(
         let preferred = arriving.iter().copied().find(|store| eligibility.prefers(*store));
         match best_leader(survey, view, leaving).filter(|to| eligibility.prefers(*to) || preferred.is_none()) {
             Some(to) => steps.push(Step::TransferLeader { to }),
-            // The only candidate, or the only preferred one, is a new replica, which must vote before it can lead.
+            // No suitable existing replica can take over as leader. So promote the new replicas to voters first, and
+            // then transfer the leadership to one of them.
             None => {
                 let to = preferred.or(arriving.first().copied())?;
                 steps.push(Step::Joint { promote: arriving.to_vec(), demote: vec![] });

@@ -17,7 +17,7 @@ use proto::{
 /// The position of a policy in [`PlacementRules::policies`].
 pub type PolicyId = usize;
 
-/// A map from keys to policies.
+/// Maps every key to its placement policy: the replica count, and the stores that may hold and lead its region.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PlacementRules {
     /// The catalog version that the rules were derived from.
@@ -40,7 +40,7 @@ impl Default for PlacementRules {
 }
 
 impl PlacementRules {
-    /// All distinct policies.
+    /// Returns all distinct placement policies, indexed by `PolicyId`. The default policy is the first.
     pub fn policies(&self) -> &[PlacementPolicy] {
         &self.policies
     }

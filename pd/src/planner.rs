@@ -17,8 +17,9 @@ use crate::{
     scheduling_view::{SchedulingView, is_full},
 };
 
-/// A fingerprint of the inputs to planning, apart from running operators and the age of splits and leaderships. While
-/// it is unchanged an idle cluster skips its rounds, which take milliseconds with 10,000 regions.
+/// A fingerprint of the inputs to planning. While it is unchanged, PD skips the planning rounds of an idle cluster,
+/// which take milliseconds with 10,000 regions. It does not cover running operators, or the time since a split or
+/// leader change.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PlanningInputs {
     revision: u64,
@@ -42,7 +43,7 @@ impl PlanningInputs {
     }
 }
 
-/// The plans of a round so far.
+/// The state of one planning round, with the plans that it has accepted so far.
 struct Round<'a> {
     /// A view of the cluster that counts this round's plans as already executed.
     survey: SchedulingView<'a>,
@@ -89,7 +90,8 @@ pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     round.plans
 }
 
-/// Returns the first plan that a checker makes for the region, if it fits the limits.
+/// Runs the checkers on the region, and returns the first plan that one of them makes. Returns `None` if that plan
+/// exceeds the limits on concurrent operators.
 fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     // A repair may preempt a running optimization, such as a balancing move.
     let held = survey.operators.of_region(view.id()).map(|op| op.plan.kind);

@@ -12,18 +12,20 @@ pub const LABEL_LEVELS: usize = 4;
 pub struct Rules {
     /// The number of voters of a region whose placement policy names none, provided there are enough stores.
     pub replicas: usize,
-    /// Labels of stores, the widest first, over whose values a region's replicas are spread.
+    /// The names of the store labels that define failure domains, widest first (such as zone, then rack). A region's
+    /// replicas are spread over different values of these labels.
     pub spread_over: [String; LABEL_LEVELS],
     /// A store that is silent for longer than this is down, and its replicas are recreated elsewhere.
     pub down_after_ms: u64,
-    /// A region larger than this is split.
+    /// A region larger than this many bytes is split.
     pub split_bytes: u64,
     /// A region with a higher load (see [`crate::cluster::Load::score`]) is split.
     pub split_load: u64,
     /// Two idle neighbours whose total size is below this are merged; 0 disables automatic merges. It is well below
     /// `split_bytes`, so that a merged region is far from the next split.
     pub merge_bytes: u64,
-    /// A region whose range changed more recently is not merged: it may have just been split ahead of a bulk load.
+    /// How long after its last split or merge a region is not merged, in ms. It may have just been split ahead of a
+    /// bulk load.
     pub merge_after_ms: u64,
     /// Schedulers that are switched off.
     pub disabled: BTreeSet<String>,
@@ -40,17 +42,18 @@ pub struct GcRules {
     pub retention_ms: u64,
     /// The interval between advances of the GC safe point, in ms. Each advance checks every region for old locks.
     pub every_ms: u64,
-    /// A node that is silent for longer no longer holds the safe point back, in ms. It exceeds [`COMMIT_MEMORY_MS`],
-    /// during which the node may still query the outcome of a lost commit.
+    /// How long a silent node still holds the GC safe point back, in ms. It exceeds [`COMMIT_MEMORY_MS`], the time
+    /// during which the node may still ask whether a commit with a lost response succeeded.
     pub silent_ms: u64,
-    /// How long a store may rely on the last safe point from PD, in ms: several heartbeats plus a PD fail-over (≤ 3 s).
-    /// It must be the same on every node, because a new PD waits for its predecessor's leases to expire.
+    /// How long a store may rely on the last GC safe point from PD, in ms: several heartbeats plus a PD fail-over (≤ 3
+    /// s). It must be the same on every node, because a new PD waits this long for its predecessor's grants to expire.
     pub lease_ms: u64,
     /// How long an open transaction may delay garbage collection, in ms. After that its reads are refused.
     pub hold_max_ms: u64,
 }
 
-/// The longest time for which `kv` tries to learn a commit's outcome, plus a margin, in ms.
+/// The longest time for which the transaction client keeps asking whether a commit with a lost response succeeded, plus
+/// a margin, in ms.
 pub const COMMIT_MEMORY_MS: u64 = 24_000;
 /// The default retention: long enough to inspect a mistake of minutes ago, short enough to keep hot rows fast to read.
 pub const GC_RETENTION_MS: u64 = 10 * 60 * 1_000;
@@ -80,15 +83,20 @@ impl Default for GcRules {
 /// Limits on concurrent operators (PD's region changes), which compete with client requests for the stores' resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Replicas being added to one store. Each is a snapshot to receive and ingest.
+    /// The maximum number of replicas being added to one store at once. Each needs a snapshot to be received and
+    /// ingested.
     pub arriving_per_store: usize,
-    /// Replicas being moved off one store that is not down. Each may require it to build a snapshot.
+    /// The maximum number of replicas being moved off one store at once, because each may require the store to build a
+    /// snapshot. A store that is down has no such limit.
     pub leaving_per_store: usize,
-    /// Leader transfers to or from one store. Each leaves a region briefly without a lease.
+    /// The maximum number of concurrent leader transfers to or from one store. Each leaves a region briefly without a
+    /// leader lease.
     pub leaders_per_store: usize,
-    /// Splits and merges in the whole cluster. Each invalidates routes that clients have cached.
+    /// The maximum number of concurrent splits and merges in the cluster. Each invalidates routes that clients have
+    /// cached.
     pub borders: usize,
-    /// Operators in the whole cluster; manual ones are exempt. This bounds PD's memory and the damage of bad planning.
+    /// The maximum number of running operators in the cluster, which bounds PD's memory and the damage of bad planning.
+    /// An administrator's requests are exempt.
     pub operators: usize,
 }
 
@@ -106,7 +114,8 @@ pub const SPLIT_BYTES: u64 = 96 << 20;
 pub const SPLIT_LOAD: u64 = 20_000;
 /// `merge_bytes` defaults to `split_bytes` divided by this, so that a merged region is far from the next split.
 pub const MERGE_PART: u64 = 5;
-/// The default of `Rules::merge_after_ms`: long enough for a bulk load to fill its regions, or a load peak to recur.
+/// The default of `Rules::merge_after_ms`. It is long enough for a bulk load to fill the regions that were split for
+/// it, or for a load peak to recur.
 pub const MERGE_AFTER_MS: u64 = 60 * 60 * 1_000;
 
 impl Default for Rules {

@@ -9,8 +9,9 @@
 //!   collected   versions that no snapshot at or above it can see are deleted
 //! ```
 //!
-//! Safety rests on the refusal alone. Nodes report their oldest snapshots only so that those are not refused. A silent
-//! node, or a transaction that is open for too long, does not hold the safe point back, and its reads then fail.
+//! Safety depends only on stores refusing requests below the safe point. Nodes report their oldest snapshots only so
+//! that reads at those snapshots are not refused. A silent node, or a transaction that is open for too long, does not
+//! hold the safe point back, and its reads then fail.
 //!
 //! A store keeps the safe point only in memory, so it serves old snapshots under a lease: PD's last response is valid
 //! for [`GcRules::lease_ms`] from the time of the request. A new PD does not know its predecessor's leases and waits
@@ -72,12 +73,12 @@ impl SafePoint {
         SafePoint { rules, grant, since_ms: now_ms, chosen_ms: None, heard, granted_ms }
     }
 
-    /// Returns the current safe points without recording that a store relies on them, unlike `grant`.
+    /// Returns the current GC safe points. Unlike `grant`, it does not record that a store relies on them.
     pub fn now(&self) -> SafePointGrant {
         self.grant
     }
 
-    /// Records a node's report, received at PD's time `at`.
+    /// Records a node's GC report. It arrived at `now_ms` on PD's monotonic clock, when PD's timestamp was `at`.
     pub fn report(&mut self, store: StoreId, now_ms: u64, at: Timestamp, report: Report) {
         self.heard.insert(store, LastReport { at_ms: now_ms, at, report });
     }
@@ -88,7 +89,8 @@ impl SafePoint {
         self.grant
     }
 
-    /// Returns the next safe point to persist, at PD's time `at` in a cluster of `stores`, or `None` if none is due.
+    /// Returns the next GC safe point to persist, or `None` if none is due. `at` is a current PD timestamp, and
+    /// `stores` are the stores whose oldest snapshots may hold the safe point back.
     pub fn next(&self, now_ms: u64, at: Timestamp, stores: &[StoreId]) -> Option<Timestamp> {
         let under_way = self.grant.collect_below < self.grant.refuse_below;
         let early = self.chosen_ms.is_some_and(|ms| now_ms < ms.saturating_add(self.rules.every_ms));
@@ -119,7 +121,8 @@ impl SafePoint {
         self.chosen_ms = Some(now_ms);
     }
 
-    /// Returns the safe point if all stores refuse requests below it and the locks below it are still to be resolved.
+    /// Returns the GC safe point whose older locks should be resolved now. That is the case once all stores refuse
+    /// requests below it, and until `cleared` is called for it.
     pub fn refused(&self, now_ms: u64) -> Option<Timestamp> {
         let SafePointGrant { refuse_below, collect_below } = self.grant;
         let over = |since_ms: u64| now_ms > since_ms.saturating_add(self.rules.lease_ms);
@@ -128,7 +131,8 @@ impl SafePoint {
         (collect_below < refuse_below && all && self.is_wanted()).then_some(refuse_below)
     }
 
-    /// Allows collection below `safe_point`, once no transaction that started before it has or can get a lock.
+    /// Allows garbage collection below `safe_point`. Call it once no transaction that started before `safe_point` holds
+    /// a lock or can take one.
     pub fn cleared(&mut self, safe_point: Timestamp) {
         if safe_point <= self.grant.refuse_below {
             self.grant.collect_below = self.grant.collect_below.max(safe_point);

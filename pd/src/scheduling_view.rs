@@ -21,8 +21,8 @@ use crate::{
 
 /// The bytes added to every replica's size when balancing, to account for its log, snapshots and bookkeeping.
 pub const EMPTY_REGION_BYTES: u64 = 8 << 20;
-/// A store gets no more replicas when its free space is below both this percentage and `FREE_BYTES_MIN`. That is far
-/// above the reserve at which it refuses writes; the byte limit keeps large disks from counting as full too early.
+/// A store gets no more replicas when its free space is below both this percentage and `FREE_BYTES_MIN`. That happens
+/// long before the store refuses writes. The byte limit keeps large disks from counting as full too early.
 const FREE_PERCENT_MIN: u64 = 5;
 const FREE_BYTES_MIN: u64 = 4 << 30;
 
@@ -47,7 +47,7 @@ pub struct StoreStats {
     pub labels: [Option<u32>; LABEL_LEVELS],
     /// The number of replicas on the store.
     pub replicas: u64,
-    /// The total bytes of those replicas, plus `EMPTY_REGION_BYTES` for each.
+    /// The total size of the store's replicas in bytes, plus `EMPTY_REGION_BYTES` for each replica.
     pub weight: u64,
     /// The number of regions that the store leads.
     pub leaders: u64,
@@ -81,7 +81,7 @@ pub struct SchedulingView<'a> {
     pub operators: &'a Operators,
     /// The scheduling configuration.
     pub rules: &'a Rules,
-    /// The time of the round.
+    /// The time at which this planning round runs.
     pub now: ClockReading,
     sites: BTreeMap<StoreId, StoreStats>,
     /// The stores that each placement policy admits, indexed by policy id.
@@ -227,8 +227,8 @@ impl<'a> SchedulingView<'a> {
     pub fn may_arrive(&self, site: &StoreStats) -> bool {
         site.takes_replicas() && site.arriving < self.rules.limits.arriving_per_store
     }
-    /// Returns whether one more replica may move off the store now. A store that is down does no work for that and has
-    /// no limit, so all other stores repair its loss in parallel.
+    /// Returns whether one more replica may start moving off the store. A store that is down has no limit, because it
+    /// takes no part in the move. All other stores can then replace its replicas in parallel.
     pub fn may_leave(&self, store: StoreId) -> bool {
         self.site(store)
             .is_none_or(|site| site.state == StoreState::Down || site.leaving < self.rules.limits.leaving_per_store)
@@ -247,8 +247,9 @@ impl<'a> SchedulingView<'a> {
             && view.id() != proto::PD_REGION
             && view.region.peers.iter().all(|p| self.is_live(p.store) && eligibility.allows(p.store))
     }
-    /// Returns the store that should lead the region to save messages: that of the gateway that uses it most, or else
-    /// the store that leads two thirds of the Percolator primary keys of its commits.
+    /// Returns the store that should lead the region, to save network messages. That is the store of the SQL gateway
+    /// that uses the region most. Without such a gateway, it is the store that leads the regions of at least two thirds
+    /// of the primary keys (Percolator) of this region's recent commits.
     pub fn home(&self, view: &RegionView) -> Option<StoreId> {
         let affinity = view.affinity.as_ref()?;
         if affinity.gateway_store != 0 {
@@ -260,7 +261,8 @@ impl<'a> SchedulingView<'a> {
             |store: &&StoreId| leaders.iter().filter(|other| other == store).count() * 3 >= leaders.len() * 2;
         leaders.iter().find(leads_most).copied()
     }
-    /// Whether the region's leader is on, or about to move to, the store that `home` returns. Balancing then skips it.
+    /// Returns whether the region's leader is kept near its clients: it is on, or about to move to, the store that
+    /// `home` returns. The balancing schedulers skip such a leader.
     pub fn is_bound(&self, view: &RegionView) -> bool {
         let Some(home) = self.home(view).and_then(|home| self.site(home)) else { return false };
         let holds = match view.is_led_by(home.store) {

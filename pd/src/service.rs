@@ -47,7 +47,7 @@ use crate::{
 pub struct Settings {
     /// The cluster's id.
     pub cluster: ClusterId,
-    /// This node's peer of region 1.
+    /// This node's Raft peer in region 1, whose leader is PD.
     pub me: Peer,
     /// The term in which this node leads region 1.
     pub term: Term,
@@ -74,7 +74,7 @@ pub enum CallOutcome {
     Wait {
         /// The response to send if the caller's wait times out.
         otherwise: PdResponse,
-        /// The time until a lease that the call waits for expires, if there is one.
+        /// For a call that waits for a catalog lease to expire: the milliseconds until that expiry.
         recheck_ms: Option<u64>,
     },
 }
@@ -106,7 +106,7 @@ pub struct Counts {
     pub timestamp_requests: u64,
     /// Timestamps issued for those requests.
     pub timestamps: u64,
-    /// The current number of regions.
+    /// The number of regions that PD currently knows.
     pub regions: u64,
     /// Regions that have no leader at present.
     pub regions_without_leader: u64,
@@ -121,7 +121,8 @@ struct State {
     cluster: Cluster,
     ids: NextIds,
     catalog: CatalogLeases,
-    /// The journal entry that produced the published catalog version, if the publisher sent it.
+    /// The encoded catalog change that produced the published catalog version, if the publishing gateway sent it. PD
+    /// passes it on to the other gateways.
     catalog_change: Option<proto::wire::CatalogChange>,
     /// The persisted catalog version, which the next PD starts from. No gateway with an older version gets a lease.
     durable_catalog: u64,
@@ -132,7 +133,8 @@ struct State {
     version: wire::ClusterVersion,
     /// The time of the last planning round, on PD's monotonic clock.
     planned_ms: Option<u64>,
-    /// The time and fingerprint of the last planning round, if it found nothing to do.
+    /// The time (ms) of the last planning round and the fingerprint of its inputs, if that round planned nothing.
+    /// Rounds with the same inputs are then skipped for a while.
     at_rest: Option<(u64, PlanningInputs)>,
 }
 
@@ -145,9 +147,10 @@ pub struct Service {
     oracle: Mutex<TimestampOracle>,
     /// Serializes durable changes, so that a persisted value never goes backward.
     writer: tokio::sync::Mutex<()>,
-    /// Set when the service has resigned, or a write's outcome is unknown and the durable state must be reread.
+    /// Set when the service must not be used any more: it has resigned, or a write to region 1 has an unknown outcome.
     failed: AtomicBool,
-    /// Incremented on every change that a waiting call may be waiting for.
+    /// A counter that wakes the long-polling calls. It is incremented on every state change that they may be waiting
+    /// for.
     changes: watch::Sender<u64>,
 }
 
@@ -198,15 +201,16 @@ impl Service {
         })
     }
 
-    /// The term of region 1 this PD belongs to.
+    /// Returns the Raft term in which this PD leads region 1.
     pub fn term(&self) -> Term {
         self.settings.term
     }
-    /// Returns whether the service has resigned or lost a write's outcome. The caller must then start a new service.
+    /// Returns whether the service has resigned, or made a write whose outcome is unknown. The caller must then start a
+    /// new service, which rereads the durable state.
     pub fn has_failed(&self) -> bool {
         self.failed.load(Ordering::Acquire)
     }
-    /// Fires when a call that waits should be made again, and when the service has failed.
+    /// Returns a receiver that is notified when a waiting call should be repeated, and when the service has failed.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }
@@ -241,7 +245,8 @@ impl Service {
         self.changes.send_modify(|n| *n += 1);
     }
 
-    /// Answers a request, or says what it waits for.
+    /// Handles a PD request. Returns the response, or `CallOutcome::Wait` if the request is a long poll that cannot be
+    /// answered yet.
     pub async fn call(&self, now: ClockReading, request: &PdRequest) -> CallOutcome {
         if self.has_failed() {
             let error = RegionError::not_leader(PD_REGION, None, self.settings.term);
@@ -311,7 +316,8 @@ impl Service {
         Ok(AllocIdsResponse { first, count })
     }
 
-    /// Allocates ids and persists the new counter in one write with `more`. The caller holds `writer`.
+    /// Allocates `count` ids and returns the first. The sequence's new counter is persisted atomically with the writes
+    /// in `more`. The caller must hold the `writer` lock.
     async fn take_ids(&self, from: Sequence, count: u32, more: Vec<MetaWrite>) -> Result<u64, Failure> {
         let taken = self.state.lock().ids.take(from, count);
         let (first, next) = taken.ok_or_else(|| Failure::Refused("the ids are used up".into()))?;

@@ -17,23 +17,26 @@
 
 use proto::{Timestamp, timestamp::LOGICAL_BITS};
 
-/// How far ahead the window's bound is persisted. It is shorter than a fail-over, so that the new PD's wall clock has
-/// passed the old bound and physical time does not stall, but longer than a slow write.
+/// How far ahead of the current time the upper bound of timestamps is persisted, in ms. It is longer than a slow write.
+/// It is shorter than a fail-over, so that a new PD's wall clock has already passed the old bound.
 pub const WINDOW_MS: u64 = 1_500;
-/// A busy PD raises the persisted timestamp bound in the background when it is less than this far ahead.
+/// While timestamps are being requested, PD raises their persisted upper bound in the background once it is less than
+/// this many milliseconds ahead.
 pub const REFRESH_BELOW_MS: u64 = 1_000;
-/// How far physical time may run ahead of the stores' median clock: far above honest drift (NTP keeps
-/// machines within tens of milliseconds), far below what would do lasting harm.
+/// How far the physical part of timestamps may run ahead of the stores' median wall clock, in ms. This is far more than
+/// normal drift (NTP keeps it within tens of milliseconds), and far less than would do lasting harm.
 pub const MAX_AHEAD_MS: u64 = 10_000;
 /// The maximum number of timestamps in one request: a quarter of one millisecond's logical range.
 pub const MAX_COUNT: u32 = 1 << 16;
 
-/// The stores' reference time, which limits how far the TSO follows PD's wall clock.
+/// The wall clock time according to the stores. The timestamp oracle uses it to limit the effect of a wrong wall clock
+/// on PD's node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClockWitness {
-    /// The lower median of the clocks that a majority of the stores reported, brought forward to now.
+    /// The lower median of the wall clocks that a majority of the stores has reported, in ms, extrapolated to the
+    /// present.
     Median(u64),
-    /// Too few stores have reported to this PD.
+    /// Fewer than a majority of the stores have reported their wall clocks to this PD.
     Unknown,
 }
 
@@ -42,16 +45,19 @@ pub enum ClockWitness {
 pub enum TsoUnavailable {
     /// Persist this new upper bound of timestamps (milliseconds), call [`Tso::extended`], then ask again.
     Extend(u64),
-    /// A new cluster has no persisted bound to check the clock against, so a majority of the stores must report first.
+    /// A majority of the stores must report their wall clocks first. A new cluster has no persisted timestamp bound
+    /// against which PD's own clock could be checked.
     ClocksUnknown,
 }
 
 /// The timestamp oracle. It issues nothing before the first call of [`Tso::extended`].
 #[derive(Clone, Debug)]
 pub struct Tso {
-    /// The limit up to which physical time follows the wall clock. `None` in a new cluster until clocks are reported.
+    /// The highest wall clock reading that is trusted for the physical part of timestamps, in ms. `None` in a new
+    /// cluster until the stores have reported their clocks.
     ceiling_ms: Option<u64>,
-    /// The persisted bound: timestamps stay below `bound_ms << 18`.
+    /// The persisted upper bound of the timestamps' physical part, in ms. All issued timestamps are below `bound_ms <<
+    /// 18`.
     bound_ms: u64,
     /// The last timestamp issued, or the last that the previous PD may have issued.
     last: u64,

@@ -15,8 +15,8 @@ use proto::{
 
 use crate::{MetaError, MetaWrite, ids::Sequence, keys, tso::WINDOW_MS};
 
-/// The number of ids that a recovery skips. It is far more than a replica can have missed, and still leaves enough
-/// table ids (u32) for 2,000 recoveries.
+/// The number of ids that an unsafe recovery skips, so that none that the lost stores issued is reused. It is far more
+/// than a surviving replica can have missed, and still leaves enough table ids (u32) for 2,000 recoveries.
 pub const IDS_SKIPPED: u64 = 1 << 20;
 
 /// Returns the writes that adjust PD's records. `durable` holds the records as the surviving replica has them,

@@ -1,4 +1,5 @@
-//! Pure functions that decide when the cluster version may be raised. `proto::version` describes the two phases.
+//! Pure functions that decide when a rolling upgrade may raise the cluster version. `proto::version` describes the two
+//! phases: raising the target version, and activating it.
 
 use proto::wire::{ClusterVersion, Store, StoreState};
 
@@ -12,9 +13,11 @@ fn members(cluster: &Cluster) -> impl Iterator<Item = &Store> {
     cluster.store_ids().filter_map(|id| cluster.store(id)).filter(|store| store.state() != StoreState::Removed)
 }
 
-/// Phase 1: returns the version with its target raised to the highest version that all stores support.
+/// Phase 1 of finalizing an upgrade: returns the cluster version with its target raised to the highest version that all
+/// stores support.
 ///
-/// The version stays as it is when no store supports a higher one. The error names the stores that are silent or lag behind.
+/// The version is unchanged if no store supports a higher one. The error names the stores that are silent or still run
+/// an old release.
 pub fn raise_target(version: ClusterVersion, cluster: &Cluster, now: ClockReading) -> Result<ClusterVersion, String> {
     let max_versions = || members(cluster).map(|store| store.reported_build().max_version);
     let (lowest, highest) = (max_versions().min().unwrap_or(0), max_versions().max().unwrap_or(0));
@@ -41,7 +44,8 @@ pub fn raise_target(version: ClusterVersion, cluster: &Cluster, now: ClockReadin
     Ok(ClusterVersion { target: lowest, ..version })
 }
 
-/// Phase 2: returns the version with its target active, once every store has synced that target.
+/// Phase 2 of finalizing an upgrade: returns the cluster version with its target version activated. Returns `None`
+/// until every store has synced that target to disk, or if it is already active.
 pub fn activate(version: ClusterVersion, cluster: &Cluster) -> Option<ClusterVersion> {
     let is_synced = |store: &Store| store.synced_version >= version.target;
     (version.active < version.target && members(cluster).all(is_synced)).then(|| ClusterVersion::at(version.target))

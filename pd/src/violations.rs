@@ -42,7 +42,8 @@ pub fn placement_of(view: &RegionView, cluster: &Cluster, rules: &Rules, now: Cl
     }
 }
 
-/// Returns the voter count for a policy that names none: PD's default, or the largest odd count the stores allow.
+/// Returns the number of voters for a placement policy that does not set one. That is PD's default, capped by the
+/// number of stores and rounded down to an odd number.
 fn default_replicas(cluster: &Cluster, rules: &Rules) -> usize {
     let is_member = |id: &StoreId| cluster.store(*id).is_some_and(|store| store.state() != StoreState::Removed);
     let members = cluster.store_ids().filter(is_member).take(rules.replicas).count();

@@ -12,7 +12,7 @@ use crate::{
 pub use crate::wire::Cf;
 
 impl wire::Ingest {
-    /// A range with all user keys of the file.
+    /// Returns the key range that covers all user keys of the file to ingest.
     pub fn range(&self) -> KeyRange {
         KeyRange::new(self.first_key.clone(), [&self.last_key[..], &[0]].concat())
     }
@@ -30,11 +30,11 @@ impl Batch {
     pub fn is_empty(&self) -> bool {
         self.ops.is_empty()
     }
-    /// Sets a key.
+    /// Adds an operation that sets `key` to `value` in the column family `cf`.
     pub fn put(&mut self, cf: Cf, key: Bytes, value: Bytes) {
         self.push(Kind::Put(wire::Put { cf: cf as i32, key, value }));
     }
-    /// Removes a key; a missing one is fine.
+    /// Adds an operation that deletes `key` from the column family `cf`. The key need not exist.
     pub fn delete(&mut self, cf: Cf, key: Bytes) {
         self.push(Kind::Delete(wire::Delete { cf: cf as i32, key }));
     }

@@ -28,14 +28,14 @@ impl RegionError {
             format!("region epoch changed; now {}", now.join(", ")),
         )
     }
-    /// This store has no such replica.
+    /// The error for a request to a store that has no replica of `region`.
     pub fn region_not_found(region: RegionId) -> Self {
         Self::of(
             Kind::RegionNotFound(wire::RegionNotFound { region_id: region.0 }),
             format!("no replica of region {} on this store", region.0),
         )
     }
-    /// A key outside the region's borders.
+    /// The error for a request whose key lies outside the region's range.
     pub fn key_not_in_region(key: &[u8], region: &Region) -> Self {
         Self::of(
             Kind::KeyNotInRegion(wire::KeyNotInRegion {
@@ -45,7 +45,8 @@ impl RegionError {
             format!("key is outside region {}", region.id.0),
         )
     }
-    /// A bounded queue is full: `what` names it.
+    /// The error for an overloaded store. `what` names the queue that is full, and the caller retries after
+    /// `backoff_ms`.
     pub fn server_busy(what: &str, backoff_ms: u64) -> Self {
         Self::of(Kind::ServerBusy(wire::ServerBusy { backoff_ms }), format!("{what} is full"))
     }
@@ -65,7 +66,7 @@ impl RegionError {
     pub fn deadline_exceeded(what: &str) -> Self {
         Self::of(Kind::DeadlineExceeded(wire::DeadlineExceeded {}), format!("deadline passed while {what}"))
     }
-    /// A write that may have been carried out, or may still be.
+    /// The error for a write whose outcome is unknown: it may have been applied, or may still be.
     pub fn outcome_unknown(message: String) -> Self {
         Self::of(Kind::OutcomeUnknown(wire::OutcomeUnknown {}), message)
     }
@@ -88,7 +89,7 @@ impl RegionError {
             _ => false,
         }
     }
-    /// The leader a `NotLeader` names.
+    /// Returns the leader that a `NotLeader` error names, if any.
     pub fn leader_hint(&self) -> Option<Peer> {
         match &self.kind {
             Some(Kind::NotLeader(n)) => n.leader.and_then(|p| Peer::try_from(p).ok()).filter(|p| p.id != PeerId(0)),

@@ -1,4 +1,4 @@
-//! Ids and Raft counters, one type each, so that a store id can't be handed over as a peer id.
+//! Newtypes for ids and Raft counters, so that one kind cannot be passed where another is expected.
 
 use std::fmt;
 
@@ -31,11 +31,11 @@ id!(
     ClusterId, "c"
 );
 id!(
-    /// A store: all replicas of one process and its engine. Never 0.
+    /// The id of a store: one node's storage engine, with all its replicas. Never 0.
     StoreId, "s"
 );
 id!(
-    /// A region. Region 1 is PD's. Never 0.
+    /// The id of a region; never 0. Region 1 holds PD's state.
     RegionId, "r"
 );
 id!(

@@ -16,7 +16,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::KeyRange;
 
-/// PD's keyspace: exactly region 1.
+/// The keyspace of PD's own state. Region 1 holds all of it, and nothing else.
 pub const PD_KEYSPACE: u32 = 0;
 /// The keyspace of SQL tables.
 pub const SQL_KEYSPACE: u32 = 1;
@@ -27,7 +27,7 @@ pub const FIRST_USER_TABLE: u32 = 100;
 /// Length of keyspace ‖ table ‖ index.
 pub const PREFIX_LEN: usize = 12;
 
-/// `keyspace ‖ table ‖ index`: where an index of a table starts.
+/// Returns the prefix `keyspace ‖ table ‖ index`, with which all keys of an index begin.
 pub fn index_prefix(keyspace: u32, table: u32, index: u32) -> Bytes {
     let mut key = BytesMut::with_capacity(PREFIX_LEN);
     key.put_u32(keyspace);
@@ -36,7 +36,7 @@ pub fn index_prefix(keyspace: u32, table: u32, index: u32) -> Bytes {
     key.freeze()
 }
 
-/// `keyspace ‖ table`: a table's border, and a good place to cut regions.
+/// Returns the prefix `keyspace ‖ table`, with which all keys of a table begin. It is a good key to split regions at.
 pub fn table_prefix(keyspace: u32, table: u32) -> Bytes {
     let mut key = BytesMut::with_capacity(8);
     key.put_u32(keyspace);
@@ -62,13 +62,13 @@ pub fn table_range(keyspace: u32, table: u32) -> KeyRange {
     KeyRange::new(table_prefix(keyspace, table), end)
 }
 
-/// All keys of a keyspace. The range of keyspace 0 starts at the empty key.
+/// Returns the range of all keys of a keyspace. That of keyspace 0 starts at the empty key.
 pub fn keyspace_range(keyspace: u32) -> KeyRange {
     let border = |k: u32| if k == 0 { Bytes::new() } else { Bytes::copy_from_slice(&k.to_be_bytes()) };
     KeyRange::new(border(keyspace), keyspace.checked_add(1).map(border).unwrap_or_default())
 }
 
-/// Takes `keyspace ‖ table ‖ index` off a key; `None` when it is too short.
+/// Splits a key into its keyspace, table and index ids, and the rest. Returns `None` if it is too short.
 pub fn split_prefix(key: &[u8]) -> Option<(u32, u32, u32, &[u8])> {
     let (prefix, rest) = key.split_at_checked(PREFIX_LEN)?;
     let word = |at: usize| u32::from_be_bytes(prefix[at..at + 4].try_into().expect("four bytes"));

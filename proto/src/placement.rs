@@ -25,7 +25,7 @@ impl LabelSelector {
         self.0.is_empty()
     }
 
-    /// Whether a store with these labels matches.
+    /// Returns whether a store with these labels satisfies the selector.
     pub fn matches(&self, labels: &HashMap<String, String>) -> bool {
         self.0.iter().all(|(key, values)| labels.get(key).is_some_and(|value| values.contains(value)))
     }

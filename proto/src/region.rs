@@ -6,33 +6,33 @@ use bytes::Bytes;
 
 use crate::{PeerId, RegionId, StoreId, wire};
 
-/// Keys from `start` (inclusive) to `end` (exclusive); an empty `end` is "no upper border".
+/// A half-open range of keys, from `start` (inclusive) to `end` (exclusive). An empty `end` means no upper bound.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct KeyRange {
-    /// First key inside.
+    /// The first key of the range.
     pub start: Bytes,
     /// The first key after the range; empty for no upper bound.
     pub end: Bytes,
 }
 
 impl KeyRange {
-    /// A range from its borders.
+    /// Creates the range from `start` (inclusive) to `end` (exclusive).
     pub fn new(start: impl Into<Bytes>, end: impl Into<Bytes>) -> Self {
         KeyRange { start: start.into(), end: end.into() }
     }
-    /// Whether no key lies inside.
+    /// Returns whether the range contains no key.
     pub fn is_empty(&self) -> bool {
         !self.end.is_empty() && self.start >= self.end
     }
-    /// Whether `key` lies inside.
+    /// Returns whether the range contains `key`.
     pub fn contains(&self, key: &[u8]) -> bool {
         self.start.as_ref() <= key && (self.end.is_empty() || key < self.end.as_ref())
     }
-    /// Whether all of `other` lies inside.
+    /// Returns whether this range contains all of `other`.
     pub fn covers(&self, other: &KeyRange) -> bool {
         self.start <= other.start && (self.end.is_empty() || (!other.end.is_empty() && other.end <= self.end))
     }
-    /// The common part, if it is not empty.
+    /// Returns the overlap of the two ranges, or `None` if they have no key in common.
     pub fn intersect(&self, other: &KeyRange) -> Option<KeyRange> {
         let start = self.start.clone().max(other.start.clone());
         let end = match (self.end.is_empty(), other.end.is_empty()) {
@@ -55,13 +55,13 @@ impl KeyRange {
     }
 }
 
-/// Versions of a region's membership and borders. A request made under another epoch is answered with
-/// `EpochMismatch`, at propose and again at apply.
+/// The version numbers of a region's membership and key range. A request with a different epoch fails with
+/// `EpochMismatch`. That is checked when it is proposed, and again when it is applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Epoch {
     /// Counts membership changes.
     pub conf_ver: u64,
-    /// Counts border changes: split, merge.
+    /// Counts the changes of the key range: splits and merges.
     pub version: u64,
 }
 
@@ -74,14 +74,14 @@ impl fmt::Display for Epoch {
 /// What a peer may do in its region.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum PeerRole {
-    /// Votes and counts for quorum.
+    /// A full member, which votes and counts towards the quorum.
     #[default]
     Voter,
-    /// Receives the log only.
+    /// A member that receives the log, but does not vote.
     Learner,
-    /// Becomes a voter when the joint state ends.
+    /// A peer that is being promoted by a joint consensus change. It is a plain voter once that change completes.
     IncomingVoter,
-    /// Becomes a learner when the joint state ends.
+    /// A voter that is being demoted by a joint consensus change. It is a learner once that change completes.
     DemotingVoter,
 }
 
@@ -90,7 +90,7 @@ pub enum PeerRole {
 pub struct Peer {
     /// The peer's id, unique in the cluster and never reused.
     pub id: PeerId,
-    /// Where the replica lives.
+    /// The store that holds the replica.
     pub store: StoreId,
     /// The peer's role in Raft.
     pub role: PeerRole,
@@ -103,7 +103,7 @@ pub struct Region {
     pub id: RegionId,
     /// The region's range of user keys (without timestamps).
     pub range: KeyRange,
-    /// Version of range and peers.
+    /// The version numbers of `range` and `peers`, by which outdated requests are detected.
     pub epoch: Epoch,
     /// The region's members, at most one per store.
     pub peers: Vec<Peer>,

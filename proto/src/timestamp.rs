@@ -5,14 +5,15 @@ use std::fmt;
 /// How many low bits count events within a millisecond.
 pub const LOGICAL_BITS: u32 = 18;
 
-/// A timestamp from PD: physical milliseconds since the Unix epoch << 18 | logical. Total order. 0 is "none".
+/// A timestamp from PD, which orders transactions. The high bits are Unix milliseconds, and the low 18 bits a logical
+/// counter. Zero means none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(pub u64);
 
 impl Timestamp {
-    /// Before every timestamp PD hands out.
+    /// A timestamp below all that PD issues. It also stands for "none".
     pub const ZERO: Timestamp = Timestamp(0);
-    /// After every timestamp PD hands out.
+    /// A timestamp above all that PD issues.
     pub const MAX: Timestamp = Timestamp(u64::MAX);
 
     /// Builds a timestamp from its two parts; `logical` must be below 2^18.
@@ -24,7 +25,7 @@ impl Timestamp {
     pub fn physical_ms(self) -> u64 {
         self.0 >> LOGICAL_BITS
     }
-    /// The count within the millisecond.
+    /// Returns the logical part, which orders the timestamps within one millisecond.
     pub fn logical(self) -> u64 {
         self.0 & ((1 << LOGICAL_BITS) - 1)
     }

@@ -8,7 +8,7 @@
 //!   PD raises `target` ──► every store syncs it to its data directory ──► PD raises `active` ──► new formats are written
 //! ```
 //!
-//! So no data directory holds a new format before it refuses the builds that cannot read that format.
+//! So by the time a data directory holds a new format, builds that cannot read it refuse to start there.
 //!
 //! To add a format: raise [`LATEST`] unless it is still unreleased, add a [`Feature`], and check it before the first write.
 
@@ -19,10 +19,10 @@ pub const OLDEST: u32 = 1;
 /// The newest cluster version that this build supports.
 pub const LATEST: u32 = 2;
 
-/// A format or a behaviour that builds of an earlier cluster version do not know.
+/// A data format or behaviour that older builds do not know, and that is therefore enabled by the cluster version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
-    /// Keys that begin with the number of a hash shard.
+    /// Hash-sharded indexes, whose keys begin with a shard number.
     HashShardedIndexes,
     /// ALTER SYSTEM settings, stored in the catalog's record of SQL roles.
     SystemSettings,
@@ -49,12 +49,12 @@ impl Feature {
 }
 
 impl ClusterVersion {
-    /// A cluster at `version` in which no upgrade is being finalized. Version 0 stands for 1.
+    /// Returns the state of a cluster that is at `version`, with no upgrade in progress. Version 0 is read as 1.
     pub fn at(version: u32) -> ClusterVersion {
         ClusterVersion { active: version.max(1), target: version.max(1) }
     }
 
-    /// The version in a message. A message without one comes from a build before release 0.1, and means version 1.
+    /// Returns the cluster version from a message, or version 1 if it has none, as with builds before release 0.1.
     pub fn or_first(version: Option<ClusterVersion>) -> ClusterVersion {
         version.unwrap_or_default().merge(ClusterVersion::at(1))
     }
@@ -65,9 +65,11 @@ impl ClusterVersion {
         ClusterVersion { active, target: self.target.max(other.target).max(active) }
     }
 
-    /// Checks another node whose build supports cluster versions up to `max_version`, where 0 stands for 1.
+    /// Checks that another node is new enough for this cluster. `max_version` is the highest cluster version that its
+    /// build supports; 0 is read as 1.
     ///
-    /// Builds before release 0.1 do not check the version themselves. They must get no vote, entry or catalog lease.
+    /// Builds before release 0.1 do not check this themselves, so other nodes must refuse them votes, log entries and
+    /// catalog leases.
     pub fn check_peer(self, max_version: u32) -> Result<(), String> {
         match max_version.max(1) >= self.target {
             true => Ok(()),
@@ -75,7 +77,7 @@ impl ClusterVersion {
         }
     }
 
-    /// Whether nodes may write what `feature` needs.
+    /// Returns whether the active cluster version allows nodes to use `feature`.
     pub fn allows(self, feature: Feature) -> bool {
         self.active >= feature.since()
     }
@@ -110,7 +112,8 @@ impl Build {
 }
 
 impl Store {
-    /// The build that the store last reported.
+    /// Returns the software version that the store last reported. If it reported none, returns one that supports only
+    /// cluster version 1.
     pub fn reported_build(&self) -> Build {
         self.build.clone().unwrap_or(Build { release: "0.0.0".to_owned(), min_version: 1, max_version: 1 })
     }

@@ -10,7 +10,7 @@ use crate::engine::Snapshot;
 /// The region that a request addresses, as the caller knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Target {
-    /// The region.
+    /// The id of the region that the request is for.
     pub region: RegionId,
     /// The expected epoch. If the region has another one, the request fails with `EpochMismatch`.
     pub epoch: Epoch,
@@ -18,7 +18,7 @@ pub struct Target {
     pub term: Option<Term>,
 }
 
-/// A consistent view of a region that was current (linearizable) at some instant between call and answer.
+/// A linearizable snapshot of a region: it shows the region's state at some instant between the request and its answer.
 #[derive(Clone)]
 pub struct RegionSnapshot {
     /// The engine snapshot. It covers the whole store, so the reader must stay inside the region's range.
@@ -67,7 +67,7 @@ pub struct NewRegion {
     pub peers: Vec<PeerId>,
 }
 
-/// Why a change of a region was not acknowledged.
+/// Why a split, merge, membership change or leader transfer did not report success.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum AdminError {
     /// The change was not made: another store leads the region, or the caller's epoch is outdated.

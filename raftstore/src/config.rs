@@ -25,7 +25,7 @@ pub struct StoreConfig {
     /// Appends to a follower that the quorum does not need are batched and sent once per this interval. Zero sends each
     /// append at once.
     pub spare_pause: Duration,
-    /// How much log is kept.
+    /// The limits on how much of each region's Raft log is kept for lagging peers.
     pub log: LogBounds,
     /// How long applied writes may stay unsynced in the state engine. A restart replays them from the log, which is not
     /// truncated past the last sync.
@@ -37,12 +37,13 @@ pub struct StoreConfig {
     pub disk_reserve: u64,
     /// The limits on the store's queues.
     pub limits: Limits,
-    /// A bug to be found by the simulator; without effect unless the `planted-bugs` feature is on.
+    /// A bug to inject on purpose, to check that the simulator finds it. It has no effect without the `planted-bugs`
+    /// feature.
     pub planted: Planted,
 }
 
 impl StoreConfig {
-    /// The defaults for a store: fail-over in 1.1 to 1.8 s.
+    /// Returns the default settings for a store. With them, a region elects a new leader 1.1 to 1.8 s after a failure.
     pub fn new(store: StoreId, seed: u64) -> Self {
         StoreConfig {
             store,
@@ -84,7 +85,8 @@ pub struct LogBounds {
     /// Above this many entries the log is truncated even if an absent peer still needs it, because raft-engine keeps an
     /// index of all entries in memory.
     pub entries: u64,
-    /// The same limit in bytes. From about a region's size on, a snapshot is the cheaper way to catch up.
+    /// Above this many bytes the log is truncated even if an absent peer still needs it. Once the log is about as large
+    /// as the region, a snapshot is the cheaper way to catch up.
     pub bytes: u64,
     /// The minimum number of entries per truncation, because each truncation costs a log write.
     pub cut_entries: u64,
@@ -99,11 +101,12 @@ impl Default for LogBounds {
 /// Limits on a store's queues. Beyond them, callers get `ServerBusy`.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Bytes of proposals of one region between propose and apply. Bounds the memory of a region whose quorum is slow.
+    /// The maximum bytes of one region's proposals that are accepted but not yet applied. It bounds the memory of a
+    /// region whose quorum is slow.
     pub region_bytes: usize,
-    /// Proposals of one region between propose and apply.
+    /// The maximum number of one region's proposals that are accepted but not yet applied.
     pub region_proposals: usize,
-    /// Requests waiting for the store loop.
+    /// The maximum number of proposals, reads and admin requests that may wait in the store's inbox.
     pub inbox_requests: usize,
     /// Raft messages waiting for the store loop. Beyond this, incoming messages are dropped, and Raft sends them again.
     pub inbox_messages: usize,
@@ -122,55 +125,63 @@ impl Default for Limits {
 
 /// The maximum size of one proposal's batch, in bytes: a quarter of the largest gRPC message.
 pub const PROPOSAL_BYTES_AT_MOST: usize = 16 << 20;
-/// Proposals that wait together become one entry until it has this many bytes; more make the next entry.
+/// The target size of a Raft log entry, in bytes. Queued proposals are batched into one entry until it reaches this
+/// size.
 pub const ENTRY_BYTES_ABOUT: usize = 1 << 20;
-/// Proposals in one entry at most.
+/// The maximum number of proposals that are batched into one Raft log entry.
 pub const ENTRY_PROPOSALS_AT_MOST: usize = 512;
 
-/// Bugs that can be planted for the simulator to find, one for each invariant of this crate.
+/// Bugs that can be injected (planted) on purpose, to check that the simulator finds them. Each breaks one invariant of
+/// this crate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Planted {
     /// No bug is planted.
     #[default]
     Nothing,
-    /// Append responses and votes leave before the log is synced.
+    /// Injected bug: append responses and votes are sent before the Raft log is synced.
     AckBeforeSync,
-    /// A leader serves reads under a lease that has run out.
+    /// Injected bug: a leader serves reads after its lease has expired.
     ServeExpiredLease,
-    /// The vote is not written: after a restart a second candidate of the term gets it too.
+    /// Injected bug: a vote is not persisted, so after a restart the replica can vote for a second candidate in the
+    /// same term.
     ForgetVote,
-    /// A voter that restarts votes at once, although it may have acknowledged a lease.
+    /// Injected bug: a restarted voter votes at once, although a leader's lease may rest on a heartbeat that it
+    /// acknowledged before the restart.
     VoteAfterRestart,
-    /// The Raft log is truncated up to the applied index, although the state engine is not synced that far.
+    /// Injected bug: the Raft log is truncated up to the applied index, although the state engine is not synced that
+    /// far.
     TruncateUnsynced,
-    /// The applied index is written before the data, instead of atomically with it.
+    /// Injected bug: the applied index is written before the data, instead of atomically with it.
     TornApply,
-    /// Requests are served and proposals applied although the region has changed since they were made.
+    /// Injected bug: requests are served and proposals applied although their region epoch is outdated.
     StaleEpoch,
-    /// A new region's replica sends messages before the split is durable. If the split is applied again after a crash,
-    /// the replica gets an empty log although it has voted.
+    /// Injected bug: the replica of a newly split region sends messages before the split is durable. If the split is
+    /// applied again after a crash, the replica gets an empty log although it has voted.
     SplitUnsynced,
-    /// A leader keeps serving reads under its lease during a leader transfer.
+    /// Injected bug: a leader keeps serving reads under its lease during a leader transfer.
     TransferKeepsLease,
-    /// A leader changes the membership although too few of the new voters are alive.
+    /// Injected bug: a leader changes the membership although too few of the resulting voters are alive to form a
+    /// quorum.
     RemoveBelowQuorum,
-    /// A snapshot is installed without the marker that makes the installation restart after a crash.
+    /// Injected bug: a snapshot is installed without first writing the marker record that resumes the installation
+    /// after a crash.
     UnmarkedSnapshot,
-    /// The source region of a merge keeps serving reads although the target region may have taken over its keys.
+    /// Injected bug: a merge's source region keeps serving reads although the target may have taken over its keys.
     MergeSourceStillRead,
-    /// The log of a merge's source is deleted before the merge is durable in the state engine.
+    /// Injected bug: the log of a merge's source region is deleted before the merge is durable in the state engine.
     MergePurgesUnsynced,
-    /// Hibernating regions do not wake when their leader's store falls silent or restarts.
+    /// Injected bug: hibernating regions do not wake when their leader's store falls silent or restarts.
     SleepThroughRestart,
-    /// For a replica comparison, a replica is hashed as it was before the batch of entries that requests the hash.
+    /// Injected bug: a consistency check hashes a replica too early, before the batch of entries that requests the hash
+    /// is written.
     EarlyMark,
-    /// A follower read is served before the replica has applied all entries up to its timestamp.
+    /// Injected bug: a follower read is served before the replica has applied all entries up to the read's timestamp.
     ReadUnapplied,
-    /// A follower read is served while a snapshot is replacing the replica's state.
+    /// Injected bug: a follower read is served while a snapshot is replacing the replica's state.
     ReadRestoring,
-    /// The source of a merge keeps advancing its resolved timestamp and serving follower reads, although its target may
-    /// have taken it over.
+    /// Injected bug: a merge's source region keeps advancing its resolved timestamp and serving follower reads,
+    /// although the target may have taken it over.
     ResolveMerging,
-    /// A store whose disk is full or hangs keeps its leaders.
+    /// Injected bug: a store whose disk is full or hangs does not transfer its leaderships away.
     LeadWithoutRoom,
 }

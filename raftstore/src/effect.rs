@@ -27,9 +27,10 @@ pub struct RequestId(pub u64);
 pub enum Event {
     /// Raft messages from other stores, for any regions. They may be lost, repeated, reordered or even hostile.
     Received(Vec<wire::RaftMessage>),
-    /// A caller proposes operations for replication.
+    /// A caller proposes a batch of write operations to a region's Raft log.
     Propose(ProposeRequest),
-    /// A read without a lease (ReadIndex). It is answered once everything committed before it is applied.
+    /// A caller wants to read a region through Raft's ReadIndex, without a lease. It gets its answer once everything
+    /// committed before the request is applied.
     Read(RequestId, Target),
     /// A caller wants the current state of all replicas published, so that it can read it through a `StoreHandle`.
     Look(RequestId),
@@ -41,28 +42,29 @@ pub enum Event {
     Unreachable(StoreId),
     /// The [`LogWrite`]s up to this sequence number are done, and synced if they asked for it.
     LogWritten(u64),
-    /// [`ApplyTask`]s are done.
+    /// The applier has finished [`ApplyTask`]s, with these results.
     Applied(Vec<ApplyResult>),
     /// The state engine sync and log purge requested by [`Effects::maintenance`] are done.
     MaintenanceDone,
-    /// A snapshot has been built, or building it failed for this reason.
+    /// An outgoing snapshot has been built (`Ok` with its metadata), or building it failed (`Err` with the reason).
     SnapshotMade(SnapshotId, Result<SnapshotMeta, String>),
     /// A transfer of a snapshot has ended.
     SnapshotSent {
-        /// The snapshot that was sent.
+        /// The id of the snapshot whose transfer has ended.
         id: SnapshotId,
-        /// The receiving peer.
+        /// The peer that the snapshot was sent to.
         peer: PeerId,
         /// `Ok` if the whole snapshot is on the receiver's disk.
         outcome: Outcome,
     },
-    /// All parts of a snapshot have arrived and are durable.
+    /// All files of an incoming snapshot have arrived and are durable.
     SnapshotArrived(Box<ArrivedSnapshot>),
     /// A received snapshot has been durably installed as the region's state.
     SnapshotTaken(RegionId),
     /// The number of free bytes on the disk.
     DiskFree(u64),
-    /// No later proposal to these regions will be visible at this timestamp; see [`crate::region::resolved_ts`].
+    /// Advances the resolved timestamp of these regions, for follower reads. The caller promises that no later proposal
+    /// is visible at this timestamp; see [`crate::region::resolved_ts`].
     Resolve(Timestamp, Vec<(RegionId, Epoch)>),
 }
 
@@ -86,24 +88,25 @@ pub struct AdminRequest {
     pub ticket: RequestId,
     /// The region as the caller knows it.
     pub target: Target,
-    /// The requested change.
+    /// The split, merge, membership change or leader transfer to perform.
     pub change: AdminChange,
 }
 
 /// The changes that can be requested from a region's leader.
 #[derive(Debug)]
 pub enum AdminChange {
-    /// Split these new regions off, which are in key order.
+    /// Split the region, creating these new regions. They must be in key order.
     Split(Vec<NewRegion>),
     /// Change the region's membership.
     Peers(Vec<PeerChange>),
-    /// Transfer the leadership to the peer on this store.
+    /// Transfer the region's leadership to its peer on the given store.
     Transfer(StoreId),
-    /// Merge the region into this neighbour.
+    /// Merge the region into the given adjacent region, which takes over its range.
     Merge(Box<Region>),
 }
 
-/// The output of one call of `StoreCore::turn`. The caller executes the fields in their order of declaration.
+/// The I/O that one call of `StoreCore::turn` asks for. The caller must handle the fields in their order of
+/// declaration.
 #[derive(Debug, Default)]
 pub struct Effects {
     /// The replicas' current state, to publish to readers of the `StoreHandle`.
@@ -118,9 +121,9 @@ pub struct Effects {
     pub replies: Vec<(RequestId, RequestOutcome)>,
     /// The messages that may be sent now, by destination store.
     pub sends: BTreeMap<StoreId, Vec<wire::RaftMessage>>,
-    /// At most one log write; writes are done in order.
+    /// The Raft log write to perform, if any. Log writes must be performed in the order in which they are issued.
     pub log: Option<LogWrite>,
-    /// The tasks for the applier, to run in order.
+    /// The tasks that apply committed entries or destroy replicas. They must run in order.
     pub apply: Vec<ApplyTask>,
     /// Whether `apply` has entries of a region that this store leads, so that proposers may be waiting for them.
     pub leader_applies: bool,
@@ -130,12 +133,12 @@ pub struct Effects {
     pub snapshots: Vec<SnapshotTask>,
     /// How slow the log's disk is, from 0 (healthy) to 100, if that was recomputed.
     pub slow_score: Option<u32>,
-    /// The free space on the disk.
+    /// The disk space level of this store, to publish through the `StoreHandle`.
     pub room: wire::DiskRoom,
 }
 
 impl Effects {
-    /// Whether there is nothing to do.
+    /// Returns whether there is no I/O to perform and no answer to deliver.
     pub fn is_empty(&self) -> bool {
         self.gone.is_empty()
             && self.resolved.is_empty()
@@ -148,16 +151,17 @@ impl Effects {
     }
 }
 
-/// The result of a request.
+/// The result of a request that a caller made through `StoreHandle`.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RequestOutcome {
     /// The result of a proposal.
     Proposed(Result<(), ProposeError>),
     /// The result of a read. On `Ok`, the engine has everything that was committed before the request.
     Readable(Result<(), wire::RegionError>),
-    /// The answer to `Event::Look`: handles show the replicas' state as of the request, or later.
+    /// The answer to `Event::Look`: the replica states that `StoreHandle` shows are at least as new as the request.
     Seen,
-    /// The result of a region change: the resulting regions in key order (none for a leader transfer).
+    /// The result of a split, merge, membership change or leader transfer. `Ok` lists the resulting regions in key
+    /// order, and is empty for a leader transfer.
     Admin(Result<Vec<Region>, AdminError>),
 }
 
@@ -166,7 +170,7 @@ pub enum RequestOutcome {
 pub struct LogWrite {
     /// The write's sequence number, which grows by one per write.
     pub sequence: u64,
-    /// What to write.
+    /// The entries, hard states and truncations to write, by region.
     pub batch: LogBatch,
     /// Whether the write must be durable before [`Event::LogWritten`].
     pub sync: bool,
@@ -177,7 +181,7 @@ pub struct LogWrite {
 pub struct ApplyTask {
     /// The region's metadata as `StoreCore` knows it. The applier may have newer metadata from an earlier entry.
     pub region: Arc<Region>,
-    /// The work to do.
+    /// What the applier must do for the region: apply entries, or destroy the replica.
     pub work: ApplyWork,
 }
 
@@ -193,13 +197,13 @@ pub enum ApplyWork {
 /// The result of an [`ApplyTask`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum ApplyResult {
-    /// Entries were applied.
+    /// A region's committed entries were applied.
     Entries {
-        /// The entries' region.
+        /// The region whose entries were applied.
         region: RegionId,
         /// The last applied entry.
         position: Position,
-        /// The outcome of each entry.
+        /// The outcome of each applied entry, in log order.
         outcomes: Vec<EntryOutcome>,
     },
     /// The replica's state is deleted and its tombstone is durable, so its log may be deleted.
@@ -209,7 +213,7 @@ pub enum ApplyResult {
 /// The outcome of applying one entry.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EntryOutcome {
-    /// The entry's position in the log.
+    /// The index and term of the applied entry.
     pub position: Position,
     /// The results of the entry's proposals, in order. `Err` means refused at apply, without effect.
     pub proposals: Vec<Result<(), wire::RegionError>>,
@@ -234,7 +238,7 @@ pub enum RegionChange {
         /// The change to pass to raft-rs.
         change: ConfChangeV2,
     },
-    /// A merge advanced or was called off.
+    /// The entry was a step of a region merge: it prepared, committed, rolled back or abandoned the merge.
     Merge {
         /// The region's new metadata.
         region: Arc<Region>,
@@ -243,7 +247,7 @@ pub enum RegionChange {
     },
 }
 
-/// The step of a merge that an entry applied.
+/// The step of a region merge that an applied log entry performed.
 #[derive(Clone, Debug, PartialEq)]
 pub enum MergeStep {
     /// The region has applied PrepareMerge: it serves no requests, and waits for its neighbour to take it over.
@@ -255,19 +259,19 @@ pub enum MergeStep {
     RolledBack,
     /// The region has taken over its neighbour (the merge's source), whose local replica is destroyed.
     Absorbed {
-        /// The source region.
+        /// The id of the region that was merged away.
         source: RegionId,
     },
-    /// The target has advanced its epoch, so no merge prepared earlier can commit.
+    /// The merge's target region has advanced its epoch, so that no merge into it that was prepared earlier can commit.
     Abandoned,
 }
 
 /// A replica's state after a batch of events, as published to readers of the `StoreHandle`.
 #[derive(Clone, Debug)]
 pub struct ReplicaObservation {
-    /// The state that readers and PD see.
+    /// The replica's region metadata, Raft role, term and lease.
     pub view: ReplicaView,
-    /// The applied index.
+    /// The index of the last log entry that the replica has applied.
     pub applied: LogIndex,
     /// The highest index known to be committed.
     pub committed: LogIndex,
@@ -278,35 +282,35 @@ pub struct ReplicaObservation {
 /// Identifies an outgoing snapshot, uniquely within a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SnapshotId {
-    /// The snapshot's region.
+    /// The region that the snapshot is of.
     pub region: RegionId,
-    /// The snapshot's serial number.
+    /// A serial number that distinguishes the snapshots that this process builds.
     pub number: u64,
 }
 
 /// A received snapshot whose files are stored in a folder.
 #[derive(Clone, Debug)]
 pub struct ArrivedSnapshot {
-    /// The Raft message to deliver to the replica.
+    /// The MsgSnapshot message, to pass to the receiving replica.
     pub message: wire::RaftMessage,
     /// The folder with the snapshot's files.
     pub folder: String,
 }
 
-/// One transfer of a snapshot.
+/// A task to send one built snapshot to one peer.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SendTask {
-    /// The snapshot to send.
+    /// The id of the built snapshot to send.
     pub id: SnapshotId,
-    /// The receiving store.
+    /// The store that receives the snapshot.
     pub to: StoreId,
-    /// The receiving peer.
+    /// The peer that receives the snapshot.
     pub peer: PeerId,
     /// The Raft message that accompanies the snapshot.
     pub message: wire::RaftMessage,
 }
 
-/// Background work on a snapshot. Its completion, where it matters, comes back as an event.
+/// Background work on a Raft snapshot. Building, sending and installing report their completion as an event.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SnapshotTask {
     /// Build a snapshot; completes with [`Event::SnapshotMade`].

@@ -34,7 +34,8 @@ use proto::{Epoch, LogIndex, PeerId, Region, RegionId, Term, wire};
 
 use crate::{log::Position, region::merge::MergeState};
 
-/// Format of the commands this version writes; an entry of another format stops the store.
+/// The format version of the Raft log commands that this build writes. Applying an entry of another format stops the
+/// store.
 pub const COMMAND_FORMAT: u32 = 1;
 
 pub(crate) const VERSION: u8 = 1;
@@ -48,12 +49,12 @@ const MERGES: u8 = b'M';
 /// so that an empty replica cannot catch up by appends alone and needs a snapshot.
 pub const INITIAL: Position = Position { index: LogIndex(5), term: Term(5) };
 
-/// How far a replica has applied.
+/// The persisted record of how far a replica has applied its Raft log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ApplyState {
     /// The last applied entry.
     pub applied: Position,
-    /// An index known to be committed when this was written; at least `applied`.
+    /// A log index that was known to be committed when this record was written. It is at least the applied index.
     pub commit: LogIndex,
 }
 
@@ -62,19 +63,19 @@ pub struct ApplyState {
 pub struct Tombstone {
     /// The destroyed peer's id. A later replica of the region on this store has another one.
     pub peer: PeerId,
-    /// The region's epoch in which the peer was no longer a member.
+    /// An epoch of the region in which the destroyed peer was no longer a member.
     pub epoch: Epoch,
     /// If the region was merged away: the target region, and its epoch version after the merge.
     pub merged: Option<(RegionId, u64)>,
 }
 
-/// A record does not decode.
+/// The error for a stored metadata record that cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{what}: {why}")]
 pub struct BadRecord {
-    /// The kind of record.
+    /// The kind of record that failed to decode, such as "apply state".
     pub what: &'static str,
-    /// The decoding error.
+    /// Why the record failed to decode.
     pub why: String,
 }
 
@@ -153,7 +154,7 @@ pub fn encode_region(region: &Region) -> Bytes {
     value.freeze()
 }
 
-/// Reads [`encode_region`]'s bytes.
+/// Decodes a region state record that [`encode_region`] wrote.
 pub fn decode_region(bytes: &[u8]) -> Result<Region, BadRecord> {
     let what = "region state";
     let region = wire::Region::decode(versioned(what, bytes, None)?).map_err(|e| bad(what, e.to_string()))?;
@@ -170,7 +171,7 @@ pub fn encode_apply(state: ApplyState) -> Bytes {
     value.freeze()
 }
 
-/// Reads [`encode_apply`]'s bytes.
+/// Decodes an apply state record that [`encode_apply`] wrote.
 pub fn decode_apply(bytes: &[u8]) -> Result<ApplyState, BadRecord> {
     let mut rest = versioned("apply state", bytes, Some(24))?;
     let applied = Position { index: LogIndex(rest.get_u64()), term: Term(rest.get_u64()) };
@@ -195,7 +196,7 @@ pub fn encode_tombstone(tombstone: Tombstone) -> Bytes {
     value.freeze()
 }
 
-/// Reads [`encode_tombstone`]'s bytes.
+/// Decodes a tombstone record that [`encode_tombstone`] wrote.
 pub fn decode_tombstone(bytes: &[u8]) -> Result<Tombstone, BadRecord> {
     let what = "tombstone";
     let mut rest = versioned(what, bytes, None)?;
@@ -217,7 +218,7 @@ pub fn encode_merges(merges: &MergeState) -> Bytes {
     value.freeze()
 }
 
-/// Reads [`encode_merges`]'s bytes.
+/// Decodes a merge state record that [`encode_merges`] wrote.
 pub fn decode_merges(bytes: &[u8]) -> Result<MergeState, BadRecord> {
     let what = "record of merges";
     let record = wire::MergeRecord::decode(versioned(what, bytes, None)?).map_err(|e| bad(what, e.to_string()))?;
@@ -233,7 +234,7 @@ pub fn encode_position(position: Position) -> Bytes {
     value.freeze()
 }
 
-/// Reads [`encode_position`]'s bytes.
+/// Decodes a log position that [`encode_position`] wrote.
 pub fn decode_position(bytes: &[u8]) -> Result<Position, BadRecord> {
     let mut rest = versioned("log position", bytes, Some(16))?;
     Ok(Position { index: LogIndex(rest.get_u64()), term: Term(rest.get_u64()) })

@@ -14,7 +14,7 @@ use proto::{PD_REGION, RegionId, StoreId};
 const SECONDS: &[f64] = &[1e-4, 2.5e-4, 5e-4, 1e-3, 2.5e-3, 5e-3, 1e-2, 2.5e-2, 5e-2, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0];
 /// Histogram buckets for numbers of regions.
 const COUNTS: &[f64] = &[1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 1024.0];
-/// Histogram buckets for sizes: from an empty entry to a full batch of Raft messages.
+/// Histogram buckets for sizes in bytes, from an empty log entry to a full batch of Raft messages.
 const BYTES: &[f64] = &[256.0, 1024.0, 4096.0, 16_384.0, 65_536.0, 262_144.0, 1_048_576.0, 4_194_304.0];
 
 /// The region classes: `meta` for region 1 (PD's), `user` for all others.
@@ -24,7 +24,7 @@ fn class(region: RegionId) -> usize {
     usize::from(region != PD_REGION)
 }
 
-/// The proposal metrics of one region class.
+/// The Raft proposal metrics of one class of regions: either PD's region, or all user regions.
 pub(crate) struct ProposalMetrics {
     pub(crate) applied: IntCounter,
     pub(crate) refused: IntCounter,
@@ -190,12 +190,12 @@ impl Metrics {
 }
 
 impl SnapshotTransferMetrics {
-    /// Counts the start of a transfer.
+    /// Counts the start of a snapshot transfer.
     pub(crate) fn begin(&self) {
         self.running.inc();
     }
 
-    /// Counts the end of a transfer: its size if it succeeded, `None` if it failed.
+    /// Counts the end of a snapshot transfer. `bytes` is its size if it succeeded, and `None` if it failed.
     pub(crate) fn end(&self, bytes: Option<u64>) {
         self.running.dec();
         match bytes {

@@ -27,7 +27,7 @@ impl Drain for TracingDrain {
 
     fn log(&self, record: &Record<'_>, _values: &OwnedKVList) -> Result<(), Never> {
         let mut line = Line(record.msg().to_string());
-        // A value that can't be printed is left out of a log line.
+        // Ignore formatting errors: a value that cannot be printed is just left out of the log line.
         let _ = record.kv().serialize(record, &mut line);
         let (region, peer) = (self.region.0, self.peer.id.0);
         match record.level() {

@@ -1,6 +1,6 @@
-//! Spans for distributed traces. The process decides which statements are traced, and exports the spans.
+//! Spans for distributed tracing. The server decides which SQL statements are traced, and exports the spans.
 //!
-//! A span is made only below another one, so work that is not traced costs one atomic load.
+//! A span is created only as the child of another span, so work that is not traced costs only one atomic load.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use proto::RegionId;
 use tracing::{Span, level_filters::LevelFilter};
 
-/// The target of all spans of traces. Their level is TRACE.
+/// The `tracing` target of all spans for distributed tracing. These spans have the level TRACE.
 pub const TARGET: &str = "flaredb_trace";
 
 /// Whether the caller runs inside a span of a trace.
@@ -27,7 +27,8 @@ macro_rules! child_span {
     };
 }
 
-/// The spans of the traced proposals that are in flight, so that the store's loop can show its log writes below them.
+/// The spans of the traced proposals that are in flight, so that the store loop can record its log writes as their
+/// child spans.
 #[derive(Default)]
 pub(crate) struct TracedProposals {
     count: AtomicUsize,
@@ -50,7 +51,8 @@ impl TracedProposals {
         Some(TracedProposal { all: self, span })
     }
 
-    /// Starts a span below each traced proposal to a region that `has_entries` in the next log write. Drop them after the write.
+    /// Starts a child span for the next log write under each traced proposal whose region `has_entries` in that write.
+    /// Drop the returned spans when the write has completed.
     pub(crate) fn log_write(&self, sync: bool, has_entries: impl Fn(RegionId) -> bool) -> Vec<Span> {
         if self.count.load(Ordering::Relaxed) == 0 {
             return Vec::new();

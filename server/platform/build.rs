@@ -1,4 +1,4 @@
-//! Generates the gRPC stubs. The messages themselves are `proto::wire`'s; no `protoc` is needed.
+//! Generates the gRPC clients and servers, without `protoc`. They use the message types of `proto::wire`.
 
 use std::{env, fs, path::PathBuf};
 

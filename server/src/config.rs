@@ -67,13 +67,14 @@ pub struct StartOptions {
     /// The number of regions for user tables that a new cluster starts with [default: 3]
     #[arg(long, value_name = "N")]
     pub user_regions: Option<u32>,
-    /// While this node is PD, it compares one region's replicas at this interval; 0 disables that [default: 60]
+    /// Seconds between background consistency checks, each of which compares the replicas of one region. Applies while
+    /// this node is PD; 0 disables the checks [default: 60]
     #[arg(long, value_name = "SECONDS")]
     pub verify_every: Option<u64>,
     /// Behaves like a build that supports only these cluster versions, to rehearse an upgrade.
     #[arg(long, value_name = "MIN-MAX", hide = true)]
     pub cluster_versions: Option<String>,
-    /// Replica placement.
+    /// The flags for replica placement.
     #[command(flatten)]
     #[serde(flatten)]
     pub placement: PlacementOptions,
@@ -190,9 +191,9 @@ pub struct NodeSettings {
     pub max_connections: usize,
     /// The number of user regions that a newly founded cluster starts with.
     pub user_regions: u32,
-    /// The node's labels, and PD's placement settings.
+    /// The node's location labels, and the placement settings that it applies while it is PD.
     pub placement: Placement,
-    /// TLS and logins.
+    /// How the node's ports are protected: its TLS files, and whether `--insecure` is set.
     pub security: Security,
     /// The memory limit of the process.
     pub memory: Budget,
@@ -237,7 +238,7 @@ impl Placement {
         Ok(Placement { labels: by_name, down_after, split_size, gc_retention })
     }
 
-    /// Converts the settings to PD's `Rules`.
+    /// Returns the scheduling and GC rules that this node applies while it is PD.
     pub fn rules(&self) -> node::Rules {
         let split_bytes = self.split_size << 20;
         let down_after_ms = self.down_after * 1_000;

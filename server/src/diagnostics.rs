@@ -1,7 +1,7 @@
 //! A node's part of `flaredb debug bundle`: its settings, metrics, replicas, jobs and recent log.
 //!
-//! Nothing here may hold a secret, a key, a row or a statement. So each file is made of chosen fields, and of a log line
-//! only the constant message and the numeric fields are kept.
+//! The bundle must not contain secrets, keys, rows or statements. So each file has only selected fields, and a log line
+//! keeps only its constant message and its numeric and boolean fields.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -20,16 +20,17 @@ use tracing_subscriber::{Layer, layer::Context};
 
 use crate::process::Server;
 
-/// How many log lines are kept: some hundred kB.
+/// The number of recent log lines kept in memory for the debug bundle. They take a few hundred kB.
 const LOG_LINES: usize = 2000;
 
-/// The crates whose log messages are constant texts, and so safe to include. Those of libraries may contain values.
+/// The crates whose log lines go into the debug bundle. Their messages are constant strings, whereas those of
+/// third-party libraries may contain user data.
 const OWN_TARGETS: [&str; 10] =
     ["catalog", "columnar", "executor", "kv", "node", "pd", "raftstore", "server", "session", "table"];
 
 static RECENT_LOG: Mutex<VecDeque<String>> = Mutex::new(VecDeque::new());
 
-/// A layer that keeps the process's last log lines in memory, without their text fields.
+/// A `tracing` layer that keeps the most recent log lines in memory for the debug bundle, with text fields redacted.
 pub struct RecentLog;
 
 impl<S: Subscriber> Layer<S> for RecentLog {
@@ -49,7 +50,7 @@ impl<S: Subscriber> Layer<S> for RecentLog {
     }
 }
 
-/// A log line in which every field that is no number or boolean is replaced by `?`.
+/// A log line for the debug bundle. The message and all numeric and boolean fields are kept; other fields become `?`.
 struct RedactedLine(String);
 
 impl Visit for RedactedLine {
@@ -67,7 +68,7 @@ impl Visit for RedactedLine {
     }
 }
 
-/// Returns the node's files by name.
+/// Returns this node's files for the debug bundle, as a map from file name to content.
 pub fn files(server: &Server) -> HashMap<String, String> {
     let pretty = |value: Value| format!("{value:#}\n");
     let files = [

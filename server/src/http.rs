@@ -40,12 +40,13 @@ use crate::{
     process::Server,
 };
 
-/// The maximum number of HTTP connections. All count as unauthenticated, so at the limit a new one evicts an old one.
+/// The maximum number of HTTP connections. At the limit, a new connection evicts an old one, because all HTTP
+/// connections are treated as unauthenticated.
 const CONNECTIONS: usize = 256;
 /// The maximum size of a request's line and headers, in bytes.
 const HEAD_BYTES: usize = 32 << 10;
 
-/// Serves as long as the process lives, so that the probes answer while the node drains.
+/// Serves the HTTP port until the process exits, so that `/healthz` and `/readyz` still answer while the node drains.
 pub async fn serve(server: Arc<Server>, listener: TcpListener) {
     let router = Router::new()
         .route("/metrics", get(numbers))

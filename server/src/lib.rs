@@ -1,4 +1,4 @@
-//! The process around a node: configuration, sockets, threads, clocks, files, wiring, the command line.
+//! The server process that hosts a node: its configuration, sockets, threads, clocks, files and command line.
 //!
 //! ```text
 //!   psql, drivers                other nodes, ctl            browsers, Prometheus
@@ -20,8 +20,8 @@
 //! the data directory ([`platform::data_dir`]), settings ([`config`]), signals and exit codes ([`cli`]). The crates
 //! below run unchanged in the simulator, which replaces these parts.
 //!
-//! This crate makes no decisions. The SQL crates interpret statements, `kv` routes keys, `raftstore` elects leaders,
-//! and `pd` places regions.
+//! This crate holds no database logic. The SQL crates interpret statements, `kv` routes keys, `raftstore` elects
+//! leaders, and `pd` places regions.
 //!
 //! A new connection counts against its port's [`preauth_limit`] limit until [`platform::tls`] or a login has
 //! authenticated it.

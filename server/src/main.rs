@@ -4,7 +4,8 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-/// jemalloc, because the system allocator fragments when many threads allocate small objects of mixed lifetimes.
+/// The global allocator is jemalloc, because the system allocator fragments when many threads allocate small objects of
+/// mixed lifetimes.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

@@ -29,17 +29,18 @@ use raftstore::engine::rocks::RocksOptions;
 use serde::Deserialize;
 use table::memory::MemoryPressure;
 
-/// The minimum limit. Below it, a node's fixed needs leave nothing to divide.
+/// The smallest allowed `--memory`, in bytes. With less, a node's fixed overhead would leave nothing for caches and
+/// queries.
 const LEAST_BYTES: usize = 512 << 20;
-/// From this many eighths of the memory limit on, transactions may not allocate more. The last eighth covers growth
-/// between two checks.
+/// Transactions may not allocate more memory once the process uses this many eighths of its limit. The last eighth is
+/// headroom for growth between two checks.
 const REFUSE_AT_EIGHTHS: usize = 7;
 
-/// The memory use without caches, in eighths of the limit, from which pressure is high and critical. Under pressure,
-/// large statements take turns to allocate more memory.
+/// The thresholds for high and for critical memory pressure, in eighths of the memory limit. Caches do not count
+/// towards them. Under pressure, large statements take turns to allocate more memory.
 const PRESSURE_AT_EIGHTHS: (usize, usize) = (3, 5);
 
-/// The interval between the checks of [`watch`].
+/// The interval at which [`watch`] checks the memory use of the process.
 const WATCH_PAUSE: Duration = Duration::from_millis(250);
 
 /// The memory of one process, in bytes, and the number of nodes that share it.
@@ -81,7 +82,8 @@ impl TryFrom<String> for Budget {
 }
 
 impl Default for Budget {
-    /// A quarter of the machine's memory, but 2 GiB if the machine has them to spare. A container's limit counts as the machine's memory.
+    /// Returns the default memory limit: a quarter of the machine's memory, or of the container's limit. On a small
+    /// machine it is raised to 2 GiB, but to no more than three quarters of the memory.
     fn default() -> Budget {
         let machine = rustix::system::sysinfo();
         let container = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
@@ -104,7 +106,7 @@ impl Budget {
     pub fn queries(self) -> usize {
         self.bytes / 4
     }
-    /// The limits of one node's column blocks and row cache.
+    /// Returns the memory limits of one node's columnar cache (column blocks) and row cache.
     pub fn caches(self) -> kv::CacheLimits {
         let own = self.bytes / self.nodes;
         kv::CacheLimits {
@@ -146,7 +148,8 @@ struct Process {
 
 static PROCESS: Process = Process { limit: AtomicUsize::new(usize::MAX), nodes: Mutex::new(Vec::new()) };
 
-/// Resident bytes of the process, without pages of files such as the binary. 0 without `/proc`.
+/// Returns the resident memory of the process in bytes, not counting mapped files such as the binary. Returns 0 if
+/// `/proc` is not available.
 pub fn resident_bytes() -> usize {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.trim_end_matches("kB").trim().parse().ok());
@@ -202,7 +205,8 @@ impl table::memory::Meter for Process {
     }
 }
 
-/// One of jemalloc's counters for this thread. The crate `tikv-jemalloc-ctl` has them only with the statistics that slow every allocation.
+/// Returns a pointer to one of jemalloc's allocation counters for this thread. The crate `tikv-jemalloc-ctl` is not
+/// used, because it offers them only with jemalloc's statistics enabled, which slows every allocation.
 #[allow(unsafe_code)]
 fn thread_counter(name: &CStr) -> Option<*const u64> {
     let (mut counter, mut size) = (std::ptr::null::<u64>(), size_of::<*const u64>());

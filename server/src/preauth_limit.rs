@@ -83,7 +83,7 @@ impl PreauthListener {
 }
 
 impl PreauthPermit {
-    /// Runs `talk` to completion, or fails if the connection is evicted first.
+    /// Runs `talk`, the connection's handshake or login. Fails if the connection is evicted first to admit a newer one.
     pub async fn unless_evicted<T>(&self, talk: impl Future<Output = io::Result<T>>) -> io::Result<T> {
         self.evicted
             .run_until_cancelled(talk)

@@ -7,8 +7,8 @@
 //!                                        answers probes   in a cluster   catalog loaded
 //! ```
 //!
-//! The ports open first, because founders probe each other before they form a cluster, and SQL clients should be told
-//! that the node is starting.
+//! The ports open first, for two reasons. The founding nodes must reach each other before they can form a cluster. And
+//! SQL clients should get an error that says that the node is starting.
 
 use std::{
     io::Write,
@@ -57,8 +57,8 @@ const SESSION_GRACE: Duration = Duration::from_secs(5);
 /// How long a drain waits for leader transfers. They take one or two election timeouts, if a live replica exists.
 const LEADER_GRACE: Duration = Duration::from_secs(5);
 
-/// How often startup tries to upgrade the catalog's stored definitions. After that SQL is served anyway, and the next
-/// node start retries.
+/// The number of times that startup tries to upgrade the definitions stored in the catalog. If all attempts fail, the
+/// node serves SQL anyway, and the next node that starts tries again.
 const UPGRADE_ATTEMPTS: u32 = 20;
 /// The pause between attempts to load the catalog while PD is unavailable.
 const GATEWAY_AGAIN_AFTER: Duration = Duration::from_millis(500);
@@ -68,7 +68,7 @@ const DISK_FAILED: i32 = 74;
 
 /// A running node, with its ports, tasks and settings.
 pub struct Server {
-    /// The node itself.
+    /// The database node that this process hosts: its store, its kv service and, if elected, PD.
     pub node: Arc<Node>,
     /// The SQL port.
     pub sql_listener: Arc<SqlListener>,
@@ -76,7 +76,7 @@ pub struct Server {
     pub console: Arc<Console>,
     /// The outgoing Raft streams.
     pub streams: Arc<RaftStreams>,
-    /// Background work of the node.
+    /// Spawns and tracks the node's background tasks.
     pub tasks: Tasks,
     threads: Arc<StoreThreads>,
     stopping: watch::Sender<bool>,
@@ -84,7 +84,7 @@ pub struct Server {
     pub tls: Option<Arc<Tls>>,
     /// The node's settings.
     pub settings: NodeSettings,
-    /// The columnar engine and the spill space, kept for the gateway.
+    /// The columnar query engine and the disk space for spilling queries. They are kept until the SQL gateway starts.
     engines: (columnar::Engine, SpillSpace),
     _data_dir: Arc<DataDir>,
 }
@@ -250,7 +250,7 @@ impl Server {
         }
     }
 
-    /// What PD knows of the cluster.
+    /// Asks PD for the status of the cluster. Fails if this node has not joined a cluster yet.
     pub async fn cluster_status(&self) -> Result<ClusterStatusResponse, String> {
         match self.node.store() {
             Some(_) => self.node.pd_client().cluster_status().await.map_err(|e| e.to_string()),
@@ -276,7 +276,8 @@ impl Server {
     }
 }
 
-/// Creates the columnar engine and the queries' spill space. Several nodes in one process share the first one's space.
+/// Creates the columnar engine, and the space in which queries spill to disk. If a process hosts several nodes, all use
+/// the spill space of the first.
 fn query_engines(settings: &NodeSettings, data_dir: &DataDir) -> anyhow::Result<(columnar::Engine, SpillSpace)> {
     static SPACE: OnceLock<SpillSpace> = OnceLock::new();
     let background = background::runtime(session::THREAD_STACK_BYTES).context("starting background threads")?;
@@ -288,7 +289,7 @@ fn query_engines(settings: &NodeSettings, data_dir: &DataDir) -> anyhow::Result<
 }
 
 fn node_version(settings: &NodeSettings, data_dir: &Arc<DataDir>) -> anyhow::Result<Arc<node::NodeVersion>> {
-    // A weak reference, so that the directory is unlocked with the server, whatever tasks of the node are left.
+    // Hold the data directory weakly, so that its lock is released with the server even if tasks of the node remain.
     let directory = Arc::downgrade(data_dir);
     let sync = move |version| {
         let directory = directory.upgrade().ok_or("the node has stopped")?;

@@ -88,7 +88,7 @@ pub fn serving_span(request: &KvRequest) -> Span {
     };
     let headers = HashMap::from([(TRACEPARENT.to_owned(), header.traceparent.clone())]);
     let span = tracing::trace_span!(target: TARGET, parent: None, "kv.serve", otel.kind = "server");
-    // This fails if the process exports no traces.
+    // Ignore the error, which only means that this process does not export traces.
     let _ = span.set_parent(TraceContextPropagator::new().extract(&headers));
     span
 }

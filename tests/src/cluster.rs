@@ -17,7 +17,8 @@ use crate::{ports::Port, power::PowerFailure, source, wait};
 /// The time limit for a cluster to become ready. Three local processes need about a second, a busy machine much longer.
 pub const READY_LIMIT: Duration = Duration::from_secs(60);
 
-/// The binary under test: `FLAREDB_BIN`, or what cargo builds for the profile of this test.
+/// Returns the path of the `flaredb` binary under test: `FLAREDB_BIN` if set, or else the one that cargo builds for
+/// this test's profile.
 pub fn binary() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| match std::env::var_os("FLAREDB_BIN") {
@@ -77,7 +78,7 @@ impl Node {
     pub fn log(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
-    /// The process id while it runs.
+    /// Returns the id of the node's process, or `None` while the node is not running.
     pub fn pid(&self) -> Option<u32> {
         self.process.as_ref().map(Child::id)
     }
@@ -85,11 +86,11 @@ impl Node {
     pub fn connection(&self) -> String {
         format!("host=127.0.0.1 port={} user=postgres dbname=postgres connect_timeout=5", self.sql_port())
     }
-    /// Connects as postgres.
+    /// Opens a SQL connection to this node as the user `postgres`.
     pub async fn connect(&self) -> Result<Client> {
         connect(&self.connection()).await
     }
-    /// `flaredb ctl --endpoint <this node> --output json <args>`, parsed.
+    /// Runs `flaredb ctl` with `args` against this node, and returns its parsed JSON output.
     pub fn ctl(&self, args: &[&str]) -> Result<serde_json::Value> {
         let out = output(self.command("ctl").args(args))
             .map_err(|error| anyhow::anyhow!("ctl {}: {error}", args.join(" ")))?;
@@ -179,11 +180,11 @@ pub async fn refusal(client: &Client, sql: &str) -> String {
 /// A cluster of real processes, which are killed on drop. If the test panics, its folder is kept and its path printed.
 pub struct Cluster {
     nodes: Vec<Node>,
-    /// The number of leading nodes that are in the `--join` list.
+    /// The number of founding nodes. They come first in `nodes`, and make up the `--join` list.
     founders: usize,
     dir: tempfile::TempDir,
     extra_args: Vec<String>,
-    /// The zones of the first nodes.
+    /// The zone label of each node, by index. Nodes beyond the end of this list have no zone.
     zones: Vec<String>,
     power: bool,
     certs: Option<String>,
@@ -297,7 +298,7 @@ impl Cluster {
         &self.nodes
     }
 
-    /// The folder that holds data and logs.
+    /// Returns the temporary folder that holds the data directories and logs of all nodes.
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }
@@ -339,7 +340,7 @@ impl Cluster {
         node.process = Some(command.spawn().expect("flaredb starts"));
     }
 
-    /// `kill -9`.
+    /// Kills a node's process with SIGKILL.
     pub fn kill(&mut self, index: usize) {
         self.kill_all(&[index]);
     }
@@ -358,7 +359,7 @@ impl Cluster {
         indexes.iter().map(lose).sum()
     }
 
-    /// `kill -9` for some nodes at one instant.
+    /// Kills the processes of several nodes at the same time with SIGKILL.
     pub fn kill_all(&mut self, indexes: &[usize]) {
         for &index in indexes {
             self.nodes[index].signal(Signal::KILL);

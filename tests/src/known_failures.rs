@@ -3,16 +3,17 @@
 
 use crate::source;
 
-/// One line of the list.
+/// One entry of `tests/known_failures.txt`: a known difference between FlareDB and PostgreSQL.
 #[derive(Clone, Debug)]
 pub struct KnownFailure {
-    /// The name under which testers count differences of this kind.
+    /// The failure's name, under which the differential tests count its occurrences.
     pub kind: String,
-    /// The scripts that show it, each as `SUITE::FILE`.
+    /// The test scripts that show this failure, each as `SUITE::FILE`.
     pub scripts: Vec<String>,
 }
 
-/// The list, in the file's order. Panics on a line that is not `KIND | SCRIPTS | DESCRIPTION`.
+/// Reads all entries of `tests/known_failures.txt`, in order. Panics on a line that is not `KIND | SCRIPTS |
+/// DESCRIPTION`.
 pub fn all() -> Vec<KnownFailure> {
     let text = std::fs::read_to_string(source::root().join("tests/known_failures.txt")).expect("the list is readable");
     let parse = |line: &str| {

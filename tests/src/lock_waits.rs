@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use tokio_postgres::Client;
 
-/// The kind of server, which decides the system views to ask.
+/// The kind of server, which determines how to query it for lock waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dialect {
-    /// Has `pg_blocking_pids`.
+    /// PostgreSQL, which reports lock waits through `pg_blocking_pids`.
     Postgres,
-    /// Has `flaredb.locks` and `flaredb.transactions`.
+    /// FlareDB, which reports lock waits in the views `flaredb.locks` and `flaredb.transactions`.
     FlareDb,
 }
 

@@ -15,11 +15,13 @@ use crate::{cluster::connect, ports::Port};
 /// The PostgreSQL version that FlareDB matches. Other versions may answer differently.
 pub const VERSION: &str = "15";
 
-/// The server's `max_connections`, set high to keep SERIALIZABLE correct. PostgreSQL tracks ten serializable
-/// transactions per possible connection, and summarises older ones. It then misses their reads, because it checks the
-/// summary's `finishedBefore`, which belongs to no transaction (`CheckTargetForConflictsIn` in predicate.c), and so
-/// allows write skew. With 15.18 and the default of 100 connections, this occurs after 1,500 commits during one
-/// transaction, but not after 1,000. Blocks of `Serial` in `pg_stat_slru` show that summarising has happened.
+/// The server's `max_connections`. It is set high to avoid a bug in PostgreSQL's SERIALIZABLE that allows write skew.
+///
+/// PostgreSQL tracks ten serializable transactions per possible connection, and summarises older ones. It then misses
+/// their reads, because it checks the summary's `finishedBefore`, which belongs to no transaction
+/// (`CheckTargetForConflictsIn` in predicate.c). With 15.18 and the default of 100 connections, this occurs after 1,500
+/// commits during one transaction, but not after 1,000. Blocks of `Serial` in `pg_stat_slru` show that summarising has
+/// happened.
 const CONNECTIONS_MAX: u32 = 2000;
 
 const INITDB_ARGUMENTS: [&str; 9] =
@@ -72,9 +74,9 @@ impl Postgres {
         self.port.address()
     }
 
-    /// Returns a connection string with a 10 ms `deadlock_timeout`. During the default wait of a second, thousands of
-    /// other serializable transactions would commit, and PostgreSQL would lose track of their reads (see
-    /// `CONNECTIONS_MAX`).
+    /// Returns a connection string that sets `deadlock_timeout` to 10 ms. With the default of a second, thousands of
+    /// other serializable transactions would commit during one deadlock. That triggers the PostgreSQL bug described at
+    /// `CONNECTIONS_MAX`.
     pub fn impatient(&self) -> String {
         format!("host=127.0.0.1 port={} user=postgres options='-c deadlock_timeout=10ms'", self.port.number())
     }
@@ -128,7 +130,8 @@ fn template_path() -> PathBuf {
     binary.with_file_name(format!("postgres-template-{:x}", hasher.finish()))
 }
 
-/// Copies with owners and modes, which the server checks.
+/// Copies a folder, and returns whether that succeeded. Owners and permissions are preserved, because PostgreSQL checks
+/// those of its data directory.
 fn copy_folder(from: &Path, to: &Path) -> bool {
     Command::new("cp").arg("-a").args([from, to]).status().is_ok_and(|status| status.success())
 }

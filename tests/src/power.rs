@@ -60,11 +60,12 @@ impl PowerFailure {
         command.env("FLAREDB_SYNC_JOURNAL", &self.journal).env("FLAREDB_DISK_FAULT", &self.fault);
     }
 
-    /// Truncates every file under `data_dir` to its synced length, and returns the bytes lost. The process must be
-    /// dead.
+    /// Simulates the power failure: truncates every file under `data_dir` to the length at its last sync. Returns the
+    /// number of bytes lost. The node's process must already be dead.
     pub fn fail(&self, data_dir: &Path) -> u64 {
         let synced = synced_bytes(&fs::read_to_string(&self.journal).expect("the shim kept a journal"));
-        // A sync holds for every hard link of a file. RocksDB ingests a file through a second link, and syncs only that.
+        // Group the files by inode, because a sync through one hard link covers all. RocksDB ingests a file through a
+        // second link, and syncs only that link.
         let mut inodes = BTreeMap::<u64, (PathBuf, u64)>::new();
         for path in files_under(data_dir) {
             let bytes = synced.get(&path).copied().unwrap_or(0);
@@ -83,7 +84,7 @@ impl PowerFailure {
     }
 }
 
-/// Returns the last synced length of every file in the journal.
+/// Parses the shim's journal of syncs and renames, and returns the length of each file at its last sync.
 fn synced_bytes(journal: &str) -> BTreeMap<PathBuf, u64> {
     let mut synced = BTreeMap::new();
     for line in journal.lines() {

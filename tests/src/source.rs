@@ -46,7 +46,8 @@ pub fn rust_files() -> Vec<SourceFile> {
 }
 
 impl SourceFile {
-    /// The text without its inline `#[cfg(test)] mod … { … }`. Relies on rustfmt: such a module starts and ends at column 0.
+    /// Returns the file's text without its inline `#[cfg(test)] mod … { … }`. This relies on rustfmt, which makes such
+    /// a module start and end at column 0.
     pub fn without_inline_tests(&self) -> String {
         let mut kept = String::new();
         let mut lines = self.text.lines().peekable();

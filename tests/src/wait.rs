@@ -4,14 +4,15 @@ use std::{future::Future, time::Duration};
 
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
-/// The polling interval: short compared with an election, long compared with a lookup.
+/// The interval at which a condition is polled. It is much shorter than a Raft election, but longer than a typical
+/// check takes.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Measures real time.
 pub struct Stopwatch(Instant);
 
 impl Stopwatch {
-    /// Starts measuring.
+    /// Creates a stopwatch that measures the time from now on.
     pub fn start() -> Stopwatch {
         Stopwatch(now())
     }

@@ -18,11 +18,11 @@ use crate::show;
 /// The kind of an edge: why its source transaction precedes its target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum DependencyKind {
-    /// The source appended the value that precedes the target's value in a list.
+    /// The source transaction appended the list element just before the one that the target transaction appended.
     WriteWrite,
-    /// The target read the source's value.
+    /// The target transaction read a value that the source transaction appended.
     WriteRead,
-    /// The source read a list without the target's value (an anti-dependency).
+    /// The source transaction read a list that did not yet have the target transaction's value (an anti-dependency).
     ReadWrite,
     /// The same session ran the source before the target.
     Process,
@@ -30,7 +30,7 @@ pub(super) enum DependencyKind {
     Realtime,
 }
 
-/// An edge of the graph.
+/// An edge of the dependency graph: the transaction that it starts from must precede the vertex `to`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Edge {
     pub(super) to: u32,
@@ -159,7 +159,7 @@ impl<'a> Graph<'a> {
         self.transaction(v).done_ns()
     }
 
-    /// Returns the number of vertices: transactions, plus the points in time that encode real-time order.
+    /// Returns the number of vertices: one per transaction, plus the helper vertices that encode real-time order.
     pub(super) fn len(&self) -> usize {
         self.edges.len()
     }

@@ -4,8 +4,10 @@
 //! reads may disagree. The longest read of each key yields these edges between the transactions that took effect:
 //!
 //! ```text
-//!   ww   the next value in the list is the other's        wr   the last value I saw is the other's
-//!   rw   the first value I did not see is the other's     and the order of sessions and of real time
+//!   ww   T1 ─► T2   T2 appended the value that follows T1's value
+//!   wr   T1 ─► T2   T1 appended the last value that T2 read
+//!   rw   T1 ─► T2   T2 appended the first value that T1's read lacks
+//!   Further edges give the order within each session and in real time.
 //! ```
 //!
 //! A cycle of such edges means that no serial order exists. The isolation level ([`crate::Guarantee`]) decides which
@@ -20,10 +22,11 @@ mod versions;
 
 use crate::{Anomaly, MalformedHistory, Transaction};
 
-/// Returns all anomalies, at any isolation level. Of cycles that share transactions, only the most severe is reported.
+/// Returns all anomalies of a list-append history, whichever isolation level forbids them. If several dependency cycles
+/// share transactions, only the most severe one is reported.
 ///
 /// # Errors
-/// One value was appended twice to one key.
+/// Fails if one value was appended twice to one key.
 pub fn check(transactions: &[Transaction]) -> Result<Vec<Anomaly>, MalformedHistory> {
     let versions = versions::Versions::infer(transactions)?;
     let mut anomalies = versions.anomalies();

@@ -1,9 +1,9 @@
 //! Finds cycles in the dependency graph, from the most severe kind to the mildest.
 //!
-//! Each kind of cycle is a rule that says which edge may follow which. Cycles that obey a rule are strongly connected
-//! components of the graph whose nodes are (vertex, last edge kind). So Tarjan's algorithm finds them all in linear
-//! time, even for "no two anti-dependencies in a row". For each component, the shortest cycle through a few of its
-//! vertices is reported.
+//! Each kind of cycle is described by a rule that says which edge may follow which. The search runs on a derived graph
+//! whose nodes are pairs of a vertex and the kind of edge that led to it. The cycles that obey a rule lie in the
+//! strongly connected components of that graph, so Tarjan's algorithm finds them in linear time. For each component,
+//! the shortest cycle through a few of its vertices is reported.
 //!
 //! | rule | allowed edges | lowest level that forbids such a cycle |
 //! |---|---|---|
@@ -13,8 +13,8 @@
 //! | Skew | rw, but not right after rw | snapshot isolation: G-single, G-nonadjacent |
 //! | All | rw anywhere | serializable: G2 |
 //!
-//! A component is skipped if it shares a transaction with a reported cycle that is at least as severe and relies no
-//! more on session or real-time order.
+//! A component is skipped if it shares a transaction with a cycle that was already reported. That cycle must be at
+//! least as severe, and must not need more kinds of edges (session order, real-time order).
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -38,7 +38,7 @@ enum Rule {
 const RULES: [Rule; 5] = [Rule::Writes, Rule::Dependencies, Rule::Stale, Rule::Skew, Rule::All];
 const ORDERS: [Order; 3] = [Order::Data, Order::Process, Order::Realtime];
 
-/// Search states: the kind of the last edge, as far as the rules distinguish kinds.
+/// The states of the cycle search. A state is the kind of edge followed last, which decides which edges may come next.
 const AFTER_DEPENDENCY: u32 = 0;
 const AFTER_READ_WRITE: u32 = 1;
 const AFTER_TIME: u32 = 2;
@@ -52,7 +52,8 @@ fn order_of(why: DependencyKind) -> Order {
     }
 }
 
-/// The graph as one rule sees it: nodes are (vertex, last edge kind), and only edges that the rule allows exist.
+/// A view of the dependency graph that has only the edges which one `Rule` allows. Each of its nodes is a pair of a
+/// vertex and the kind of edge that led to it.
 struct Walk<'a> {
     graph: &'a Graph<'a>,
     rule: Rule,
@@ -74,8 +75,8 @@ impl Walk<'_> {
         node / self.states()
     }
 
-    /// Returns the target and the `n`th edge of `node`. `None`: there is no such edge. `Some(None)`: the rule forbids
-    /// it.
+    /// Follows the `n`th edge of `node`, and returns the node that it leads to together with the edge. Returns `None`
+    /// if there is no such edge, and `Some(None)` if the search rule forbids it.
     fn step(&self, node: u32, n: usize) -> Option<Option<(u32, Edge)>> {
         let edge = *self.graph.edges(self.vertex(node)).get(n)?;
         let last = node % self.states();
@@ -143,8 +144,8 @@ impl Walk<'_> {
                 let Some((to, edge)) = step.filter(|(to, _)| members.contains(to) && !settled.contains(to)) else {
                     continue;
                 };
-                // An edge out of a real-time helper vertex (a moment) has length 0, because the edge into the chain of
-                // such vertices was already counted.
+                // A path through the helper vertices for real-time order counts as one edge. So the edge into them has
+                // length 1, and the edges out of them have length 0.
                 match self.graph.is_moment(self.vertex(node)) {
                     true => queue.push_front((to, Some((node, edge)))),
                     false => queue.push_back((to, Some((node, edge)))),
@@ -278,7 +279,8 @@ pub(super) fn cycles(graph: &Graph<'_>) -> Vec<Anomaly> {
     anomalies
 }
 
-/// Classifies a cycle by its own edges, not by the rule that found it.
+/// Turns a dependency cycle into an anomaly. The anomaly's kind follows from the cycle's edges, not from the search
+/// rule that found the cycle.
 fn anomaly(graph: &Graph<'_>, circle: &[(u32, Edge)]) -> Anomaly {
     let order = circle.iter().map(|(_, edge)| order_of(edge.why)).max().unwrap_or(Order::Data);
     let why = |n: usize| circle[n % circle.len()].1.why;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use crate::{Anomaly, Kind, MalformedHistory, Operation, Outcome, Transaction, show};
 
-/// Key and value.
+/// An element of a list: the list's key and the appended value.
 pub(super) type Element = (u64, u64);
 
 /// The inferred version order of all lists.
@@ -62,12 +62,13 @@ impl<'a> Versions<'a> {
         self.appenders.get(&element).copied().filter(|&at| self.happened[at])
     }
 
-    /// Every key's longest read.
+    /// Returns the key of each list, with the longest version of that list that any transaction read.
     pub(super) fn lists(&self) -> impl Iterator<Item = (u64, &'a [u64])> {
         self.longest.iter().map(|(&key, &(_, values))| (key, values))
     }
 
-    /// Returns the values that were appended to `key` after its longest read.
+    /// Returns the values that were appended to the list `key` but that no read contains. They come after all values
+    /// that were read.
     pub(super) fn behind(&self, key: u64) -> &[u64] {
         self.behind.get(&key).map_or(&[], Vec::as_slice)
     }
@@ -204,8 +205,8 @@ fn reads<'a>(transactions: &'a [Transaction], happened: &[bool]) -> impl Iterato
     those.flat_map(|(at, transaction)| lists(transaction).map(move |(key, values)| (at, key, values)))
 }
 
-/// Marks the transactions that took effect: the committed ones, and those of unknown outcome that a marked transaction
-/// read from.
+/// Returns for each transaction whether it took effect. A committed transaction did. One of unknown outcome did if its
+/// value was read by another transaction that took effect.
 fn happened(transactions: &[Transaction], appenders: &HashMap<Element, usize>) -> Vec<bool> {
     let mut happened: Vec<bool> = transactions.iter().map(|t| t.outcome == Outcome::Ok).collect();
     let mut to_ask: Vec<usize> = (0..transactions.len()).filter(|&at| happened[at]).collect();

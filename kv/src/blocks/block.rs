@@ -1,4 +1,5 @@
-//! One column block: built from a snapshot, and read with newer versions laid over it.
+//! A column block: the cached rows of a key range in columnar form. It is built from an engine snapshot. Keys that were
+//! written later are read from the engine, and merged into the results.
 
 use std::ops::Range;
 
@@ -27,7 +28,7 @@ pub struct Block {
     pub ts: Timestamp,
     /// The encoded description of the pushed-down scan that the columns were built for.
     pub spec: Bytes,
-    /// Memory, in bytes.
+    /// The block's memory use, in bytes.
     pub bytes: usize,
     keys: Keys,
     columns: ScanChunk,
@@ -36,15 +37,16 @@ pub struct Block {
 
 /// The context of a read from column blocks.
 pub struct BlockRead<'a> {
-    /// The row store.
+    /// The engine snapshot from which rows and locks are read.
     pub snapshot: &'a dyn Snapshot,
     /// The SQL layer's implementation of pushed-down scans, which builds the columns.
     pub scan: &'a dyn StoreScan,
-    /// The read's timestamp.
+    /// The timestamp at which the scan reads.
     pub ts: Timestamp,
 }
 
-/// An overlay of a block's changed keys, in key order, with their values; `None` for a key without a row.
+/// The current values of the keys that have changed since a column block was built, in key order. A scan uses them
+/// instead of the block's rows. `None` means that the key has no row.
 pub struct DeltaLayer(Vec<(Bytes, Option<Bytes>)>);
 
 /// A piece of a scan's result page: either consecutive rows of the block, or one newer row from the `DeltaLayer`.
@@ -116,16 +118,18 @@ impl Block {
         Ok(Block { range, ts, spec, bytes, keys, columns, statistics })
     }
 
-    /// Returns whether the block is large enough to be worth caching, and has not grown too large from merged-in rows.
+    /// Returns whether the block's size suits the cache. Small blocks are not worth caching, and a block can grow too
+    /// large as new rows are merged into it.
     pub(super) fn is_worth_keeping(&self, limits: BlockLimits) -> bool {
         let rows = self.keys.len();
         (limits.least_rows()..=2 * limits.rows).contains(&rows) && self.bytes <= 4 * ROW_BYTES
     }
 
-    /// Returns the rows of `part` as `spec` projects them, and their count. `layer` must have all changed keys of
-    /// `part`.
+    /// Returns the rows in the key range `part`, with the columns that `spec` selects, and the number of rows. `layer`
+    /// must have all keys of `part` that changed since the block was built.
     ///
-    /// If the block's statistics rule out an interval of `wanted`, only the layer's rows are returned.
+    /// If the block's min/max statistics show that none of its rows matches `wanted`, only the rows of `layer` are
+    /// returned.
     pub fn page(
         &self,
         read: &BlockRead<'_>,
@@ -148,14 +152,14 @@ impl Block {
         })
     }
 
-    /// Merges `layer`, which must have all changed keys of this block, into a new block at the read's timestamp. Also
-    /// returns the keys that are still locked or have a newer version.
+    /// Builds a new block at the read's timestamp, by merging the changed rows in `layer` into this block. `layer` must
+    /// have all changed keys of the block. Also returns the keys that are still locked or have a newer version.
     pub fn fold(&self, read: &BlockRead<'_>, layer: &DeltaLayer) -> Result<(Block, Vec<Bytes>), MvccError> {
         let reader = Reader::new(read.snapshot);
         let mut changed = Vec::new();
         for (key, _) in &layer.0 {
-            // The layer may hold the reader's own writes. Those keys are locked, so they stay marked as changed and no
-            // other reader takes them from the block.
+            // `layer` may hold uncommitted writes of the reading transaction. Those keys are locked, so they stay
+            // marked as changed, and other transactions never read them from the new block.
             if reader.lock(key)?.is_some() || reader.newest(key)?.is_some_and(|newest| newest.commit_ts > read.ts) {
                 changed.push(key.clone());
             }

@@ -22,7 +22,7 @@ const KEY_OVERHEAD_BYTES: usize = 64;
 
 /// The result of a cache lookup at the start of a range.
 pub enum BlockLookup {
-    /// A block, and those of its keys in the range that were written since it was built.
+    /// A cached block, and the keys of the requested range that were written since that block was built.
     Block(Arc<Block>, Vec<Bytes>),
     /// The first part of the range, which has no block.
     Gap(KeyRange),
@@ -35,7 +35,7 @@ struct Entry {
     used: Instant,
 }
 
-/// Blocks by their first key. Their ranges do not overlap.
+/// A store's cache of column blocks, by their first key. The blocks' key ranges do not overlap.
 #[derive(Default)]
 pub struct BlockCache {
     limits: BlockLimits,
@@ -52,7 +52,7 @@ fn up_to(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
 }
 
 impl BlockCache {
-    /// An empty cache.
+    /// Creates an empty cache with the given limits.
     pub fn new(limits: BlockLimits) -> Self {
         BlockCache { limits, ..BlockCache::default() }
     }
@@ -71,8 +71,9 @@ impl BlockCache {
         self.bytes < self.limits.memory_bytes / 4 * 3
     }
 
-    /// Starts a watch, which collects the keys written while `range` is scanned, and returns its id. The watch also
-    /// covers the block at the range's start, which the scan may replace.
+    /// Starts to collect the keys that are written while `range` is scanned, and returns an id for this *watch*. If a
+    /// cached block contains the start of `range`, that block's range is watched instead, because the scan may rebuild
+    /// it.
     pub fn watch(&mut self, range: &KeyRange) -> u64 {
         let watched = self.holding(&range.start).map_or(range, |entry| &entry.block.range).clone();
         self.last_watch += 1;
@@ -90,7 +91,8 @@ impl BlockCache {
         entry.block.range.contains(key).then_some(entry)
     }
 
-    /// Returns the block at the start of `range`, or the gap before the next block.
+    /// Returns the cached block that contains the start of `range`. If there is none, returns the uncached part of
+    /// `range` up to the next block.
     pub fn find(&mut self, range: &KeyRange, now: Instant) -> BlockLookup {
         if let Some(entry) = self.holding(&range.start) {
             entry.used = now;

@@ -22,7 +22,7 @@ impl Keys {
     pub(super) fn len(&self) -> usize {
         self.count
     }
-    /// Memory, in bytes.
+    /// Returns the memory used by the keys, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.suffixes.len() + size_of_val(&self.ends[..])
     }
@@ -48,7 +48,8 @@ impl Keys {
         &self.suffixes[at.checked_sub(1).map_or(0, |before| self.ends[before] as usize)..self.ends[at] as usize]
     }
 
-    /// Returns the same keys in as little memory as possible, given that they share their first `shared` bytes.
+    /// Shrinks the list's memory: strips the first `shared` bytes, which all keys must have in common, and frees spare
+    /// capacity.
     pub(super) fn packed(mut self, shared: usize) -> Keys {
         if shared > self.shared {
             let mut shorter = Keys::new(shared);

@@ -1,4 +1,5 @@
-//! Column blocks: the decoded results of pushed-down scans, cached in a store's memory for later scans. PURE.
+//! Column blocks: the decoded results of pushed-down scans, cached in a store's memory for later scans. Pure logic,
+//! without I/O.
 //!
 //! ```text
 //!   block     keys  a b c d e     columns (opaque to kv)     the rows of a key range at the block's timestamp
@@ -30,7 +31,7 @@ mod keys;
 pub use block::{Block, BlockRead, DeltaLayer};
 pub use cache::{BlockCache, BlockLookup};
 
-/// Bounds of a store's column blocks.
+/// The size limits of a store's cache of column blocks.
 #[derive(Clone, Copy, Debug)]
 pub struct BlockLimits {
     /// Maximum bytes of all blocks; 0 disables the cache.
@@ -44,8 +45,8 @@ impl BlockLimits {
     fn least_rows(self) -> usize {
         self.rows / 64
     }
-    /// The number of changed keys above which a scan merges them into a new block. Copying a block costs about as much
-    /// as reading that many keys twice.
+    /// Returns the number of changed keys above which a scan rebuilds a block with those changes. A rebuild costs about
+    /// as much as reading that many keys twice from the engine.
     pub(crate) fn fold_above(self) -> usize {
         (self.rows / 512).max(1)
     }

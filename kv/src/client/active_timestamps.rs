@@ -9,7 +9,7 @@ use proto::Timestamp;
 #[derive(Default)]
 pub(crate) struct ActiveTimestamps(Mutex<BTreeMap<Timestamp, usize>>);
 
-/// One use of a timestamp; ends when it is dropped.
+/// Marks a timestamp as in use, which holds back garbage collection, until the guard is dropped.
 pub(crate) struct TimestampGuard {
     all: Arc<ActiveTimestamps>,
     ts: Timestamp,

@@ -34,8 +34,8 @@ pub(crate) struct Backoff {
     lost: u32,
 }
 
-/// The timeout of the first attempt. It is short enough to leave a hung store for its successor well within the
-/// failover target. A store that is only slow gets a longer timeout on the next attempt.
+/// The timeout of a request's first attempt. It is short, so that the client soon turns from a hung leader to the new
+/// one. A store that is merely slow gets a longer timeout on the next attempt.
 const FIRST_PATIENCE: Duration = Duration::from_secs(1);
 
 /// Returns the timeout of an attempt after `lost` unanswered ones.
@@ -70,7 +70,7 @@ impl Backoff {
         self.lost
     }
 
-    /// Records an unanswered attempt.
+    /// Records that an attempt got no response, which lengthens the timeout of the next one.
     pub(crate) fn lost(&mut self) {
         self.lost += 1;
     }

@@ -35,20 +35,21 @@ const WRITE_OVERHEAD: usize = 128;
 /// The generation (write sequence number) to read at in order to see all of the transaction's writes.
 pub(crate) const NEWEST: u64 = u64::MAX;
 
-/// Placeholder for the `seen_ts` of a write whose conflicts are detected on another key (see `Txn::put_covered`). It is
-/// replaced once a timestamp above all the transaction's reads is known.
+/// A placeholder for the `seen_ts` (the timestamp above which versions conflict) of a write made by `Txn::put_covered`.
+/// Before the write is sent, `cover_up_to` replaces it by a timestamp above all the transaction's reads.
 const COVERED: u64 = u64::MAX - 1;
 
 /// One key's pending change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Write {
-    /// A new value.
+    /// Sets the key to this value, whether or not it has one.
     Put(Bytes),
     /// A new value for a key that must not have one.
     Insert(Bytes),
-    /// A deletion.
+    /// Deletes the key.
     Delete,
-    /// Inserted and then deleted by this transaction. Changes nothing, but the key is still checked for conflicts.
+    /// The transaction has inserted the key and then deleted it. This changes nothing, but is still checked for
+    /// conflicts.
     Undone,
     /// Changes nothing, but is checked for conflicts like a write.
     Lock,
@@ -99,7 +100,8 @@ impl Write {
 pub(crate) struct BufferPosition {
     /// The number of undo records before the savepoint, counted from the transaction's start.
     undo: usize,
-    /// Pins the generation (write sequence number) of the writes before the savepoint.
+    /// The generation (write sequence number) of the last write before the savepoint. While this is held, the values at
+    /// that generation are retained.
     pub(crate) mark: UndoMark,
 }
 
@@ -111,24 +113,27 @@ struct BufferedWrite {
     /// The key's overwritten writes that running statements still read, with their generations, oldest first.
     viewed: Vec<(u64, Write)>,
     lineage: Option<Box<Lineage>>,
-    /// Whether conflicts are detected on another key instead of this one. See [`Buffer::set_covered`].
+    /// Whether the key relies on another key's conflict check, as an index entry relies on its row's. See
+    /// [`Buffer::set_covered`].
     is_covered: bool,
 }
 
-/// The history of the rows under a key. Only recorded if more has happened than the insert, update or delete of a
-/// single row.
+/// Records how rows have left or reached a key, so that a transaction that waits for a row can follow it. Not needed
+/// for a plain insert, update or delete.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Lineage {
-    /// Whether the key's committed row was deleted or moved away, and the generation (sequence number) of that write.
+    /// Set if the transaction has deleted the key's original row or moved it to another key. Includes the generation
+    /// (sequence number) of that write.
     departure: Option<(RowRemoval, u64)>,
-    /// The key under which the current row is committed, if the row was moved here.
+    /// If the transaction has moved a row to this key: the key that the row had before the transaction.
     origin: Option<Bytes>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RowRemoval {
     Deleted,
-    /// The row moved to the key whose `origin` is this key. If there is no such key, the row was deleted later.
+    /// The row moved to another key, whose `Lineage::origin` points back to this one. If no key points back, the row
+    /// was deleted after the move.
     Moved,
     /// The row moved, but its new key is not recorded, so transactions that wait for the row cannot follow it.
     Untraceable,
@@ -147,7 +152,7 @@ impl BufferedWrite {
         self.lineage.as_ref()?.origin.as_ref()
     }
 
-    /// Returns the key's row history after `write` has replaced this write.
+    /// Returns the key's `Lineage` (how rows have left or reached it) once `write` has replaced this write.
     fn lineage_after(&self, write: &Write) -> Option<Box<Lineage>> {
         let has_row = matches!(write, Write::Put(_) | Write::Insert(_));
         let replaced = (has_row && self.write == Write::Delete).then_some((RowRemoval::Deleted, self.generation));
@@ -156,13 +161,15 @@ impl BufferedWrite {
         (lineage != Lineage::default()).then(|| Box::new(lineage))
     }
 
-    /// Returns the key's newest write in `generation` or an earlier one, with that write's generation.
+    /// Returns the key's newest write whose generation (sequence number) is at most `generation`, and that write's
+    /// generation.
     fn at(&self, generation: u64) -> Option<(u64, &Write)> {
         let all = self.viewed.iter().map(|(at, write)| (*at, write)).chain([(self.generation, &self.write)]);
         all.rev().find(|(at, _)| *at <= generation)
     }
 
-    /// Returns the key's writes that statements still read. `views` has their ascending write generations.
+    /// Returns the writes of this key that running statements can still see. `views` has the generation (write sequence
+    /// number) at which each statement reads, in ascending order.
     fn seen_by(&self, views: &[u64]) -> Vec<(u64, Write)> {
         let mut seen = Vec::from_iter(views.iter().filter_map(|view| self.at(*view)));
         seen.dedup_by_key(|(at, _)| *at);
@@ -174,7 +181,7 @@ impl BufferedWrite {
     }
 }
 
-/// Pending changes by key.
+/// A transaction's uncommitted writes, by key, with the undo log for its savepoints.
 #[derive(Debug, Default)]
 pub(crate) struct Buffer {
     writes: BTreeMap<Bytes, BufferedWrite>,
@@ -188,10 +195,11 @@ pub(crate) struct Buffer {
     marks: UndoMarks,
     savepoints: UndoMarks,
     views: UndoMarks,
-    /// The generation (sequence number) of the last write, and the one at which the statement that made it began.
+    /// The generation (sequence number) of the last write, and the statement that made it, if any. A statement is
+    /// identified by the generation at which it began.
     last_writer: (u64, Option<u64>),
-    /// Rows that were deleted under their old key and not yet written under the new one. Maps the new key to the row's
-    /// committed key and the generation of the delete.
+    /// Rows whose key is being changed: they are deleted under the old key, but not yet written under the new one. Maps
+    /// the new key to the row's original key and the generation (sequence number) of the delete.
     moving: BTreeMap<Bytes, (Bytes, u64)>,
 }
 
@@ -202,19 +210,19 @@ impl Buffer {
         BufferPosition { undo: self.undone + self.undo.len(), mark: self.savepoints.hold_with(&self.marks) }
     }
 
-    /// Pins the current generation, so that a reader can tell the writes so far from later ones.
+    /// Marks the current point in the transaction's writes, so that a scan can tell the earlier writes from later ones.
     pub(crate) fn mark(&self) -> UndoMark {
         self.marks.hold()
     }
 
-    /// Creates a view of the writes so far. While it is held, they stay readable in memory even if they are
-    /// overwritten.
+    /// Marks the current point in the transaction's writes, for a statement that reads at it. While the mark is held,
+    /// values that are overwritten later stay readable in memory.
     pub(crate) fn view(&self) -> UndoMark {
         self.views.hold_with(&self.marks)
     }
 
-    /// Attributes the next write to `statement`, or to no statement. All writes of one generation belong to the same
-    /// statement.
+    /// Records which statement, if any, makes the next write. A change of statement starts a new generation (write
+    /// sequence number), so that the generation of a write identifies its statement.
     pub(crate) fn attribute(&mut self, statement: Option<&UndoMark>) {
         let (generation, writer) = (self.marks.next(), statement.map(UndoMark::generation));
         if self.last_writer == (generation, writer) {
@@ -234,7 +242,8 @@ impl Buffer {
         self.marks.held()
     }
 
-    /// Returns the generation of the next write, which is above those of all existing savepoints.
+    /// Returns the generation (sequence number) of the next write. It is above the generations of all existing
+    /// savepoints.
     pub(crate) fn next_generation(&self) -> u64 {
         self.marks.next()
     }
@@ -273,8 +282,8 @@ impl Buffer {
         self.bytes + self.undo_bytes + WRITE_OVERHEAD * (self.writes.len() + self.undo.len())
     }
 
-    /// Moves all writes into a new buffer, which is to be spilled to the stores. This buffer keeps its generation
-    /// counter.
+    /// Moves all writes into a new buffer and returns it, so that they can be spilled (sent to the stores before the
+    /// commit). This buffer is left empty, and continues the numbering of its writes.
     pub(crate) fn split(&mut self) -> Buffer {
         self.forget_undo();
         let rest = Buffer {
@@ -291,7 +300,8 @@ impl Buffer {
     /// Returns the buffered writes as mutations to spill to the stores, in key order. Each includes the key's earlier
     /// writes that a savepoint or a running statement may still need.
     pub(crate) fn spilled(&self) -> Vec<Mutation> {
-        // No savepoint lies between the writes of one generation, so only the last of them is retained for each key.
+        // Keep only a key's last write in each generation. No savepoint lies within a generation, so a rollback cannot
+        // return to the earlier ones.
         let mut replaced: BTreeMap<&Bytes, BTreeMap<u64, &Write>> = BTreeMap::new();
         for (key, old) in self.undo.iter().filter_map(|(key, old)| Some((key, old.as_ref()?))) {
             replaced.entry(key).or_default().insert(old.generation, &old.write);
@@ -306,7 +316,8 @@ impl Buffer {
             earlier.extend(dated.viewed.iter().map(|(generation, write)| (*generation, write)));
             let earlier = earlier.range(..dated.generation).map(earlier_write).collect();
             let (kind, key, generation) = (kind as i32, key.clone(), dated.generation);
-            // The row may move again after the buffer has forgotten its origin, so a spill records no new key.
+            // Leave out the new key of a moved row. The row may move again after these writes have left the buffer, and
+            // the stored key would then be wrong.
             let row_end = dated.departure().map(|(departure, generation)| {
                 Box::new(RowEnd { moved: departure != RowRemoval::Deleted, new_key: Bytes::new(), generation })
             });
@@ -342,7 +353,8 @@ impl Buffer {
         })
     }
 
-    /// Sets or removes a key whose write conflicts are detected on another key (see `Txn::put_covered`).
+    /// Sets or removes a key that relies on another key's conflict check, as an index entry relies on its row's. See
+    /// `Txn::put_covered`.
     pub(crate) fn set_covered(&mut self, key: Bytes, value: Option<Bytes>) -> Result<(), Error> {
         self.set(key, true, |_| Some(value.map_or(Write::Delete, Write::Put)))
     }
@@ -377,8 +389,8 @@ impl Buffer {
         self.writes.get(key).map(|dated| &dated.write)
     }
 
-    /// Records a write. `change` maps the key's current write to the new one, or to `None` for
-    /// [`Error::AlreadyExists`].
+    /// Records a write of `key`. `change` computes the new write from the key's buffered one. If it returns `None`, the
+    /// call fails with [`Error::AlreadyExists`].
     fn set(
         &mut self,
         key: Bytes,
@@ -492,7 +504,8 @@ impl Buffer {
     }
 }
 
-/// Sets the `seen_ts` of writes made by `set_covered` to `ts`, so that versions up to `ts` do not conflict with them.
+/// Makes versions up to `ts` count as no conflict for the mutations that rely on another key's conflict check
+/// (`set_covered`).
 pub(crate) fn cover_up_to(mutations: &mut [Mutation], ts: Timestamp) {
     mutations.iter_mut().filter(|mutation| mutation.seen_ts == COVERED).for_each(|mutation| mutation.seen_ts = ts.0);
 }
@@ -565,7 +578,7 @@ mod tests {
         assert_eq!((a.kind(), a.value.clone()), (MutationKind::Insert, b("3")));
         assert_eq!(earlier, [(place.mark.generation(), MutationKind::Insert)]);
         assert!(a.generation > place.mark.generation());
-        // The buffer does not undo spilled writes, but it undoes those made after the spill.
+        // A rollback undoes the writes that are still in the buffer, but not those that `split` has taken out.
         buffer.put(b("c"), b("1")).unwrap();
         buffer.roll_back_to(&place);
         assert_eq!(buffer.len(), 0);

@@ -1,5 +1,5 @@
-//! Passes over many regions that resolve old locks or delete dropped keys. Each pass is a [`Job`], and retries a batch
-//! until it succeeds.
+//! Background jobs that walk over many regions, to resolve old locks or to delete the keys of dropped tables. Each is a
+//! [`Job`], and retries a failed batch until it succeeds.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -18,20 +18,20 @@ use super::{
 };
 use crate::{Error, Job, JobKind, error::KeyErrorClass};
 
-/// The pause between two regions of a scan for old locks. The request wakes a hibernating region. At fifty regions a
-/// second few are awake at a time, and ten thousand take a few minutes.
+/// The pause between two requests of a scan for old locks. Each request may wake a hibernating region, and the pause
+/// keeps the number of woken regions small. Ten thousand regions take a few minutes.
 const OLDER_PAUSE: Duration = Duration::from_millis(20);
 
-/// The scan for old locks refreshes its list of hibernating regions after this many requests (five seconds). Otherwise
-/// it would wake every region that has hibernated or was split off since.
+/// The scan for old locks skips hibernating regions, and refreshes its list of them after this many requests (five
+/// seconds). With an outdated list it would wake the regions that have hibernated or were split off since.
 const PAGES_PER_SLEEPER_LIST: usize = 256;
 
-/// A pass over the locks of a range.
+/// The state of a scan that finds and resolves the locks in a key range.
 struct LockScan<F> {
     /// The part of the range that is not yet known to be free of the sought locks.
     rest: KeyRange,
     sought: FindLocksRequest,
-    /// Selects the found locks that must be resolved.
+    /// A predicate that returns whether a lock found by the scan must be resolved.
     matters: F,
     wait: LockWait,
 }
@@ -50,21 +50,23 @@ impl<F> LockScan<F> {
 }
 
 impl Client {
-    /// Prepares the deletion of the `dropped` ranges: waits until no lock in `range` is on a dropped key or has one as
-    /// its primary. Resolves the locks of finished and dead transactions. No transaction with a dropped key may start
-    /// to commit after this call. `range` is scanned once for all of `dropped`.
+    /// Prepares the deletion of the `dropped` ranges, by scanning `range` for locks that depend on them. A lock does if
+    /// its key or its primary key is dropped. Resolves such locks, and waits for those of running transactions.
+    ///
+    /// No transaction that writes a dropped key may start to commit after this call.
     pub async fn finish_transactions(&self, dropped: &[KeyRange], range: &KeyRange, job: &Job) {
         let sought = FindLocksRequest { primaries: Some(range.into()), ..Default::default() };
-        // A lock is resolved through its primary, and the primary of an async commit through all its secondaries.
+        // Dropped secondary keys matter too: the outcome of an async commit is determined from all its keys.
         let is_dropped = |key: &[u8]| dropped.iter().any(|keys| keys.contains(key));
         let needs_dropped = |lock: &LockRecord| is_dropped(&lock.primary) || is_dropped(&lock.key);
         let mut scan = LockScan::new(range.clone(), sought, needs_dropped);
         while self.finish_page(&mut scan, job).await {}
     }
 
-    /// Waits until no transaction that started before `safe_point` has a lock anywhere, and resolves the locks of
-    /// finished and dead ones. `safe_point` must be durable at PD, and enforced by every store that has not just become
-    /// a leader. Hibernating regions without such locks are not woken.
+    /// Waits until no lock of a transaction that started before `safe_point` is left in the cluster. Resolves the locks
+    /// of finished and dead transactions. Hibernating regions without such locks are not woken.
+    ///
+    /// PD must have stored `safe_point` durably, and every store that has not just become a leader must enforce it.
     pub async fn finish_older(&self, safe_point: Timestamp) {
         let all = KeyRange::new(keyspace::keyspace_range(keyspace::PD_KEYSPACE).end, Bytes::new());
         let older = FindLocksRequest { started_before: safe_point.0, ..Default::default() };
@@ -104,8 +106,9 @@ impl Client {
         }
     }
 
-    /// Fetches the scan's next page of locks, and resolves them or waits briefly for their owners. Returns the key to
-    /// continue at if the page had no locks to resolve.
+    /// Fetches the next batch of locks, and resolves them or waits briefly for their owners. If there were none to
+    /// resolve, returns the key at which the scan continues. Otherwise returns `None`, and the caller scans this part
+    /// again.
     async fn clear_page(&self, scan: &mut LockScan<impl Fn(&LockRecord) -> bool>) -> Result<Option<Bytes>, Error> {
         let sought = &scan.sought;
         let body = |part: KeyRange| Body::FindLocks(FindLocksRequest { range: Some((&part).into()), ..sought.clone() });
@@ -116,7 +119,8 @@ impl Client {
         if let Some(error) = found.error {
             return Err(unexpected(KeyErrorClass::from(error)));
         }
-        // Resolving the first lock of a transaction also resolves its following locks.
+        // Take only the first lock of each transaction: `clear_lock` also resolves that transaction's locks on later
+        // keys.
         let mut first_locks = BTreeMap::new();
         for lock in found.locks.iter().filter(|lock| (scan.matters)(lock)) {
             first_locks.entry(lock.start_ts).or_insert(lock);

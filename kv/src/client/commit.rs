@@ -47,33 +47,35 @@ pub(crate) const MAX_REQUEST_KEYS: usize = 2048;
 const FEW_KEYS: usize = 16;
 /// Maximum number of concurrent requests of one commit.
 const MAX_PARALLEL: usize = 16;
-/// Maximum number of concurrent full-size requests. More would only queue in a store's loop and delay the heartbeats of
-/// its regions.
+/// Maximum number of concurrent requests of a large commit. More would only queue in the store's Raft loop, and delay
+/// Raft heartbeats.
 pub(crate) const MAX_PARALLEL_FULL: usize = 4;
 
 /// The parameters of one commit, shared by its requests.
 pub(crate) struct CommitJob {
     pub(crate) client: Client,
     pub(crate) start_ts: Timestamp,
-    /// The lower bound of the commit timestamp.
+    /// The lower bound of the commit timestamp, usually a recent timestamp from PD.
     pub(crate) floor: Timestamp,
     /// The exclusive upper bound of the commit timestamp.
     pub(crate) max_commit_ts: Option<CommitBound>,
     /// The TTL of the locks, counted from `start_ts`.
     pub(crate) ttl: Duration,
     pub(crate) mutations: Vec<Mutation>,
-    /// Rows that are locked but not written, sorted. Their row locks must be held until all writes are prewritten.
+    /// The rows that the transaction has locked but not written, sorted. The commit verifies that their row locks were
+    /// held until all writes were prewritten.
     pub(crate) proven: Vec<LockToVerify>,
-    /// Whether the row locks of `proven` were still held after `floor` was issued, so that their next owner reads above
-    /// `floor`. A commit at `floor` + 1 then needs no further lock check: the next owner either sees the commit, or has
-    /// read first and so made that timestamp impossible.
+    /// Whether 1PC and async commit may only commit at exactly `floor` + 1. The row locks in `proven` then need no
+    /// further check, because they were still held after PD issued `floor`. So their next owner reads above `floor`: it
+    /// either sees this commit, or has read first, which makes the leader refuse that timestamp.
     pub(crate) only_above_floor: bool,
-    /// Whether each leader must fetch a timestamp from PD before it prewrites, because `floor` did not come from PD.
+    /// Whether each leader must fetch the commit timestamp's lower bound from PD, because this client has not asked PD
+    /// for it.
     pub(crate) leader_takes_floor: bool,
     /// The reads to validate. Empty unless the transaction is serializable.
     pub(crate) reads: Reads,
-    /// Each store's count of reads without a timestamp, as known before `floor` was taken. From it, a leader can tell
-    /// whether it has served such a read since.
+    /// For each store, how many reads of a newest version (without a timestamp) it had reported before `floor` was
+    /// taken. A leader compares this with its current count to detect later reads, which the commit must follow.
     pub(crate) known: Arc<KnownReads>,
     /// Whether the transaction has spilled its writes to the stores. Then all its keys are already prewritten, and
     /// `mutations` has only the primary.
@@ -99,16 +101,18 @@ pub(crate) struct Reads {
     pub(crate) spans: Vec<KeyRange>,
     /// The timestamp at which the spans were read.
     pub(crate) snapshot: Timestamp,
-    /// A timestamp that PD issued to this transaction alone at the start of its commit.
+    /// A timestamp fetched from PD at the start of the commit, at which the reads can be validated. No other
+    /// transaction has it.
     pub(crate) fresh: Option<Timestamp>,
     /// The newest version that the transaction saw when it locked rows.
     pub(crate) newest: Timestamp,
-    /// The transaction's entry in the conflict tracker.
+    /// The transaction's registration with this node's `ConflictTracker`, which checks serializable reads.
     pub(crate) tracked: Option<Box<TrackedReads>>,
 }
 
 impl Reads {
-    /// Collects the reads of a transaction that starts to commit `mutations` and has locked the rows of `proven`.
+    /// Collects the reads that the commit has to validate. `mutations` are the transaction's writes, and `proven` the
+    /// rows that it has locked but not written.
     pub(crate) fn new(
         txn: &super::Txn,
         tracked: Option<Box<TrackedReads>>,
@@ -121,15 +125,16 @@ impl Reads {
         };
         let mut spans = tracked.begin_commit();
         tracked.add_locked(proven.iter().map(|proof| &proof.key));
-        // A written key needs no read validation if its prewrite checks for changes since the snapshot. That is not so
-        // if the prewrite only checks since a later row lock.
+        // A written key needs no read validation if its prewrite checks for changes since the snapshot. Keys whose
+        // `seen_ts` is later than the snapshot are checked only from then on, so they stay in the read set.
         let unchanged = |mutation: &&Mutation| mutation.seen_ts <= txn.start_ts().0;
         mutations.iter().filter(unchanged).for_each(|mutation| spans.forget(&mutation.key));
         Reads { spans: spans.take(), snapshot, tracked: Some(tracked), ..Reads::default() }
     }
 
-    /// Returns whether the transaction is barred from being serialized before its commit timestamp (reordered). It must
-    /// then commit above a new timestamp, and so after every reordered transaction whose writes it may have missed.
+    /// Returns whether the transaction's place in the serial order must be its commit timestamp, and cannot be earlier.
+    /// If so, the commit needs a new timestamp from PD, in order to follow all reordered transactions (`reorder.rs`)
+    /// whose writes it may have missed.
     pub(crate) fn keeps_commit_order(&self) -> bool {
         self.tracked.as_ref().is_some_and(|tracked| !tracked.may_reorder)
     }
@@ -144,9 +149,10 @@ impl Reads {
 }
 
 impl Client {
-    /// Returns whether the leaders, rather than this client, should fetch the commit's lower bound from PD. `mutations`
-    /// must be sorted. This saves a round trip if the leaders are on PD's store. It costs nothing otherwise, provided
-    /// one store leads all keys, because that store batches its requests to PD.
+    /// Returns whether the leader, instead of this client, should fetch the commit timestamp's lower bound from PD.
+    /// That is the case for a small commit if PD is remote and one store leads all keys. `mutations` must be sorted.
+    ///
+    /// It saves a round trip if that store also runs PD, and costs nothing extra otherwise.
     pub(super) fn leader_should_ask_pd(&self, mut mutations: &[Mutation]) -> bool {
         if !self.inner.pd.is_remote() || mutations.len() >= MANY_KEYS {
             return false;
@@ -199,7 +205,8 @@ pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
                 Effect::Rollback { runs } => job.roll_back(runs),
                 Effect::AskPrimary { .. } if !asked => {
                     asked = true;
-                    // After `latest` the primary's commit record may be gone, so its answer could not be trusted.
+                    // Never wait beyond `latest`. After that the primary's commit record may be deleted, and a
+                    // committed transaction could look rolled back.
                     deadline = Deadline(
                         (deadline.0.max(client.inner.clock.now()) + client.inner.config.outcome_grace).min(latest),
                     );
@@ -238,13 +245,14 @@ pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
     }
 }
 
-/// Waits for the next of several requests to complete. Requests to this process's own store are submitted as one batch.
+/// Waits until one of `requests` completes. Requests that this poll sends to the node's own store are submitted as one
+/// batch.
 async fn next<S: Stream + Unpin>(requests: &mut S) -> Option<S::Item> {
     poll_fn(|cx| raftstore::together(|| requests.poll_next_unpin(cx))).await
 }
 
-/// Passes `event` to the committer and queues its effects. Once prewriting is over, effects that are still queued are
-/// dropped.
+/// Passes `event` to the committer, and adds the resulting effects to `waiting`. Once the prewrite phase is over, first
+/// drops the effects that are still in `waiting`.
 fn step(committer: &mut Committer, waiting: &mut VecDeque<Effect>, event: Event) {
     let effects = committer.step(event);
     if !committer.is_prewriting() {
@@ -255,8 +263,8 @@ fn step(committer: &mut Committer, waiting: &mut VecDeque<Effect>, event: Event)
 
 struct Job {
     job: CommitJob,
-    /// Whether a leader has declined to validate the reads in a one-phase commit. That leader's `max_ts` may be above
-    /// `Reads::fresh` by then, so a new timestamp is needed.
+    /// Whether a leader has refused a 1PC that was to validate the reads. That leader may have served reads above
+    /// `Reads::fresh`, so the next validation needs a new timestamp from PD.
     is_declined: AtomicBool,
     keys: Vec<Mutation>,
 }
@@ -306,14 +314,16 @@ impl Job {
         }
     }
 
-    /// Takes the commit timestamp after all writes are prewritten, and checks it against the upper bound.
+    /// Fetches the commit timestamp from PD after all writes are prewritten. Fails with `Error::Fenced` if it is at or
+    /// above `max_commit_ts`.
     async fn take_timestamp(&self, deadline: Deadline) -> Result<Timestamp, Error> {
         let at = self.take_proven_timestamp(deadline).await?;
         // Check the upper bound again, because the gateway's catalog lease may have expired during the prewrites.
         if self.job.max_commit_ts.as_ref().is_some_and(|bound| at >= bound.now()) { Err(Error::Fenced) } else { Ok(at) }
     }
 
-    /// Takes a commit timestamp, then validates the reads and row locks at it. Does not check the upper bound.
+    /// Fetches a commit timestamp from PD. Then checks that the reads are unchanged at it, and that the row locks are
+    /// still held. Does not check `max_commit_ts`.
     async fn take_proven_timestamp(&self, deadline: Deadline) -> Result<Timestamp, Error> {
         let (client, rows) = (&self.job.client, self.job.proven.clone());
         if client.has(Planted::ProveBeforeTimestamp) {
@@ -342,8 +352,8 @@ impl Job {
         }
     }
 
-    /// Validates the reads before any prewrite, at a timestamp issued to this transaction alone. Returns that
-    /// timestamp.
+    /// Validates a serializable transaction's reads before anything is prewritten. Returns the timestamp of the
+    /// validation, which PD has issued only to this transaction.
     async fn validate_first(&self, deadline: Deadline) -> Result<Timestamp, Error> {
         let client = &self.job.client;
         let at = match self.job.reads.fresh.filter(|_| !self.is_declined.load(Ordering::Relaxed)) {
@@ -391,8 +401,9 @@ impl Job {
         Ok(runs)
     }
 
-    /// Returns the upper bound of a prewrite's commit timestamp. If the prewrite validates reads, the bound is at most
-    /// `commit_horizon`, so that their place in the serial order is bounded even if the response is lost.
+    /// Returns the `max_commit_ts` for a prewrite. A prewrite that validates reads always gets one, at most
+    /// `commit_horizon`. So even if its response is lost, the client knows the latest time at which it can have
+    /// committed.
     fn bound(&self, has_reads: bool) -> Option<Timestamp> {
         let horizon = has_reads.then(|| commit_horizon(self.job.floor));
         self.job.max_commit_ts.iter().map(CommitBound::now).chain(horizon).min()

@@ -1,4 +1,4 @@
-//! The commit of one transaction as a state machine. PURE: events in, effects out.
+//! The commit of one transaction as a state machine. It does no I/O: events in, effects out.
 //!
 //! ```text
 //!            all keys in one region, leader agrees
@@ -20,8 +20,8 @@
 //!
 //! ```text
 //!   Start, Split or ReadsElsewhere ─► Validating at C ─► prewrites that commit at C, and at nothing else ─► Finish(C)
-//!                                          │                   └ one could not: as with two phases, where
-//!                                          └ refused: Finish     the reads are validated at the last timestamp
+//!                                          │                   └ a leader cannot use C: two-phase commit, and the
+//!                                          └ refused: Finish     reads are validated again at its commit timestamp
 //! ```
 //!
 //! An async commit is committed as soon as all its locks are written, whichever client notices that first. If the last
@@ -34,8 +34,8 @@
 //!
 //! A transaction that has spilled already has all its locks, and starts at Timestamp.
 //!
-//! The committer knows nothing of regions. It emits runs of keys, and the driver answers `Split` when a run has to be
-//! divided.
+//! The committer knows nothing of regions. It asks for runs (index ranges) of mutations to be sent, and its caller
+//! answers `Split` when a run has to be divided.
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
@@ -54,15 +54,15 @@ const ASYNC_KEY_BYTES: usize = 16 << 10;
 /// Identifies a request, so that its response can be matched to it.
 pub type SendId = u32;
 
-/// A run: a range of indexes into the transaction's sorted mutations.
+/// A range of indexes into the transaction's sorted mutations, also called a run.
 pub type MutationRange = Range<usize>;
 
 /// The retry state of a request: its earlier attempts, and the minimum pause that the store asked for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RetryState {
-    /// The number of earlier attempts. The first attempt has no pause.
+    /// The number of earlier attempts, which determines the backoff. With 0, the request is sent without a pause.
     pub count: u32,
-    /// Pause at least this long.
+    /// The minimum pause before the retry, as requested by the store.
     pub least: Duration,
 }
 
@@ -80,59 +80,61 @@ pub enum Protocol {
 /// An I/O action that the `Committer` state machine asks its caller to perform.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
-    /// Prewrite the mutations of `run` in one request to one region, or report `Split` if they do not fit into one.
+    /// Prewrite the mutations of `run` with one request to one region. If they need several requests, report
+    /// `Event::Split` instead.
     Prewrite {
-        /// The id to report the result under.
+        /// The request's id, which the resulting `Event` must carry.
         id: SendId,
-        /// The keys.
+        /// The indexes of the mutations to prewrite.
         run: MutationRange,
-        /// The commit protocol.
+        /// Whether the prewrite is a 1PC, or part of an async or two-phase commit.
         protocol: Protocol,
         /// The timestamp at which the reads were validated, and at which to commit. `None` if there are no reads, or if
         /// the 1PC request validates them.
         validated: Option<Timestamp>,
-        /// Determines the pause before sending.
+        /// The request's earlier attempts, which determine the backoff before it is sent.
         repeat: RetryState,
     },
     /// Take a timestamp from PD and validate the transaction's reads at it; then report `Validated`.
     Validate,
     /// Resolve a blocking lock, or wait briefly for it; then report `Cleared`.
     ClearLock {
-        /// The prewrite that was blocked.
+        /// The id of the prewrite request that the lock has blocked.
         id: SendId,
-        /// The lock.
+        /// The other transaction's lock.
         lock: LockRecord,
     },
-    /// Take a commit timestamp from PD, and check that the reads, the row locks and the upper bound allow a commit at
-    /// it.
+    /// Fetch a commit timestamp from PD. Check that the reads are unchanged at it, that the row locks are still held,
+    /// and that it is below `max_commit_ts`.
     TakeTimestamp,
     /// Commit the keys of `run`, including the primary, in one request to one region. Report `Split` if they do not
     /// fit.
     CommitPrimary {
-        /// The id to report the result under.
+        /// The request's id, which the resulting `Event` must carry.
         id: SendId,
-        /// The keys.
+        /// The indexes of the mutations to commit. The first is the primary.
         run: MutationRange,
-        /// The commit timestamp.
+        /// The timestamp at which to commit the keys.
         commit_ts: Timestamp,
-        /// Determines the pause before sending.
+        /// The request's earlier attempts, which determine the backoff before it is sent.
         repeat: RetryState,
     },
-    /// Try to roll back the primary key. The response tells whether the transaction had already committed.
+    /// Find out the transaction's outcome by trying to roll back its primary key. If it has already committed, the
+    /// response says so.
     AskPrimary {
-        /// Determines the pause before sending.
+        /// The request's earlier attempts, which determine the backoff before it is sent.
         repeat: RetryState,
     },
     /// Commit the remaining keys in the background. No event is reported.
     CommitRest {
-        /// The keys.
+        /// The indexes of the mutations whose locks are still to be committed.
         runs: Vec<MutationRange>,
-        /// The commit timestamp.
+        /// The timestamp at which the transaction has committed.
         commit_ts: Timestamp,
     },
     /// Roll back the keys that may be locked, in the background. No event is reported.
     Rollback {
-        /// The keys.
+        /// The indexes of the mutations whose keys may be locked.
         runs: Vec<MutationRange>,
     },
     /// The outcome of the commit. This is the last effect.
@@ -144,17 +146,18 @@ pub enum Effect {
 pub enum Event {
     /// Starts the commit.
     Start,
-    /// The request's keys lie in several regions or are too large for one request. Nothing was sent; these are the
-    /// parts.
+    /// The request was not sent, because its keys lie in several regions or are too large for one request. The ranges
+    /// are the parts to send instead.
     Split(SendId, Vec<MutationRange>),
-    /// The 1PC cannot validate the reads: some lie in another region, or the leader has declined. This attempt wrote
-    /// nothing.
+    /// The reads cannot be validated as part of the 1PC request: some lie in another region, or the leader has
+    /// declined. This attempt wrote nothing.
     ReadsElsewhere(SendId),
     /// The result of `Validate`: the timestamp at which the reads are still unchanged.
     Validated(Result<Timestamp, Error>),
-    /// The keys are locked, with this minimum commit timestamp.
+    /// The prewrite has locked its keys. The timestamp is the highest `min_commit_ts` of those locks.
     Prewritten(SendId, Timestamp),
-    /// The keys are locked, but the leader fell back to two-phase commit: only the primary's commit decides.
+    /// An async-commit prewrite has locked its keys, but the leader fell back to two-phase commit. The transaction is
+    /// not committed until its primary key is.
     Undecided(SendId),
     /// The transaction is committed: by this 1PC request or an earlier attempt of it, or by a client that resolved its
     /// locks.
@@ -169,13 +172,13 @@ pub enum Event {
     Again(SendId, Duration),
     /// The response was lost. The request may have been executed, or may still be.
     Lost(SendId),
-    /// The result of `TakeTimestamp`.
+    /// The result of `Effect::TakeTimestamp`: the commit timestamp, or the reason why the transaction cannot commit.
     Timestamp(Result<Timestamp, Error>),
     /// The primary is committed.
     Committed(SendId),
-    /// The primary's lock demands a later timestamp; nothing was written.
+    /// The commit timestamp is below the primary lock's `min_commit_ts`. Nothing was written.
     CommitTsTooLow(SendId),
-    /// The primary's outcome: its commit timestamp, or `None` if it is rolled back.
+    /// The result of `Effect::AskPrimary`: the transaction's commit timestamp, or `None` if it is rolled back.
     Outcome(Option<Timestamp>),
     /// The primary did not answer. Ask again after at least this pause.
     NoOutcome(Duration),
@@ -195,8 +198,8 @@ struct InFlightRequest {
 #[derive(Debug)]
 enum Phase {
     Prewriting,
-    /// Validating the reads before `runs` are prewritten. `lost`: an earlier request for these keys may have been
-    /// executed.
+    /// The reads are being validated, and `runs` are prewritten afterwards. `lost` is true if an earlier request for
+    /// these keys got no response, and so may have been executed.
     Validating {
         runs: Vec<MutationRange>,
         lost: bool,
@@ -224,7 +227,7 @@ pub struct Committer {
     phase: Phase,
     pending: BTreeMap<SendId, InFlightRequest>,
     locked: Vec<MutationRange>,
-    /// The protocol to use if the transaction does not fit into one request to one region.
+    /// The protocol to use instead of 1PC if the transaction needs more than one request.
     otherwise: Protocol,
     /// Whether async-commit prewrites were sent, so that the transaction is committed once all of them succeed.
     asynchronous: bool,
@@ -236,7 +239,7 @@ pub struct Committer {
     validated: Option<Timestamp>,
     /// The highest minimum commit timestamp of the locks written so far.
     min_commit_ts: Timestamp,
-    /// A 1PC whose answer was lost may commit at any time until the primary is rolled back.
+    /// Whether the response to a 1PC request was lost. That request may still commit, until the primary is rolled back.
     one_pc_lost: bool,
     /// Whether 1PC may be used if all keys are in one region.
     one_pc: bool,
@@ -244,8 +247,8 @@ pub struct Committer {
 }
 
 impl Committer {
-    /// Creates the committer for a non-empty list of mutations, sorted by key; the first is the primary. `one_pc` is
-    /// false if checks are needed between prewrite and commit. `reads` is true if there are reads to validate.
+    /// Creates the committer for a non-empty list of mutations, sorted by key. The first key is the primary. If
+    /// `one_pc` is false, only two-phase commit is used. `reads` is true if there are reads to validate.
     pub fn new(mutations: Vec<Mutation>, one_pc: bool, reads: bool) -> Self {
         assert!(!mutations.is_empty(), "a transaction without writes needs no commit");
         let key_bytes: usize = mutations.iter().map(|m| m.key.len()).sum();
@@ -268,14 +271,14 @@ impl Committer {
         }
     }
 
-    /// Creates the committer for a spilled transaction, whose locks are all written. `primary` holds the primary's
-    /// mutation only. The commit starts by taking a timestamp.
+    /// Creates the committer for a large transaction that has already prewritten (spilled) all its writes. `primary`
+    /// contains only the mutation of the primary key. The commit skips the prewrite phase.
     pub fn spilled(primary: Vec<Mutation>) -> Self {
         let all = 0..primary.len();
         Committer { phase: Phase::Timestamp, locked: vec![all], ..Self::new(primary, false, false) }
     }
 
-    /// The transaction's changes.
+    /// Returns the transaction's mutations, sorted by key.
     pub fn mutations(&self) -> &[Mutation] {
         &self.mutations
     }
@@ -371,8 +374,8 @@ impl Committer {
         effects.push(Effect::TakeTimestamp);
     }
 
-    /// Starts to validate the reads. No lock is known to be written yet, but a 1PC may have been sent and its response
-    /// lost.
+    /// Starts to validate the reads before `runs` are prewritten. `lost` is true if an earlier 1PC request for them got
+    /// no response.
     fn validate(&mut self, runs: Vec<MutationRange>, lost: bool, effects: &mut Vec<Effect>) {
         self.phase = Phase::Validating { runs, lost };
         effects.push(Effect::Validate);
@@ -444,8 +447,8 @@ impl Committer {
                 *sent += 1;
                 effects.push(Effect::CommitPrimary { id, run: run.clone(), commit_ts, repeat });
             }
-            // Take a later timestamp. A delayed earlier attempt cannot commit either, because its timestamp is just as
-            // low.
+            // Retry with a later timestamp. This is safe: a delayed copy of the refused request has the same low
+            // timestamp, so it is refused too.
             Event::CommitTsTooLow(of) if of == id => {
                 self.locked.push(run.clone());
                 self.phase = Phase::Timestamp;
@@ -514,8 +517,8 @@ impl Committer {
         effects.push(Effect::Prewrite { id, run, protocol, validated, repeat });
     }
 
-    /// Finishes a committed transaction. Its remaining locks are committed in the background, including those of an
-    /// async commit's unanswered prewrites.
+    /// Reports success, and has the remaining locks committed in the background. For an async commit, that includes the
+    /// keys whose prewrite response has not arrived.
     fn committed(&mut self, commit_ts: Timestamp, effects: &mut Vec<Effect>) {
         let mut runs = std::mem::take(&mut self.locked);
         if self.asynchronous {
@@ -529,8 +532,9 @@ impl Committer {
         self.finish(Ok(commit_ts), effects);
     }
 
-    /// Fails the commit. If an unanswered 1PC or a fully written async commit may have succeeded anyway, first asks the
-    /// primary key's region for the outcome.
+    /// Fails the commit with `error`, unless it may have succeeded unnoticed. That is possible if a 1PC response was
+    /// lost, or if all locks of an async commit may be written. In those cases, first asks the primary key's region for
+    /// the outcome.
     fn fail(&mut self, error: Error, effects: &mut Vec<Effect>) {
         let pending = self.pending.values().map(|sending| &sending.run);
         let may_be_locked: usize = self.locked.iter().chain(pending).map(MutationRange::len).sum();

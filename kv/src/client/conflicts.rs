@@ -1,9 +1,10 @@
 //! Tracks the reads of one node's serializable transactions, and checks them against *notices*. A notice lists the
 //! writes of a reordered transaction: one that is serialized before its commit timestamp. `reorder.rs` has the rules.
 //!
-//! A reader records its span and then checks for notices. A notice is announced and then compared with the recorded
-//! spans. So whichever comes second finds the other. The tracker's mutex is taken before that of a [`ReadSet`], never
-//! after it.
+//! A reader first records its key range, and then checks the notices. A new notice is first made visible, and then
+//! checked against the recorded ranges. So of a concurrent read and notice, at least one sees the other.
+//!
+//! Lock order: the tracker's mutex is taken before that of a [`ReadSet`].
 
 use std::{
     collections::BTreeMap,
@@ -20,9 +21,11 @@ use super::read_set::{ReadSpans, SpanList};
 
 /// Memory for the reads of committed transactions, in bytes: about 30,000 short transactions. The oldest are evicted.
 const MAX_COMMITTED_BYTES: usize = 8 << 20;
-/// Memory for `ReorderNotice`s, in bytes: a few thousand short ones. Each read at an old snapshot scans them.
+/// The memory limit for `ReorderNotice`s, in bytes: enough for a few thousand small ones. It is low because each read
+/// at an older snapshot has to scan them.
 const MAX_NOTICE_BYTES: usize = 1 << 20;
-/// How far the commit timestamp of a serializable transaction may exceed its client's last timestamp, in milliseconds.
+/// How far a serializable transaction's commit timestamp may lie beyond the last timestamp that its client got from PD,
+/// in milliseconds.
 const HORIZON_MS: u64 = 5000;
 
 /// Returns an upper bound on the commit timestamps of a client whose last timestamp is `issued`, including commits
@@ -34,10 +37,11 @@ pub(super) fn commit_horizon(issued: Timestamp) -> Timestamp {
 /// The phase of an open serializable transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// The transaction is reading. Unless it writes, its position in the serial order is its snapshot.
+    /// The transaction has not started to commit. If it stays read-only, it is serialized at its snapshot.
     #[default]
     Reading,
-    /// The transaction's reads must not fail, so no concurrent writer may be serialized before its snapshot.
+    /// The transaction reads a safe snapshot: its reads must never fail with a serialization error. So concurrent
+    /// writers may not be serialized before that snapshot.
     SafeSnapshot,
     /// The transaction is committing writes, at a position in the serial order that is not known yet.
     Committing,
@@ -59,7 +63,8 @@ struct ReorderNotice {
 }
 
 impl ReorderNotice {
-    /// Whether a snapshot comes after the transaction in the serial order, but does not see it.
+    /// Returns whether a reader at `snapshot` comes after the reordered transaction in the serial order, yet does not
+    /// see its writes.
     fn is_hidden_from(&self, snapshot: Timestamp) -> bool {
         (self.first_change..self.commit_ts).contains(&snapshot)
     }
@@ -82,17 +87,20 @@ struct State {
     committed_bytes: usize,
     /// Reads that are serialized at or before this timestamp may be missing from the tracker.
     low_water: Timestamp,
-    /// Whether the node has restarted, and has no timestamp yet that is above all reads made before the restart.
+    /// Whether the node has restarted and has not fetched a timestamp from PD since. Until then, the tracker cannot
+    /// bound the reads that the restart has lost.
     has_unknown_past: bool,
-    /// The number of stores that have left the cluster and whose lost reads `low_water` already covers.
+    /// The number of removed stores for which `low_water` has been raised. The reads tracked on their nodes are lost.
     removed_stores: usize,
-    /// Reads without a snapshot, which still need a timestamp as their position in the serial order: those made before
-    /// the pending request to PD, and those made since. `None` if no task is fetching timestamps.
+    /// Reads of a key's newest version, which have no timestamp and still need one as their place in the serial order.
+    /// The first set was read before the pending timestamp request to PD, and the second after it. `None` if no task is
+    /// fetching timestamps.
     unstamped: Option<[ReadSpans; 2]>,
     /// The announced writes of reordered transactions, by commit timestamp and start timestamp.
     notices: BTreeMap<(Timestamp, Timestamp), ReorderNotice>,
     notice_bytes: usize,
-    /// The highest commit timestamp of a `ReorderNotice` that was dropped for lack of memory.
+    /// The highest commit timestamp of the `ReorderNotice`s that were evicted. Reads at older snapshots can no longer
+    /// be checked.
     dropped_notices: Timestamp,
 }
 
@@ -126,7 +134,8 @@ impl State {
             || committed.any(|(_, spans)| notice.writes.overlaps_any(spans.iter()))
     }
 
-    /// Drops the oldest `ReorderNotice`s that no open snapshot needs. Returns `false` if `bytes` more still do not fit.
+    /// Frees memory for a new `ReorderNotice` of `bytes` bytes, by evicting the oldest ones that no open transaction
+    /// needs. Returns `false` if it still does not fit.
     fn make_room(&mut self, bytes: usize) -> bool {
         while self.notice_bytes + bytes > MAX_NOTICE_BYTES {
             let is_needed =
@@ -143,8 +152,8 @@ impl State {
     }
 }
 
-/// Finds rw-antidependencies between one client's serializable transactions and the reordered transactions of all
-/// nodes, which are serialized before their commit timestamps.
+/// Tracks the reads of this client's serializable transactions. Finds their read-write conflicts with reordered
+/// transactions of any node: those that are serialized before their commit timestamp (`reorder.rs`).
 #[derive(Default)]
 pub(crate) struct ConflictTracker {
     state: Mutex<State>,
@@ -181,8 +190,8 @@ impl ConflictTracker {
         is_accepted
     }
 
-    /// Registers a transaction at `snapshot`, before its first read. Returns `false` if it needs a newer snapshot,
-    /// because `ReorderNotice`s that its reads must be checked against were dropped.
+    /// Registers a transaction that reads at `snapshot`, before its first read. Returns `false` if it must take a newer
+    /// snapshot, because the tracker has evicted `ReorderNotice`s that it would need to check the reads.
     pub(super) fn open(&self, start_ts: Timestamp, reads: &Arc<Mutex<ReadSet>>, snapshot: Timestamp) -> bool {
         let mut state = self.state.lock();
         let mut set = reads.lock();
@@ -191,8 +200,8 @@ impl ConflictTracker {
         snapshot >= state.dropped_notices
     }
 
-    /// Unregisters a transaction. If it may have committed, `committed` has its position in the serial order and its
-    /// reads. Only the first call has an effect.
+    /// Unregisters an open transaction. If it may have committed, pass its place in the serial order and its reads as
+    /// `committed`, so that they are remembered. Repeated calls have no effect.
     pub(super) fn close(&self, start_ts: Timestamp, committed: Option<(Timestamp, SpanList)>) {
         let mut state = self.state.lock();
         if let (Some(_), Some((position, spans))) = (state.open.remove(&start_ts), committed) {
@@ -204,7 +213,8 @@ impl ConflictTracker {
         self.newest_notice.load(Ordering::SeqCst) > snapshot.0
     }
 
-    /// Whether a read of `range` at `snapshot` misses a write that comes before it in the serial order.
+    /// Returns whether a read of `range` at `snapshot` would violate serializability. That is so if another transaction
+    /// wrote in `range`, and is serialized before the snapshot but commits after it.
     pub(super) fn has_hidden_write(&self, snapshot: Timestamp, range: &KeyRange) -> bool {
         let hides = |notice: &ReorderNotice| {
             notice.is_hidden_from(snapshot) && notice.writes.overlaps(&range.start, &range.end)
@@ -212,8 +222,8 @@ impl ConflictTracker {
         self.has_notice_above(snapshot) && self.state.lock().notices_above(snapshot).any(hides)
     }
 
-    /// Returns whether reads of `spans` at `snapshot` may have missed a write of a transaction that is serialized
-    /// before its commit timestamp.
+    /// Returns whether reads of `spans` at `snapshot` may have missed a write of a reordered transaction (one that is
+    /// serialized before its commit timestamp).
     pub(super) fn may_miss_reordered(&self, snapshot: Timestamp, spans: &ReadSpans) -> bool {
         self.has_notice_above(snapshot) && {
             let state = self.state.lock();
@@ -222,8 +232,8 @@ impl ConflictTracker {
         }
     }
 
-    /// Records a read without a snapshot. Returns `true` if the caller has to start the task that fetches timestamps
-    /// for such reads.
+    /// Records a read of the newest version of `key`, which has no timestamp yet. Returns `true` if the caller must
+    /// start the task that fetches timestamps for such reads from PD.
     pub(super) fn add_unstamped(&self, key: &[u8]) -> bool {
         let mut state = self.state.lock();
         let is_first = state.unstamped.is_none();
@@ -231,8 +241,8 @@ impl ConflictTracker {
         is_first
     }
 
-    /// Starts a timestamp request for the reads without a snapshot. Returns `false` if there are none; the task then
-    /// ends.
+    /// Selects the reads from `add_unstamped` that the next timestamp from PD will apply to. Call it before requesting
+    /// that timestamp. Returns `false` if there are no such reads, and the fetching task should end.
     pub(super) fn begin_stamp(&self) -> bool {
         let mut state = self.state.lock();
         let [mut asked, later] = state.unstamped.take().unwrap_or_default();
@@ -242,7 +252,8 @@ impl ConflictTracker {
         has_reads
     }
 
-    /// Assigns `position` in the serial order to the reads recorded before [`Self::begin_stamp`].
+    /// Gives the timestamp `position` to the reads that [`Self::begin_stamp`] has selected, as their place in the
+    /// serial order.
     pub(super) fn stamp(&self, position: Timestamp) {
         let mut state = self.state.lock();
         if let Some(spans) = state.unstamped.as_mut().map(|[asked, _]| std::mem::take(asked)) {
@@ -250,12 +261,13 @@ impl ConflictTracker {
         }
     }
 
-    /// Returns whether the tracker has all reads that are serialized at or after `position`.
+    /// Returns whether the tracker still knows all reads whose place in the serial order is at or after `position`.
     pub(super) fn knows_reads_from(&self, position: Timestamp) -> bool {
         self.state.lock().knows_reads_from(position)
     }
 
-    /// Records that the reads of a process whose last timestamp was at most `issued` can no longer be checked.
+    /// Records that some node's reads are unknown, because it was removed or does not answer. `issued` is at or above
+    /// that node's last timestamp. No transaction may then be reordered to a time at which that node may have read.
     pub(super) fn lose_reads(&self, issued: Timestamp) {
         let mut state = self.state.lock();
         state.low_water = state.low_water.max(commit_horizon(issued));
@@ -266,7 +278,8 @@ impl ConflictTracker {
         self.state.lock().has_unknown_past = true;
     }
 
-    /// Records this process's first timestamp, which is above all those of the node's previous process.
+    /// Records the first timestamp that this process got from PD. After a restart, it bounds the reads of the previous
+    /// process, which are lost.
     pub(super) fn note_first_timestamp(&self, ts: Timestamp) {
         let mut state = self.state.lock();
         if std::mem::take(&mut state.has_unknown_past) {
@@ -279,7 +292,8 @@ impl ConflictTracker {
         self.state.lock().removed_stores >= stores
     }
 
-    /// Records that `stores` stores were removed before `issued`. Their nodes stop at their next heartbeat.
+    /// Records that `stores` stores in total were removed from the cluster before the timestamp `issued`, so their
+    /// nodes' reads are unknown. Those nodes stop at their next heartbeat.
     pub(super) fn note_removed(&self, stores: usize, issued: Timestamp) {
         self.lose_reads(issued);
         self.state.lock().removed_stores = stores;

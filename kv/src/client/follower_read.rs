@@ -19,7 +19,7 @@ use crate::{Error, Reply};
 /// The replicas that a transaction reads from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum ReadSource {
-    /// Leaders, which can serve any timestamp.
+    /// Only the regions' leaders, which can serve reads at any timestamp.
     #[default]
     Leader,
     /// Any replica that has all commits up to the read's timestamp.

@@ -18,8 +18,8 @@ use crate::Error;
 /// A store that has not answered within this time is treated as down.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// How long table lock requests may use the cached list of stores. A request that therefore misses a new node is
-/// retried after a pause longer than this.
+/// How long table lock requests may use the cached list of stores. A request that misses a newly joined node is retried
+/// after a longer pause than this, and then reaches it.
 const STORES_RECENT: Duration = Duration::from_millis(150);
 
 fn of_gateways(answers: Vec<(StoreId, kv_response::Body)>) -> Result<Vec<GatewayResponse>, Error> {
@@ -49,8 +49,8 @@ impl Client {
         Ok(stores)
     }
 
-    /// Sends a table lock request to the gateways in the cached list of stores. A node that has just joined may be left
-    /// out, like one that is down.
+    /// Sends a table lock request to all gateways, using a briefly cached list of stores. A node that has just joined
+    /// may be missed, and is then treated like one that is down.
     async fn ask_recent_gateways(&self, body: gateway_request::Body) -> Result<Vec<GatewayResponse>, Error> {
         let known = self.inner.stores.lock().clone();
         let stores = match known.filter(|(_, asked)| self.inner.clock.now().since(*asked) < STORES_RECENT) {
@@ -82,8 +82,8 @@ impl Client {
         answers
     }
 
-    /// Returns whether every store has confirmed that no request from an earlier process of this node can still be
-    /// written. Removed stores need not confirm.
+    /// After a restart, asks all stores to reject delayed writes from this node's earlier processes. Returns whether
+    /// every store that is not removed has confirmed this.
     pub async fn outlive(&self) -> Result<bool, Error> {
         let stores = self.inner.pd.stores().await?.into_iter().filter_map(|status| status.store);
         let members: Vec<_> = stores.filter(|store| store.state() != StoreState::Removed).collect();

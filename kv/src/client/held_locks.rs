@@ -1,4 +1,4 @@
-//! The row locks of one transaction, as far as its client knows. PURE.
+//! The row locks of one transaction, as far as its client knows. Pure logic, without I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,9 +16,10 @@ pub(crate) struct HeldRows {
     /// The keys of `rows`, by the sequence number of their first request.
     order: BTreeMap<usize, Bytes>,
     asked: usize,
-    /// For a row and a mode that it was locked in: the sequence number of the last request for a stronger mode.
+    /// The lock upgrades, which a rollback to a savepoint undoes. Maps a row and its earlier mode to the sequence
+    /// number of the last request for a stronger mode.
     upgrades: BTreeMap<(Bytes, RowLockMode), usize>,
-    /// The number of downgrades started so far.
+    /// How many times the transaction has started to weaken row locks.
     downgrades: u64,
     /// The key range of each pack (many shared row locks held as one), by its anchor: the key in `rows` that represents
     /// it.
@@ -30,17 +31,17 @@ pub(crate) struct HeldRows {
 pub(crate) struct Downgrade {
     /// The sequence number of this downgrade within the transaction, from 1.
     pub(crate) number: u64,
-    /// The keys, by store and new mode.
+    /// The keys whose locks are weakened, grouped by store and by new lock mode.
     pub(crate) rows: BTreeMap<(StoreId, RowLockMode), Vec<Bytes>>,
 }
 
-/// A row whose lock must have been held continuously, with the region and term that granted it (`None` if it was never
-/// granted).
+/// A row lock that the commit must verify was never lost. `place` is the region and Raft term in which it was granted,
+/// or `None` if it never was.
 #[derive(Clone, Debug)]
 pub(crate) struct LockToVerify {
     pub(crate) key: Bytes,
     pub(crate) place: Option<LockScope>,
-    /// If `key` represents a pack of shared row locks: the key range of those rows.
+    /// Set if `key` stands for a pack (many shared row locks held as one): the key range of the packed rows.
     pub(crate) pack: Option<Box<KeyRange>>,
 }
 
@@ -54,7 +55,7 @@ struct HeldRow {
     place: Option<LockScope>,
     /// The store that the last request was sent to.
     store: StoreId,
-    /// The sequence number of the first request.
+    /// The sequence number of the row's first lock request, among all lock requests of the transaction.
     at: usize,
 }
 
@@ -80,8 +81,9 @@ impl HeldRows {
         }
     }
 
-    /// Records a granted lock; `seen` is the row's newest version. Returns `false` if the row was locked before and has
-    /// changed since. A change under KEY SHARE is allowed, because the new request has read the changed row.
+    /// Records that a row lock was granted. `seen` is the commit timestamp of the row's newest version. Returns `false`
+    /// if the transaction had locked the row before and it has changed since. An earlier KEY SHARE lock does not count,
+    /// because it allows updates.
     pub(crate) fn granted(&mut self, key: &Bytes, mode: RowLockMode, seen: Timestamp, place: LockScope) -> bool {
         let Some(row) = self.rows.get_mut(key) else { return true };
         row.place.get_or_insert(place);
@@ -113,7 +115,8 @@ impl HeldRows {
         Some(row.store)
     }
 
-    /// Returns the row's version when it was locked, if it is locked in `mode` or a stronger one.
+    /// Returns the commit timestamp that the row had when it was locked. Returns `None` unless it is locked in `mode`
+    /// or a stronger one.
     pub(crate) fn seen(&self, key: &Bytes, mode: RowLockMode) -> Option<Timestamp> {
         self.rows.get(key).filter(|row| row.mode >= mode)?.seen
     }
@@ -133,19 +136,21 @@ impl HeldRows {
         self.rows.values().filter_map(|row| row.seen).max().unwrap_or(Timestamp::ZERO)
     }
 
-    /// Returns the number of lock requests so far, which is a position for [`HeldRows::take_since`].
+    /// Returns the number of lock requests so far. Pass it to [`HeldRows::take_since`] to get the locks requested after
+    /// this point.
     pub(crate) fn count(&self) -> usize {
         self.asked
     }
 
-    /// Removes and returns the rows requested since `count` returned `place`, by store. The caller must release their
-    /// locks at the stores.
+    /// Removes the row locks that were requested since `place`, an earlier result of `count`. Returns their keys
+    /// grouped by store, where the caller must release them.
     pub(crate) fn take_since(&mut self, place: usize) -> BTreeMap<StoreId, Vec<Bytes>> {
         let keys: Vec<Bytes> = self.order.range(place..).map(|(_, key)| key.clone()).collect();
         self.take_all(&keys)
     }
 
-    /// Restores the lock modes that rows had when `count` returned `place`.
+    /// Undoes the lock upgrades since `place`, an earlier result of `count`. The caller must send the returned request
+    /// to the stores.
     pub(crate) fn downgrade_since(&mut self, place: usize) -> Downgrade {
         let later = self.upgrades.iter().filter(|(_, at)| **at >= place);
         let mut earlier_modes = Vec::from_iter(later.map(|(upgrade, _)| upgrade.clone()));
@@ -154,7 +159,8 @@ impl HeldRows {
         self.downgrade(earlier_modes)
     }
 
-    /// Weakens the locks of `rows` to the given modes. The caller must send the result to the stores.
+    /// Weakens the locks of `rows` to the given modes in this client's records. The caller must send the returned
+    /// request to the stores.
     pub(crate) fn downgrade(&mut self, rows: impl IntoIterator<Item = (Bytes, RowLockMode)>) -> Downgrade {
         self.downgrades += 1;
         let mut downgrade = Downgrade { number: self.downgrades, rows: BTreeMap::new() };
@@ -171,14 +177,15 @@ impl HeldRows {
         self.downgrades
     }
 
-    /// Removes and returns those of `keys` whose locks were requested since `count` returned `place`, by store.
+    /// Removes the locks on `keys` that were requested since `place`, an earlier result of `count`. Returns their keys
+    /// grouped by store.
     pub(crate) fn take_some(&mut self, keys: &[Bytes], place: usize) -> BTreeMap<StoreId, Vec<Bytes>> {
         let since = |key: &&Bytes| self.rows.get(*key).is_some_and(|row| row.at >= place);
         let keys: Vec<Bytes> = keys.iter().filter(since).cloned().collect();
         self.take_all(&keys)
     }
 
-    /// Removes and returns those of `keys` whose locks were requested, by store.
+    /// Removes the held or requested locks on `keys`, and returns their keys grouped by store.
     pub(crate) fn take_all<'k>(&mut self, keys: impl IntoIterator<Item = &'k Bytes>) -> BTreeMap<StoreId, Vec<Bytes>> {
         let mut taken: BTreeMap<StoreId, Vec<Bytes>> = BTreeMap::new();
         for key in keys {
@@ -206,8 +213,8 @@ impl HeldRows {
         rows.into_iter()
     }
 
-    /// Returns the shared locks on existing rows that are not yet packed, grouped by mode, region and term. The keys
-    /// ascend.
+    /// Returns the SHARE and KEY SHARE locks on existing rows, which can be merged into packs to save memory. They are
+    /// grouped by mode, region and term, each group in key order.
     pub(crate) fn shared(&self) -> Vec<(RowLockMode, LockScope, Vec<Bytes>)> {
         let mut groups = BTreeMap::new();
         for (key, row) in self.granted_rows().filter(|(key, _)| !self.is_anchor(key)) {
@@ -225,8 +232,8 @@ impl HeldRows {
         self.packs.contains_key(key)
     }
 
-    /// Creates the anchor, a key that represents a pack of shared row locks starting at `first`, and records its lock
-    /// as requested. `owner` makes the key unique.
+    /// Creates the synthetic key (anchor) whose lock will stand for a pack of shared row locks, and records that lock
+    /// as requested. `first` is the pack's first key, and `owner` makes the anchor unique.
     pub(crate) fn ask_anchor(&mut self, first: &Bytes, owner: Timestamp) -> Bytes {
         let anchor = Bytes::from([first, &[0][..], &owner.0.to_be_bytes(), &self.asked.to_be_bytes()].concat());
         if let Some(&HeldRow { mode, store, .. }) = self.rows.get(first) {
@@ -235,8 +242,8 @@ impl HeldRows {
         anchor
     }
 
-    /// Replaces the row locks of `keys` by the single lock `anchor`. It takes the request order of the oldest of them,
-    /// so that a rollback to a savepoint releases none too early.
+    /// Replaces the row locks of `keys` by the one lock on `anchor`. That lock counts as requested with the oldest of
+    /// them, so that a rollback to a savepoint does not release any of them too early.
     pub(crate) fn packed(&mut self, anchor: Bytes, keys: &[Bytes], place: LockScope) {
         let rows = || keys.iter().filter_map(|key| self.rows.get(key));
         let (oldest, seen) = (rows().map(|row| row.at).min(), rows().filter_map(|row| row.seen).max());
@@ -248,7 +255,7 @@ impl HeldRows {
         self.packs.insert(anchor, KeyRange::new(first.to_vec(), [last, &[0][..]].concat()));
     }
 
-    /// Returns the data needed to check at commit that a row's lock was held continuously.
+    /// Returns what the commit needs to verify that the lock on `key` was never lost.
     pub(crate) fn proof(&self, key: &Bytes) -> LockToVerify {
         LockToVerify {
             key: key.clone(),
@@ -257,7 +264,7 @@ impl HeldRows {
         }
     }
 
-    /// Forgets all rows except those of `proofs` (sorted), without releasing their locks.
+    /// Forgets all row locks except those in the sorted list `proofs`. Nothing is released at the stores.
     pub(crate) fn retain(&mut self, proofs: &[LockToVerify]) {
         let stays = |key: &Bytes| proofs.binary_search_by(|proof| proof.key.cmp(key)).is_ok();
         self.rows.retain(|key, _| stays(key));

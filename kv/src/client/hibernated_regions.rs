@@ -25,8 +25,8 @@ impl Client {
     }
 }
 
-/// Returns the ranges proven free of old locks: those whose hibernating leader reports none, in a term that a majority
-/// of the voters is still in. PURE.
+/// Returns the ranges of the hibernating regions that certainly have no old locks. A leader's report counts only if a
+/// majority of the voters is still in its term, so that no other leader can have been elected. Pure logic, without I/O.
 fn proven(answers: &[(StoreId, SleepersResponse)]) -> Vec<KeyRange> {
     let term = |(store, answer): &(StoreId, SleepersResponse)| {
         let store = *store;
@@ -46,8 +46,8 @@ fn proven(answers: &[(StoreId, SleepersResponse)]) -> Vec<KeyRange> {
     ranges
 }
 
-/// Returns the end of the contiguous ranges that start with the one containing `key` (empty if unbounded), or `None` if
-/// no range contains `key`.
+/// Returns the key up to which the sorted `ranges` cover all keys from `key` on; empty means unbounded. Returns `None`
+/// if no range contains `key`.
 pub(super) fn behind(ranges: &[KeyRange], key: &Bytes) -> Option<Bytes> {
     let mut at = ranges.partition_point(|range| range.start <= *key).checked_sub(1)?;
     if !ranges[at].contains(key) {
@@ -78,7 +78,7 @@ mod tests {
         ClearRegion { region_id, term, range: Some((&range(start, end)).into()), voters: vec![1, 2, 3] }
     }
 
-    /// Builds the response of a store whose replicas are in `terms` (region, term), and that reports `clear` as free of
+    /// Builds a store's response. `terms` has the region id and term of each replica, and `clear` the regions without
     /// old locks.
     fn store(id: u64, terms: &[(u64, u64)], clear: Vec<ClearRegion>) -> (StoreId, SleepersResponse) {
         let terms = terms.iter().map(|&(region_id, term)| ReplicaTerm { region_id, term }).collect();

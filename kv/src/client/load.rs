@@ -20,7 +20,8 @@ use super::{
     resolver::LockWait,
 };
 
-/// Maximum number of concurrent requests: the leader builds one file while the replicas ingest another.
+/// Maximum number of concurrent load requests. With two, the leader builds one SST file while the replicas ingest
+/// another.
 const MAX_PARALLEL: usize = 2;
 /// Maximum bytes of rows in one load request. The SST file built from them then fits into a Raft proposal uncompressed.
 const REQUEST_BYTES: usize = 6 << 20;
@@ -50,8 +51,8 @@ impl Client {
         let client = self.clone();
         self.in_background(async move {
             let run = rows.sort()?;
-            // Skip one timestamp: an earlier commit may have used PD's next one, and the load must be newer than that
-            // commit.
+            // Discard one timestamp. An earlier commit may lie one above PD's last timestamp, and the load must be
+            // newer than that commit.
             client.timestamp().await?;
             let txn = client.begin().await?;
             client.load(txn.start_ts(), run, distinct).await
@@ -93,7 +94,8 @@ impl Client {
             let reply = self.inner.rpc.call(store, request).await;
             let response = reply.map_err(|error| Error::Unavailable(error.to_string()))?.response;
             match (response.region_error, response.body) {
-                // Retry: the followers of a new region refuse reads until the leader has sent them a closed timestamp.
+                // Retry: the followers of a new region refuse reads until their leader has published a timestamp for
+                // follower reads.
                 (Some(error), _) if matches!(error.kind, Some(region_error::Kind::NotLeader(_))) => {
                     self.pause(&mut backoff, Duration::ZERO, deadline, &error.message).await?;
                 }

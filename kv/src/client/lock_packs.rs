@@ -53,8 +53,8 @@ impl Txn {
 }
 
 impl Client {
-    /// Checks that the pack of row locks that `anchor` represents is still held, in all regions that it has been split
-    /// into. Fails with [`Error::Conflict`] if another store has led one of them.
+    /// Checks that a pack (many shared row locks held as one) is still valid in every region that its key range now
+    /// spans. Fails with [`Error::Conflict`] if another store has led one of those regions in between.
     pub(super) async fn check_pack(
         &self,
         start_ts: Timestamp,

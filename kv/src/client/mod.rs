@@ -81,12 +81,13 @@ pub use substitute::SubstituteSnapshot;
 pub use tickets::Tickets;
 pub use txn::{CommitBound, CommitOptions, CommitTsFloor, DetachedRows, LockPlace, PairedTxnId, Savepoint, Txn};
 
-/// How long after the start of a commit the client may still query its outcome, even if the process was paused. Later
-/// the outcome is reported as unknown. The primary's commit record must be retained for this long. Exceeds the sum of
-/// the default `operation_timeout` and `outcome_grace`.
+/// How long after a commit starts the client may still ask for its outcome. After that, even if the process was only
+/// paused, the outcome is reported as unknown. The primary key's commit record must be retained at least this long.
+///
+/// It exceeds the sum of the default `operation_timeout` and `outcome_grace`.
 pub const COMMIT_MEMORY: Duration = Duration::from_secs(22);
 
-/// The client's settings. The defaults suit a gateway.
+/// The settings of a transaction client. The defaults suit a node that serves SQL.
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
     /// Seeds the jitter of pauses between attempts.
@@ -96,20 +97,21 @@ pub struct ClientConfig {
     pub operation_timeout: Duration,
     /// How long after its deadline a commit's outcome is still queried, before it is reported as unknown.
     pub outcome_grace: Duration,
-    /// How long locks of a transaction live without a heartbeat. With the election timeout it bounds how long a
-    /// dead coordinator blocks others. Those of a large transaction live up to five times as long.
+    /// How long a transaction's locks live without a heartbeat; up to five times longer for a large transaction.
+    /// Together with the election timeout, this bounds how long a dead coordinator blocks other transactions.
     pub lock_ttl: Duration,
     /// Memory for the writes of one transaction, in bytes. Above it, `Txn::make_room` spills the writes to the stores
     /// as locks.
     pub spill_bytes: usize,
-    /// The number of buffered keys at which `Txn::make_room` starts a spill in the background and returns.
+    /// The number of buffered keys at which `Txn::make_room` starts to send the writes to the stores in the background,
+    /// while the transaction continues.
     pub flush_keys: usize,
     /// Maximum number of in-memory row locks of one transaction. Above it, row locks are spilled as stored locks.
     pub spill_rows: usize,
     /// The size in bytes from which the replicas ingest a bulk load as an SST file. Smaller files would only make work
     /// for compactions.
     pub ingest_bytes: usize,
-    /// A deliberately planted bug, to check that the tests find it.
+    /// The bug to inject, if any, to check that the tests detect it.
     pub plant: PlantedSlot,
 }
 
@@ -130,8 +132,8 @@ impl Default for ClientConfig {
             outcome_grace: Duration::from_secs(5),
             lock_ttl: Duration::from_millis(2000),
             spill_bytes: 32 << 20,
-            // Two background spills, one being sent and one being filled, together hold fewer row locks than
-            // `spill_rows`.
+            // Less than half of `spill_rows`, so that the batch being sent and the one being filled together stay below
+            // that limit.
             flush_keys: 48_000,
             spill_rows: 100_000,
             ingest_bytes: 256 << 10,
@@ -140,14 +142,15 @@ impl Default for ClientConfig {
     }
 }
 
-/// For each store, how many reads without a timestamp it has served (see `newest.rs`).
+/// For each store, how many reads of a key's newest version (without a timestamp) it has reported. Commits send the
+/// count back, so that the store can order them after later reads (`newest.rs`).
 type KnownReads = BTreeMap<StoreId, wire::NewestReads>;
 
 /// Runs transactions. Cheap to clone; clones share the region map.
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<Inner>,
-    /// Counts the requests of this handle.
+    /// If set, counts the requests sent through this clone of the client, for EXPLAIN ANALYZE.
     trips: Option<RoundTrips>,
 }
 
@@ -163,7 +166,7 @@ struct Inner {
     conflicts: Arc<ConflictTracker>,
     /// The newest timestamp from PD, and when it was requested.
     recent: Mutex<(Timestamp, Instant)>,
-    /// For each store, its last reported count of the reads that it has served without a timestamp.
+    /// For each store, the last count it has reported of its reads of newest versions (`newest.rs`).
     newest_reads: Mutex<Arc<KnownReads>>,
     /// PD's last list of stores, and when it was asked for.
     stores: Mutex<Option<(Vec<StoreId>, Instant)>>,
@@ -177,14 +180,14 @@ struct Inner {
 pub struct RegionRoute {
     /// A non-empty part of the requested range. The parts of one result are contiguous, even during merges and splits.
     pub part: KeyRange,
-    /// Range, epoch and peers.
+    /// The region's metadata: its whole key range, epoch and peers.
     pub region: Arc<proto::Region>,
     /// The leader's store, when known.
     pub leader: Option<StoreId>,
 }
 
 impl Client {
-    /// A client with the default behaviour.
+    /// Creates a client with the default settings.
     pub fn new(rpc: Arc<dyn Rpc>, pd: Arc<dyn Pd>, clock: Arc<dyn Clock>, spawn: Arc<dyn Spawn>) -> Self {
         Self::with_config(rpc, pd, clock, spawn, ClientConfig::default())
     }
@@ -234,17 +237,18 @@ impl Client {
         Ok(Txn::new(self.clone(), self.timestamp().await?, known))
     }
 
-    /// Begins a transaction without a request to PD, if a prefetched timestamp is available ([`Pd::spare_timestamp`]).
-    /// That start timestamp is a few milliseconds old, so reads take a new snapshot, as with
+    /// Begins a transaction with a prefetched timestamp ([`Pd::spare_timestamp`]), which saves a request to PD. Returns
+    /// `None` if there is none. That timestamp is a few milliseconds old, so reads still fetch a new snapshot, as with
     /// [`Txn::at_fresh_snapshot`].
     pub fn begin_with_spare_timestamp(&self) -> Option<Txn> {
         let start_ts = self.inner.pd.spare_timestamp()?;
         Some(Txn::new(self.clone(), start_ts, Arc::default()).at_fresh_snapshot())
     }
 
-    /// Begins a serializable transaction with a current snapshot. Each one that commits appears to happen at one
-    /// instant between its start and its end; otherwise a read or the commit fails with [`Error::ReadConflict`]. The
-    /// client must be registered with a store: see [`crate::Service::serve_client`].
+    /// Begins a serializable transaction with a current snapshot. If it commits, it appears to happen at one instant
+    /// between its start and its end. If that is impossible, a read or the commit fails with [`Error::ReadConflict`].
+    ///
+    /// The client must be registered with a store: see [`crate::Service::serve_client`].
     pub async fn begin_serializable(&self) -> Result<Txn, Error> {
         loop {
             let txn = self.begin().await?;
@@ -303,8 +307,8 @@ impl Client {
         &self.inner.jobs
     }
 
-    /// Returns the stores' last reported counts of reads without a timestamp. Call it before taking the timestamp that
-    /// a commit uses as its lower bound.
+    /// Returns each store's last reported count of reads of newest versions (`newest.rs`), which a commit sends back to
+    /// it. Call this before fetching the lower bound of the commit timestamp from PD.
     pub(crate) fn known_reads(&self) -> Arc<KnownReads> {
         self.inner.newest_reads.lock().clone()
     }
@@ -339,7 +343,7 @@ mod tests {
     #[tokio::test]
     async fn the_parts_of_a_range_adjoin_though_the_map_is_older_than_a_merge() {
         let client = LocalKv::start(&[Bytes::from("d"), Bytes::from("m")], None).client;
-        // Put a stale region into the map, as if it had since been merged into the start of region 2.
+        // Cache an outdated region, as if it had since been merged into region 2.
         let before = Region {
             id: RegionId(9),
             range: KeyRange::new("", "b"),

@@ -17,7 +17,7 @@ const MAX_KEYS: usize = 1024;
 /// The parameters of a read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PointReadOptions {
-    /// The snapshot.
+    /// The timestamp to read at.
     pub(crate) ts: Timestamp,
     /// Which replicas may answer.
     pub(crate) from: ReadSource,
@@ -124,7 +124,8 @@ pub(crate) fn wrong_answer(what: &str) -> Error {
     Error::Corrupt(format!("the answer to a {what} request is of another kind"))
 }
 
-/// Converts a refusal that the caller has no special handling for into an error.
+/// Converts a store's key error into the final error for the caller. Kinds that the request should never get become
+/// `Error::Corrupt`.
 pub(crate) fn unexpected(refusal: KeyErrorClass) -> Error {
     match refusal {
         KeyErrorClass::Error(error) => error,

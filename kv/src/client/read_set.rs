@@ -1,4 +1,5 @@
-//! The read set of a serializable transaction: the keys and ranges it has read, whether or not they had values. PURE.
+//! The read set of a serializable transaction: the keys and ranges it has read, whether or not they had values. Pure
+//! logic, without I/O.
 //!
 //! The set is stored as disjoint spans, and adjacent spans are merged. If there are too many, neighbours within one
 //! index are joined together with the gap between them. That can cause false conflicts, but never hides one.
@@ -164,7 +165,7 @@ impl SpanList {
         self.offsets.is_empty()
     }
 
-    /// Returns the list's memory as an entry of a map, in bytes.
+    /// Returns the list's approximate memory use in bytes, including the overhead of storing it in a map.
     pub(crate) fn weight(&self) -> usize {
         3 * size_of::<Self>() + self.borders.len() + size_of_val(&self.offsets[..])
     }

@@ -1,12 +1,12 @@
-//! The region cache: this node's knowledge of each key's region and leader. PURE.
+//! The region cache: this node's knowledge of each key's region and leader. Pure logic, without I/O.
 //!
 //! The cache may be stale. Every request carries the epoch it was routed by, and a store answers a stale epoch with the
 //! current regions. PD is asked only for keys that no entry covers.
 //!
 //! ```text
 //!   borders      a          g                 p
-//!   by_start     ├─ r2 @1/3 ┼─ r5 @1/3 ───────┼─ (unknown: ask PD)
-//!   leader         s1 (t7)    s3, s1 and s2 not tried
+//!   by_start     ├─ r2 ─────┼─ r5 ────────────┼─ (unknown: ask PD)
+//!   leader         store 1    unknown: try the voters in turn
 //! ```
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -42,7 +42,7 @@ pub enum RetryDecision {
     Unknown,
     /// The store refuses writes for lack of disk.
     DiskFull,
-    /// Retrying can't help.
+    /// The error is permanent, for example a wrong cluster id. Do not retry.
     Fatal,
 }
 
@@ -83,11 +83,12 @@ impl Entry {
     }
 }
 
-/// How many leader hints that name an unresponsive store are ignored. With the pauses between attempts, that is about a
-/// third of a second: short enough that a lost message is harmless, and long enough that a stopped leader is asked at
-/// most twice before its successor is elected.
+/// How many leader hints that name an unresponsive store are ignored before that store is tried again. This takes about
+/// a third of a second. So one lost message costs little, and a stopped leader is asked at most twice before its
+/// successor is elected.
 const DECLINES: usize = 8;
-/// Rounds over all voters without finding a leader before PD is asked again.
+/// How many times all peers of a region are tried without finding its leader, before the region is looked up at PD
+/// again.
 const ROUNDS_BEFORE_LOOKUP: usize = 2;
 
 /// The cache of regions and their leaders.
@@ -182,8 +183,8 @@ impl RegionMap {
                     let leader = region.peer_on(route.store).map(|p| p.store);
                     self.learn(region, leader, Term(0));
                 }
-                // Retry at once only if the route has changed. Otherwise PD may still have the old region, and return
-                // the same route again.
+                // Retry at once only if the cache has learnt a newer region. Otherwise pause first, because PD may
+                // still report the outdated one.
                 let now = self.locate(&route.region.range.start);
                 let is_news = |r: &Route| (r.region.id, r.region.epoch) != (route.region.id, route.region.epoch);
                 if now.as_ref().is_some_and(is_news) { RetryDecision::Retry } else { RetryDecision::Pause(0) }
@@ -240,7 +241,7 @@ impl RegionMap {
 
     fn miss(&mut self, route: &Route) {
         let Some(entry) = self.entry_of(route) else { return };
-        // Another request may have found the leader meanwhile: keep that.
+        // Keep the cached leader if another request has meanwhile found a different one.
         if entry.leader.is_some_and(|l| l != route.store) {
             return;
         }

@@ -1,7 +1,8 @@
-//! Inserting a key that another transaction has deleted since this transaction's snapshot.
+//! Handles the insert of a key that another transaction has deleted after this transaction's snapshot.
 //!
-//! That is no write conflict: the key is free and locked. But if the snapshot has the deleted row, the transaction sees
-//! two rows under one key from then on. Reads return its own row, and [`Txn::reinserted_in`] returns both.
+//! Such an insert is no write conflict, because the key is free and this transaction has locked it. But the snapshot
+//! may still contain the deleted row, and the transaction then has two rows under one key. Reads return the new row,
+//! and [`Txn::reinserted_in`] returns both.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +12,13 @@ use proto::{KeyRange, Timestamp};
 use super::{row_locks::LockedRow, txn::Txn};
 use crate::Error;
 
-/// Maximum bytes of one transaction's reinserted keys and their deleted values. They stay in memory when its writes are
-/// spilled.
+/// Maximum bytes of the keys that one transaction re-inserts after a concurrent delete, including their old values. A
+/// limit is needed because they cannot be spilled to the stores.
 const MAX_REINSERTED_BYTES: usize = 32 << 20;
 /// Approximate memory overhead of a reinserted key, in addition to its bytes.
 const KEY_OVERHEAD: usize = 128;
 
-/// The keys that a transaction inserts after others have deleted them since its snapshot.
+/// The keys that this transaction inserts although another one has deleted them after this one's snapshot.
 #[derive(Default)]
 pub(crate) struct Reinsertions {
     /// For each key: when it was deleted, and its value in the snapshot.
@@ -39,18 +40,20 @@ impl Reinsertions {
 /// A key that this transaction inserts after another one deleted it, so that the snapshot still has the old value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReinsertedKey {
-    /// The key.
+    /// The key that was deleted and inserted again.
     pub key: Bytes,
-    /// The value in the snapshot.
+    /// The deleted value, which the snapshot still sees.
     pub deleted: Bytes,
     /// The value that this transaction has written, if the current statement sees one.
     pub own: Option<Bytes>,
 }
 
 impl Txn {
-    /// Prepares the insertion of `keys`, which were locked as `rows`, in a transaction with one snapshot. Reads the old
-    /// values of the keys that were deleted since the snapshot. Fails with [`Error::Conflict`] if a serializable
-    /// transaction has read such a key, or if such keys and their rows exceed 32 MiB.
+    /// Prepares to insert `keys` in a transaction that uses a single snapshot. `rows` is the result of locking them.
+    /// Remembers the old values of keys that other transactions have deleted since the snapshot.
+    ///
+    /// Fails with [`Error::Conflict`] if a serializable transaction has read such a key, or if such keys and their old
+    /// values exceed 32 MiB.
     pub async fn prepare_insert(&self, keys: &[Bytes], rows: &[LockedRow]) -> Result<(), Error> {
         let (snapshot, mut deleted) = (self.first_snapshot(), BTreeMap::new());
         for (key, row) in keys.iter().zip(rows) {
@@ -91,8 +94,8 @@ impl Txn {
         let (keys, mut found) = (Vec::from_iter(self.state()?.reinserted.visible_in(range)), Vec::new());
         for (key, deleted_at, deleted) in keys {
             let own = match self.own(&key) {
-                // Read at the deletion's timestamp, where only a spilled write of this transaction can give the key a
-                // value.
+                // The transaction's write may have been spilled to the store. Read at the time of the deletion, when
+                // the key has no committed value, so that only that write is found.
                 None if self.has_spilled() => self.asking().read_at(key.clone(), self.at(deleted_at)).await?,
                 own => own.flatten(),
             };

@@ -7,8 +7,8 @@
 //!
 //! ```text
 //!   snapshot ────────── first change ─────────────── commit_ts
-//!                      ▲ │◄─── nobody with a position here may read or write what it writes ───►│
-//!                  position
+//!                      ▲ │◄─────────────────────────►│  no transaction with a position in this interval
+//!                  position                             may read or write the reordered transaction's keys
 //! ```
 //!
 //! The order of positions is serial if every dependency points forward. For a reordered transaction T:
@@ -75,7 +75,8 @@ impl Client {
         }
     }
 
-    /// The stores whose nodes may run transactions with timestamps that were issued so far.
+    /// Returns the stores that are still in the cluster, whose nodes must all accept a reordering. Tells the conflict
+    /// tracker about newly removed stores, because their reads are unknown.
     async fn members(&self) -> Result<Vec<StoreId>, Error> {
         let stores = self.inner.pd.stores().await?.into_iter().filter_map(|status| status.store);
         let (removed, members): (Vec<_>, Vec<_>) = stores.partition(|store| store.state() == StoreState::Removed);
@@ -91,7 +92,8 @@ impl Client {
         let (count, start_ts, commit_ts) = (members.len(), notice.start_ts, Timestamp(notice.commit_ts));
         let answers = self.ask_stores(members, Body::Reorder(notice)).await;
         if answers.len() < count {
-            // Stop reordering transactions for a while. Otherwise each of them would wait for the unresponsive node.
+            // A node has not answered. Disable reordering for a few seconds, or each further attempt would wait for
+            // that node too.
             self.inner.conflicts.lose_reads(commit_ts);
         }
         let accepts = |answer: &kv_response::Body| matches!(answer, kv_response::Body::Reorder(said) if said.accepted);

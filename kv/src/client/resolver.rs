@@ -34,17 +34,19 @@ const SWEEP: u32 = 1024;
 pub(crate) struct LockWait {
     backoff: Backoff,
     neighbours: u32,
-    /// The snapshot, if the operation is a read.
+    /// The timestamp that the operation reads at; `None` for a write.
     read_ts: Option<Timestamp>,
-    /// Transactions that can only commit above `read_ts`, so that the read may ignore their locks.
+    /// The start timestamps of transactions that are known to commit only above `read_ts`. The read may ignore their
+    /// locks.
     passed: Vec<u64>,
-    /// Whether to fail with a conflict, instead of waiting, at a lock of a large transaction that has spilled its
-    /// writes.
+    /// Whether the operation fails with a conflict, instead of waiting, if the lock's owner is a large (spilled)
+    /// transaction, which may run for long.
     yields: bool,
 }
 
 impl LockWait {
-    /// Waits for any lock until the caller's deadline, and resolves locks one by one.
+    /// Creates the default wait state: locks are resolved one by one, and any lock is waited for until the caller's
+    /// deadline.
     pub(crate) fn on_keys() -> Self {
         LockWait { backoff: Backoff::LOCK, neighbours: 0, read_ts: None, passed: Vec::new(), yields: false }
     }
@@ -55,14 +57,14 @@ impl LockWait {
         LockWait { neighbours: SWEEP, ..Self::on_keys() }
     }
 
-    /// Creates the wait state for a write of a few keys without row locks. The write fails at a lock of a spilled
-    /// transaction instead of waiting, because such a lock may last long.
+    /// Creates the wait state for a write of a few keys. If a lock belongs to a large (spilled) transaction, the write
+    /// fails instead of waiting, because that transaction may run for long.
     pub(crate) fn writing_keys() -> Self {
         LockWait { yields: true, ..Self::on_keys() }
     }
 
-    /// Like `writing_keys`, for many keys. Resolves locks in batches, because the next lock probably has the same
-    /// owner.
+    /// Creates the wait state for a write of many keys. Unlike `writing_keys`, it resolves locks in batches, because
+    /// the next lock probably has the same owner.
     pub(crate) fn writing_range() -> Self {
         LockWait { neighbours: SWEEP, ..Self::writing_keys() }
     }
@@ -86,13 +88,14 @@ impl LockWait {
 /// The status of a transaction, according to its primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TxnOutcome {
-    /// Committed at this timestamp.
+    /// The transaction has committed at this timestamp.
     Committed(Timestamp),
-    /// Permanently rolled back.
+    /// The transaction is rolled back, and can never commit.
     RolledBack,
     /// Still running. Its locks stay valid for this long without a heartbeat.
     Alive(Duration),
-    /// Still running, but it can only commit above the snapshot of the reader that asked.
+    /// The transaction is still running, but can only commit above the reader's snapshot. The reader may ignore its
+    /// locks.
     Above,
     /// The primary has no record of the transaction, and was not asked to write a rollback record.
     Absent,
@@ -126,8 +129,9 @@ impl Client {
         })
     }
 
-    /// Asks the primary for a transaction's status. Ends an uncommitted transaction whose TTL has expired at `now`.
-    /// With `rollback_if_absent`, also rolls back one of which the primary has no record.
+    /// Asks the region of a transaction's primary key for the transaction's status. If its TTL has expired at `now`,
+    /// this also decides its outcome. With `rollback_if_absent`, the transaction is rolled back if the primary key has
+    /// no record of it.
     pub(crate) async fn ask_primary(
         &self,
         primary: &Bytes,
@@ -193,8 +197,8 @@ impl Client {
         }
     }
 
-    /// Returns the transaction's minimum commit timestamp if all `keys` are locked or committed. Otherwise returns
-    /// `None`; the missing key can then never be locked.
+    /// Checks the secondary `keys` of an async commit. If all are locked or committed, returns the lowest timestamp at
+    /// which they can commit. Otherwise returns `None`: the transaction can then never commit.
     async fn ask_secondaries(
         &self,
         mut keys: Vec<Bytes>,

@@ -1,4 +1,4 @@
-//! Backoff for a transaction that is retried until it succeeds.
+//! Backoff for retrying a whole transaction, until it succeeds or its deadline passes.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use crate::Error;
 
 use super::{Client, backoff::Backoff, route::Deadline};
 
-/// The pauses between the attempts of a transaction, within one operation's deadline.
+/// The backoff and the deadline for retrying a whole transaction, for example after a conflict.
 pub(crate) struct Retry {
     client: Client,
     backoff: Backoff,

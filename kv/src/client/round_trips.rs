@@ -16,7 +16,7 @@ impl RoundTrips {
         regions.insert(region);
     }
 
-    /// Adds the requests of another count.
+    /// Adds the requests and regions counted by `other` to this count.
     pub fn include(&self, other: &RoundTrips) {
         let (more, others) = other.0.lock().clone();
         let (requests, regions) = &mut *self.0.lock();

@@ -21,16 +21,16 @@ pub(crate) struct Deadline(pub(crate) Instant);
 const LEAST_REMAINING: Duration = Duration::from_millis(1);
 
 /// The result of one attempt to send a request.
-// A reply is moved twice on the hot path; a box would cost an allocation instead.
+// The large `Reply` is not boxed: on the hot path, moving it twice is cheaper than an allocation.
 #[allow(clippy::large_enum_variant)]
 pub(crate) enum Attempt {
     /// The region answered (the body may still be a key error).
     Answer(Reply),
     /// The request was certainly not executed. Route it again, after the pause if there is one.
     Again {
-        /// Pause first, at least this long.
+        /// The minimum pause before the retry; `None` retries at once.
         pause: Option<Duration>,
-        /// The reason, for the error message if the deadline passes.
+        /// Why the attempt failed. It becomes the error message if the deadline passes.
         why: String,
     },
     /// The response was lost, and the request may have been executed.
@@ -80,7 +80,7 @@ impl Client {
             let why = match looked_up.and_then(|status| self.learn(status)) {
                 Ok(()) => match self.inner.regions.read().locate(key) {
                     Some(route) => return Ok(route),
-                    // This node has learnt of a split before the store reported it to PD.
+                    // The cache has rejected PD's region as outdated: PD has not yet heard of a recent split.
                     None => "PD's picture of the region is older than this node's".to_string(),
                 },
                 Err(why) => why,
@@ -147,7 +147,8 @@ impl Client {
         KvRequest { header: Some(header), body: Some(body) }
     }
 
-    /// Like `attempt`, for a read. If `from` is `Nearest`, a follower may answer too.
+    /// Sends a request once, and updates the region map from the result. If `from` is `Nearest`, a follower may answer
+    /// it.
     pub(crate) async fn attempt_from(
         &self,
         route: &Route,
@@ -227,8 +228,8 @@ impl Client {
         }
     }
 
-    /// Like `call`, for the part of `range` in its first region (its last, if `reverse`). Returns that part with the
-    /// reply.
+    /// Sends a request for the part of `range` that lies in its first region (its last, if `reverse`), and retries
+    /// until it is answered. Returns that part and the reply.
     pub(crate) async fn call_clipped(
         &self,
         range: &KeyRange,
@@ -284,8 +285,8 @@ impl Client {
         }
     }
 
-    /// Returns the deadline of a large write after an attempt. The first few timeouts restart the deadline. Otherwise
-    /// slow attempts under load would fail the write, and minutes of work would be lost.
+    /// Returns the deadline for the next attempt of a large write. Each of the first three timeouts starts a new
+    /// deadline, so that a few slow attempts under load do not fail a transaction that has run for minutes.
     pub(crate) fn renewed(&self, deadline: Deadline, attempt: &Attempt, backoff: &Backoff) -> Deadline {
         const RENEWALS: u32 = 3;
         if matches!(attempt, Attempt::Lost(_)) && backoff.losses() < RENEWALS { self.deadline() } else { deadline }

@@ -38,7 +38,8 @@ const KEYS_BETWEEN_SPILLS: usize = 16 * MAX_KEYS;
 /// Maximum bytes of the statement text that is shown to other sessions.
 const MAX_LABEL_BYTES: usize = 200;
 
-/// How long one request asks a store to watch for a deadlock, and the pause if the store does not answer.
+/// The timeout of one `Await` request, in which a store watches for a deadlock. `AWAIT_PAUSE` is the pause before a
+/// retry if the store does not answer.
 const AWAIT: Duration = Duration::from_secs(1);
 const AWAIT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -56,11 +57,11 @@ pub enum OnLocked {
     WaitFor(Duration),
     /// Fail with [`Error::RowLocked`].
     Refuse,
-    /// Leave the row out.
+    /// Skip the row without locking it (SKIP LOCKED).
     Skip,
 }
 
-/// The options for locking rows.
+/// The parameters of a row lock request, such as that of SELECT FOR UPDATE.
 #[derive(Clone, Debug)]
 pub struct RowLock {
     /// The lock mode, which determines the conflicts with other locks.
@@ -82,7 +83,7 @@ pub struct LockedRow {
     pub commit_ts: Timestamp,
     /// Whether the row was skipped because it is locked. The other fields are then meaningless.
     pub skipped: bool,
-    /// Whether this transaction has changed the key since the handle's statement began.
+    /// Whether this transaction has itself changed the key since the current statement began.
     pub own_change: OwnChange,
     /// Whether other transactions have deleted or moved the row since the snapshot. Not reported with
     /// [`RowLock::absent`].
@@ -92,14 +93,14 @@ pub struct LockedRow {
 /// What has happened to a row since a snapshot. Unless it is `Same`, any value under the key belongs to another row.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum RowStatus {
-    /// The row still has its key, and may have been updated.
+    /// The key still holds the same row, though it may have been updated.
     #[default]
     Same,
     /// The row was deleted.
     Deleted,
     /// The row's key was changed.
     Moved {
-        /// The new key.
+        /// The key that the row has moved to.
         key: Bytes,
         /// The commit timestamp of the change.
         at: Timestamp,
@@ -122,8 +123,8 @@ impl Txn {
         self.client().undo_row_locks(self.start_ts(), BTreeMap::new(), downgrade).await;
     }
 
-    /// Downgrades the locks of those `keys` that were locked for a write but not written. They stay locked, but no
-    /// longer block `Probe` requests, which only wait for writers.
+    /// Downgrades the locks of `keys` that were taken for a write that did not happen. The rows stay locked, but no
+    /// longer block uniqueness checks (`Probe` requests), which only wait for writers.
     pub async fn downgrade_unwritten(&self, keys: &[Bytes]) {
         let downgrade = {
             let Ok(mut state) = self.state() else { return };
@@ -138,20 +139,20 @@ impl Txn {
         self.client().undo_row_locks(self.start_ts(), BTreeMap::new(), downgrade).await;
     }
 
-    /// Returns the commit timestamp of a row's last change by another transaction, if this one has locked it in `mode`
-    /// or a stronger one.
+    /// Returns the commit timestamp that a row had when this transaction locked it. Returns `None` unless it is locked
+    /// in `mode` or a stronger one.
     pub fn locked_version(&self, key: &Bytes, mode: RowLockMode) -> Option<Timestamp> {
         self.state().ok()?.locks.seen(key, mode)
     }
 
-    /// Whether the transaction has a row lock of `key` in `mode` or a stronger one.
+    /// Returns whether the transaction holds the row lock on `key` in `mode` or a stronger one.
     pub fn holds_row(&self, key: &Bytes, mode: RowLockMode) -> bool {
         self.state().is_ok_and(|state| state.locks.seen(key, mode).is_some())
     }
 
-    /// Reports to the deadlock detector that this transaction, which holds the lock of `key`, waits for `others` to
-    /// end. The report is repeated while the future is polled. Completes with [`Error::Deadlock`] if the transaction is
-    /// chosen as a victim.
+    /// Tells the deadlock detector that this transaction waits for the transactions `others` to end, for as long as the
+    /// future is polled. It must hold the row lock on `key`, whose store reports the wait. Completes only with an
+    /// error: [`Error::Deadlock`] if the transaction is chosen as a victim.
     pub async fn wait_behind(&self, key: &Bytes, others: &[Timestamp], label: &Bytes) -> Error {
         let client = self.client().clone();
         loop {
@@ -195,8 +196,9 @@ impl Txn {
         Ok(rows)
     }
 
-    /// Locks keys that were written since the last [`Txn::make_room`]. A returned row has a value only if this
-    /// transaction inserted a key that already has a stored value, which is a duplicate. Never spills.
+    /// Takes the row locks of keys that are already in the write buffer, that is, written since the last
+    /// [`Txn::make_room`]. A returned row has a value only if it is a duplicate: this transaction has inserted the key,
+    /// but it already exists. Never spills the buffer.
     pub async fn lock_written(&self, keys: &[Bytes], lock: &RowLock) -> Result<Vec<LockedRow>, Error> {
         let mut rows = self.lock_any_order(keys, keys.to_vec(), lock, None).await?;
         let state = self.state()?;
@@ -206,8 +208,8 @@ impl Txn {
         Ok(rows)
     }
 
-    /// Follows a row that [`Txn::lock_rows`] has returned through all changes of its key, and locks it there. Returns
-    /// its present key and the row, which has no value if it was deleted or is [`RowStatus::Untraceable`].
+    /// Follows a row from [`Txn::lock_rows`] whose key other transactions have changed, and locks it under its present
+    /// key. Returns that key and the row. The row has no value if it was deleted or is [`RowStatus::Untraceable`].
     pub async fn follow_row(
         &self,
         mut key: Bytes,
@@ -250,20 +252,21 @@ impl Txn {
         for (row, own) in rows.iter_mut().zip(own) {
             let Some(((generation, value), version, is_reinserted)) = own else { continue };
             (row.value, row.own_change) = (value, self.change_in(generation));
-            // If this transaction has reinserted a key that another one deleted, that deletion concerned an earlier
-            // row.
+            // If this transaction has inserted the key after another one deleted it, the row is new. The other
+            // transaction's commit is then no change of this row.
             row.commit_ts =
                 if is_reinserted { Timestamp::ZERO } else { row.commit_ts.max(version.unwrap_or_default()) };
             if row.own_change == OwnChange::None || is_reinserted {
-                // The statement saw the transaction's own write, so changes to the snapshot's row do not matter.
+                // The statement has read this transaction's own write, not the snapshot's row. So it does not matter
+                // whether that row was deleted or moved.
                 row.fate = RowStatus::Same;
             }
         }
         Ok(rows)
     }
 
-    /// Locks those of `keys` that are in `ask`. Returns a row for each of `keys`: the stored one if it was locked,
-    /// otherwise an empty one.
+    /// Locks the keys in `ask`, a subset of `keys` in any order. Returns one row for each of `keys`; it is empty for
+    /// keys that are not in `ask`.
     async fn lock_any_order(
         &self,
         keys: &[Bytes],
@@ -284,7 +287,8 @@ impl Txn {
         Ok(keys.iter().map(|key| ask.binary_search(key).map(|at| rows[at].clone()).unwrap_or_default()).collect())
     }
 
-    /// Locks rows in all regions in parallel. Only for requests that never wait, and so need no lock order.
+    /// Locks rows in all their regions in parallel. Only for SKIP LOCKED: it never waits, so it cannot deadlock by
+    /// locking out of key order.
     async fn lock_in_parallel(
         &self,
         keys: &[Bytes],
@@ -296,8 +300,8 @@ impl Txn {
         Ok(try_join_all(requests).await?.into_iter().flatten().collect())
     }
 
-    /// Upgrades shared row locks to exclusive ones where no other transaction holds the row. Adds them to the write
-    /// buffer, so that the next spill turns them into stored locks and frees their memory.
+    /// Upgrades the transaction's shared row locks to exclusive ones, except on rows that others also hold. Adds them
+    /// to the write buffer, so that they are moved to the stores (spilled) with it and free the client's memory.
     pub(super) async fn escalate_shared_locks(&self) -> Result<(), Error> {
         let lock = RowLock { mode: RowLockMode::Update, on_locked: OnLocked::Skip, absent: true, label: Bytes::new() };
         let keys = self
@@ -351,8 +355,8 @@ impl Txn {
         Ok(rows)
     }
 
-    /// Locks the leading `keys` that lie in one region. Returns the rows of a prefix of them, or none if the request
-    /// must be repeated.
+    /// Sends one lock request, for the first of `keys` that lie in one region. Returns the rows that it has locked, a
+    /// prefix of `keys`. An empty result means that the caller must try again.
     async fn lock_head(
         &self,
         keys: &[Bytes],
@@ -428,7 +432,8 @@ impl Txn {
             let commit_ts = Timestamp(row.commit_ts);
             let is_wanted = lock.mode != RowLockMode::Probe && (row.exists || lock.absent);
             if row.own {
-                // The transaction already has a stored lock on the key from a spill, so it needs no in-memory row lock.
+                // The transaction has already prewritten (spilled) this key. That lock makes an in-memory row lock
+                // unnecessary.
                 state.locks.forget(key);
             } else if row.skipped || !(is_wanted || state.locks.version(key).is_some()) {
                 state.locks.forget(key);
@@ -440,10 +445,12 @@ impl Txn {
                     reads.add_key(key, self.read_ts_taken())?;
                 }
             } else if !state.locks.granted(key, lock.mode, commit_ts, place) {
-                // The first lock was lost in a leader change, and another transaction has written the row since.
+                // The row has changed since this transaction first locked it, so that lock was lost, for example in a
+                // leader change.
                 return Err(Error::Conflict { key: key.clone() });
             }
-            // A row that this transaction has reinserted and spilled is not the row that another transaction deleted.
+            // If this transaction has inserted the key after another one deleted it, the row is new. Do not report it
+            // as changed or deleted.
             let is_reinserted = row.own_generation > 0 && state.reinserted.contains_key(key);
             let commit_ts = if is_reinserted { Timestamp::ZERO } else { commit_ts };
             let fate = match row.row_end.filter(|_| !is_reinserted) {
@@ -481,7 +488,7 @@ struct LockWaitState {
     deadline: Deadline,
     backoff: Backoff,
     locks: LockWait,
-    /// See [`LockRowsRequest::snapshot_ts`].
+    /// The snapshot in which the caller has found the rows, or 0. See [`LockRowsRequest::snapshot_ts`].
     snapshot_ts: u64,
 }
 
@@ -573,8 +580,9 @@ impl Client {
         Ok(found)
     }
 
-    /// Checks that the transaction has held the locks of `proofs` (sorted) continuously. The terms are compared,
-    /// because a store that lost and regained leadership may have granted a lock again from its queue.
+    /// Checks at the stores that the row locks in the sorted list `proofs` were never lost. Fails with
+    /// `Error::Conflict` otherwise. Each request names the Raft term of the grant, because a store that has lost and
+    /// regained leadership may have granted the lock again.
     pub(crate) async fn check_rows(
         &self,
         start_ts: Timestamp,

@@ -22,18 +22,21 @@ use super::{
     txn,
 };
 
-/// What to scan.
+/// The key range and the options of a scan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScanOptions {
-    /// The key range.
+    /// The key range to scan.
     pub range: KeyRange,
-    /// Maximum number of rows, counted before a pushed-down scan processes them; 0 means no limit.
+    /// Maximum number of rows to read; 0 means no limit. With `pushdown`, it counts the rows before the store processes
+    /// them.
     pub limit: u64,
     /// Whether to scan from the end of the range to its start.
     pub reverse: bool,
-    /// Leave the values out. With `pushdown`, no rows are returned: the scan only fills the store's column cache.
+    /// Whether to return only keys, without values. Together with `pushdown`, nothing is returned: the scan only fills
+    /// the store's cache of column blocks.
     pub keys_only: bool,
-    /// The encoded part of the scan that runs in the store. If set, result pages have a columnar chunk instead of rows.
+    /// The encoded part of the query that the store runs on the scanned rows. If set, each page of results has a
+    /// columnar `chunk` instead of `rows`.
     pub pushdown: Option<Bytes>,
     /// With `pushdown`: the intervals of column values that the caller filters by. The store may omit rows with a value
     /// outside of them.
@@ -43,14 +46,15 @@ pub struct ScanOptions {
     pub fragment: Bytes,
     /// Approximate size of one page of results, in bytes; 0 uses the store's default.
     pub page_bytes: u64,
-    /// Disables prefetching. For background jobs, which must do all work inside their batches.
+    /// Whether to fetch a page only when the caller asks for it, without prefetching. Background jobs set it, so that
+    /// they do no work during their pauses.
     pub on_demand: bool,
 }
 
-/// A bounded piece of a scan's result; it may be empty though more follows.
+/// One batch of a scan's results. An empty page does not mean that the scan has ended.
 #[derive(Clone, Default)]
 pub struct Page {
-    /// Key and value, in the scan's order.
+    /// The keys and their values, in the scan's order. Empty for a pushed-down scan.
     pub rows: Vec<(Bytes, Bytes)>,
     /// For a pushed-down scan: the columnar result that the store has computed.
     pub chunk: Option<ScanChunk>,
@@ -154,7 +158,7 @@ impl Scan {
     }
 
     fn request(&self, range: KeyRange, read_ts: Timestamp) -> ScanRequest {
-        // Each buffered write of this transaction may delete a row that the store counts, so request that many more.
+        // Ask for one extra row per buffered write, because each of them may delete a row that the store returns.
         let limit = self.left.map_or(0, |left| left + self.own.len() as u64);
         ScanRequest {
             range: Some((&range).into()),

@@ -33,7 +33,7 @@ impl Client {
         Ok(part == *range && bytes == 0)
     }
 
-    /// The part of `range` in its first region, and the bytes of that part.
+    /// Returns the part of `range` that lies in its first region, and that part's approximate size in bytes.
     async fn first_size(&self, range: &KeyRange) -> Result<(KeyRange, u64), Error> {
         let request = |part: KeyRange| Body::Size(SizeRequest { range: Some((&part).into()) });
         let (part, reply) = self.call_clipped(range, false, ReadSource::Leader, self.deadline(), request).await?;

@@ -1,7 +1,7 @@
 //! Scans many key ranges (spans) at once: returns the first page of rows of each, with one request for each region.
 //!
-//! There is no state between calls: each page has the remainder of its span. A caller that writes meanwhile reads
-//! through a statement's view ([`Txn::as_statement`]).
+//! No state is kept between calls: each page names the part of its span that is left. A caller that writes between
+//! calls uses [`Txn::as_statement`], so that the scan does not see those writes.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +34,7 @@ const MAX_SPANS: usize = 1024;
 /// Approximate maximum bytes of the rows of one call, divided among the regions.
 const PAGE_BYTES: u64 = 1 << 20;
 
-/// The options for reading spans.
+/// The row limit and the direction of a scan of several key ranges (spans).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SpanOptions {
     /// Maximum number of rows returned for each span; 0 limits only the bytes.
@@ -43,17 +43,18 @@ pub struct SpanOptions {
     pub reverse: bool,
 }
 
-/// The first rows of a scanned key range. There may be few or none even though more rows follow.
+/// The first rows of one scanned key range (span). Only `rest` tells whether more follow: `rows` may be empty although
+/// they do.
 #[derive(Clone, Debug, Default)]
 pub struct SpanPage {
     /// The rows, in scan order.
     pub rows: PackedRows,
-    /// What is left of the span; `None` at its end.
+    /// The part of the key range that is still to be scanned; `None` if the scan is complete.
     pub rest: Option<KeyRange>,
 }
 
 impl SpanPage {
-    /// Returns the part of `span` that these rows cover, or `None` if the scan of the span has not started.
+    /// Returns the part of `span` that was scanned for this page, or `None` if nothing of it was.
     fn covered(&self, span: &KeyRange, reverse: bool) -> Option<KeyRange> {
         match &self.rest {
             None => Some(span.clone()),
@@ -79,7 +80,8 @@ impl Txn {
     /// ranges to its read set.
     pub async fn scan_spans(&self, spans: &[KeyRange], options: SpanOptions) -> Result<Vec<SpanPage>, Error> {
         let mut at = self.at(self.read_ts().await?);
-        // Ask for this transaction's spilled writes even if it has none yet: a spill may begin during the request.
+        // Always ask the stores to include this transaction's spilled (flushed) writes, because its first spill may
+        // happen during the request.
         at.own =
             (!self.is_historical()).then(|| OwnWrites { start_ts: self.start_ts().0, generation: self.generation() });
         let parts_left = |state: &State| state.spilled.as_ref().map_or(0, SpillState::parts_left);
@@ -274,7 +276,8 @@ impl Client {
     }
 }
 
-/// Clips the leading spans to `region`, up to the first one whose scan does not begin there.
+/// Returns the parts of `spans` that lie in `region`, for one request. Stops at the first span whose scan begins
+/// outside the region.
 fn parts_in(region: &KeyRange, spans: &[&KeyRange], reverse: bool) -> Vec<wire::KeyRange> {
     let part = |span: &&KeyRange| {
         let part = if region.covers(span) { (*span).clone() } else { region.intersect(span)? };

@@ -26,10 +26,11 @@ use crate::{Error, latch};
 
 /// The number of slots that keys are hashed into. A power of two.
 const SLOTS: usize = 1024;
-/// How long a slot's keys are not read speculatively after a failed speculation.
+/// After a write based on a follower's row has failed, how long that row is locked at the leader instead.
 const BACKOFF: Duration = Duration::from_secs(1);
 
-/// For each slot of keys, the time before which they are not read speculatively, in milliseconds of the client's clock.
+/// The rows that must not be read from a follower for now, because a write based on such a read has failed. Keys are
+/// hashed into slots. Each slot has the time until which this applies, in milliseconds of the client's clock.
 pub(super) struct HotRows(Box<[AtomicU64]>);
 
 impl Default for HotRows {
@@ -60,8 +61,8 @@ pub(crate) struct SpeculativeRead {
 }
 
 impl SpeculativeRead {
-    /// Makes the row's write among the sorted `mutations` conditional on this version. Fails if the row is not written,
-    /// because nothing would check the version.
+    /// Marks the row's mutation, so that the leader accepts it only if the version read from the follower is still the
+    /// newest. Fails if the sorted `mutations` do not write the row, because nothing would then check the version.
     pub(super) fn attach(&self, mutations: &mut [Mutation]) -> Result<(), Error> {
         let at = mutations.binary_search_by(|write| write.key.cmp(&self.key));
         let write = &mut mutations[at.map_err(|_| Error::Conflict { key: self.key.clone() })?];
@@ -71,9 +72,11 @@ impl SpeculativeRead {
 }
 
 impl Txn {
-    /// Reads a row from this node's follower, if the leader is elsewhere. The caller must write the row and commit. The
-    /// commit fails with [`Error::Conflict`] unless the value is the newest and the row is unlocked. Returns `None` if
-    /// the caller has to lock the row instead.
+    /// Reads a possibly stale row from this node's follower, to save the round trip that locks it at a remote leader.
+    /// The caller must then write the row and commit. The commit fails with [`Error::Conflict`] if the value was stale
+    /// or the row is locked.
+    ///
+    /// Returns `None` if the caller has to lock the row at the leader instead.
     pub async fn get_speculative(&self, key: &Bytes) -> Option<Bytes> {
         let client = self.asking();
         let route = client.inner.regions.read().locate(key).filter(|route| route.known_leader)?;
@@ -91,7 +94,8 @@ impl Txn {
         Some(pair.value)
     }
 
-    /// Whether [`Txn::get_speculative`] has given a value, so that the transaction's errors may come from a stale row.
+    /// Returns whether the transaction has read a row with [`Txn::get_speculative`]. If so, its errors may be due to a
+    /// stale value.
     pub fn is_speculative(&self) -> bool {
         self.inner.state.lock().speculative.is_some()
     }

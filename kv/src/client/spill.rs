@@ -72,11 +72,12 @@ pub(crate) struct SpillState {
     parts: u64,
     /// The newest generation (write sequence number) that was spilled.
     generation: u64,
-    /// The newest version of the rows whose in-memory locks were replaced by spilled ones.
+    /// The highest commit timestamp that the transaction saw when it locked the rows that are now spilled. It must
+    /// commit above this.
     newest: Timestamp,
     /// The batch of writes that is being sent to the stores.
     leaving: Option<Arc<SpillBatch>>,
-    /// The result of the task that sends `leaving`. Dropping the receiver stops the task.
+    /// Receives the result of the background task that sends the batch `leaving`. Dropping the receiver stops the task.
     flush: Option<oneshot::Receiver<Result<(), Error>>>,
 }
 
@@ -85,14 +86,14 @@ struct SpillBatch {
     number: u64,
     buffer: Buffer,
     mutations: Vec<Mutation>,
-    /// The keys of this batch that have in-memory row locks.
+    /// The keys of this batch that have in-memory row locks. Those are released once the batch is written.
     locked: Vec<Bytes>,
     /// Rows whose in-memory locks must be held continuously until this batch's locks are stored.
     guarded: Vec<LockToVerify>,
     marks: Vec<u64>,
 }
 
-/// A batch of writes to spill, and the guard of the transaction's spilled locks.
+/// A batch of writes to send to the stores, with the guard that owns the transaction's locks there.
 type InFlightSpill = (Arc<SpillBatch>, Arc<SpilledLocksGuard>);
 
 /// Owns the locks that a transaction has spilled to the stores. If it is dropped before `settled` is set, the locks are
@@ -101,10 +102,11 @@ struct SpilledLocksGuard {
     client: Client,
     start_ts: Timestamp,
     begun: raftstore::Instant,
-    /// The number of keys in all spilled batches.
+    /// The total number of keys that the transaction has spilled to the stores.
     writes: AtomicUsize,
     primary: Bytes,
-    /// The first and the last written key of each index.
+    /// For each index, by its key prefix: the lowest and the highest spilled key. The client finds its locks again
+    /// through these ranges.
     extents: Mutex<BTreeMap<Bytes, (Bytes, Bytes)>>,
     /// Whether the primary lock has been written.
     stands: AtomicBool,
@@ -140,7 +142,8 @@ impl SpillState {
         self.leaving.as_ref().map(|part| &part.buffer)
     }
 
-    /// Returns a counter that grows whenever writes stop being readable in the client's memory.
+    /// Returns a counter that grows whenever a batch of writes has reached the stores and is dropped from the client's
+    /// memory.
     pub(crate) fn parts_left(&self) -> u64 {
         self.parts - u64::from(self.leaving.is_some())
     }
@@ -151,7 +154,7 @@ impl SpillState {
         extents.values().any(|(first, last)| *last >= range.start && (range.end.is_empty() || *first < range.end))
     }
 
-    /// How many keys were spilled; one may count several times.
+    /// Returns the number of keys spilled to the stores. A key that was in several batches counts once for each.
     pub(crate) fn writes(&self) -> usize {
         self.hold.writes.load(Ordering::Relaxed)
     }
@@ -170,8 +173,8 @@ impl Txn {
         self.inner.state.lock().spilled.is_some()
     }
 
-    /// Returns a counter that grows whenever writes leave the client's memory. While it is unchanged, the buffer has
-    /// all writes since the earlier call.
+    /// Returns a counter that grows whenever writes are moved from the client's memory to the stores. If two calls
+    /// return the same value, all writes between them are still in memory.
     pub fn spill_count(&self) -> u64 {
         self.inner.state.lock().spilled.as_ref().map_or(0, SpillState::parts_left)
     }
@@ -213,15 +216,17 @@ impl Txn {
         }
     }
 
-    /// Makes each spill check that the in-memory row locks it replaces were never lost; see [`Txn::guard_rows`].
+    /// Makes the transaction verify that its row locks were never lost, each time it replaces them by locks stored with
+    /// spilled writes. See [`Txn::guard_rows`].
     pub fn guard_spills(&self) {
         self.inner.state.lock().guard_spills = true;
     }
 
-    /// Frees the client's memory if it tracks too many row locks. Exclusive locks are spilled (stored), and shared ones
-    /// are merged into packs. Shared locks that cannot be packed are upgraded and spilled, because a spilled lock is
-    /// exclusive. A serializable transaction never packs, because it has to list the rows that it releases. Fails with
-    /// [`Error::TooLarge`] if other transactions share too many of the rows to upgrade.
+    /// Reduces the number of row locks in the client's memory if it exceeds `spill_rows`. Exclusive locks are spilled,
+    /// that is, stored like prewrites. Shared locks are merged into packs, or else upgraded to exclusive ones and
+    /// spilled. A serializable transaction does not use packs, because it has to record each row that it releases.
+    ///
+    /// Fails with [`Error::TooLarge`] if too many locks remain, because other transactions share their rows.
     pub(crate) async fn make_room_for_locks(&self) -> Result<(), Error> {
         let limit = self.inner.client.inner.config.spill_rows;
         let held = || self.state().map(|state| state.locks.len());
@@ -242,7 +247,7 @@ impl Txn {
         }
     }
 
-    /// Spills all buffered writes to the stores.
+    /// Sends all buffered writes to the stores, where they are kept as locks until the commit (a spill).
     pub(crate) fn spill(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             let _one = self.inner.spilling.lock().await;
@@ -270,7 +275,8 @@ impl Txn {
         Ok(())
     }
 
-    /// Finishes the spill in progress, and turns the write buffer into the next batch. An error ends the transaction.
+    /// Waits until the previous batch of writes has reached the stores, then turns the write buffer into the next
+    /// batch. An error ends the transaction.
     async fn advance_parts(&self) -> Result<Option<InFlightSpill>, Error> {
         self.finish_part().await?;
         let has_covered = self.state()?.buffer.has_covered();
@@ -280,8 +286,8 @@ impl Txn {
         })
     }
 
-    /// Turns the write buffer into the next batch to spill, or returns `None` if it is empty. Writes made by
-    /// `put_covered` do not conflict with versions up to `now`.
+    /// Turns the write buffer into the next batch to send to the stores. Returns `None` if the buffer is empty. For
+    /// writes made by `Txn::put_covered`, only versions above `now` will count as conflicts.
     fn next_part(&self, now: Timestamp) -> Result<Option<InFlightSpill>, Error> {
         let mut guard = self.state()?;
         let state = &mut *guard;
@@ -324,8 +330,8 @@ impl Txn {
         Ok(Some((part, spilled.hold.clone())))
     }
 
-    /// Waits until all locks of the pending spill batch are written, and sends the batch unless a background task
-    /// already does. An error ends the transaction.
+    /// Waits until the pending batch of writes has reached the stores, and then releases its in-memory row locks. Sends
+    /// the batch itself unless a background task is doing so. An error ends the transaction.
     async fn finish_part(&self) -> Result<(), Error> {
         let (part, hold, flush) = match &mut self.state()?.spilled {
             Some(SpillState { hold, leaving: Some(part), flush, .. }) => (part.clone(), hold.clone(), flush.take()),
@@ -356,8 +362,8 @@ impl Txn {
         hold.drop_generations(keep, spill).await.inspect_err(|_| self.rollback())
     }
 
-    /// Allocates the spill sequence number for a rollback to generation `keep`. Returns `None` if no later generation
-    /// was spilled.
+    /// Prepares to undo the spilled writes after generation `keep`, for a rollback to a savepoint. Returns the guard of
+    /// the spilled locks and the request's sequence number, or `None` if there is nothing to undo.
     fn drop_part(&self, keep: u64) -> Result<Option<(Arc<SpilledLocksGuard>, u64)>, Error> {
         let mut state = self.state()?;
         let Some(spilled) = state.spilled.as_mut().filter(|spilled| spilled.generation > keep) else { return Ok(None) };
@@ -368,7 +374,8 @@ impl Txn {
         Ok(Some((spilled.hold.clone(), spilled.parts)))
     }
 
-    /// Commits a transaction whose writes are all spilled, by committing its primary.
+    /// Commits a transaction that has already sent all its writes to the stores as locks. Commits the primary key, and
+    /// leaves the other locks to a background task.
     pub(crate) fn commit_spilled<'a>(
         &'a self,
         spilled: &'a SpillState,
@@ -424,7 +431,7 @@ impl SpillState {
 }
 
 impl SpilledLocksGuard {
-    /// Extends the per-index key ranges to cover the sorted `mutations`.
+    /// Extends `extents`, the range of spilled keys in each index, to cover the sorted `mutations`.
     fn reach(&self, mutations: &[Mutation]) {
         fn index_of(key: &[u8]) -> &[u8] {
             &key[..keyspace::split_prefix(key).map_or(0, |(_, _, _, rest)| key.len() - rest.len())]
@@ -465,7 +472,7 @@ impl SpilledLocksGuard {
         self.client.check_rows(self.start_ts, part.guarded.clone(), self.client.deadline()).await
     }
 
-    /// Prewrites consecutive mutations, with one request for each of their regions.
+    /// Prewrites `mutations`, a sorted slice of the batch `part`, with one request for each region.
     async fn prewrite(&self, part: &SpillBatch, mut mutations: &[Mutation]) -> Result<(), Error> {
         let client = &self.client;
         let (mut backoff, mut wait) = (Backoff::ROUTING, LockWait::writing_range());
@@ -518,7 +525,7 @@ impl SpilledLocksGuard {
         .await
     }
 
-    /// Commits the locks at `commit_ts`, or rolls them back if it is zero.
+    /// Commits all spilled locks of the transaction at `commit_ts`, or rolls them back if `commit_ts` is zero.
     async fn resolve(&self, commit_ts: Timestamp) -> Result<(), Error> {
         let request = |range| {
             let (start_ts, commit_ts, range) = (self.start_ts.0, commit_ts.0, Some(range));
@@ -581,7 +588,8 @@ impl SpilledLocksGuard {
         };
         match client.call(&self.primary, client.deadline(), request).await {
             Ok((_, reply)) => match reply.response.body {
-                // A missing primary lock only counts as lost if it had been written before.
+                // The primary lock is missing. That means a rollback by another transaction only if the lock was
+                // written before this heartbeat began.
                 Some(kv_response::Body::HeartbeatTxn(answer)) if answer.error.is_some() => {
                     self.lost.fetch_or(stood, Ordering::SeqCst);
                 }
@@ -593,7 +601,8 @@ impl SpilledLocksGuard {
         }
     }
 
-    /// Rolls the primary back, or learns that it is committed.
+    /// Tries to roll back the primary key. Returns the commit timestamp if the transaction has already committed, and
+    /// zero if it is rolled back.
     async fn end(&self) -> Result<Timestamp, Error> {
         let request =
             || Body::Rollback(RollbackRequest { keys: vec![self.primary.clone()], start_ts: self.start_ts.0 });

@@ -5,32 +5,34 @@ use super::{Txn, buffer::NEWEST, undo_marks::UndoMark};
 /// Whether a transaction has changed a row since one of its statements began.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OwnChange {
-    /// The transaction has not changed the row, or the handle belongs to no statement.
+    /// The transaction has not changed the row since the statement began. Also used outside of statements.
     #[default]
     None,
-    /// The last change was made through a handle of this statement.
+    /// The statement itself has made the row's last change.
     ThisStatement,
-    /// The last change was made through another handle: by a trigger or a function that the statement has called.
+    /// A later statement has made the row's last change: one run by a trigger or a function that this statement has
+    /// called.
     LaterStatement,
 }
 
 impl Txn {
-    /// Returns a handle for a new statement, which sees only the transaction's writes so far. If this handle is already
-    /// limited in that way, returns a clone.
+    /// Returns a handle of the transaction for a new statement. It sees the writes made so far, but no later ones. If
+    /// this handle already has such a limit, the new one keeps it.
     #[must_use]
     pub fn as_statement(&self) -> Txn {
         let statement = self.view().cloned().unwrap_or_else(|| self.inner.state.lock().buffer.view());
         Txn { statement: Some(statement), reads_newest: false, ..self.clone() }
     }
 
-    /// A handle of the same statement that reads all of the transaction's writes, as checks of constraints do.
+    /// Returns a handle of the same statement that also sees the writes made since the statement began, as constraint
+    /// checks must.
     #[must_use]
     pub fn reading_newest(&self) -> Txn {
         Txn { reads_newest: true, ..self.clone() }
     }
 
-    /// Returns which statement has changed `key` since this handle's statement began. Returns `None` if such a change
-    /// may have been spilled; use [`Txn::lock_rows`] then.
+    /// Returns whether, and by which statement, the transaction has changed `key` since this handle's statement began.
+    /// Returns `None` if that is unknown because writes were spilled to the stores; [`Txn::lock_rows`] then reports it.
     pub fn own_change(&self, key: &[u8]) -> Option<OwnChange> {
         let state = self.inner.state.lock();
         match state.newest_write(key) {
@@ -53,7 +55,7 @@ impl Txn {
         self.statement.as_ref().filter(|_| !self.reads_newest)
     }
 
-    /// Returns the newest generation (write sequence number) of the transaction's writes that this handle sees.
+    /// Returns the generation (sequence number) up to which this handle sees the transaction's own writes.
     pub(crate) fn generation(&self) -> u64 {
         self.view().map_or(NEWEST, UndoMark::generation)
     }

@@ -1,5 +1,5 @@
-//! Reads some keys at a timestamp other than the transaction's snapshot. This is for keys that were loaded outside of
-//! any transaction, whose version timestamps do not determine their visibility.
+//! Lets a transaction read some keys at a timestamp other than its snapshot. This is needed for bulk-loaded keys, whose
+//! versions carry the time of the load and not that of the original commits.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -9,8 +9,8 @@ use proto::{KeyRange, Timestamp};
 use super::{Client, Txn, active_timestamps::TimestampGuard, snapshot::Snapshot};
 use crate::Error;
 
-/// A timestamp that replaces a transaction's snapshot. Its versions are protected from garbage collection while it
-/// exists.
+/// A timestamp at which a transaction reads bulk-loaded keys, instead of its own snapshot. It holds back garbage
+/// collection until it is dropped.
 pub struct SubstituteSnapshot {
     pub(super) ts: Timestamp,
     newer_keys: BTreeSet<Bytes>,
@@ -18,27 +18,29 @@ pub struct SubstituteSnapshot {
 }
 
 impl SubstituteSnapshot {
-    /// Creates a substitute at `ts`. `newer_keys` have a value at `ts` that the real snapshot lacks. Reads still return
-    /// that value, but row locks report it as newer.
+    /// Creates a substitute snapshot at `ts`. `newer_keys` are the keys whose value at `ts` is newer than the
+    /// transaction's real snapshot. Reads return that value, but locking such a row reports it as changed.
     pub fn new(client: &Client, ts: Timestamp, newer_keys: BTreeSet<Bytes>) -> Arc<Self> {
         Arc::new(SubstituteSnapshot { ts, newer_keys, _in_use: client.inner.in_use.begin(ts) })
     }
 
-    /// The keys whose values the real snapshot lacks.
+    /// Returns the keys whose value in this snapshot is newer than the transaction's real snapshot.
     pub fn newer_keys(&self) -> &BTreeSet<Bytes> {
         &self.newer_keys
     }
 }
 
 impl Txn {
-    /// In a serializable transaction, adds all of `range` to the read set at the transaction's original snapshot, and
-    /// disables reordering. This is needed because reads at a later `SubstituteSnapshot` are not validated.
+    /// Prepares a serializable transaction to read `range` at a `SubstituteSnapshot`. Such reads are not validated one
+    /// by one. So this adds the whole range to the read set, and makes the commit fail if the range has changed since
+    /// the transaction's own snapshot.
     pub fn track_substituted(&self, range: &KeyRange) -> Result<(), Error> {
         self.keep_commit_order();
         self.inner.has_read(range, self.first_snapshot())
     }
 
-    /// Returns a handle that reads at `substitute`, and reports it as its [`Txn::first_snapshot`].
+    /// Returns a handle of the transaction that reads at `substitute` instead of the transaction's snapshot. Its
+    /// [`Txn::first_snapshot`] returns that timestamp too.
     #[must_use]
     pub fn with_substitute(&self, substitute: &Arc<SubstituteSnapshot>) -> Txn {
         self.inner.renewed.store(true, std::sync::atomic::Ordering::Relaxed);

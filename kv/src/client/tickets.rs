@@ -15,7 +15,8 @@ use crate::Error;
 /// The result of taking tickets (cached sequence values) of a key from its region's leader.
 #[derive(Debug)]
 pub struct Tickets {
-    /// The number of tickets left before the call. The caller got the first of them, up to the requested count.
+    /// How many tickets (cached sequence values) the leader had before the call. The caller got the requested number,
+    /// or all of them if there were fewer.
     pub left: u64,
     /// The stored value of the key, in the version that the tickets belong to. Meaningless if no tickets were left.
     pub value: Bytes,
@@ -33,9 +34,9 @@ impl Client {
         Ok(Tickets { left, value, deposit: TicketsRequest { take: 0, deposit, ..request } })
     }
 
-    /// Caches `count` tickets (sequence values) for a version that the caller has committed. They go to the leader that
-    /// returned `earlier`, under the same key and tag, and are lost if the leader has changed. Call it at most once for
-    /// a version.
+    /// Gives the leader `count` tickets (sequence values) to hand out, which the caller has reserved by its commit at
+    /// `commit_ts`. The key, tag and leader are those of the call that returned `earlier`. The tickets are lost if the
+    /// leader has changed since. Call it at most once per commit.
     pub async fn deposit_tickets(&self, earlier: Tickets, commit_ts: Timestamp, count: u64) -> Result<(), Error> {
         let deposit = earlier.deposit.deposit.map(|leader| TicketDeposit { commit_ts: commit_ts.0, count, ..leader });
         self.call_tickets(&TicketsRequest { deposit, ..earlier.deposit }).await.map(drop)

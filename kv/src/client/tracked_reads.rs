@@ -15,37 +15,43 @@ use super::{
 };
 use crate::{Error, planted::Planted};
 
-/// The pause between timestamp requests for reads without a snapshot. One timestamp serves all reads of that interval.
+/// The pause between the timestamp requests of `track_latest_read`. All reads of that interval share one timestamp.
 const STAMP_PAUSE: Duration = Duration::from_millis(10);
 
-/// The reads of one serializable transaction. If it is dropped without [`TrackedReads::end`], they count as committed.
+/// The read set of one serializable transaction, registered with the node's conflict tracker. If it is dropped without
+/// [`TrackedReads::end`], the tracker assumes that the transaction has committed.
 pub(crate) struct TrackedReads {
     client: Client,
     start_ts: Timestamp,
     set: Arc<Mutex<ReadSet>>,
-    /// The reads of constraint checks at later snapshots. Row locks keep them valid until the commit.
+    /// The key ranges that constraint checks have read at snapshots later than the transaction's. Row locks keep them
+    /// unchanged until the commit.
     pub(super) checked: ReadSpans,
     /// The ranges of the transaction's spilled writes. Filled in at commit.
     pub(super) spilled: ReadSpans,
-    /// Whether the transaction may be serialized before its commit timestamp.
+    /// Whether the transaction may be serialized before its commit timestamp if its reads have changed (`reorder.rs`),
+    /// instead of failing.
     pub(super) may_reorder: bool,
 }
 
 impl TrackedReads {
-    /// Registers a transaction with the conflict tracker. Returns `None` if it needs a newer timestamp.
+    /// Registers a serializable transaction with the node's conflict tracker. Returns `None` if `start_ts` is too old
+    /// for the tracker, and the transaction must begin again.
     pub(super) fn open(client: Client, start_ts: Timestamp) -> Option<Box<Self>> {
         let (set, checked, spilled) = Default::default();
         let reads = Box::new(TrackedReads { client, start_ts, set, checked, spilled, may_reorder: true });
         reads.set_snapshot(start_ts).then_some(reads)
     }
 
-    /// Sets the snapshot, before the first read. Returns `false` if the transaction needs a newer one.
+    /// Sets the transaction's snapshot; call it before the first read. Returns `false` if the snapshot is too old for
+    /// the conflict tracker, and a newer one must be taken.
     pub(super) fn set_snapshot(&self, snapshot: Timestamp) -> bool {
         self.client.inner.conflicts.open(self.start_ts, &self.set, snapshot)
     }
 
-    /// Adds a read at `read_ts` to the read set; `None` is a snapshot that is still to be taken. Fails with
-    /// [`Error::ReadConflict`] if the read misses a write that precedes it in the serial order.
+    /// Adds a read of `range` at `read_ts` to the read set. `None` stands for a new snapshot that has not been fetched
+    /// yet. Fails with [`Error::ReadConflict`] if the read does not see the write of a transaction that is serialized
+    /// before it.
     pub(super) fn add(&mut self, range: &KeyRange, read_ts: Option<Timestamp>) -> Result<(), Error> {
         let mut set = self.set.lock();
         let snapshot = set.snapshot;
@@ -62,7 +68,7 @@ impl TrackedReads {
         }
     }
 
-    /// Like `add`, for one key.
+    /// Adds a read of `key` to the read set; see `add`.
     pub(super) fn add_key(&mut self, key: &[u8], read_ts: Option<Timestamp>) -> Result<(), Error> {
         self.add(&span_of(key), read_ts)
     }
@@ -123,16 +129,17 @@ impl Txn {
         keys.iter().try_for_each(|key| reads.add_key(key, self.read_ts_taken()))
     }
 
-    /// Forbids serializing the transaction before its commit timestamp, so that it fails if any of its reads has
-    /// changed. For writes that can change what others have read under other keys, such as a schema change.
+    /// Makes a serializable transaction fail if any of its reads has changed, instead of being serialized before its
+    /// commit timestamp. Use it for writes that affect readers of other keys, such as a schema change.
     pub fn keep_commit_order(&self) {
         if let Some(reads) = &mut self.inner.state.lock().reads {
             reads.may_reorder = false;
         }
     }
 
-    /// Ensures that no read of a serializable transaction fails with [`Error::ReadConflict`]: writers that began before
-    /// its snapshot fail instead. Returns `false` if a writer was already reordered before this snapshot.
+    /// Makes a serializable transaction's snapshot safe: its reads can no longer fail with [`Error::ReadConflict`].
+    /// Concurrent writers that would have to be serialized before the snapshot fail instead. Returns `false` if such a
+    /// writer has already been accepted.
     pub fn make_snapshot_safe(&self) -> bool {
         let state = self.inner.state.lock();
         let Some(reads) = &state.reads else { return true };
@@ -142,8 +149,8 @@ impl Txn {
 }
 
 impl Client {
-    /// Tells the conflict tracker of a [`Client::get_latest`] that runs as a serializable transaction; call it before
-    /// the read. A timestamp fetched later becomes the read's position in the serial order.
+    /// Records a [`Client::get_latest`] of `key` as a serializable read; call it before the read. The read has no
+    /// timestamp, so a background task fetches one as its place in the serial order.
     pub fn track_latest_read(&self, key: &[u8]) {
         if !self.inner.conflicts.add_unstamped(key) {
             return;

@@ -40,18 +40,19 @@ use super::{
     undo_marks::UndoMark,
 };
 
-/// Maximum number of KEY SHARE locks with which a commit still tries 1PC. If that fails, the locks are checked a second
-/// time.
+/// Maximum number of KEY SHARE locks on unwritten rows with which a commit still tries 1PC or async commit. It is
+/// bounded because a fallback to two-phase commit checks the locks a second time.
 const MAX_EARLY_PROOFS: usize = 64;
 
 /// The source of a commit timestamp's lower bound.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum CommitTsFloor {
-    /// A timestamp taken at COMMIT, so that the commit is ordered after everything acknowledged before it was
-    /// requested. For explicit transactions.
+    /// A timestamp fetched from PD at COMMIT. The commit is then ordered after all transactions that had finished by
+    /// then. For explicit transactions.
     #[default]
     Pd,
-    /// The transaction's start timestamp. For a single statement that took this timestamp itself.
+    /// The transaction's start timestamp, which saves a request to PD. For an autocommit statement that has fetched
+    /// this timestamp itself.
     StartTs,
 }
 
@@ -61,8 +62,8 @@ pub enum CommitTsFloor {
 pub struct CommitBound(Arc<dyn Fn() -> Timestamp + Send + Sync>);
 
 impl CommitBound {
-    /// Creates a bound from `now`, which returns its current, non-zero value. It is called before each prewrite, and
-    /// once the commit timestamp is known.
+    /// Creates a bound that can move. `now` returns its current value, which must not be zero. It is called before each
+    /// prewrite, and once the commit timestamp is known.
     pub fn new(now: impl Fn() -> Timestamp + Send + Sync + 'static) -> Self {
         CommitBound(Arc::new(now))
     }
@@ -94,13 +95,13 @@ pub struct Savepoint {
     pub(crate) locks: usize,
 }
 
-/// A shared cell with the start timestamp of another transaction of the same caller, for deadlock detection. The value
-/// may change over time. See `Txn::pair_with`.
+/// A shared cell that names a second transaction of the same caller, by its start timestamp. `Txn::pair_with` uses it
+/// to detect deadlocks that involve both. The caller updates it when that transaction changes.
 #[derive(Clone, Debug, Default)]
 pub struct PairedTxnId(Arc<AtomicU64>);
 
 impl PairedTxnId {
-    /// Sets the current transaction. Zero means none.
+    /// Sets the start timestamp of the paired transaction. Zero means that there is none.
     pub fn set(&self, start_ts: Timestamp) {
         self.0.store(start_ts.0, Ordering::Relaxed);
     }
@@ -128,21 +129,22 @@ pub struct LockPlace(usize);
 pub struct Txn {
     pub(crate) inner: Arc<Inner>,
     pub(crate) snapshot: Snapshot,
-    /// The point in the transaction's writes at which the handle's statement began.
+    /// If this handle belongs to a statement: marks which of the transaction's writes were made before that statement
+    /// began.
     pub(crate) statement: Option<UndoMark>,
     /// Whether the handle also reads the writes made since its statement began.
     pub(crate) reads_newest: bool,
     /// Counts the read and row lock requests sent through this handle, for EXPLAIN ANALYZE.
     pub(crate) trips: Option<RoundTrips>,
-    /// The snapshot that replaces the transaction's first snapshot in this handle.
+    /// If set, this handle reads at that timestamp instead of the transaction's snapshot. See `substitute.rs`.
     pub(crate) substitute: Option<Arc<SubstituteSnapshot>>,
 }
 
 pub(crate) struct Inner {
     pub(crate) client: Client,
     pub(crate) start_ts: Timestamp,
-    /// The first snapshot: `start_ts`, the older timestamp of an imported snapshot, or the later one of
-    /// [`Txn::with_late_snapshot`].
+    /// The timestamp of the transaction's first snapshot. It is `start_ts`, unless the snapshot was imported from
+    /// another transaction or taken by [`Txn::with_late_snapshot`].
     first_snapshot: AtomicU64,
     known: Arc<KnownReads>,
     pub(crate) begun: Instant,
@@ -163,17 +165,17 @@ pub(crate) struct Inner {
 pub(crate) struct State {
     pub(crate) buffer: Buffer,
     pub(crate) locks: HeldRows,
-    /// Rows whose locks must be held continuously until the prewrites are done, whether the rows are written or not.
+    /// The rows whose row locks must not be lost before all writes are prewritten. See `Txn::guard_rows`.
     pub(crate) guarded: BTreeSet<Bytes>,
-    /// Whether a spill checks all row locks that it replaces, as if their rows were in `guarded`.
+    /// Whether every row lock is verified, like those in `guarded`, when its row is spilled to the stores.
     pub(crate) guard_spills: bool,
-    /// The state of the writes that were spilled to the stores.
+    /// Set once the transaction has spilled, that is, sent writes to the stores before its commit.
     pub(crate) spilled: Option<SpillState>,
     /// The read set, while a serializable transaction is open.
     pub(crate) reads: Option<Box<TrackedReads>>,
     pub(crate) reinserted: Reinsertions,
     pub(crate) speculative: Option<SpeculativeRead>,
-    /// The release of the row locks that was started when the transaction ended.
+    /// The background release of the row locks, started when the transaction ended.
     release: Option<LockRelease>,
     pub(crate) ended: bool,
 }
@@ -205,13 +207,13 @@ impl State {
         self.buffer.newest_write(key).or_else(|| self.spilled.as_ref()?.leaving()?.newest_write(key))
     }
 
-    /// Whether [`State::own_in`] would find a write.
+    /// Returns whether the transaction has in-memory writes to `range`, up to `generation`.
     fn has_own_in(&self, range: &KeyRange, generation: u64) -> bool {
         let mut buffers = std::iter::once(&self.buffer).chain(self.spilled.as_ref().and_then(SpillState::leaving));
         buffers.any(|buffer| buffer.range(range, generation).next().is_some())
     }
 
-    /// Adds rows whose locks are being released to a serializable transaction's read set.
+    /// In a serializable transaction, adds rows to the read set because their row locks are about to be released.
     fn have_read<'k>(&mut self, released: impl Iterator<Item = &'k Bytes>) {
         if let Some(reads) = &self.reads {
             reads.add_locked(released);
@@ -241,7 +243,8 @@ impl Inner {
 }
 
 impl Txn {
-    /// Creates a read-write transaction. `known` must have been taken before `start_ts` was requested.
+    /// Creates a read-write transaction. `known` is the result of a `Client::known_reads` call from before `start_ts`
+    /// was requested.
     pub(crate) fn new(client: Client, start_ts: Timestamp, known: Arc<KnownReads>) -> Self {
         Self::begun(client, start_ts, Some(known), ReadSource::Leader)
     }
@@ -281,7 +284,7 @@ impl Txn {
         }
     }
 
-    /// Gives a newly created transaction an older snapshot.
+    /// Makes a newly created transaction read at the older timestamp `ts`, to import another transaction's snapshot.
     pub(crate) fn with_snapshot(mut self, ts: Timestamp) -> Self {
         if let Some(inner) = Arc::get_mut(&mut self.inner) {
             inner.first_snapshot = ts.0.into();
@@ -290,14 +293,14 @@ impl Txn {
         Txn { snapshot: Snapshot::at(ts), ..self }
     }
 
-    /// Returns the timestamp of the transaction's first snapshot. That is [`Txn::start_ts`], unless the snapshot was
-    /// imported, was taken late, or is replaced in this handle by `with_substitute`.
+    /// Returns the timestamp of the transaction's first snapshot. It is [`Txn::start_ts`], unless
+    /// `Client::begin_with_snapshot`, `with_late_snapshot` or `with_substitute` has set another one.
     pub fn first_snapshot(&self) -> Timestamp {
         self.substitute.as_ref().map_or(Timestamp(self.inner.first_snapshot.load(Ordering::Relaxed)), |other| other.ts)
     }
 
-    /// Takes the first snapshot now, for a transaction that has read nothing so far. Older handles must not read
-    /// afterwards.
+    /// Returns a handle whose first snapshot is taken now, instead of at `start_ts`. The transaction must not have read
+    /// anything yet, and its older handles must not be used for reads afterwards.
     pub async fn with_late_snapshot(&self) -> Result<Txn, Error> {
         self.inner.renewed.store(true, Ordering::Relaxed);
         loop {
@@ -330,13 +333,13 @@ impl Txn {
         self.inner.start_ts
     }
 
-    /// Declares that the transaction in `twin`, which has the same caller, is blocked whenever this one waits for a
-    /// lock. Deadlocks that involve the locks of both are then detected. Only the first call counts.
+    /// Tells deadlock detection that the caller also runs the transaction `twin`, which cannot release its locks while
+    /// this one waits. Only the first call has an effect.
     pub fn pair_with(&self, twin: &PairedTxnId) {
         let _ = self.inner.twin.set(twin.clone());
     }
 
-    /// Returns the start timestamp of the paired transaction, or zero if there is none.
+    /// Returns the start timestamp of the caller's other transaction (see `pair_with`), or zero if there is none.
     pub(crate) fn twin(&self) -> Timestamp {
         self.inner.twin.get().map(PairedTxnId::get).unwrap_or_default()
     }
@@ -346,9 +349,11 @@ impl Txn {
         &self.inner.client
     }
 
-    /// Returns a handle of the same transaction with a new snapshot, which is fetched from PD on the first read through
-    /// the handle or its clones. A serializable transaction uses it for constraint checks: such reads are not
-    /// validated, so row locks must protect them.
+    /// Returns a handle of the same transaction with a new snapshot. The timestamp is fetched from PD on the first read
+    /// through the handle or its clones.
+    ///
+    /// A serializable transaction uses this for constraint checks. Such reads are not validated at commit, so row locks
+    /// must protect them.
     pub fn at_fresh_snapshot(&self) -> Txn {
         self.inner.renewed.store(true, Ordering::Relaxed);
         Txn { snapshot: Snapshot::fresh(), ..self.clone() }
@@ -359,7 +364,7 @@ impl Txn {
         Txn { trips: Some(trips.clone()), ..self.clone() }
     }
 
-    /// The client for this handle's reads and row locks.
+    /// Returns the client for this handle's reads and row locks. It counts their requests in `trips`, if that is set.
     pub(crate) fn asking(&self) -> Cow<'_, Client> {
         match &self.trips {
             None => Cow::Borrowed(&self.inner.client),
@@ -400,7 +405,7 @@ impl Txn {
         }
     }
 
-    /// The value of a key.
+    /// Returns the value of `key` at this handle's snapshot, or the transaction's own uncommitted write of it.
     pub async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         let own = {
             let mut state = self.inner.state.lock();
@@ -420,8 +425,8 @@ impl Txn {
         }
     }
 
-    /// Returns the value of a key, for a caller that reads nothing else from this handle's snapshot. If the snapshot
-    /// has not been taken, reads the newest version without asking PD.
+    /// Like `get`, for a caller that makes no other read at this handle's snapshot. If the snapshot has not been
+    /// fetched yet, reads the newest version instead, which saves the request to PD.
     pub async fn get_alone(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         match self.own(key) {
             Some(value) => Ok(value),
@@ -497,20 +502,20 @@ impl Txn {
         self.inner.state.lock().has_own_in(range, self.generation())
     }
 
-    /// Returns whether the transaction may have buffered or spilled writes in `range`, including spilled writes that it
-    /// has rolled back.
+    /// Returns whether the transaction may have written a key in `range`. It can be a false positive if the transaction
+    /// has spilled writes to the stores.
     pub fn may_have_written(&self, range: &KeyRange) -> bool {
         let state = self.inner.state.lock();
         state.has_own_in(range, NEWEST) || state.spilled.as_ref().is_some_and(|spilled| spilled.touches(range))
     }
 
-    /// Sets a key.
+    /// Sets a key's value. The write is buffered until the commit.
     pub fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<(), Error> {
         self.write(|buffer| buffer.put(key.into(), value.into()))
     }
 
-    /// Sets a key that must not have a value; [`Error::AlreadyExists`] comes at commit, or at once when this
-    /// transaction itself has set it.
+    /// Sets a key that must not exist yet. Fails with [`Error::AlreadyExists`] if this transaction has already set it.
+    /// If another transaction has, the commit fails with that error.
     pub fn insert(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<(), Error> {
         let key = key.into();
         {
@@ -523,13 +528,14 @@ impl Txn {
         self.write(|buffer| buffer.insert(key, value.into()))
     }
 
-    /// Removes a key; a missing one is fine.
+    /// Deletes a key. It is no error if the key does not exist.
     pub fn delete(&self, key: impl Into<Bytes>) -> Result<(), Error> {
         self.write(|buffer| buffer.delete(key.into()))
     }
 
-    /// Sets a key that is only ever written together with another key, as an index entry is with its row. That key's
-    /// lock and conflict check cover it: it needs no lock, and a version from before the commit is no conflict.
+    /// Sets a key that is only ever written together with another key, as an index entry is with its row. The other
+    /// key's lock and conflict check protect both. So this key needs no lock, and its versions from before the commit
+    /// are no conflict.
     pub fn put_covered(&self, key: Bytes, value: Bytes) -> Result<(), Error> {
         self.write(|buffer| buffer.set_covered(key, Some(value)))
     }
@@ -539,8 +545,8 @@ impl Txn {
         self.write(|buffer| buffer.set_covered(key, None))
     }
 
-    /// Removes a key whose row the caller writes under `new_key` afterwards. Transactions that wait for the row follow
-    /// it there ([`Txn::follow_row`]). Without a new key they learn only that it has moved.
+    /// Deletes `key` because its row is moving; the caller writes the row under `new_key` next. Transactions that wait
+    /// for the row can then follow it ([`Txn::follow_row`]). If `new_key` is `None`, they learn only that it has moved.
     pub fn delete_moved(&self, key: Bytes, new_key: Option<Bytes>) -> Result<(), Error> {
         self.write(|buffer| buffer.delete_moved(key, new_key))
     }
@@ -562,15 +568,15 @@ impl Txn {
         change(&mut state.buffer)
     }
 
-    /// Guards rows: requires that their locks are held continuously until the prewrites are done, so that no other
-    /// transaction locks them in any mode. Otherwise the commit fails with [`Error::Conflict`].
+    /// Makes the commit fail with [`Error::Conflict`] if the row lock on one of `keys` is lost before all writes are
+    /// prewritten. So no other transaction can have locked these rows in between.
     ///
-    /// The write conflict check alone would miss a transaction that locked the row, read it and wrote elsewhere. A row
-    /// that is not locked also fails the commit, unless this transaction inserted it: no other can have seen that row.
+    /// The write conflict check alone would miss a transaction that locked such a row, read it, and wrote other keys. A
+    /// row that was never locked also fails the commit, unless this transaction has inserted it.
     pub fn guard_rows(&self, keys: impl IntoIterator<Item = Bytes>) {
         let mut state = self.inner.state.lock();
         let state = &mut *state;
-        // The row locks of spilled rows were already checked during the spill ([`Txn::guard_spills`]).
+        // Skip rows that were spilled to the stores: their locks were verified at that time ([`Txn::guard_spills`]).
         let held = |key: &Bytes| state.spilled.is_none() || state.locks.version(key).is_some();
         state.guarded.extend(keys.into_iter().filter(|key| held(key) && !state.buffer.is_inserted(key)));
     }
@@ -586,8 +592,8 @@ impl Txn {
         self.inner.client.release_rows(self.inner.start_ts, released);
     }
 
-    /// Detaches the locks of `keys` from the transaction; no write may rely on them. The commit does not check them.
-    /// They are held until the result is dropped or their TTL expires.
+    /// Takes the row locks on `keys` out of the transaction, so that they can outlive it. They are held until the
+    /// result is dropped or their TTL expires. The commit does not verify them, so no write may rely on them.
     pub fn detach_rows(&self, keys: &[Bytes]) -> DetachedRows {
         let rows = self.inner.state.lock().locks.take_some(keys, 0);
         DetachedRows { client: self.inner.client.clone(), start_ts: self.inner.start_ts, rows }
@@ -605,8 +611,8 @@ impl Txn {
         Savepoint { writes: state.buffer.savepoint(), locks: state.locks.count() }
     }
 
-    /// Undoes the writes and row locks since `savepoint`, which stays valid. Reads keep their snapshot. Rows that were
-    /// spilled since then stay locked. An error ends the transaction.
+    /// Undoes the writes and releases the row locks since `savepoint`, which stays valid. The snapshot does not change.
+    /// Rows whose writes were already sent to the stores (spilled) stay locked. An error ends the transaction.
     pub async fn roll_back_to(&self, savepoint: &Savepoint) -> Result<(), Error> {
         let spilled = {
             let mut state = self.inner.state.lock();
@@ -638,7 +644,8 @@ impl Txn {
         state.buffer.len() + state.spilled.as_ref().map_or(0, SpillState::writes)
     }
 
-    /// Bytes of keys and values written so far, and not spilled.
+    /// Returns the bytes of keys and values in the write buffer. Writes already sent to the stores (spilled) do not
+    /// count.
     pub fn write_bytes(&self) -> usize {
         self.inner.state.lock().buffer.bytes()
     }
@@ -659,7 +666,7 @@ impl Txn {
             (state.buffer.take(), locks, guarded, reads, state.spilled.take(), state.speculative.clone())
         };
         if let Some(read) = speculative {
-            // A commit that relies on `get_speculative` supports neither spilled writes nor locks on other rows.
+            // A transaction that has used `get_speculative` must have no spilled writes and no row locks.
             if spilled.is_some() || !locks.is_empty() {
                 drop(RowLockGuard { txn: self, locks });
                 return Err(Error::Conflict { key: read.key });
@@ -683,7 +690,7 @@ impl Txn {
         // `RowLockGuard` releases the row locks even if the commit fails or its future is dropped.
         let mut ending = RowLockGuard { txn: self, locks };
         let (mutations, proven) = ending.sort(mutations, &guarded);
-        // True if all unwritten rows have only KEY SHARE locks, as foreign-key checks take them.
+        // Whether the rows that are locked but not written all have just a KEY SHARE lock, as foreign key checks take.
         let shares_keys = proven.iter().all(|proof| ending.locks.seen(&proof.key, RowLockMode::Share).is_none());
         let client = &self.inner.client;
         if mutations.is_empty() {
@@ -697,9 +704,10 @@ impl Txn {
         let reads = (tracked, ending.locks.newest());
         let committed = self.commit_writes(mutations, (proven.clone(), shares_keys), reads, options).await;
         if committed.is_ok() {
-            // The stores release the locks of written rows by themselves.
+            // The stores release the row locks of written rows when they apply the writes. Only the others are left to
+            // release.
             ending.locks.retain(&proven);
-            // KEY SHARE locks are released in the background: waiting is not worth a round trip.
+            // Do not wait for the release of mere KEY SHARE locks: that is not worth a round trip.
             if !shares_keys {
                 ending.release().await;
             }
@@ -717,14 +725,14 @@ impl Txn {
         Box::pin(async move {
             let (client, start_ts) = (self.inner.client.clone(), self.inner.start_ts);
             let reads = Reads::new(self, tracked, &mutations, &proven);
-            // A write to a row from `guard_rows` must commit after all transactions that held a KEY SHARE lock on the
-            // row.
+            // A write to a row from `guard_rows` needs a new timestamp from PD too. It must commit after all
+            // transactions that held a KEY SHARE lock on the row.
             let renewed =
                 self.inner.renewed.load(Ordering::Relaxed) || mutations.iter().any(|write| write.guard.is_some());
-            // A leader's commit timestamp may be at most one above those that PD has issued, so that later transactions
-            // see the commit. Committing above a version newer than `start_ts` therefore needs a new timestamp from PD.
+            // If a locked row has a version newer than `start_ts`, fetch a new timestamp from PD. Committing just above
+            // that version could run ahead of PD, and later transactions would then miss the commit.
             let followed = newest > start_ts;
-            // The commit must also be ordered after every snapshot that the transaction has read.
+            // `renewed`: the transaction has read at a snapshot later than `start_ts`, and must commit above that too.
             let needs_pd = options.floor == CommitTsFloor::Pd || renewed || followed || reads.keeps_commit_order();
             if needs_pd && reads.tracked.is_none() && proven.is_empty() && client.leader_should_ask_pd(&mutations) {
                 let job = self.commit_job(mutations, proven, reads, start_ts.max(newest), options);
@@ -740,8 +748,8 @@ impl Txn {
             buffer::cover_up_to(&mut mutations, floor);
             let only_above_floor =
                 shares_keys && !proven.is_empty() && proven.len() <= MAX_EARLY_PROOFS && reads.spans.is_empty();
-            // Every row lock was granted after `start_ts` was issued. If the commit's lower bound is later than that,
-            // the stores must confirm that the locks are still held.
+            // `only_above_floor` requires that the row locks were held after `floor` was issued. That is certain if
+            // `floor` is `start_ts`. For a later `floor`, the stores must confirm it.
             if only_above_floor && floor > start_ts {
                 Box::pin(client.check_rows(start_ts, proven.clone(), client.deadline())).await?;
             }
@@ -750,7 +758,8 @@ impl Txn {
         })
     }
 
-    /// Builds the job for a commit at or above `floor`, with all optimizations off.
+    /// Builds the parameters of an ordinary commit, with `floor` as the lower bound of its timestamp. Callers then set
+    /// the flags for special cases.
     pub(super) fn commit_job(
         &self,
         mutations: Vec<Mutation>,
@@ -799,7 +808,7 @@ impl Txn {
     }
 }
 
-/// Row locks that outlast their transaction. Dropping this releases them.
+/// Row locks that were taken out of their transaction, and may outlive it. Dropping this value releases them.
 pub struct DetachedRows {
     client: Client,
     start_ts: Timestamp,
@@ -825,14 +834,16 @@ impl RowLockGuard<'_> {
         Box::pin(inner.client.undo_row_locks(inner.start_ts, released, Downgrade::default())).await;
     }
 
-    /// Sets each mutation's `seen_ts` and `guard` from its row lock. Also returns the rows that are locked but not
-    /// written, whose locks the commit must verify. For a row in `guarded`, the prewrite verifies the lock, under the
-    /// latch that the lock's next owner needs to read the row.
+    /// Records in each mutation the version that its row had when it was locked (`seen_ts`). For a row in `guarded`,
+    /// also sets `guard`, so that the prewrite verifies the row lock under the key's latch.
+    ///
+    /// Returns the mutations, and the rows that are locked but not written, whose locks the commit must verify.
     fn sort(&self, mut mutations: Vec<Mutation>, guarded: &BTreeSet<Bytes>) -> (Vec<Mutation>, Vec<LockToVerify>) {
         let trusting = self.txn.inner.client.inner.config.plant.has(Planted::TrustRowLocks);
         for mutation in &mut mutations {
             if let Some(seen) = self.locks.version(&mutation.key) {
-                // Zero would mean "check since `start_ts`". Use 1, which is below every version.
+                // A row without versions has `seen` zero. Send 1 instead, because a `seen_ts` of zero stands for
+                // `start_ts`.
                 mutation.seen_ts = if trusting { u64::MAX } else { seen.0.max(1) };
             }
             if guarded.contains(&mutation.key) {

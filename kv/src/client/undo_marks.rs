@@ -1,5 +1,5 @@
-//! Marks: reference-counted points in a transaction's writes that a savepoint or a reader still needs. Each mark ends a
-//! *generation* of writes.
+//! Marks: reference-counted points in the sequence of a transaction's writes, held by savepoints and running
+//! statements. The writes between two marks form a *generation*, and generations are numbered from 1.
 
 use std::{
     collections::BTreeMap,
@@ -11,15 +11,17 @@ use std::{
 
 use parking_lot::Mutex;
 
-/// The points in a transaction's writes that savepoints or readers still hold. Clones share the set.
+/// A set of `UndoMark`s: the points in a transaction's sequence of writes to which a savepoint or a running statement
+/// still refers. Clones share the set.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UndoMarks {
     held: Arc<Mutex<BTreeMap<u64, usize>>>,
-    /// The generation (sequence number) of the transaction's next write, minus one.
+    /// The number of finished generations. The transaction's next write belongs to the following one.
     generation: Arc<AtomicU64>,
 }
 
-/// A point in a transaction's writes. It is held until the last clone is dropped.
+/// A point in a transaction's sequence of writes, such as a savepoint or the start of a statement. It stays registered
+/// until the last clone is dropped.
 #[derive(Clone, Debug)]
 pub(crate) struct UndoMark(Arc<LiveMarks>);
 
@@ -27,7 +29,8 @@ pub(crate) struct UndoMark(Arc<LiveMarks>);
 struct LiveMarks {
     generation: u64,
     all: [Option<UndoMarks>; 2],
-    /// If a statement began at this point: one bit for each later generation, set if that statement made its writes.
+    /// If a statement began at this point: a bitmap of the later generations (groups of writes) that this statement has
+    /// written.
     written: Mutex<Vec<u64>>,
 }
 
@@ -42,12 +45,13 @@ impl UndoMarks {
         self.generation.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Pins the current point in the transaction's writes. Later writes get a newer generation.
+    /// Returns a mark for the current point in the transaction's writes. Later writes get a higher generation number.
     pub(crate) fn hold(&self) -> UndoMark {
         self.hold_in(None)
     }
 
-    /// Like `hold`, but registers the point in both this set and `main`, which numbers the generations.
+    /// Returns a mark for the current point in the transaction's writes, and registers it in both this set and `main`.
+    /// The generation number comes from `main`.
     pub(crate) fn hold_with(&self, main: &UndoMarks) -> UndoMark {
         main.hold_in(Some(self.clone()))
     }
@@ -76,7 +80,7 @@ impl UndoMark {
         self.0.generation
     }
 
-    /// Records that the statement which began at this point has written in `generation`.
+    /// Records that the writes numbered `generation` were made by the statement that began at this mark.
     pub(crate) fn note_write(&self, generation: u64) {
         let (bit, mut written) = (generation.saturating_sub(self.0.generation) as usize, self.0.written.lock());
         if written.len() <= bit / 64 {

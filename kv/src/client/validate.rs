@@ -19,10 +19,11 @@ use super::{
 
 /// Maximum number of regions validated in parallel.
 const MAX_PARALLEL: usize = 16;
-/// How often a transaction that holds locks waits for the lock of a younger one: about 800 ms in total.
+/// How many times a validating transaction that holds locks retries at a younger transaction's lock, before it fails:
+/// about 800 ms in total.
 const ROUNDS: u32 = 25;
-/// How often a transaction that holds locks waits for the lock of an older one: about 30 ms in total. So if two wait
-/// for each other, the younger one fails first.
+/// How many times a validating transaction that holds locks retries at an older transaction's lock: about 30 ms in
+/// total. This is less than `ROUNDS`, so if two wait for each other, the younger one fails first.
 const ROUNDS_FOR_OLDER: u32 = 5;
 
 /// The parameters for checking that a serializable transaction's reads are unchanged at its commit.
@@ -142,7 +143,7 @@ impl Client {
     }
 }
 
-/// Returns the remainder of `span` after its first piece.
+/// Returns the part of `span` after its prefix `piece`, or `None` if nothing is left.
 fn behind(span: &KeyRange, piece: &KeyRange) -> Option<KeyRange> {
     let rest = KeyRange::new(piece.end.clone(), span.end.clone());
     (!piece.end.is_empty() && !rest.is_empty()).then_some(rest)

@@ -1,4 +1,4 @@
-//! The commit protocol from the client's side: events in, effects out.
+//! Golden scripts for the `Committer` state machine: each command is an event, and prints the resulting effects.
 
 use std::time::Duration;
 
@@ -24,7 +24,8 @@ pub(super) struct Script {
 impl super::Script for Script {
     fn command(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Outcome {
         if name == "begin" {
-            // begin KEY… [long=true] [reads=true] (long keys are too many bytes for an async commit)
+            // Script command: `begin KEY… [long=true] [reads=true]`. With `long`, the keys are too large for an async
+            // commit.
             let tail = if key(args, "long")? { "-".repeat(64 << 10) } else { String::new() };
             let reads: bool = key(args, "reads")?;
             let mutation = |k: String| Mutation { key: Bytes::from(k + &tail), ..Mutation::default() };
@@ -33,9 +34,9 @@ impl super::Script for Script {
             return self.step(Event::Start);
         }
         let event = match name {
-            // split ID RUN… (a run is FROM-TO)
+            // Script command: `split ID RUN…`, where each run is a range of mutations, written FROM-TO.
             "split" => Event::Split(next(args, "id")?, runs(args)?),
-            // prewritten ID [min=TS]
+            // Script command: `prewritten ID [min=TS]`, where TS is the locks' minimum commit timestamp.
             "prewritten" => Event::Prewritten(next(args, "id")?, Timestamp(key(args, "min")?)),
             "undecided" => Event::Undecided(next(args, "id")?),
             "reads_elsewhere" => Event::ReadsElsewhere(next(args, "id")?),

@@ -19,12 +19,13 @@ pub(super) struct Script {
 impl super::Script for Script {
     fn command(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Outcome {
         match name {
-            // pass MS
+            // Script command: `pass MS` advances the clock.
             "pass" => {
                 self.now = self.now + Duration::from_millis(next(args, "milliseconds")?);
                 Ok(String::new())
             }
-            // report STORE WAITER-HOLDER… TWIN/WAITER… SOFT_WAITER.HOLDER…
+            // Script command: `report STORE WAITER-HOLDER… TWIN/WAITER… SOFT_WAITER.HOLDER…` reports a store's waits.
+            // The separator gives the kind of each wait.
             "report" => {
                 let store = next(args, "store")?;
                 let wait = |text: String| {

@@ -30,7 +30,7 @@ test_each_path! { in "kv/testscripts/committer" as commits => |path: &std::path:
     run(&mut committer::Script::default(), path)
 } }
 
-/// A script's commands by name.
+/// The interpreter of one kind of golden script: runs a command by name, and returns its output.
 trait Script {
     fn command(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Outcome;
 }

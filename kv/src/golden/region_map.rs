@@ -6,14 +6,14 @@ use proto::{Epoch, KeyRange, Peer, PeerId, PeerRole, Region, RegionId, StoreId, 
 use super::{Outcome, key, next};
 use crate::client::region_map::{RegionMap, Route};
 
-/// A map, and the route of the last `locate`.
+/// The script's state: a region map, and the route that the last `locate` command returned.
 #[derive(Default)]
 pub(super) struct Script {
     map: RegionMap,
     route: Option<Route>,
 }
 
-/// `ID START END VERSION [conf=]` with peers on stores 1, 2, 3. `_` is an open border.
+/// Parses a region, written `ID START END VERSION [conf=]`, with peers on stores 1, 2 and 3. `_` means unbounded.
 fn region(args: &mut ArgumentConsumer<'_>) -> Result<Region, Box<dyn std::error::Error>> {
     let id = next(args, "region")?;
     let mut border = || next::<String>(args, "border").map(|b| if b == "_" { String::new() } else { b });
@@ -40,7 +40,7 @@ impl Script {
 impl super::Script for Script {
     fn command(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Outcome {
         match name {
-            // learn REGION [leader=STORE] [term=]
+            // Script command: `learn REGION [leader=STORE] [term=]` adds a region to the map.
             "learn" => {
                 let leader: u64 = key(args, "leader")?;
                 let term = Term(key(args, "term")?);
@@ -55,7 +55,7 @@ impl super::Script for Script {
                 let route = self.map.locate_before(args.next_pos().unwrap_or("").as_bytes());
                 self.locate(route)
             }
-            // `answers` and `is_silent` refer to the store of the last route.
+            // The commands `answers` and `is_silent` apply to the store that the last `locate` returned.
             "answers" => {
                 self.map.on_answer(&self.last()?);
                 Ok(String::new())
@@ -64,7 +64,7 @@ impl super::Script for Script {
                 self.map.on_silence(&self.last()?);
                 Ok(String::new())
             }
-            // not_leader [leader=STORE] term=T
+            // Script command: `not_leader [leader=STORE] term=T` passes that error to the map.
             "not_leader" => {
                 let route = self.last()?;
                 let leader: u64 = key(args, "leader")?;
@@ -72,7 +72,7 @@ impl super::Script for Script {
                 let error = RegionError::not_leader(route.region.id, leader, Term(key(args, "term")?));
                 Ok(format!("{:?}", self.map.on_error(&route, &error)))
             }
-            // epoch_mismatch REGION… (each region is four words: ID START END VERSION)
+            // Script command: `epoch_mismatch REGION…`, where each region is written ID START END VERSION.
             "epoch_mismatch" => {
                 let mut regions = Vec::new();
                 while let Ok(next) = region(args) {

@@ -44,7 +44,8 @@ impl Script {
         let wait = |wait: crate::row_locks::WaitEdge| {
             format!("{} waits for {} at {}", wait.waiter.0, wait.holder.0, String::from_utf8_lossy(&wait.key))
         };
-        // reported [TRANSACTION…] (the listed transactions have stopped asking, so their waits are left out)
+        // Script command: `reported [TRANSACTION…]` prints the waits for the deadlock detector. The listed transactions
+        // count as having no active request.
         let silent: Vec<Timestamp> =
             rest(args).iter().map(|owner| owner.parse().map(Timestamp)).collect::<Result<_, _>>()?;
         let reported = || self.locks.reported(|waiter, _| !silent.contains(&waiter));
@@ -57,7 +58,7 @@ impl super::Script for Script {
     fn command(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Outcome {
         let place = place(args)?;
         if name == "pass" {
-            // pass MS
+            // Script command: `pass MS` advances the clock.
             self.now = self.now + Duration::from_millis(next(args, "milliseconds")?);
             return Ok(String::new());
         }
@@ -68,7 +69,7 @@ impl super::Script for Script {
         let owner = Timestamp(next(args, "transaction")?);
         let until = self.now + Duration::from_millis(10);
         let lines = match name {
-            // claim TRANSACTION MODE KEY [region=] [term=] [twin=] [downgrades=]
+            // Script command: `claim TRANSACTION MODE KEY [region=] [term=] [twin=] [downgrades=]` requests a row lock.
             "claim" => {
                 let mode = mode(args)?;
                 let key = Bytes::from(next::<String>(args, "key")?);
@@ -82,40 +83,42 @@ impl super::Script for Script {
                 };
                 [vec![what.to_string()], show(grants)].concat()
             }
-            // release TRANSACTION KEY…
+            // Script command: `release TRANSACTION KEY…` releases row locks.
             "release" => {
                 let keys: Vec<Bytes> = rest(args).into_iter().map(Bytes::from).collect();
                 show(self.locks.release(owner, &keys))
             }
-            // downgrade TRANSACTION MODE KEY downgrades=
+            // Script command: `downgrade TRANSACTION MODE KEY downgrades=N` weakens a lock to MODE.
             "downgrade" => {
                 let mode = mode(args)?;
                 show(self.locks.downgrade(owner, &[next::<String>(args, "key")?.into()], mode, downgrades))
             }
-            // give_up TRANSACTION KEY
+            // Script command: `give_up TRANSACTION KEY` cancels a wait for a row lock.
             "give_up" => show(self.locks.give_up(owner, &Bytes::from(next::<String>(args, "key")?))),
-            // behind TRANSACTION KEY OTHER… (the transaction waits for the others, which need not hold locks here)
+            // Script command: `behind TRANSACTION KEY OTHER…` makes the row's holder wait for other transactions to
+            // end.
             "behind" => {
                 let key = Bytes::from(next::<String>(args, "key")?);
                 let others = rest(args).iter().map(|other| other.parse().map(Timestamp)).collect::<Result<_, _>>()?;
                 let holds = self.locks.wait_behind(owner, &key, others, Waiter { label: Bytes::new(), twin });
                 vec![if holds { String::new() } else { "does not hold it".to_string() }]
             }
-            // go_on TRANSACTION
+            // Script command: `go_on TRANSACTION` ends the wait that `behind` began.
             "go_on" => {
                 self.locks.go_on(owner);
                 Vec::new()
             }
-            // keep TRANSACTION
+            // Script command: `keep TRANSACTION` extends the TTL of the transaction's locks.
             "keep" => show(self.locks.keep(owner, until, self.now)),
-            // write TRANSACTION MODE KEY (prints whether a write in that mode is allowed)
+            // Script command: `write TRANSACTION MODE KEY` prints whether another lock blocks a write in that mode.
             "write" => {
                 let mode = mode(args)?;
                 let key: String = next(args, "key")?;
                 let blocker = self.locks.blocker(key.as_bytes(), owner, mode, place, self.now);
                 vec![blocker.map_or("passes".to_string(), |other| format!("{} is in the way", other.0))]
             }
-            // check TRANSACTION KEY
+            // Script command: `check TRANSACTION KEY` prints whether the lock is held, and whether it was held
+            // continuously.
             "check" => {
                 let key: String = next(args, "key")?;
                 let excludes = self.locks.excludes(key.as_bytes(), owner, place, self.now);

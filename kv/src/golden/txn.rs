@@ -65,9 +65,10 @@ fn keys(args: &mut ArgumentConsumer<'_>) -> Vec<Bytes> {
     rest(args).into_iter().map(Bytes::from).collect()
 }
 
-/// `prewrite START put.a=1 insert.b=2 delete.c= lock.d= [primary=] [one_pc=COMMIT_TS] [async=MIN_COMMIT_TS
-/// others=KEY,…] [ttl_ms=] [min_commit_ts=] [max_commit_ts=] [exact=VALIDATED_TS (too low for one_pc and async)]
-/// [seen=VERSION] [row_lock=OWNER]`
+/// Runs the script command `prewrite START put.a=1 insert.b=2 delete.c= lock.d= [OPTION…]`. The options are:
+///
+/// `[primary=] [one_pc=COMMIT_TS] [async=MIN_COMMIT_TS others=KEY,…] [ttl_ms=] [min_commit_ts=] [max_commit_ts=]`
+/// `[exact=VALIDATED_TS] [seen=VERSION] [row_lock=OWNER]`
 fn prewrite(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     let mut request = PrewriteRequest {
         start_ts: next(args, "start_ts")?,
@@ -80,7 +81,7 @@ fn prewrite(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     let (one_pc, async_ts): (u64, u64) = (key(args, "one_pc")?, key(args, "async")?);
     request.try_one_pc = one_pc != 0;
     request.async_commit = async_ts != 0;
-    // A validated timestamp below the chosen one cannot be used, so the prewrite falls back to plain locks.
+    // If `exact` is below the `one_pc` or `async` timestamp, fall back to two-phase locks, as a leader would.
     request.validated_ts = key(args, "exact")?;
     let too_low = request.validated_ts != 0 && one_pc.max(async_ts) > request.validated_ts;
     let others: String = key(args, "others")?;
@@ -120,7 +121,8 @@ fn prewrite(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     Ok((batch, answer))
 }
 
-/// `spill NUMBER START put.a=VALUE_GENERATION … [primary=] [ttl_ms=] [marks=GENERATION,…]`
+/// Runs the script command `spill NUMBER START put.a=VALUE_GENERATION … [primary=] [ttl_ms=] [marks=GENERATION,…]`,
+/// which stores one batch of a large transaction's writes as locks.
 fn spill(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     let mut request = PrewriteRequest {
         spill: next(args, "number")?,
@@ -152,14 +154,14 @@ fn spill(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     Ok((batch, response.errors.first().map_or_else(|| "spilled".into(), show_error)))
 }
 
-/// `back NUMBER START KEEP KEY…`
+/// Runs the script command `back NUMBER START KEEP KEY…`, which rolls spilled writes back to generation KEEP.
 fn back(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     let (spill, start_ts, keep) = (next(args, "number")?, next(args, "start_ts")?, next(args, "keep")?);
     let request = DropGenerationsRequest { start_ts, keep, spill, range: None };
     Ok((txn::drop_generations(reader, &request, &keys(args))?, format!("as at {keep}")))
 }
 
-/// `commit START COMMIT KEY…`
+/// Runs the script command `commit START_TS COMMIT_TS KEY…`.
 fn commit(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     let (start_ts, commit_ts) = (next(args, "start_ts")?, next(args, "commit_ts")?);
     let request = CommitRequest { start_ts, commit_ts, keys: keys(args), ..Default::default() };
@@ -168,7 +170,7 @@ fn commit(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     Ok((batch, answer))
 }
 
-/// `load TS a=1 b=2 … [distinct=true]`
+/// Runs the script command `load TS a=1 b=2 … [distinct=true]`, a bulk load at TS.
 fn load(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     let (ts, distinct, mut rows) =
         (Timestamp(next(args, "ts")?), key(args, "distinct")?, crate::SortedRunBuilder::default());
@@ -182,7 +184,7 @@ fn load(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     }
 }
 
-/// `secondaries START KEY…`
+/// Runs the script command `secondaries START_TS KEY…`, which checks the secondary keys of an async commit.
 fn secondaries(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     let request = CheckSecondariesRequest { start_ts: next(args, "start_ts")?, keys: keys(args) };
     let (batch, response) = txn::check_secondaries(reader, &request)?;
@@ -195,7 +197,7 @@ fn secondaries(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluate
     Ok((batch, answer))
 }
 
-/// `rollback START KEY…`
+/// Runs the script command `rollback START_TS KEY…`.
 fn rollback(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     let request = RollbackRequest { start_ts: next(args, "start_ts")?, keys: keys(args) };
     let (batch, response) = txn::rollback(reader, &request)?;
@@ -206,7 +208,8 @@ fn rollback(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     Ok((batch, answer))
 }
 
-/// `check PRIMARY START now_ms=MS [absent=rollback] [pass=READ_TS]`
+/// Runs the script command `check PRIMARY START_TS now_ms=MS [absent=rollback] [pass=READ_TS]`, which queries a
+/// transaction's status.
 fn check(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     let primary = next::<String>(args, "primary")?.into();
     let request = CheckTxnRequest {
@@ -232,7 +235,7 @@ fn check(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     Ok((batch, answer))
 }
 
-/// `resolve START COMMIT KEY…` (commit 0: roll back)
+/// Runs the script command `resolve START_TS COMMIT_TS KEY…`. A COMMIT_TS of 0 rolls the locks back.
 fn resolve(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     let (start_ts, commit_ts) = (next(args, "start_ts")?, next(args, "commit_ts")?);
     let (batch, _) =
@@ -240,7 +243,7 @@ fn resolve(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     Ok((batch, "resolved".into()))
 }
 
-/// `heartbeat PRIMARY START ttl_ms=MS`
+/// Runs the script command `heartbeat PRIMARY START_TS ttl_ms=MS`, which extends the primary lock's TTL.
 fn heartbeat(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     let primary = next::<String>(args, "primary")?.into();
     let request = HeartbeatTxnRequest { primary, start_ts: next(args, "start_ts")?, ttl_ms: key(args, "ttl_ms")? };
@@ -248,7 +251,7 @@ fn heartbeat(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated 
     Ok((batch, response.error.as_ref().map_or(format!("ttl {} ms", response.ttl_ms), show_error)))
 }
 
-/// `validate START AT FROM-TO…`
+/// Runs the script command `validate START_TS AT_TS FROM-TO…`, which checks that the key ranges are unchanged.
 fn validate(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Outcome {
     let (start_ts, at_ts) = (next(args, "start_ts")?, next(args, "at_ts")?);
     let span = |text: String| match text.split_once('-') {
@@ -261,7 +264,8 @@ fn validate(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Outcome {
     Ok(response.error.as_ref().map_or("as it was".into(), show_error))
 }
 
-/// Parses `[own=START] [upto=GENERATION] [passed=START]`: the locks that do not block a read.
+/// Parses the read options `[own=START] [upto=GENERATION] [passed=START]`, which name the transactions whose locks do
+/// not block the read.
 fn seen(args: &mut ArgumentConsumer<'_>) -> Result<BypassedLocks, Box<dyn std::error::Error>> {
     let (own, upto, passed): (u64, u64, u64) = (key(args, "own")?, key(args, "upto")?, key(args, "passed")?);
     let upto = if upto == 0 { u64::MAX } else { upto };
@@ -269,7 +273,7 @@ fn seen(args: &mut ArgumentConsumer<'_>) -> Result<BypassedLocks, Box<dyn std::e
     Ok(BypassedLocks { own: (own != 0).then_some((Timestamp(own), upto)), passed })
 }
 
-/// `get TS KEY…`, plus the options of `seen`.
+/// Runs the script command `get TS KEY…`. It also takes the options that the function `seen` parses.
 fn get(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Outcome {
     let ts = Timestamp(next(args, "timestamp")?);
     let seen = seen(args)?;
@@ -284,7 +288,8 @@ fn get(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Outcome {
     Ok(lines.join("\n"))
 }
 
-/// `scan TS [from=] [to=] [limit=] [bytes=] [reverse=true]`, plus the options of `seen`.
+/// Runs the script command `scan TS [from=] [to=] [limit=] [bytes=] [reverse=true]`. It also takes the options that the
+/// function `seen` parses.
 fn scan(view: &dyn Snapshot, args: &mut ArgumentConsumer<'_>) -> Outcome {
     let read_ts = Timestamp(next(args, "timestamp")?);
     let range = KeyRange::new(key::<String>(args, "from")?, key::<String>(args, "to")?);

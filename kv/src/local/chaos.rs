@@ -80,7 +80,7 @@ fn number(value: Option<Bytes>) -> i64 {
     value.and_then(|v| std::str::from_utf8(&v).ok()?.parse().ok()).expect("an account holds a number")
 }
 
-/// One attempt at a transfer within one region or over several.
+/// Makes one attempt to transfer money between two random accounts, which may lie in different regions.
 async fn transfer(client: &Client, wire: &BadWire, receipt: Bytes) -> Result<(), Error> {
     let txn = client.begin().await?;
     let (from, to, amount) = (wire.roll(ACCOUNTS), wire.roll(ACCOUNTS), wire.roll(5) as i64);

@@ -1,7 +1,7 @@
 //! A complete kv layer in one process, without Raft, disks or sockets. The SQL layer is tested against it.
 //!
 //! ```text
-//!   Client ── LocalRpc ──► Service ──► LocalStore (regions cut at given borders, one map)
+//!   Client ── LocalRpc ──► Service ──► LocalStore (all regions in one in-memory engine)
 //!      └───────── LocalPd: timestamps, ids, regions, catalog leases ─┘
 //! ```
 //!
@@ -50,13 +50,13 @@ const LEASE: Duration = Duration::from_secs(10);
 /// A self-contained kv layer in this process.
 #[derive(Clone)]
 pub struct LocalKv {
-    /// Runs transactions.
+    /// The client with which tests run transactions.
     pub client: Client,
     /// The placement driver: timestamps, ids and regions.
     pub pd: Arc<LocalPd>,
-    /// Tokio's time.
+    /// The clock. It follows tokio's time, which a test may pause.
     pub clock: Arc<dyn Clock>,
-    /// Tokio's tasks.
+    /// Starts background tasks on the current tokio runtime.
     pub spawn: Arc<dyn Spawn>,
     /// The kv service that answers the client.
     pub service: Service,
@@ -90,7 +90,7 @@ impl LocalKv {
         LocalKv { client, pd, clock, spawn, service, store }
     }
 
-    /// Makes the store refuse one in every `proposals` proposals, as if its region had just been split. Zero turns this
+    /// Makes the store refuse every `proposals`-th Raft proposal, as it would after a region split. Zero turns this
     /// off.
     pub fn refuse_one_of(&self, proposals: u64) {
         self.store.refusing.store(proposals, Ordering::SeqCst);
@@ -272,7 +272,7 @@ impl Clock for LocalClock {
     }
 
     fn wall_ms(&self) -> u64 {
-        /// 2026-01-01: tests see the same time in every run.
+        /// The wall clock starts at 2026-01-01, so that tests see the same time in every run.
         const EPOCH_MS: u64 = 1_767_225_600_000;
         EPOCH_MS + self.now().0.as_millis() as u64
     }

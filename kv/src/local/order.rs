@@ -1,5 +1,5 @@
-//! Tests of commit ordering: no commit is far above what PD has issued, and none is ordered before a read without a
-//! timestamp that missed it.
+//! Tests of commit ordering. A commit timestamp must not run ahead of PD, and a write must not be ordered before a read
+//! of the newest version that did not see it.
 
 use proto::wire::{
     self, GetRequest, KvRequest, Mutation, NewestReads, PrewriteRequest, RequestHeader, kv_request::Body,
@@ -57,9 +57,9 @@ async fn call(local: &LocalKv, body: Body) -> wire::KvResponse {
     response
 }
 
-/// Delays a prewrite of "e" until another transaction has committed and, if `looked_at`, "e" was read. Returns that
-/// transaction's commit timestamp and the prewrite's response. With `exact`, the write may only commit at its validated
-/// timestamp.
+/// Sends a prewrite of "e" with an old timestamp, after another transaction has committed. With `looked_at`, "e" is
+/// read in between. With `exact`, the prewrite may only commit at that old timestamp. Returns the other transaction's
+/// commit timestamp and the prewrite's response.
 async fn overtaken(looked_at: bool, exact: bool) -> (Timestamp, wire::PrewriteResponse) {
     let local = local();
     // These writes make both leaders sync `max_ts` with PD.
@@ -121,7 +121,7 @@ async fn a_span_from_the_row_cache_is_read_at_its_timestamp() {
     writer.put(b("f"), b("new")).unwrap();
     writer.commit(CommitOptions { floor: CommitTsFloor::StartTs, ..CommitOptions::default() }).await.unwrap();
     assert_eq!((before.len(), rows(&reader).await), (1, before));
-    // A lock blocks the read even on a key without a version, because it may be committed already.
+    // A lock blocks the read even if its key has no version yet, because the lock's transaction may have committed.
     let mutations = vec![Mutation { key: b("g"), ..Default::default() }];
     let request =
         PrewriteRequest { mutations, primary: b("g"), start_ts: locker.0, ttl_ms: 60_000, ..Default::default() };

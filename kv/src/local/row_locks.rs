@@ -192,7 +192,7 @@ async fn a_place_that_nobody_asks_from_any_more_hides_no_deadlock() {
     update(&first, &["a"]).await.unwrap();
     update(&second, &["c"]).await.unwrap();
     update(&third, &["b", "e"]).await.unwrap();
-    // Leave an abandoned queue entry, as at a former leader after the waiter has moved on to the new one.
+    // Leave an abandoned entry in the lock queue, as a waiter does at the old leader after a leader change.
     assert!(to_the_store(&local, asked_for("c", third.start_ts())).now_or_never().is_none());
     let crossed = async {
         let failed = update(&third, &["a"]).await;
@@ -330,8 +330,8 @@ async fn who_stops_waiting_leaves_nothing_behind() {
     assert_eq!(update(&third, &["a"]).await, Ok(some("2")));
 }
 
-/// Requests the row lock of "a", which has a prewritten lock whose owner holds no row lock, and returns the response.
-/// If `committed`, the prewritten lock is committed while the request waits.
+/// Prewrites "a" without taking its row lock, then requests that row lock for another transaction. Returns the
+/// response. If `committed`, the prewrite is committed while the request waits.
 async fn met_on_a_written_row(committed: bool) -> wire::LockRowsResponse {
     use wire::{CommitRequest, Mutation, PrewriteRequest, kv_request::Body, kv_response};
     let local = local();

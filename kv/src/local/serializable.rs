@@ -37,7 +37,8 @@ async fn count(txn: &Txn, start: &str, end: &str) -> usize {
     rows
 }
 
-/// Reads `keys` in a new transaction, so that their pending writers can no longer be serialized before earlier commits.
+/// Reads `keys` in a new transaction and commits it. Open transactions that write these keys can then no longer be
+/// reordered to an earlier time.
 async fn witness(local: &LocalKv, keys: &[&str]) {
     let txn = begin(local).await;
     txn.get_many(&Vec::from_iter(keys.iter().map(|key| b(key)))).await.unwrap();
@@ -59,7 +60,7 @@ fn conflict(key: &str) -> Result<(), Error> {
 
 #[tokio::test]
 async fn of_a_write_skew_one_commits() {
-    // The keys are in one region, in two regions, or in two with further writes in a third.
+    // Three cases: both keys in one region, in two regions, and in two regions with extra writes in a third.
     for (one, two, more) in [("a", "b", None), ("a", "e", None), ("a", "e", Some("z"))] {
         let local = local();
         write(&local.client, &[(one, "1"), (two, "1")]).await;

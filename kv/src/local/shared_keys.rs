@@ -9,10 +9,11 @@ use super::*;
 use crate::{CommitOptions, CommitTsFloor, Error, OnLocked, RowLock, RowLockMode, Txn};
 
 const PARENT: Bytes = Bytes::from_static(b"a");
-/// Keys of children, in two other regions.
+/// The keys of two child rows. They lie in two regions other than the parent row's.
 const CHILDREN: [&[u8]; 2] = [b"e", b"z"];
 
-/// An `Rpc` that counts row lock checks. Only a two-phase commit, or one whose lower bound comes from PD, sends them.
+/// An `Rpc` that counts the requests that verify row locks. A commit sends them only if it has two phases, or has
+/// fetched a new timestamp from PD.
 struct LockCheckCounter {
     service: Service,
     count: AtomicUsize,

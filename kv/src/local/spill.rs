@@ -8,7 +8,8 @@ use crate::{CommitOptions, Error, OnLocked, RowLock, RowLockMode, Savepoint, Sca
 
 type Rows = BTreeMap<Bytes, Bytes>;
 
-/// Starts a store with three regions, split at 3 and 6, and a client that spills after a few writes.
+/// Starts a store with three regions, split at the keys "3" and "6". Its client spills (sends its buffered writes to
+/// the store) after only a few writes.
 fn local() -> LocalKv {
     let config = ClientConfig {
         spill_bytes: 400,
@@ -202,7 +203,7 @@ async fn what_exists_is_not_inserted_and_a_part_that_fails_leaves_nothing() {
     while let Err(error) = inserted().await {
         assert!(error.is_retryable(), "{error}");
     }
-    // A duplicate of a key that this transaction has inserted and spilled is refused too.
+    // Inserting a key twice fails even if the first insert has already been spilled to the store.
     let twice = local.client.begin().await.unwrap();
     (6..10).for_each(|n| twice.insert(key(n), value(n)).unwrap());
     twice.make_room().await.unwrap();
@@ -257,7 +258,7 @@ async fn many_row_locks_are_written_down() {
     let locked = txn.lock_rows(&rows, &lock(RowLockMode::Update, OnLocked::Wait)).await.unwrap();
     assert!(locked.iter().all(|row| row.value == Some(value(1))));
     assert!(local.client.row_locks().await.unwrap().len() <= 4);
-    // Spilled locks still block other transactions, and their owner still holds them.
+    // The row locks have been moved to storage. They still block other transactions, but not their owner.
     let other = local.client.begin().await.unwrap();
     let waiting =
         other.lock_rows(&rows, &lock(RowLockMode::Update, OnLocked::WaitFor(Duration::from_millis(50)))).await;

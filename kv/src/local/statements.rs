@@ -11,7 +11,8 @@ fn key(number: u8) -> Bytes {
     vec![b'k', number].into()
 }
 
-/// Three regions with the even keys below 30. Every call of `make_room` spills.
+/// Starts a store with three regions, filled with the even keys below 30. Its client sends its buffered writes to the
+/// store at every call of `make_room`.
 async fn filled() -> LocalKv {
     let local =
         LocalKv::start_with(&[key(10), key(21)], None, ClientConfig { spill_bytes: 0, ..ClientConfig::default() });

@@ -279,8 +279,8 @@ async fn a_row_that_a_leader_grants_anew_was_not_held_all_the_time() {
         label: Bytes::new(),
     };
     holder.lock_rows(&[b("a")], &lock).await.unwrap();
-    // `queued` joins this leader's lock queue in term 1. Another leader could grant it the row in term 2, and that lock
-    // would be lost when the leadership returns.
+    // `queued` joins the lock queue in term 1, and is granted the row in term 3. A lock that another leader granted it
+    // in term 2 must not count as still held.
     let queued = local.client.timestamp().await.unwrap();
     assert!(waits(ask(kv_request::Body::LockRows(claim(queued))).await));
     local.elect_again();

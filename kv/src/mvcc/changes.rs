@@ -1,4 +1,4 @@
-//! Finds changes to a range between two timestamps. PURE over a snapshot.
+//! Finds changes to a range between two timestamps. It only reads an engine snapshot.
 
 use bytes::Bytes;
 use proto::{Cf, KeyRange, Timestamp, wire::LockRecord};

@@ -1,5 +1,5 @@
-//! Scans the rows that are committed at a timestamp. Locks do not stop the scan: their keys are reported. PURE over a
-//! snapshot.
+//! Scans the rows that are committed at a timestamp. Locks do not stop the scan: their keys are reported. It only reads
+//! an engine snapshot.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Records of the `lock` column family. PURE.
+//! Records of the `lock` column family. Pure logic, without I/O.
 //!
 //! ```text
 //! lock      01 ‖ kind u8 ‖ start_ts u64 ‖ ttl_ms u64 ‖ min_commit_ts u64 ‖ primary length u32 ‖ primary ‖ value
@@ -25,19 +25,19 @@ const FORMAT: u8 = 1;
 const ROLLBACK: u8 = 3;
 /// The flag in the kind byte that marks an async commit's lock.
 const ASYNC: u8 = 0x80;
-/// The flag in the kind byte that marks a spilled lock.
+/// The flag in the kind byte that marks a spilled lock: one that a large transaction wrote before its commit.
 const SPILLED: u8 = 0x40;
 /// Length of the fixed fields before the primary key.
 const HEADER_LEN: usize = 2 + 8 + 8 + 8 + 4;
 
-/// What a write does to its key.
+/// The effect of a write on its key: a put, a delete, or no change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteKind {
     /// Sets the value.
     Put = 0,
-    /// Removes the value.
+    /// Deletes the key's value.
     Delete = 1,
-    /// Changes nothing, but conflicts like a write.
+    /// Leaves the key's value unchanged, but conflicts with other transactions like a write.
     Lock = 2,
 }
 
@@ -55,11 +55,12 @@ impl WriteKind {
 /// A write that is not committed yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lock {
-    /// The kind of the write.
+    /// Whether the write is a put, a delete, or only a lock.
     pub kind: WriteKind,
     /// The start timestamp of the owning transaction.
     pub start_ts: Timestamp,
-    /// Milliseconds after `start_ts`, by PD's time, from which others may roll the transaction back.
+    /// The lock's time to live, in milliseconds from `start_ts` by PD's clock. After that, other transactions may roll
+    /// its owner back.
     pub ttl_ms: u64,
     /// The minimum commit timestamp.
     pub min_commit_ts: Timestamp,
@@ -78,9 +79,9 @@ pub struct Lock {
 /// A record of the `lock` column family.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LockCfRecord {
-    /// A lock.
+    /// The lock of a transaction that has prewritten the key.
     Lock(Lock),
-    /// A rollback.
+    /// A rollback record, which rejects late prewrites of a transaction that was rolled back.
     Rollback,
 }
 

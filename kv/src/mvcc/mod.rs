@@ -1,4 +1,4 @@
-//! Multi-version concurrency control: the versions and locks of keys. PURE over a snapshot of the engine.
+//! Multi-version concurrency control: the versions and locks of keys. It only reads an engine snapshot.
 //!
 //! A key's versions are stored next to each other, newest first. A read at a timestamp takes the first put or delete at
 //! or below it. A lock announces a pending version: a read that might see that version has to wait for the
@@ -44,7 +44,7 @@ pub enum MvccError {
     Corrupt {
         /// The record's key.
         key: Bytes,
-        /// What is wrong.
+        /// A description of the defect, for the error message.
         reason: &'static str,
     },
     /// The store-side half of a pushed-down scan failed.
@@ -53,7 +53,7 @@ pub enum MvccError {
 }
 
 impl MvccError {
-    /// Returns the fault for a malformed record under `key`.
+    /// Returns the error for a malformed record stored under `key`.
     pub fn corrupt(key: &[u8], reason: &'static str) -> Self {
         MvccError::Corrupt { key: Bytes::copy_from_slice(key), reason }
     }

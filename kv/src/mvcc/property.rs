@@ -27,7 +27,7 @@ enum End {
     OnePc,
     Commit,
     RollBack,
-    /// The transaction is abandoned with its locks.
+    /// The transaction neither commits nor rolls back, and leaves its locks behind.
     Leave,
 }
 
@@ -55,7 +55,7 @@ fn key(k: u8) -> Bytes {
     Bytes::from(vec![b'k', k])
 }
 
-/// The naive map: every committed state in full, and the locks that were left.
+/// The reference model: a full copy of the data for every commit timestamp, and the locks of abandoned transactions.
 #[derive(Default)]
 struct Model {
     states: BTreeMap<u64, BTreeMap<u8, u8>>,
@@ -68,7 +68,7 @@ impl Model {
     }
 
     fn blocks(&self, k: u8, ts: u64) -> bool {
-        // min_commit_ts is start_ts + 1.
+        // A lock's `min_commit_ts` is `start_ts + 1`, so it blocks only reads above `start_ts`.
         self.locks.get(&k).is_some_and(|&(start, kind)| kind != MutationKind::Lock && start < ts)
     }
 

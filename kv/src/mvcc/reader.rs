@@ -1,4 +1,4 @@
-//! Reads of single keys. PURE over a snapshot.
+//! Reads of single keys. It only reads an engine snapshot.
 
 use std::cell::RefCell;
 
@@ -19,12 +19,13 @@ use super::{
     version_cursor::VersionCursor,
 };
 
-/// The locks that do not block a read.
+/// The transactions whose locks do not block a read.
 #[derive(Clone, Debug, Default)]
 pub struct BypassedLocks {
-    /// The reading transaction, if it has spilled writes as locks, and the last generation of those that it may see.
+    /// Set if the reading transaction has itself stored (spilled) writes as locks: its start timestamp, and the
+    /// generation (write sequence number) up to which the read sees those writes.
     pub own: Option<(Timestamp, u64)>,
-    /// Transactions that can only commit above the snapshot.
+    /// The start timestamps of transactions that are known to commit only above the read's snapshot.
     pub passed: Vec<u64>,
 }
 
@@ -51,14 +52,14 @@ impl BypassedLocks {
     }
 }
 
-/// The newest write of a key, without its value.
+/// The metadata of a key's newest committed version, without its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NewestWrite {
-    /// The commit timestamp.
+    /// The timestamp at which the version was committed.
     pub commit_ts: Timestamp,
     /// The start timestamp of the writing transaction.
     pub start_ts: Timestamp,
-    /// The kind of the write.
+    /// Whether the version is a put, a delete, or no change.
     pub kind: WriteKind,
 }
 
@@ -99,7 +100,8 @@ impl<'a> Reader<'a> {
         Reader { along, ..Reader::new(snapshot) }
     }
 
-    /// Gives the reader the known state of some keys in this snapshot, in key order, which saves their lookups.
+    /// Gives the reader the newest state of some keys, for example from the row cache, so that it need not look them
+    /// up. `known` must be sorted, and agree with the snapshot.
     pub fn knowing(self, known: Vec<(Bytes, LatestState)>) -> Self {
         Reader { known, ..self }
     }
@@ -108,7 +110,7 @@ impl<'a> Reader<'a> {
         self.known.binary_search_by(|(known, _)| known[..].cmp(key)).ok().map(|at| &self.known[at].1)
     }
 
-    /// The lock on a key.
+    /// Returns the lock on `key`, if there is one.
     pub fn lock(&self, key: &[u8]) -> Result<Option<Lock>, MvccError> {
         if self.known(key).is_some() {
             return Ok(None);
@@ -207,8 +209,8 @@ impl<'a> Reader<'a> {
         Ok(exists)
     }
 
-    /// Returns the first of the sorted `keys` that has a value which transaction `own` did not write. All keys must be
-    /// in `range`.
+    /// Returns the first of the sorted `keys` that already has a value, ignoring values written by the transaction
+    /// `own`. All keys must be in `range`.
     pub fn first_taken<'k>(
         &self,
         range: &KeyRange,
@@ -234,7 +236,7 @@ impl<'a> Reader<'a> {
         Ok(None)
     }
 
-    /// When transaction `start_ts` committed its write of this key, if it did.
+    /// Returns the timestamp at which transaction `start_ts` committed a write of `key`, or `None` if it has not.
     pub fn commit_of(&self, key: &[u8], start_ts: Timestamp) -> Result<Option<Timestamp>, MvccError> {
         let mut found = None;
         self.versions(key, Timestamp::MAX, start_ts.next(), |commit_ts, version| {
@@ -266,8 +268,8 @@ impl<'a> Reader<'a> {
         Ok(keys)
     }
 
-    /// Returns up to `limit` keys of `range` that transaction `start_ts` has locked, among the first `visit` records.
-    /// Also returns the key to resume at, if records remain.
+    /// Returns up to `limit` keys of `range` that transaction `start_ts` has locked. Examines at most `visit` lock
+    /// records. Also returns the key to resume at, if it stopped early.
     pub fn own_locks(
         &self,
         start_ts: Timestamp,
@@ -289,8 +291,8 @@ impl<'a> Reader<'a> {
         Ok((keys, stands.then(|| Bytes::copy_from_slice(cursor.key()))))
     }
 
-    /// Returns the `wanted` locks among the first `visit` records of `range`, and the key to resume at if records
-    /// remain.
+    /// Returns the locks in `range` for which `wanted` is true. Examines at most `visit` lock records. Also returns the
+    /// key to resume at, if it stopped early.
     pub fn locks_where(
         &self,
         range: &KeyRange,

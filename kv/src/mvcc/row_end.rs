@@ -1,5 +1,5 @@
 //! Row ends: the part of a lock or version that records whether the key's row was deleted or moved to another key.
-//! PURE.
+//! Pure logic, without I/O.
 //!
 //! ```text
 //!   moved u8 ‖ generation u64 BE ‖ length u32 BE ‖ new key

@@ -1,17 +1,17 @@
-//! Scans a range at a timestamp, forwards or backwards, one page (a bounded batch of rows) at a time. PURE over a
-//! snapshot.
+//! Scans a range at a timestamp, forwards or backwards, one page (a bounded batch of rows) at a time. It only reads an
+//! engine snapshot.
 //!
 //! Two cursors run side by side, one over locks and one over versions. A step is cheaper than a seek, so the cursor
 //! skips irrelevant versions with a few steps first, and seeks only if those were not enough:
 //!
 //! ```text
-//!   a@9 a@7 a@5 a@3 a@1 b@8      read at 5: step step, a@5 is it; step step, b@8 …
-//!   a@99 a@98 … a@6 a@5 b@8      read at 5: step × STEPS_BEFORE_SEEK, then seek a@5
+//!   a@9 a@7 a@5 a@3 a@1 b@8      read at 5: two steps reach a@5, three more reach b@8
+//!   a@99 a@98 … a@6 a@5 b@8      read at 5: STEPS_BEFORE_SEEK steps, then a seek to a@5
 //! ```
 //!
-//! Versions are gathered in windows, and the lock cursor is limited to the current window. After a large transaction
-//! has committed, its locks remain as engine tombstones, which a cursor steps over until it finds a live lock. Without
-//! the limit, every page would step over the tombstones of all later pages.
+//! Rows are read in small batches (windows), and the lock cursor is limited to the key range of the current one. The
+//! reason: a large committed transaction leaves its deleted locks as engine tombstones, and a cursor steps over these
+//! until it finds a live lock. Without the limit, every page would step over the tombstones of all later pages.
 
 use bytes::Bytes;
 use proto::{Cf, KeyRange, Timestamp, wire::LockRecord};
@@ -37,19 +37,19 @@ const WINDOW_BYTES: u64 = 64 << 10;
 /// Maximum number of records examined for one page of results. Bounds the response time of a scan over deleted rows.
 pub(super) const MAX_VISITED: usize = if cfg!(test) { 2_000 } else { 200_000 };
 
-/// How to scan.
+/// The timestamp, limits and direction of a scan.
 #[derive(Clone, Copy, Debug)]
 pub struct ScanSpec {
-    /// The snapshot.
+    /// The timestamp to read at.
     pub read_ts: Timestamp,
     /// Maximum number of rows.
     pub limit: u64,
-    /// Bytes of keys and values after which the page of results ends.
+    /// The page of results ends once its keys and values reach this many bytes.
     pub max_bytes: u64,
     /// Whether to scan from the end to the start.
     pub reverse: bool,
-    /// Only keys that were written or deleted after this timestamp; a deleted key has an empty value. Forward scans
-    /// only.
+    /// If set, the scan returns only keys that were written or deleted after this timestamp. A deleted key has an empty
+    /// value. Only for forward scans.
     pub changed_after: Option<Timestamp>,
 }
 
@@ -60,13 +60,13 @@ pub enum PageEnd {
     Done,
     /// A limit was reached. Resume at this key (inclusive forwards, exclusive backwards).
     More(Bytes),
-    /// A lock blocks the first row. A lock on a later row instead ends the results with `More`, and blocks the next
-    /// call.
+    /// The scan is blocked by this lock before it has returned any row. If it has returned rows, it ends with `More`
+    /// instead, and the next call reports the lock.
     Locked(LockRecord),
 }
 
-/// Scans `range` and passes each visible row to `row`, including the reading transaction's spilled writes that `seen`
-/// selects. Returns why the scan stopped, and the number of rows.
+/// Scans one page of `range`, and calls `row` with each visible key and value. `seen` names the locks that do not block
+/// the scan, including the reading transaction's own. Returns why the scan stopped, and the number of rows.
 pub fn scan_page(
     snapshot: &dyn Snapshot,
     range: &KeyRange,
@@ -98,7 +98,8 @@ pub fn scan_page(
             Some(ScanLockCheck::Own(own)) => Some(own),
             None => None,
         };
-        // Of the visited records, only locks count towards this limit: the window's versions are already read.
+        // `versions.visited` does not end the page here: the window's rows are already read, so returning them is
+        // cheap.
         let full = rows >= spec.limit || bytes >= spec.max_bytes || locks.visited >= MAX_VISITED;
         let Some(next) = own.as_ref().map(|(key, _)| key.as_ref()).or(key) else {
             let Some(border) = window.border() else { return Ok((PageEnd::Done, rows)) };
@@ -125,35 +126,39 @@ pub fn scan_page(
         }
         last.clear();
         last.extend_from_slice(next);
-        // Skip the window's row if it was just returned, or if a write of the reading transaction hides it.
+        // If the key just handled is also the window's next row, move past that row. It was either returned or replaced
+        // by the transaction's own write.
         if key.is_some_and(|key| key == last) {
             window.step();
         }
     }
 }
 
-/// A batch of consecutive visible rows, and the part of the range that it covers completely.
+/// A batch of consecutive visible rows, read before their locks are checked. `range` is the key range that the batch
+/// covers.
 struct Window {
-    /// Keys and values.
+    /// The keys and values of all rows, concatenated.
     bytes: Vec<u8>,
-    /// Where each row's key and value end.
+    /// For each row, the offsets in `bytes` at which its key and its value end.
     rows: Vec<(usize, usize)>,
     at: usize,
     range: KeyRange,
-    /// The range left to scan after this window, and the key to resume at if the scan stops here.
+    /// The key range that remains after this batch of rows, and the boundary between the two, at which a later call
+    /// resumes. `None` at the end of the scan.
     rest: Option<(KeyRange, Bytes)>,
-    /// The last key that was examined, in a reverse scan.
+    /// In a reverse scan, the last key that was examined. It becomes the lower boundary of this batch's range.
     last: Vec<u8>,
 }
 
 impl Window {
-    /// Creates an empty window before the first rows of `range`.
+    /// Creates an empty batch for a scan of `range`. `advance` loads the first rows.
     fn new(range: &KeyRange) -> Self {
         let (bytes, rows, last) = (Vec::new(), Vec::new(), Vec::new());
         Window { bytes, rows, at: 0, range: KeyRange::default(), rest: Some((range.clone(), Bytes::new())), last }
     }
 
-    /// Loads the next rows into the window, up to the numbers of rows and bytes that the scan has `left`.
+    /// Replaces the batch by the next visible rows. `left` is the number of rows and of bytes that the scan may still
+    /// return.
     fn advance(&mut self, versions: &mut VersionScanner<'_>, left: (u64, u64)) -> Result<(), MvccError> {
         let Some((rest, _)) = self.rest.take() else { return Ok(()) };
         let (rows, bytes) = (left.0.min(WINDOW_ROWS), left.1.min(WINDOW_BYTES));
@@ -185,7 +190,8 @@ impl Window {
         Ok(())
     }
 
-    /// Returns the key to resume at if the scan stops after this window, or `None` at the end of the range.
+    /// Returns the key at which to resume if the scan stops after this batch of rows, or `None` at the end of the
+    /// range.
     fn border(&self) -> Option<Bytes> {
         self.rest.as_ref().map(|(_, border)| border.clone())
     }
@@ -203,8 +209,9 @@ impl Window {
         self.rows.get(self.at).map(|(key_end, end)| &self.bytes[*key_end..*end])
     }
 
-    /// Passes the window's rows to `row` and counts them in `rows` and `bytes`; none of them may be locked. The last
-    /// row of the window or of the results is left to the caller, which needs its key to resume.
+    /// The fast path for a batch without locks: passes its rows to `row`, and adds them to the counts `rows` and
+    /// `bytes`. Stops one row before the end of the batch or the page, because the caller needs that row's key to
+    /// resume.
     fn hand_out(
         &mut self,
         spec: ScanSpec,
@@ -235,12 +242,12 @@ struct VersionScanner<'a> {
     spec: ScanSpec,
     /// Whether the cursor is on a record.
     stands: bool,
-    /// The user key found last; empty before the first.
+    /// The user key that the scanner is on; empty before the first one.
     key: Vec<u8>,
-    /// Whether there is a current key.
+    /// Whether `key` is valid. False once the scanner has passed the last key of the range.
     found: bool,
     visible: bool,
-    /// Where the value begins in the record that was decoded last.
+    /// The offset of the value within the version record that was decoded last.
     value_start: usize,
     /// A copy of the visible value. A reverse scan has moved past a version before it knows that this is the visible
     /// one.
@@ -261,7 +268,7 @@ impl<'a> VersionScanner<'a> {
         Ok(versions)
     }
 
-    /// The visible value of the key found last.
+    /// Returns the current key's value at the read timestamp, or `None` if it has none.
     fn value(&self) -> Option<&[u8]> {
         match (self.visible, self.spec.reverse) {
             (false, _) => None,
@@ -327,8 +334,8 @@ impl<'a> VersionScanner<'a> {
         Ok(())
     }
 
-    /// Finds the visible version of the key whose oldest version the cursor is on. Leaves the cursor on the oldest
-    /// version of the previous key.
+    /// Moves a reverse scan to its next key, and finds that key's visible version. The cursor starts on the key's
+    /// oldest version, and ends on the oldest version of the preceding key. Returns `false` at the end of the range.
     fn advance_back(&mut self) -> Result<bool, MvccError> {
         if !self.enter()? {
             return Ok(false);
@@ -362,7 +369,8 @@ impl<'a> VersionScanner<'a> {
         Ok(true)
     }
 
-    /// Finds the visible version of a key with many old versions, by a seek to the read timestamp.
+    /// In a reverse scan, finds the current key's visible version by seeking to the read timestamp. For keys with too
+    /// many old versions to step over.
     fn find_visible_back(&mut self) -> Result<(), MvccError> {
         self.visible = false;
         self.seek_visible()?;
@@ -434,7 +442,7 @@ impl<'a> VersionScanner<'a> {
     }
 }
 
-/// Iterates over the locks of a range, alongside the versions.
+/// Iterates over the locks of a range, in step with the scan of its versions.
 struct LockScanner<'a> {
     cursor: Box<dyn Cursor + 'a>,
     spec: ScanSpec,
@@ -464,7 +472,7 @@ impl<'a> LockScanner<'a> {
         Ok(locks)
     }
 
-    /// Continues with the locks of another range.
+    /// Moves the lock scanner to `range`, the key range of the scan's next batch of rows.
     fn look_in(&mut self, snapshot: &'a dyn Snapshot, range: &KeyRange) -> Result<(), MvccError> {
         self.cursor = snapshot.cursor(Cf::Lock, &range.start, &range.end);
         self.stand_first()
@@ -475,8 +483,8 @@ impl<'a> LockScanner<'a> {
         Ok(())
     }
 
-    /// Advances up to `key` (to the end if `None`), and returns the first lock that blocks the read or belongs to the
-    /// reading transaction. After the latter kind, the next call continues behind it.
+    /// Examines the locks up to `key`, or all remaining ones if it is `None`. Returns the first that blocks the read or
+    /// holds a write of the reading transaction. After such a write, the next call continues with the following lock.
     fn up_to(&mut self, key: Option<&[u8]>) -> Result<Option<ScanLockCheck>, MvccError> {
         let mut rollbacks = 0;
         while self.stands {
@@ -502,7 +510,7 @@ impl<'a> LockScanner<'a> {
             rollbacks = 0;
             self.visited += 1;
             let bound = ahead.is_none() && self.visited >= MAX_VISITED;
-            // The resumed scan must include this key, which may have a row.
+            // If the scan stops at this lock, it must resume at the same key, whose row has not been returned yet.
             let bound = bound.then(|| {
                 if self.spec.reverse { codec::behind_versions(at).into() } else { Bytes::copy_from_slice(at) }
             });
@@ -622,7 +630,7 @@ mod tests {
                 let KeyRange { start, end } = range;
                 let (before, behind) = (KeyRange::new(start, border.clone()), KeyRange::new(border, end));
                 let (seen, rest) = if reverse { (behind, before) } else { (before, behind) };
-                // The lock cursors cover exactly the key range of this page of results.
+                // Together, the lock cursors that were opened must cover exactly the key range of this page of results.
                 let mut looked = std::mem::take(&mut *spied.locks.lock());
                 looked.sort_by(|a, b| a.start.cmp(&b.start));
                 assert!(looked.windows(2).all(|two| two[0].end == two[1].start), "{looked:?}");

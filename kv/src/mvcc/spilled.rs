@@ -1,4 +1,5 @@
-//! The extra data of a spilled lock: the key's earlier writes, which a savepoint or statement may still need. PURE.
+//! The extra data of a spilled lock: the key's earlier writes, which a savepoint or statement may still need. Pure
+//! logic, without I/O.
 //!
 //! A transaction that is too large for its gateway's memory spills its writes as locks. Each write has a generation,
 //! which counts the savepoints and reading statements before it. A lock holds the newest write, and the earlier ones
@@ -24,9 +25,10 @@ pub const MAX_EARLIER_BYTES: usize = 16 << 20;
 /// A write that a later one has replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SupersededWrite {
-    /// The write's generation, which orders it relative to the transaction's savepoints and statements.
+    /// The write's generation: a sequence number that orders it relative to the transaction's savepoints and
+    /// statements.
     pub generation: u64,
-    /// The kind of the write.
+    /// Whether the write is a put, a delete, or only a lock.
     pub kind: WriteKind,
     /// The value of a put.
     pub value: Bytes,
@@ -35,7 +37,8 @@ pub struct SupersededWrite {
 /// The extra fields of a spilled lock: one that a large transaction wrote before its commit, to free memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SpillHistory {
-    /// The number of the last spill request that touched the key.
+    /// The sequence number of the last request that changed this lock. Delayed requests with a lower number are
+    /// ignored.
     pub spill: u64,
     /// The generation of the current write, which orders it relative to the transaction's savepoints and statements.
     pub generation: u64,
@@ -50,7 +53,7 @@ pub enum OwnWrite {
     Value(Bytes),
     /// The transaction has deleted the key.
     Gone,
-    /// The transaction has not changed the key: the committed value applies.
+    /// The transaction has only locked the key, so it reads the committed value.
     Unchanged,
 }
 
@@ -89,8 +92,9 @@ impl SpillHistory {
         Some(SpillHistory { spill, generation, earlier })
     }
 
-    /// Drops the earlier writes that no savepoint or statement needs. `marks` are the sorted generations that those
-    /// refer to; only the newest write at or below each is retained. Returns the bytes of the retained values.
+    /// Drops the key's earlier writes that no savepoint or running statement needs. `marks` has the sorted generations
+    /// (write sequence numbers) of those savepoints and statements. Each needs only the newest write at or below it.
+    /// Returns the bytes of the values that are kept.
     pub fn prune(&mut self, marks: &[u64]) -> usize {
         let mut above = self.generation;
         let mut bytes = 0;
@@ -120,8 +124,9 @@ impl Lock {
         seen.map_or(OwnWrite::Unchanged, |earlier| own(earlier.kind, &earlier.value))
     }
 
-    /// Returns the lock rolled back to generation `keep` by request number `spill`. Returns `None` if it has no later
-    /// write, or that request or a later one has already touched it.
+    /// Returns this lock without its writes after generation `keep`, for a rollback to a savepoint. `spill` is the
+    /// sequence number of that request. Returns `None` if there is nothing to undo, or if the request is a duplicate or
+    /// arrives late.
     pub fn back_to(&self, keep: u64, spill: u64) -> Option<Lock> {
         let spilled = self.spilled.as_ref().filter(|spilled| spilled.generation > keep && spilled.spill < spill)?;
         let mut earlier = spilled.earlier.clone();

@@ -1,8 +1,9 @@
-//! Records of the `data` column family: what a committed transaction did to a key. PURE.
+//! Records of the `data` column family: what a committed transaction did to a key. Pure logic, without I/O.
 //!
 //! ```text
 //! version   01 ‖ kind u8 ‖ start_ts u64 BE ‖ value          kind 00 put, 01 delete, 02 no change
-//! row end   the same with 20 added to the kind, and before the value a row end (see `row_end.rs`)
+//! row end   the same with 20 added to the kind, and before the value a note that the row was deleted or moved
+//!           (see `row_end.rs`)
 //! ```
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -11,13 +12,13 @@ use proto::{Timestamp, wire::RowEnd};
 use super::{MvccError, lock::WriteKind, row_end};
 
 const FORMAT: u8 = 1;
-/// Length of the fields before the value, if the record has no `RowEnd`.
+/// The length in bytes of a version record's fixed fields: format, kind and `start_ts`.
 pub const HEADER_LEN: usize = 2 + 8;
 
 /// A decoded version that borrows from the engine's record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Version<'a> {
-    /// The kind of the write.
+    /// Whether the version is a put, a delete, or no change.
     pub kind: WriteKind,
     /// The start timestamp of the writing transaction.
     pub start_ts: Timestamp,
@@ -42,13 +43,14 @@ impl<'a> Version<'a> {
         parse().ok_or_else(|| MvccError::corrupt(key, "version record does not decode"))
     }
 
-    /// Returns how the key's previous row was deleted or moved, or `None` if this version updates or keeps that row.
+    /// Returns whether this version has deleted the key's previous row or moved it to another key. Returns `None` if it
+    /// only updates or keeps that row.
     pub fn row_end(&self) -> Option<Box<RowEnd>> {
         row_end::decode(self.row_end).or_else(|| (self.kind == WriteKind::Delete).then(Box::default))
     }
 }
 
-/// Encodes a version record that has no `RowEnd`.
+/// Encodes a version record, without the optional `RowEnd` (the note that the previous row was deleted or moved).
 pub fn record(kind: WriteKind, start_ts: Timestamp, value: &[u8]) -> Bytes {
     record_with_end(kind, start_ts, None, value)
 }

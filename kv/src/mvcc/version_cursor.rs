@@ -1,7 +1,7 @@
-//! One cursor for the versions of many keys. PURE over a snapshot.
+//! Reads the versions of many keys through one engine cursor. It only reads an engine snapshot.
 //!
-//! Opening a cursor costs as much as a seek, and a seek as much as several steps. Keys that come in order mostly need
-//! neither.
+//! Opening a cursor costs as much as a seek, and a seek as much as several `next` calls. If the keys are requested in
+//! order and lie close together, a few `next` calls reach each of them.
 
 use proto::{Cf, KeyRange};
 use raftstore::engine::{Cursor, EngineError, Snapshot};
@@ -9,10 +9,10 @@ use raftstore::engine::{Cursor, EngineError, Snapshot};
 use super::scan::STEPS_BEFORE_SEEK;
 use crate::codec;
 
-/// The number of `next` calls tried before a seek while the keys are far apart, where more would be wasted.
+/// How many `next` calls are tried before a seek when recent keys have been far apart, so that more would be wasted.
 const SPARSE_STEPS: usize = 1;
-/// While keys are far apart, three of every this many seeks first try `STEPS_BEFORE_SEEK` steps, in case they are dense
-/// again.
+/// When the requested keys are far apart, the cursor seeks almost at once. In each cycle of this many seeks it still
+/// tries `STEPS_BEFORE_SEEK` steps three times, to notice when the keys are close together again.
 const SEEKS_FOR_A_TRIAL: usize = 16;
 
 /// An engine key and its value.
@@ -23,9 +23,11 @@ pub(super) struct VersionCursor<'a> {
     cursor: Box<dyn Cursor + 'a>,
     range: KeyRange,
     stands: bool,
-    /// There is no record between this engine key and the cursor's position. `None` if no such key is known.
+    /// The target of the last `seek`, if any. The cursor is on the first record at or after it, so it can step forward
+    /// to any later target.
     floor: Option<Vec<u8>>,
-    /// The number of seeks since a key was last reached by several `next` calls.
+    /// The number of engine seeks since stepping last paid off, that is, reached a target with more than `SPARSE_STEPS`
+    /// calls of `next`.
     seeks: usize,
 }
 

@@ -1,13 +1,14 @@
-//! The row cache: the newest version of each key of recently read key ranges, in the leader's memory. PURE.
+//! The row cache: the newest version of each key of recently read key ranges, in the leader's memory. Pure logic,
+//! without I/O.
 //!
 //! ```text
 //!   segment [b, g)    b@7   c@9 locked   e@3 deleted   f@12         a read at 10:  b, and no row for d and e
 //!                                                                                  c and f come from the row store
 //! ```
 //!
-//! A seek in RocksDB opens a cursor over every level. A segment answers with two binary searches, as a page of
-//! PostgreSQL's buffer pool does. A miss fills a segment around its key, and more of its index while memory is spare.
-//! The cache is write-through: the engine reports each batch.
+//! The cache consists of *segments*: small key ranges whose keys are all cached. A seek in RocksDB opens a cursor over
+//! every level, whereas the cache needs only two binary searches. A miss loads a segment around its key, and more of
+//! the same index while memory is spare. The cache is write-through: the engine reports each batch that it writes.
 //!
 //! Scans prune the tombstones that they step over, and an empty segment is merged into the next one. So the head of a
 //! job queue is found at once, however many deleted jobs the engine still stores. Only a read that is older than the
@@ -19,8 +20,8 @@
 //! - That batch is not acknowledged yet, and its latches and in-memory locks are still held. So no request is required
 //!   to see it.
 //! - The cache is not a snapshot. It serves a key's read completely or not at all, so each key is read at one instant.
-//! - A fill opens a watch before it takes its snapshot. Its segment is cut off at the first key written during the
-//!   watch.
+//! - Before a segment is loaded from a snapshot, the cache starts to watch for writes. The segment is cut off at the
+//!   first key written meanwhile.
 //! - A write that cannot be applied to a segment drops the segment.
 //!
 //! Follower reads and pushed-down scans do not use the cache.
@@ -52,20 +53,20 @@ use crate::{
 pub const LARGEST_VALUE_BYTES: usize = 8 << 10;
 /// A scan response with more rows than this is not cached, so that one large scan does not evict frequently read rows.
 pub const SHORT_SCAN_ROWS: u64 = 1024;
-/// A full cache loads a key range for only one in this many misses. Data far larger than the cache then costs little
-/// more than without a cache.
+/// Once the cache is full, only one in this many misses loads rows into it. So a working set far larger than the cache
+/// costs little more than having no cache.
 const MISSES_FOR_A_FILL: u64 = 32;
 /// A read removes only those tombstones from the cache that are this much older than its timestamp, so that concurrent
 /// statements with slightly older snapshots can still use the cache.
 const TOMBSTONE_LIFETIME_MS: u64 = 1000;
 
-/// The number of cached segments after an uncached range that a scan checks in `end_of_gap`.
+/// How many cached segments `end_of_gap` examines when it looks for a key at which a scan can return to the cache.
 const SEGMENTS_AHEAD: usize = 4;
 
 /// Bounds of a store's row cache.
 #[derive(Clone, Copy, Debug)]
 pub struct RowCacheLimits {
-    /// Maximum bytes of all segments, not counting what [`RowCache::borrow`] adds.
+    /// The cache's memory limit, in bytes. [`RowCache::borrow`] can allow more.
     pub memory_bytes: usize,
     /// Maximum number of rows in a new segment. A segment that grows to twice as many is truncated.
     pub rows: usize,
@@ -82,11 +83,11 @@ impl Default for RowCacheLimits {
 pub enum ScanStop {
     /// The range has no more rows.
     End,
-    /// The cached key range has ended, or the callback refused a row.
+    /// The scan has reached the end of a cached key range, or the callback has refused a row. Call again to continue.
     Border,
-    /// The next key has a lock or a newer version: the row store must answer for it.
+    /// This key is locked, or its cached version is newer than the read. The caller must read it from the engine.
     Unknown(Bytes),
-    /// The segment of this key has many old tombstones. Call [`RowCache::prune`], then continue.
+    /// The cached range around this key has many old tombstones. Call [`RowCache::prune`], then continue the scan.
     Tombstones(Bytes),
     /// The cache does not have the next keys as they were at the read's timestamp.
     Gap,
@@ -99,8 +100,8 @@ struct FillWatch {
     first_written: Option<Vec<u8>>,
 }
 
-/// A segment's first key. Most keys, including uuid keys, fit inline, so a search of the tree follows no pointers to
-/// keys.
+/// The first key of a segment (a cached key range), as its key in the B-tree. Most keys, even UUID keys, fit inline, so
+/// a lookup follows no extra pointers.
 type SegmentStart = SmallVec<[u8; 32]>;
 
 /// The row cache: segments (cached key ranges) by their first key. Their ranges do not overlap.
@@ -140,7 +141,7 @@ impl RowCache {
         self.bytes
     }
 
-    /// Lets the cache use `bytes` beyond its own limit, replacing the previous allowance. Evicts what no longer fits.
+    /// Sets how many bytes the cache may use beyond its own limit. Evicts whatever no longer fits.
     pub fn borrow(&mut self, bytes: usize) {
         self.borrowed_bytes = bytes;
         self.evict();
@@ -171,7 +172,7 @@ impl RowCache {
         self.holding(key)?.latest(key)
     }
 
-    /// Like `latest`, for each of `keys`.
+    /// Returns the newest state of each of `keys`, or `None` where the cache does not know it. See `latest`.
     pub fn latest_of_each(&self, keys: &[Bytes]) -> impl Iterator<Item = Option<LatestState>> {
         self.segments_of(keys).map(|(key, segment)| segment?.latest(key))
     }
@@ -194,9 +195,9 @@ impl RowCache {
         })
     }
 
-    /// Passes the rows visible at `ts` to `accept` until it refuses one, from the start of `rest` (in reverse, from its
-    /// end). Unless the range ends, `rest` shrinks by what was read. Reads one segment only, because writers wait for
-    /// the cache's lock meanwhile.
+    /// Passes the cached rows of `rest` that are visible at `ts` to `accept`, until it returns false. Removes the
+    /// scanned part from `rest`, unless the result is `End`. Reads at most one segment per call, because writers wait
+    /// for the cache's lock meanwhile.
     pub fn scan(
         &self,
         rest: &mut KeyRange,
@@ -208,8 +209,9 @@ impl RowCache {
         segment.map_or(ScanStop::Gap, |segment| segment.scan(rest, (ts, self.pruning(ts)), reverse, accept))
     }
 
-    /// After [`ScanStop::Gap`], returns the key in `rest` at which the scan should switch from the row store back to
-    /// the cache. From there on, the cache can skip deleted rows that the row store would have to step over.
+    /// For a scan that got [`ScanStop::Gap`] and reads from the engine: returns a key in `rest` at which it should
+    /// return to the cache. That is where deleted rows begin that the cache has pruned, and the engine would have to
+    /// step over.
     pub fn end_of_gap(&self, rest: &KeyRange, ts: Timestamp, reverse: bool) -> Option<Bytes> {
         let inside = |(_, segment): (&SegmentStart, &Segment)| {
             segment.first_pruned(ts, reverse).filter(|key| **key > rest.start && rest.contains(key)).cloned()
@@ -221,7 +223,8 @@ impl RowCache {
         self.segments.range::<[u8], _>((Bound::Unbounded, upper)).rev().take(SEGMENTS_AHEAD).find_map(inside)
     }
 
-    /// Removes the tombstones that are old for a read at `read_ts` from the segment that holds `key`, if it has many.
+    /// Removes old tombstones from the segment (cached key range) that holds `key`, if there are many. Their age is
+    /// measured from `read_ts`.
     pub fn prune(&mut self, key: &[u8], read_ts: Timestamp) {
         let start = self.holding(key).map(|segment| segment.range.start.clone());
         if let Some(mut segment) = start.and_then(|start| self.remove(&start)) {
@@ -258,7 +261,7 @@ impl RowCache {
         (start < *key).then(|| KeyRange::new(start, key.clone()))
     }
 
-    /// The first key from `first` to `last` that no segment holds.
+    /// Returns the lowest key from `first` to `last` that is not cached, if there is one.
     pub fn first_missing(&self, first: &[u8], last: &[u8]) -> Option<Bytes> {
         let mut start = first;
         while let Some(segment) = self.holding(start) {
@@ -273,8 +276,8 @@ impl RowCache {
         !is_full || self.misses_while_full.fetch_add(1, Ordering::Relaxed).is_multiple_of(MISSES_FOR_A_FILL)
     }
 
-    /// Starts to track writes from `start` on, before those keys are loaded into the cache. Returns the watch's id, and
-    /// the range from `start` up to the next segment.
+    /// Starts a *watch* before keys from `start` on are loaded into the cache: it records the writes that the load may
+    /// miss. Returns the watch's id, and the uncached range from `start` to the next segment.
     pub fn watch(&mut self, start: Bytes) -> (u64, KeyRange) {
         let next = self.segments.range::<[u8], _>(from(&start)).next().map(|(_, next)| next.range.start.clone());
         self.last_watch += 1;
@@ -282,8 +285,9 @@ impl RowCache {
         (self.last_watch, KeyRange::new(start, next.unwrap_or_default()))
     }
 
-    /// Caches a segment that was read after `watch` started, up to the first key written since. Leaves out the
-    /// tombstones that are old for a read at `read_ts`. Ends the watch, and returns the end of the cached range.
+    /// Adds a newly loaded segment to the cache, and ends its `watch`. The segment is cut off at the first key that was
+    /// written during the load. Tombstones much older than `read_ts` are left out. Returns the end of the range that
+    /// was cached, or `None` if nothing was.
     pub fn offer(&mut self, watch: u64, segment: Option<Segment>, read_ts: Timestamp) -> Option<Bytes> {
         let (watch, mut segment) = (self.watches.remove(&watch)?, segment?);
         match watch.first_written.filter(|key| segment.is_before_end(key)) {
@@ -347,8 +351,8 @@ impl RowCache {
         self.watches.retain(|_, watch| !range.end.is_empty() && range.end <= watch.start);
     }
 
-    /// Reports a write of `key` to the loads in progress, and applies `change` to the key's segment. Drops the segment
-    /// if `change` returns false.
+    /// Handles a write of `key`: records it for the segments that are being loaded, and applies `change` to the cached
+    /// segment that holds the key. Drops that segment if `change` returns false.
     fn follow(&mut self, key: &[u8], change: impl FnOnce(&mut Segment) -> bool) {
         for watch in self.watches.values_mut().filter(|watch| *watch.start <= *key) {
             if watch.first_written.as_deref().is_none_or(|first| key < first) {

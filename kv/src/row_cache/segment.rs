@@ -1,4 +1,4 @@
-//! One segment of the row cache: read from a snapshot, then kept current write by write.
+//! A segment: one key range of the row cache. It is loaded from an engine snapshot, and then updated with every write.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -17,7 +17,7 @@ use crate::{
     },
 };
 
-/// Bytes of keys and values after which a new segment ends.
+/// The size limit of a newly loaded segment (cached key range), in bytes of keys and values.
 const SEGMENT_BYTES: usize = 32 << 10;
 /// Maximum number of records of the lock column family that are examined when a segment is loaded.
 const LOCKS_VISITED: usize = 1024;
@@ -26,7 +26,8 @@ pub(super) const PREFETCH_KEYS: usize = 16;
 /// Memory overhead of a segment, in addition to its rows.
 const OVERHEAD_BYTES: usize = 2 * size_of::<Segment>() + 64;
 
-/// The newest state of one key. Its size matters, because it is larger than a typical index entry.
+/// The cached metadata of one key's newest version. It is kept small, because it already takes more memory than the key
+/// and value of a typical index entry.
 #[derive(Clone, Copy, Default)]
 struct Row {
     /// The commit timestamp of the newest version; zero if there is none.
@@ -37,9 +38,11 @@ struct Row {
     key_len: u32,
     /// The length of the value, at most [`LARGEST_VALUE_BYTES`].
     value_len: u16,
-    /// No version within this many milliseconds before `commit_ts` has deleted or moved the row.
+    /// How many milliseconds before `commit_ts` the key is known to have held this same row, without a delete or a key
+    /// change. Zero if unknown.
     unbroken_ms: u16,
-    /// The kind of the newest version; `None` for a key that only has, or had, a lock.
+    /// Whether the newest version is a put, a delete, or no change. `None` if the key has no version, and is cached
+    /// only because it was locked.
     kind: Option<WriteKind>,
     has_value: bool,
     is_locked: bool,
@@ -68,7 +71,8 @@ impl Row {
         self.kind.map(|kind| NewestWrite { commit_ts: self.commit_ts, start_ts: self.start_ts, kind })
     }
 
-    /// See [`LatestState::same_row_since`].
+    /// Returns a timestamp above which no version has deleted or moved the row, if one is known. See
+    /// [`LatestState::same_row_since`].
     fn same_row_since(&self) -> Option<Timestamp> {
         let since_ms = self.commit_ts.physical_ms() - u64::from(self.unbroken_ms);
         (self.unbroken_ms > 0).then(|| Timestamp::new(since_ms + 1, 0))
@@ -79,7 +83,7 @@ impl Row {
         !self.has_value && !self.is_locked && self.commit_ts < ts
     }
 
-    /// The same row with a new record, which is appended to `records`.
+    /// Appends `key` and `value` to `records`, and returns this row's metadata pointing to them.
     fn with_record(self, records: &mut Vec<u8>, key: &[u8], value: Option<&[u8]>) -> Row {
         let (offset, has_value, value) = (records.len() as u32, value.is_some(), value.unwrap_or_default());
         records.extend_from_slice(key);
@@ -88,8 +92,8 @@ impl Row {
     }
 }
 
-/// Returns a key's four bytes from `from` on, padded with zeros. These values sort like the keys, if the keys share the
-/// bytes before `from`.
+/// Returns the four bytes of `key` at offset `from` as a number, padded with zeros. Among keys with the same first
+/// `from` bytes, these numbers follow the key order.
 fn head(key: &[u8], from: usize) -> u32 {
     (from..from + 4).fold(0, |head, at| head << 8 | u32::from(key.get(at).copied().unwrap_or(0)))
 }
@@ -130,23 +134,24 @@ pub(super) struct TombstonePruning {
 pub struct Segment {
     pub(super) range: KeyRange,
     rows: Vec<Row>,
-    /// The abbreviated key of each row: its four bytes after `shared`. A search reads these few cache lines, not the
-    /// records.
+    /// For each row, the four key bytes that follow the common prefix. A binary search reads this compact array first,
+    /// to avoid CPU cache misses on the full keys.
     heads: Vec<u32>,
     /// Length of the prefix that all keys of the range share.
     shared: usize,
-    /// The keys and values. Replaced ones stay until the buffer is full.
+    /// The keys and values of all rows. Overwritten ones stay as garbage until the buffer is full and gets compacted.
     records: Vec<u8>,
-    /// The newest deletion whose tombstone was pruned; zero before the first. An older read cannot use the segment.
+    /// The commit timestamp of the newest tombstone that was pruned from this segment, or zero. Reads at older
+    /// timestamps cannot rely on the segment.
     horizon: Timestamp,
-    /// The lowest and the highest key whose tombstone was pruned.
+    /// The lowest and the highest of the deleted keys that were removed (pruned) from this segment.
     pruned: Option<Box<(Bytes, Bytes)>>,
     was_used: AtomicBool,
 }
 
 impl Segment {
-    /// Returns a start key for a new segment, such that it is about half full at the missed key, the end of `gap`. If
-    /// segments started at the missed key, caching one small gap would take several misses.
+    /// Chooses the start key of a new segment, so that the missed key, which is the end of `gap`, falls about in its
+    /// middle. If segments always started at the missed key, caching a small gap could take several misses.
     pub fn start_in(snapshot: &dyn Snapshot, gap: &KeyRange, most_rows: usize) -> Result<Bytes, MvccError> {
         let mut cursor = snapshot.cursor(Cf::Data, &gap.start, &gap.end);
         let (mut start, mut records, mut bytes, mut stands) = (gap.end.to_vec(), 0, 0, cursor.seek_to_last()?);
@@ -163,10 +168,11 @@ impl Segment {
         Ok(gap.start.clone())
     }
 
-    /// Reads up to `most_rows` keys at the start of `range`. `None` when the first value is too large.
+    /// Loads a segment of up to `most_rows` keys from the start of `range`. Returns `None` if the first value is too
+    /// large to cache.
     pub fn read(snapshot: &dyn Snapshot, range: &KeyRange, most_rows: usize) -> Result<Option<Segment>, MvccError> {
-        // Extend the cursor's upper bound: the range may end between a key and its versions, if a scan has started the
-        // next segment there.
+        // Let the cursor run past `range.end`. That boundary may lie between a user key and its versions, which would
+        // otherwise be missed.
         let upper = if range.end.is_empty() { Vec::new() } else { codec::behind_versions(&range.end) };
         let mut cursor = snapshot.cursor(Cf::Data, &range.start, &upper);
         let mut range = KeyRange::new(range.start.to_vec(), range.end.to_vec());
@@ -221,7 +227,8 @@ impl Segment {
         self.heads = self.rows.iter().map(|row| head(row.key(&self.records), self.shared)).collect();
     }
 
-    /// Copies the records of the rows into a new buffer that has `spare` more bytes.
+    /// Compacts the buffer of keys and values, dropping overwritten ones. `spare` computes the extra capacity from the
+    /// bytes in use.
     fn repack(&mut self, spare: impl FnOnce(usize) -> usize) {
         let used = self.rows.iter().map(Row::bytes).sum::<usize>();
         let old = std::mem::replace(&mut self.records, Vec::with_capacity(used + spare(used)));
@@ -247,7 +254,8 @@ impl Segment {
         }
     }
 
-    /// Removes old tombstones, and records the newest of them in `horizon`, so that older reads bypass the segment.
+    /// Removes the tombstones older than `before`, if there are at least `least_rows`. Raises `horizon`, so that reads
+    /// from before those deletions no longer use the segment.
     pub(super) fn prune(&mut self, TombstonePruning { before, least_rows }: TombstonePruning) {
         let tombstones = || self.rows.iter().filter(|row| row.is_tombstone_before(before));
         if tombstones().count() < least_rows {
@@ -267,7 +275,8 @@ impl Segment {
         self.pruned = all.reduce(|(a, b), (c, d)| (a.min(c), b.max(d))).map(Box::new);
     }
 
-    /// Returns the first key in scan direction whose tombstone was pruned, if a scan at `ts` can use the segment.
+    /// Returns the first deleted key, in scan order, that was pruned from this segment. Returns `None` if there is
+    /// none, or if `ts` is too old to use the segment.
     pub(super) fn first_pruned(&self, ts: Timestamp, reverse: bool) -> Option<&Bytes> {
         let (lowest, highest) = self.pruned.as_deref().filter(|_| ts >= self.horizon)?;
         Some(if reverse { highest } else { lowest })
@@ -278,14 +287,15 @@ impl Segment {
         self.rows.is_empty() && !self.range.end.is_empty() && self.range.end == next.range.start
     }
 
-    /// Takes over the range of a segment for which [`Segment::is_empty_before`] holds.
+    /// Extends this segment's range over `empty`, a segment without rows that directly precedes it
+    /// ([`Segment::is_empty_before`]).
     pub(super) fn absorb(&mut self, empty: Segment) {
         (self.range.start, self.horizon) = (empty.range.start, self.horizon.max(empty.horizon));
         self.note_pruned(empty.pruned.map(|keys| *keys));
         self.abbreviate();
     }
 
-    /// Memory, in bytes.
+    /// Returns the segment's memory use, in bytes.
     pub(super) fn bytes(&self) -> usize {
         OVERHEAD_BYTES + self.records.capacity() + self.rows.capacity() * (size_of::<Row>() + size_of::<u32>())
     }
@@ -322,7 +332,7 @@ impl Segment {
         self.range.end.is_empty() || (!end.is_empty() && *end <= *self.range.end)
     }
 
-    /// See [`super::RowCache::scan`]. The scan begins in this segment.
+    /// Scans the rows of `rest` that lie in this segment, where the scan must begin. See [`super::RowCache::scan`].
     pub(super) fn scan(
         &self,
         rest: &mut KeyRange,
@@ -370,13 +380,13 @@ impl Segment {
         ScanStop::Border
     }
 
-    /// The row of a key, or an empty one without a version.
+    /// Returns the cached entry of `key`, or an empty entry if the segment has none.
     fn row_or_none(&self, key: &[u8]) -> Row {
         self.note_use();
         self.find(key).map_or_else(|_| Row::default(), |at| self.rows[at])
     }
 
-    /// See [`super::RowCache::latest`].
+    /// Returns the newest state of `key`, or `None` if it is locked or unknown. See [`super::RowCache::latest`].
     pub(super) fn latest(&self, key: &[u8]) -> Option<LatestState> {
         let row = self.row_or_none(key);
         let is_known = !row.is_locked && (row.kind.is_some() || self.horizon == Timestamp::ZERO);
@@ -384,15 +394,16 @@ impl Segment {
         is_known.then(|| LatestState { newest: row.newest(), value, same_row_since: row.same_row_since() })
     }
 
-    /// See [`super::RowCache::values_at`].
+    /// Returns the value of `key` at `ts`: `Some(None)` if it has no row, `None` if the segment cannot tell. See
+    /// [`super::RowCache::values_at`].
     pub(super) fn value_at(&self, key: &[u8], ts: Timestamp) -> Option<Option<Bytes>> {
         let row = self.row_or_none(key);
         let is_known = !row.is_locked && self.unchanged_since(&row) <= ts;
         is_known.then(|| row.value(&self.records).map(Bytes::copy_from_slice))
     }
 
-    /// Returns a timestamp above which the row's key has no version. For a key without a cached version, that is the
-    /// newest pruned deletion (`horizon`), because the key's own tombstone may have been pruned.
+    /// Returns a timestamp after which the row's key has not changed. If no version is cached, the key's tombstone may
+    /// have been pruned, so the result is the time of the newest pruned one (`horizon`).
     fn unchanged_since(&self, row: &Row) -> Timestamp {
         if row.kind.is_some() { row.commit_ts } else { self.horizon }
     }
@@ -407,7 +418,8 @@ impl Segment {
         })
     }
 
-    /// Makes room for `bytes` more. A full buffer is copied without its replaced records, and with a quarter to spare.
+    /// Makes sure that `bytes` more fit into the buffer of keys and values. A full buffer is compacted, and gets 25%
+    /// spare capacity.
     fn reserve(&mut self, bytes: usize) {
         if self.records.len() + bytes > self.records.capacity() {
             self.repack(|used| bytes + (used + bytes) / 4);
@@ -441,8 +453,8 @@ impl Segment {
         true
     }
 
-    /// Returns whether the segment stays valid after the version at `commit_ts` is deleted. Garbage collection never
-    /// deletes the version that gives a row its value.
+    /// Returns whether the segment stays valid when garbage collection deletes the version of `key` at `commit_ts`. It
+    /// does, unless that is the cached version.
     pub(super) fn outlives(&self, key: &[u8], commit_ts: Timestamp) -> bool {
         let newest = self.find(key).ok().and_then(|at| self.rows[at].newest());
         newest.is_none_or(|newest| newest.commit_ts != commit_ts)

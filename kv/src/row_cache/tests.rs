@@ -1,4 +1,4 @@
-//! Compares the row cache with the engine that it mirrors, under random writes, fills and evictions.
+//! A property test: after random writes, loads and evictions, the row cache must agree with the engine.
 
 use proptest::prelude::*;
 use raftstore::engine::{Engine, WriteBatch, memory::MemoryEngine};
@@ -18,18 +18,19 @@ enum Step {
     DeleteFrom(u8),
     /// Starts to load a segment into the cache, and reads it from a snapshot.
     Begin(u8),
-    /// Adds the oldest segment that is being loaded to the cache.
+    /// Finishes the oldest load that `Begin` has started, by adding its segment to the cache.
     Offer,
-    /// A scan prunes the tombstones around a key.
+    /// Prunes the old tombstones in the cached range around a key, as a scan does.
     Prune(u8),
 }
 
-/// The timestamp of a step. A tombstone is old after three steps.
+/// Returns the timestamp of the test's step number `step`. A tombstone can be pruned three steps later.
 fn at(step: u64) -> Timestamp {
     Timestamp::new(step * TOMBSTONE_LIFETIME_MS / 2, 0)
 }
 
-/// Builds keys whose neighbours differ before, within or after the four bytes that a segment searches first.
+/// Builds test keys that differ at several offsets: before, within and after the four bytes that a segment's search
+/// compares first.
 fn key(number: u8) -> Bytes {
     vec![b'k', number / 8, number / 2, 0, 0, 0, number].into()
 }

@@ -1,5 +1,5 @@
-//! The row lock table: the holders and waiters of the rows in the regions that this store leads. PURE: events with the
-//! time in, grants out.
+//! The row lock table: the holders and waiters of the rows in the regions that this store leads. It does no I/O:
+//! callers pass in the time, and get back the locks that were granted.
 //!
 //! ```text
 //!                 KEY SHARE   SHARE   NO KEY UPDATE   UPDATE        a request is granted when it conflicts with
@@ -43,7 +43,8 @@ pub use wait_edges::WaitEdge;
 
 /// Maximum number of rows that are locked or waited for on one store. Each takes about 200 bytes.
 pub const MAX_ROWS: usize = 1_000_000;
-/// The interval between sweeps for expired owners whose rows have no waiters.
+/// How often the whole table is searched for expired locks. Locks that have waiters are removed sooner, by those
+/// waiters.
 const SWEEP: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// A row with more holders and waiters than this is checked for expired transactions only once per `CROWD_REFRESH`, not
@@ -58,7 +59,7 @@ const MAX_SPLITS: usize = 4096;
 /// The region and leader term in which a lock is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LockScope {
-    /// The region that held the row.
+    /// The region that contained the row when the lock was requested.
     pub region: RegionId,
     /// The term of the region's leader.
     pub term: Term,
@@ -89,17 +90,18 @@ pub struct LockRequest {
     pub label: Bytes,
     /// Another transaction of the same client, which is blocked while this one waits; zero if there is none.
     pub twin: Timestamp,
-    /// How many lock downgrades the transaction has begun, so that a delayed one can be ignored
-    /// ([`RowLocks::downgrade`]).
+    /// How many lock downgrades the transaction has sent so far. If one of those arrives after this request, it is
+    /// ignored ([`RowLocks::downgrade`]).
     pub downgrades: u64,
 }
 
-/// Describes a holder of a row that waits for other transactions to end. The fields are as in [`LockRequest`].
+/// What deadlock reports need to know about a transaction that calls `RowLocks::wait_behind`. The fields are as in
+/// [`LockRequest`].
 #[derive(Clone, Debug, Default)]
 pub struct Waiter {
-    /// The statement.
+    /// The text of the waiting statement.
     pub label: Bytes,
-    /// Another transaction of the same client.
+    /// Another transaction of the same client, which is blocked while this one waits; zero if there is none.
     pub twin: Timestamp,
 }
 
@@ -123,7 +125,7 @@ pub struct Grant {
     pub key: Bytes,
 }
 
-/// The holders and waiters of one row. It always has at least one.
+/// The lock holders and waiters of one row. The entry is removed when it has neither.
 #[derive(Debug, Default)]
 struct Row {
     holders: SmallVec<[LockHolder; 1]>,
@@ -147,11 +149,13 @@ struct Owner {
     label: Bytes,
     /// Another transaction of the same client, which is blocked while the owner waits; zero if there is none.
     twin: Timestamp,
-    /// The greatest [`LockRequest::downgrades`] received. Downgrades up to this number are outdated.
+    /// The highest [`LockRequest::downgrades`] among the owner's requests. A downgrade with a number up to this was
+    /// overtaken by a later lock request, and is ignored.
     downgrades: u64,
     /// The rows that the owner holds or waits for.
     keys: HashSet<Bytes>,
-    /// A row that the owner holds, and the transactions whose end the owner is waiting for (see `wait_behind`).
+    /// Set while the owner waits for other transactions to end (`wait_behind`): a row that it holds, and those
+    /// transactions.
     behind: Option<(Bytes, Vec<Timestamp>)>,
 }
 
@@ -171,7 +175,7 @@ pub struct RowLocks {
     owners: BTreeMap<Timestamp, Owner>,
     packs: Vec<packs::LockPack>,
     swept: Instant,
-    /// The parent's and the child's region and term for each recent split, oldest first.
+    /// This store's recent region splits, oldest first: the region and term of the parent, and of the new region.
     splits: VecDeque<(LockScope, LockScope)>,
 }
 
@@ -188,15 +192,15 @@ pub fn conflicts(held: RowLockMode, wanted: RowLockMode) -> bool {
     }
 }
 
-/// Returns whether a request for mode `wanted` waits behind an earlier request that is still queued. A `Probe` does
-/// not: it only waits for writers, and a queued transaction has not written the row.
+/// Returns whether a request for mode `wanted` must wait for an earlier, still queued request for mode `earlier`. A
+/// `Probe` never has to: it only waits for writers, and a queued transaction has not written the row yet.
 fn queues_behind(earlier: RowLockMode, wanted: RowLockMode) -> bool {
     wanted != RowLockMode::Probe && conflicts(earlier, wanted)
 }
 
 impl RowLocks {
-    /// Requests a row lock, or polls an earlier request. Other transactions' requests that are granted meanwhile are
-    /// added to `grants`.
+    /// Requests a row lock, or repeats a request that is still waiting. If this removes expired locks and so grants
+    /// other transactions' requests, adds those to `grants`.
     pub fn claim(
         &mut self,
         key: &Bytes,
@@ -234,9 +238,9 @@ impl RowLocks {
             .collect()
     }
 
-    /// Makes `holder`, which has a prewritten lock on the row, a holder in place of `claimant`, which returns to the
-    /// front of the queue. The entry expires at `until` unless it is renewed. Waits for `holder` are then visible to
-    /// deadlock detection.
+    /// Hands the row lock from `claimant` to `holder`, which turns out to have a prewritten lock on the row. `claimant`
+    /// returns to the front of the queue, where deadlock detection sees its wait. The new lock expires at `until`
+    /// unless it is renewed.
     pub fn yield_to(&mut self, holder: Timestamp, key: &Bytes, claimant: Timestamp, until: Instant) {
         let Some(row) = self.rows.get_mut(key) else { return };
         if row.holders.iter().any(|part| part.owner == holder) {
@@ -268,9 +272,9 @@ impl RowLocks {
         grants
     }
 
-    /// Weakens the owner's locks of these rows to `mode`, and ends its waits for them. `number` counts the owner's
-    /// downgrades from 1. A downgrade that arrives after a later lock request is ignored, because the owner may rely on
-    /// the stronger mode again.
+    /// Weakens the owner's locks on `keys` to `mode`, and cancels its waits for them. `number` is the sequence number
+    /// of this downgrade in the transaction, from 1. If a later lock request has overtaken it, it is ignored, because
+    /// the owner may rely on the stronger mode again.
     pub fn downgrade(&mut self, owner: Timestamp, keys: &[Bytes], mode: RowLockMode, number: u64) -> Vec<Grant> {
         let mut grants = Vec::new();
         if self.owners.get(&owner).is_none_or(|entry| entry.downgrades >= number) {
@@ -292,12 +296,14 @@ impl RowLocks {
         Some(Grant { owner, key: key.clone() })
     }
 
-    /// Returns whether the owner holds this row and waits for other transactions to end ([`RowLocks::wait_behind`]).
+    /// Returns whether the owner has registered a wait for other transactions on this row, with
+    /// [`RowLocks::wait_behind`].
     pub fn is_behind(&self, owner: Timestamp, key: &Bytes) -> bool {
         self.owners.get(&owner).and_then(|entry| entry.behind.as_ref()).is_some_and(|(at, _)| at == key)
     }
 
-    /// Cancels the owner's wait for a row. A weaker lock that it already holds on the row stays.
+    /// Cancels the owner's waiting request for a row. If the request was an upgrade, the weaker lock stays. Returns the
+    /// requests granted as a result.
     pub fn give_up(&mut self, owner: Timestamp, key: &Bytes) -> Vec<Grant> {
         let mut grants = Vec::new();
         let Some(row) = self.rows.get_mut(key) else { return grants };
@@ -366,8 +372,8 @@ impl RowLocks {
         others.find(|part| self.is_alive(part.owner, now)).map(|part| part.owner)
     }
 
-    /// Returns whether the owner's lock on the row is in effect now, though perhaps not continuously since it was
-    /// granted.
+    /// Returns whether the owner holds the row's lock now. Unlike `holds`, it does not check that the lock was held
+    /// without interruption.
     pub fn excludes(&self, key: &[u8], owner: Timestamp, place: LockScope, now: Instant) -> bool {
         let held = |part: &LockHolder| part.owner == owner && !part.is_stale(place);
         self.rows.get(key).is_some_and(|row| row.holders.iter().any(held)) && self.is_alive(owner, now)
@@ -379,8 +385,8 @@ impl RowLocks {
         self.rows.get(key).is_some_and(|row| row.holders.iter().any(held)) && self.is_alive(owner, now)
     }
 
-    /// Records that this store has split a region as the leader of `parent`. `child` is the new region, in the first
-    /// term that can have a leader.
+    /// Records that this store has split the region `child` off `parent`, which it leads. `child.term` is the first
+    /// term in which the new region can have a leader.
     pub fn split(&mut self, parent: LockScope, child: LockScope) {
         if self.splits.len() == MAX_SPLITS {
             self.splits.pop_front();
@@ -388,7 +394,8 @@ impl RowLocks {
         self.splits.push_back((parent, child));
     }
 
-    /// Returns whether this store has led the rows of `present` without interruption since it led them as `granted`.
+    /// Returns whether locks granted in the region and term `granted` are still valid in `present`. They are if the two
+    /// are equal, or if `present` descends from `granted` through splits on this store.
     pub fn continues(&self, granted: LockScope, mut present: LockScope) -> bool {
         let mut splits = self.splits.iter().rev();
         while present != granted {
@@ -412,7 +419,8 @@ impl RowLocks {
         self.owners.get(&owner).is_some_and(|entry| entry.until > now)
     }
 
-    /// Removes a row's expired owners, and its holders from another term. Waiters move to the current term.
+    /// Removes a row's expired holders and waiters, and the holders whose lock is from another Raft term than `place`.
+    /// Remaining waiters are moved to that term.
     fn refresh(&mut self, key: &Bytes, place: Option<LockScope>, now: Instant, grants: &mut Vec<Grant>) {
         let Some(row) = self.rows.get_mut(key) else { return };
         let stale = |part: &&LockHolder| place.is_some_and(|place| part.is_stale(place));
@@ -478,8 +486,8 @@ impl RowLocks {
         self.swept = now;
         let dead = |entry: &&Owner| entry.until <= now;
         let keys: BTreeSet<Bytes> = self.owners.values().filter(dead).flat_map(|entry| entry.keys.clone()).collect();
-        // Skip rows with a live waiter: its next poll removes the expired locks, and a grant made here would not wake
-        // it.
+        // Skip rows that have a live waiter, because a grant made here would not wake it. The waiter's next request
+        // removes the expired locks.
         let waited_for = |key: &Bytes| {
             self.rows.get(key).is_some_and(|row| row.queue.iter().any(|part| self.is_alive(part.owner, now)))
         };
@@ -490,8 +498,8 @@ impl RowLocks {
 }
 
 impl LockHolder {
-    /// Returns whether the entry is from another term of the same region. An entry of another region is not stale: a
-    /// split or merge has moved its row.
+    /// Returns whether the lock was granted in another term of the region `place`, and so is void. A lock from a
+    /// different region still counts, because a split or merge has only moved its row.
     fn is_stale(&self, place: LockScope) -> bool {
         self.place.region == place.region && self.place.term != place.term
     }
@@ -527,7 +535,7 @@ impl Row {
         let mut granted = Vec::new();
         let mut passed: Vec<LockHolder> = Vec::new();
         let mut order: Vec<LockHolder> = self.queue.clone();
-        // A stable sort that puts upgrades by current holders first.
+        // Consider the lock upgrades of current holders first. The sort is stable, so arrival order is otherwise kept.
         order.sort_by_cached_key(|part| !self.is_upgrade(part));
         for claim in order {
             let is_behind_waiter = || passed.iter().any(|part| queues_behind(part.mode, claim.mode));

@@ -1,8 +1,9 @@
-//! Packs: a compact form of many shared row locks of one transaction, with 8 bytes for each row. PURE.
+//! Packs: a compact form of many shared row locks of one transaction, with 8 bytes for each row. Pure logic, without
+//! I/O.
 //!
-//! A pack stores the hashes of its rows, plus one ordinary lock of the same mode on a key that no row has: its anchor.
-//! The pack is valid while the anchor is held, so it is kept alive, checked and released through that lock. A claim
-//! that conflicts with a pack waits for the anchor, so deadlocks are detected as usual.
+//! A pack stores the hashes of its rows' keys. It also has an *anchor*: an ordinary lock of the same mode on a
+//! synthetic key. The pack is valid while the anchor is held, so it is kept alive, checked and released through that
+//! lock. A request that conflicts with a pack waits for the anchor, so deadlocks are detected as usual.
 
 use bytes::Bytes;
 use proto::{KeyRange, Timestamp, wire::RowLockMode};
@@ -11,7 +12,7 @@ use raftstore::Instant;
 use super::{LockHolder, LockScope, RowLocks, conflicts};
 use crate::latch::hash;
 
-/// Maximum number of rows in all `LockPack`s of one store: 128 MiB of key hashes.
+/// Maximum number of shared row locks that one store keeps in compact form (`LockPack`). Their key hashes take 128 MiB.
 const MAX_PACKED_ROWS: usize = 1 << 24;
 /// Maximum number of `LockPack`s on one store. Each row lock request checks them all.
 const MAX_PACKS: usize = 4096;
@@ -34,9 +35,11 @@ impl LockPack {
 }
 
 impl RowLocks {
-    /// Replaces the owner's shared locks of the ascending `keys` by a compact `LockPack`, represented by a lock on
-    /// `anchor`. Idempotent. Returns `false` and changes nothing unless all keys have been held in `mode` since they
-    /// were granted at `place`, and the limits on packs allow it.
+    /// Replaces the owner's shared locks on the sorted `keys` by a compact `LockPack`, and locks the key `anchor` to
+    /// represent it. Idempotent.
+    ///
+    /// Returns `false` and changes nothing if the limits on packs are reached, or if a key is not held in `mode` under
+    /// the region and term `place`.
     pub fn pack(
         &mut self,
         owner: Timestamp,
@@ -65,7 +68,8 @@ impl RowLocks {
         self.owners.entry(owner).and_modify(|entry| _ = entry.keys.insert(anchor.clone()));
         self.packs.push(LockPack { owner, mode, anchor, range, hashes });
         for key in keys {
-            // Waiters must not be granted the row. They repeat their requests, and then wait for the pack's lock.
+            // Drop the row's waiters, or releasing the individual lock below would grant it to them. They repeat their
+            // requests, and then wait for the pack.
             let queue = self.rows.get_mut(key).map(|row| std::mem::take(&mut row.queue)).unwrap_or_default();
             queue.iter().for_each(|waiter| drop(self.give_up(waiter.owner, key)));
         }
@@ -93,7 +97,7 @@ impl RowLocks {
         self.packs.iter().filter(|pack| pack.range.intersect(range).is_some()).map(|pack| pack.owner)
     }
 
-    /// Drops the packs of `owner` whose representative lock (the anchor) it no longer holds.
+    /// Drops each `LockPack` of `owner` whose anchor, the lock that represents the pack, has been released.
     pub(super) fn drop_packs(&mut self, owner: Timestamp) {
         let is_anchored =
             |pack: &LockPack| self.owners.get(&owner).is_some_and(|entry| entry.keys.contains(&pack.anchor));

@@ -1,4 +1,5 @@
-//! Derives the wait-for edges for the deadlock detector, and the lock list for users, from the row lock table. PURE.
+//! Derives the wait-for edges for the deadlock detector, and the lock list for users, from the row lock table. Pure
+//! logic, without I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,11 +15,13 @@ pub struct WaitEdge {
     pub waiter: Timestamp,
     /// The transaction that is waited for: it holds the row, or is ahead in its queue.
     pub holder: Timestamp,
-    /// The row's key. Empty for the edges that [`RowLocks::reported`] adds between two transactions of one client.
+    /// The key of the row that is waited for. Empty for the artificial waits between two transactions of one client
+    /// ([`RowLocks::reported`]).
     pub key: Bytes,
-    /// The waiter's statement.
+    /// The text of the waiting statement, for deadlock reports.
     pub label: Bytes,
-    /// Whether `holder` is itself only waiting for this row, so that the waiter could be moved ahead of it.
+    /// Whether the wait is soft: `holder` is itself only waiting for this row, so reordering the queue would end the
+    /// wait.
     pub soft: bool,
 }
 
@@ -54,15 +57,15 @@ impl RowLocks {
         parts.take(limit).map(status).collect()
     }
 
-    /// Returns the wait-for edges of all waiters. A waiter's edges stop at the nearest earlier request that is at least
-    /// as strong, because that request already waits for everything ahead of it.
+    /// Returns the edges of the wait-for graph for all waiters. To keep the graph small, a waiter gets no edges past
+    /// the nearest earlier request that is at least as strong: that request already waits for everything ahead of it.
     pub fn waits(&self) -> Vec<WaitEdge> {
         let mut waits = self.waits_behind();
         for (key, row) in first_in_key_order(self.rows.iter().filter(|(_, row)| !row.queue.is_empty()), usize::MAX) {
             let mut order: Vec<_> = row.queue.iter().collect();
             order.sort_by_cached_key(|part| !row.is_upgrade(part));
-            // The queue position of the first request in each mode. The search for conflicting earlier requests need
-            // not go further back than that.
+            // For each lock mode, the queue position of its first request. This bounds the backward search for
+            // conflicting requests.
             let mut firsts = BTreeMap::new();
             for (at, claim) in order.iter().enumerate() {
                 let label = self.owners.get(&claim.owner).map(|entry| entry.label.clone()).unwrap_or_default();
@@ -92,9 +95,11 @@ impl RowLocks {
         waits
     }
 
-    /// Returns the waits to report to the deadlock detector: those with an active request, plus an edge to each waiter
-    /// from its client's other transaction, if any. A queue entry outlives its request, for example when its owner has
-    /// moved on to a new leader. A cycle through such an entry is no deadlock, and has no request to abort.
+    /// Returns the waits to report to the deadlock detector. Only waiters for which `asks` is true, because they have
+    /// an active request, are included. A queue entry can outlive its request, and a cycle through such an entry is no
+    /// deadlock.
+    ///
+    /// If a waiter's client has a second transaction, an edge from that one to the waiter is added.
     pub fn reported(&self, asks: impl Fn(Timestamp, &Bytes) -> bool) -> Vec<WaitEdge> {
         let mut waits = self.waits();
         waits.retain(|wait| asks(wait.waiter, &wait.key));

@@ -41,8 +41,8 @@ impl Call<'_> {
             .then(|| Watch { cache, id: cache.lock().watch(range) })
     }
 
-    /// Builds the column block at the start of `range`, if the cache has spare memory. The reply has no rows, so any
-    /// replica may answer, even a lagging one.
+    /// Serves a request that only warms the cache: builds the column block at the start of `range`, if there is spare
+    /// memory. The reply has no rows, so any replica may do this, even a lagging one.
     pub(super) async fn build_block(&self, range: &KeyRange, request: &ScanRequest) -> Result<Reply, RegionError> {
         let read_ts = Timestamp(request.read_ts);
         if !self.inner.caches.blocks.lock().has_spare_room() {
@@ -66,8 +66,8 @@ impl Call<'_> {
         Ok(Reply { chunk: None, ..self.page_through_blocks(watch, &snapshot, range, request) })
     }
 
-    /// Returns the first page of scan results for `range`: from a column block if there is a `watch`, otherwise from
-    /// the row store.
+    /// Returns the first page of scan results for `range`. Uses the cache of column blocks if `watch` is set (see
+    /// `watch`), and otherwise scans the engine.
     pub(super) fn page_through_blocks(
         &self,
         watch: Option<Watch<'_>>,
@@ -109,7 +109,8 @@ impl Call<'_> {
             BlockLookup::Block(block, changed) => {
                 match scan.widen(&block.spec, &request.pushdown).map_err(MvccError::Pushdown)? {
                     Some(wider) => {
-                        // The block may predate a split, so clip it to the region.
+                        // Rebuild only the part of the block inside the region, which may have been split since the
+                        // block was built.
                         let own = block.range.intersect(&snapshot.region.range).unwrap_or_else(|| range.clone());
                         Block::build(&read, &own, wider, limits)?.map(offer)
                     }
@@ -122,7 +123,7 @@ impl Call<'_> {
             }
         };
         let Some((block, mut changed)) = usable else { return Ok(None) };
-        // A rebuilt block may end before the range begins.
+        // A rebuilt block can be shorter than the old one, and so may not reach the requested range.
         let Some(part) = block.range.intersect(range) else { return Ok(None) };
         changed.retain(|key| part.contains(key));
         let layer = match DeltaLayer::read(&read, &changed, &seen(request.own, request.passed.clone()))? {

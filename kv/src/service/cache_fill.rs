@@ -4,9 +4,9 @@
 //!   read ── miss ──► queue ──► one blocking task ──► read-ahead in the index, then the segments of the missed keys
 //! ```
 //!
-//! A fill costs as much as ten reads from the row store, so no request waits for one. Filling in key order is far
-//! cheaper per row than filling miss by miss. So while memory is spare, each miss also reads ahead a run of segments,
-//! as InnoDB does for an extent.
+//! Loading one segment (a cached key range) costs as much as ten uncached reads, so no request waits for it. Loading in
+//! key order is far cheaper per row than loading miss by miss. So while memory is spare, each miss also reads ahead
+//! several segments, like InnoDB's read-ahead of an extent.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -26,8 +26,8 @@ const MAX_QUEUED: usize = 64;
 pub(super) const MISSES_OF_A_REQUEST: usize = 4;
 /// The number of row cache segments that are read ahead for one miss: about a millisecond of work.
 const READ_AHEAD_SEGMENTS: usize = 32;
-/// Maximum number of row cache segments loaded for one miss. Enough for the deleted rows that one scan request can step
-/// over.
+/// Maximum number of row cache segments loaded for one miss. It is large enough to cache all the deleted rows that one
+/// scan request may have stepped over.
 const MAX_SEGMENTS: usize = 2048;
 
 /// Keys that a read has not found in the row cache.
@@ -48,8 +48,8 @@ pub(super) struct FillQueue {
 }
 
 impl Call<'_> {
-    /// Queues keys to be loaded into the row cache, after a point read that may have missed it. Each key comes with the
-    /// length of its value, or 0 if it has no row.
+    /// After a point read, queues those of its keys that are not in the row cache for loading. Each key comes with the
+    /// length of its value (0 if it has no row), because large values are not cached.
     pub(super) fn cache_rows<'r>(&self, rows: impl Iterator<Item = (&'r Bytes, usize)>) {
         let small = rows.filter(|(_, bytes)| *bytes <= LARGEST_VALUE_BYTES);
         small.take(MISSES_OF_A_REQUEST).for_each(|(key, _)| self.cache_span(key, key, Timestamp::ZERO));
@@ -94,7 +94,8 @@ fn drain(caches: &Caches, store: &dyn RegionStore) {
     }
 }
 
-/// Loads the keys of one miss into the row cache. An engine error ends it silently: reads report the same error.
+/// The state for loading the keys of one cache miss into the row cache. Engine errors are ignored here, because reads
+/// of those keys report them.
 struct CacheFill<'a> {
     caches: &'a Caches,
     store: &'a dyn RegionStore,
@@ -103,7 +104,8 @@ struct CacheFill<'a> {
 }
 
 impl CacheFill<'_> {
-    /// Caches segments from the start of the uncached range around the first missed key, within that key's index.
+    /// Reads ahead while memory is spare: loads consecutive segments, starting where the uncached range around the
+    /// missed key begins. Stays within that key's index.
     fn read_ahead(&self) -> Option<()> {
         let (cache, first) = (&self.caches.rows, &self.miss.first);
         let (space, table, index, _) = keyspace::split_prefix(first)?;
@@ -129,7 +131,7 @@ impl CacheFill<'_> {
         Some(())
     }
 
-    /// The start of a segment that has `key` in its middle.
+    /// Returns the key at which a new cache segment should start, so that `key` falls about in its middle.
     fn start_around(&self, key: &Bytes) -> Option<Bytes> {
         let cache = self.caches.rows.read();
         let (gap, most_rows) = (cache.gap_before(key)?.intersect(self.region)?, cache.limits().rows);

@@ -12,8 +12,8 @@ use smallvec::SmallVec;
 use super::{Call, cache_fill::FillQueue};
 use crate::{blocks::BlockCache, mvcc::Reader, planted::Planted, row_cache::RowCache, tickets::TicketTable};
 
-/// Large batches are mostly sorted, so they are checked in runs of this many operations. A cache skips a run that has
-/// none of its keys.
+/// The number of write operations that are checked against the caches together. Large batches are mostly sorted, so a
+/// cache can skip a whole group whose key range it does not hold.
 const RUN_OPS: usize = 64;
 
 /// A store's volatile caches. The column blocks and the row cache are updated from the engine's writes.
@@ -77,14 +77,15 @@ fn extent(ops: &[WriteOp]) -> Option<(&[u8], &[u8])> {
 pub(super) type CachedValues = Vec<Option<Option<Bytes>>>;
 
 impl Call<'_> {
-    /// Returns the row cache's values of `keys` at `ts`. Call it after `announce_read` and after checking the leader
-    /// lease.
+    /// Returns the row cache's values of `keys` at `ts`. They are only current if the caller has called `announce_read`
+    /// and checked the leader lease before.
     pub(super) fn cached_values(&self, keys: &[Bytes], ts: Timestamp) -> CachedValues {
         let ts = if self.inner.plant.has(Planted::CachedFromTheFuture) { Timestamp::MAX } else { ts };
         self.inner.caches.rows.read().values_at(keys, ts).collect()
     }
 
-    /// A reader for sorted `keys` whose latches are held. Row cache and snapshot then agree about these keys.
+    /// Returns a reader for the sorted `keys` that uses the row cache where it can. The caller must hold their latches,
+    /// so that the cache agrees with `snapshot`.
     pub(super) fn latched_reader<'s>(&self, snapshot: &'s RegionSnapshot, keys: &[Bytes]) -> Reader<'s> {
         let cache = self.inner.caches.rows.read();
         let states = keys.iter().zip(cache.latest_of_each(keys));

@@ -37,7 +37,8 @@ impl From<&RequestHeader> for Caller {
 struct State {
     /// The latest boot id that each store has announced.
     latest: BTreeMap<u64, u64>,
-    /// The number of writes of each process that hold latches. An entry stays at 0 while its process lives.
+    /// For each calling process, the number of its writes that hold latches. An entry stays, even at 0, until a later
+    /// process replaces that one.
     writing: BTreeMap<Caller, usize>,
 }
 
@@ -71,7 +72,8 @@ impl Callers {
         Some(WriteGuard { callers: self.clone(), caller })
     }
 
-    /// Completes when no earlier process of the caller's store writes here any more.
+    /// Records that `caller` has replaced the earlier processes of its store, and waits until their writes on this
+    /// store have finished.
     async fn outlived(&self, caller: Caller) {
         let latest = {
             let mut state = self.state.lock();
@@ -119,7 +121,7 @@ impl Call<'_> {
         Ok(reply(Body::Outlive(OutliveResponse {})))
     }
 
-    /// Registers a write that holds its latches. Fails if the process that sent it has ended.
+    /// Registers a write once it holds its latches. Fails if the sending process has since been replaced by a restart.
     pub(super) fn begin_write(&self) -> Result<WriteGuard, RegionError> {
         let serves_the_dead = self.inner.plant.has(Planted::ServeTheDead);
         self.inner.callers.begin(self.caller, serves_the_dead).ok_or_else(|| {

@@ -124,7 +124,8 @@ impl Call<'_> {
         Ok(reply)
     }
 
-    /// Like [`Self::get_past`], for a scan request.
+    /// Serves a scan as a follower read. Like [`Self::get_past`], returns `None` if the request must be handled as the
+    /// leader.
     pub(super) async fn scan_past(
         &self,
         range: &KeyRange,
@@ -166,7 +167,8 @@ impl Call<'_> {
         self.for_the_leader()
     }
 
-    /// Fails with a leader hint, or returns `None` if this store may be the leader.
+    /// Handles a follower read that only the leader can serve. Returns `None` if this store may be the leader, and
+    /// otherwise fails with the region error that redirects the client.
     pub(super) fn for_the_leader(&self) -> Result<Option<Reply>, RegionError> {
         match self.inner.store.try_snapshot(&self.target) {
             Some(Err(error)) => Err(error),

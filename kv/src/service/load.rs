@@ -1,7 +1,7 @@
-//! Bulk loads on the leader. A large run becomes one sorted file, which every replica ingests from one log entry.
+//! Bulk loads on the leader. A large request becomes one SST file, which every replica ingests from one log entry.
 //!
-//! Loads take no latches, and their versions may lie below reads that were served. No other client uses their range
-//! yet.
+//! Loads take no latches, and may write versions below the timestamps of reads already served. That is safe because no
+//! other client uses their key range yet.
 
 use bytes::Bytes;
 use proto::{

@@ -25,7 +25,7 @@ use crate::{
 /// The row lock table of a store, with its waiting requests.
 pub(super) struct RowLockTable {
     state: Mutex<State>,
-    /// The number of rows in the table. It is usually zero, and then a write need not take the mutex.
+    /// The number of locked rows. It is usually zero, which lets writes skip the mutex.
     count: AtomicUsize,
     /// Whether a task is reporting waits to PD.
     reporting: AtomicBool,
@@ -64,9 +64,10 @@ pub(super) enum LockAttempt {
     Held,
     Waits(LockWaiter),
     Full,
-    /// The lock is refused for now, because the region's leadership is about to move.
+    /// The request must be repeated later, because the region's row locks are being drained for a leader transfer.
     Gated,
-    /// The request conflicts with a `LockPack` of shared locks. The caller must wait for the lock on this key instead.
+    /// The row is in another transaction's conflicting `LockPack` (many shared locks held as one). The caller must wait
+    /// for the lock on this key, which represents the pack.
     Packed(Bytes),
 }
 
@@ -99,7 +100,7 @@ impl RowLockTable {
         let result = change(&mut state, &mut grants);
         for Grant { owner, key } in grants {
             if let Some(call) = state.waiting.remove(&(owner, key)) {
-                // A request that has stopped waiting finds its lock when it is repeated.
+                // The send fails if the request has timed out. Its retry then finds the lock already granted.
                 let _ = call.sender.send(WakeReason::Granted);
             }
         }
@@ -146,8 +147,8 @@ impl RowLockTable {
         })
     }
 
-    /// Refuses new row locks in a region to transactions younger than all current lock owners, so that the locks drain.
-    /// Returns true if no owners are left; all requests are then refused.
+    /// Drains a region's row locks: from now on, refuses transactions younger than the youngest current lock owner.
+    /// Returns true if no owner is left, in which case all lock requests are refused.
     pub(super) fn narrow_gate(&self, region: RegionId, range: &KeyRange) -> bool {
         let mut state = self.state.lock();
         let youngest = state.locks.owners_in(range).last().copied();
@@ -159,8 +160,8 @@ impl RowLockTable {
         self.state.lock().gates.remove(&region);
     }
 
-    /// Makes `holder`, which has a prewritten lock on the row, its holder in place of `claimant` for the time
-    /// `patience`.
+    /// Hands the row lock from `claimant` to `holder`, which has a prewritten lock on the row. The new lock expires
+    /// after `patience`.
     pub(super) fn yield_to(&self, holder: Timestamp, key: &Bytes, claimant: Timestamp, patience: Duration) {
         let until = self.clock.now() + patience;
         self.change(|state, _| state.locks.yield_to(holder, key, claimant, until));
@@ -207,7 +208,8 @@ impl RowLockTable {
         self.change(|state, grants| *grants = state.locks.downgrade(owner, keys, mode, number));
     }
 
-    /// Merges the owner's shared locks into one; see [`RowLocks::pack`]. The first of `keys` represents the others.
+    /// Merges the owner's shared row locks into a compact pack; see [`RowLocks::pack`]. The first of `keys` is the
+    /// synthetic key whose lock represents the pack.
     pub(super) fn pack(&self, owner: Timestamp, keys: &[Bytes], mode: RowLockMode, granted: LockScope) -> bool {
         let now = self.clock.now();
         keys.split_first().is_some_and(|keys| self.change(|state, _| state.locks.pack(owner, keys, mode, granted, now)))
@@ -217,7 +219,8 @@ impl RowLockTable {
         self.state.lock().locks.pack_owners(&KeyRange::default()).any(|packer| packer == owner)
     }
 
-    /// Returns a handle that releases the owner's locks on `keys` later, or `None` if the table is empty.
+    /// Returns a handle with which to release the owner's locks on `keys` once its write is applied. Returns `None` if
+    /// the store has no row locks at all.
     pub(super) fn freed(self: &Arc<Self>, owner: Timestamp, keys: &[Bytes]) -> Option<ReleaseOnApply> {
         let any = self.count.load(Ordering::SeqCst) > 0;
         any.then(|| ReleaseOnApply { rows: self.clone(), owner, keys: keys.to_vec() })
@@ -244,7 +247,8 @@ impl RowLockTable {
         self.state.lock().locks.blocker(key, owner, mode, place, self.clock.now())
     }
 
-    /// Returns whether the owner's locks on `keys` are in effect now, regardless of where they were granted.
+    /// Returns whether the owner holds the locks on `keys` now. Unlike `holds`, it does not check that they were held
+    /// without interruption.
     pub(super) fn exclude(&self, keys: &[Bytes], owner: Timestamp, place: LockScope) -> bool {
         let (state, now) = (self.state.lock(), self.clock.now());
         keys.iter().all(|key| state.locks.excludes(key, owner, place, now))
@@ -256,7 +260,8 @@ impl RowLockTable {
         state.locks.continues(granted, present) && keys.iter().all(|key| state.locks.holds(key, owner, granted, now))
     }
 
-    /// See [`RowLocks::split`].
+    /// Records a region split, so that row locks granted in `parent` can be verified in `child`. See
+    /// [`RowLocks::split`].
     pub(super) fn split(&self, parent: LockScope, child: LockScope) {
         self.state.lock().locks.split(parent, child);
     }
@@ -315,9 +320,9 @@ impl RowLockTable {
         self.spawn.spawn(report.boxed());
     }
 
-    /// Resolves a deadlock by ending the victim's wait. If the cycle is caused only by queue order, the waiter jumps
-    /// the queue instead. If it waits for a holder that is itself in `wait_behind` on that row, that holder is
-    /// notified, so that it can release the row.
+    /// Resolves a deadlock, normally by ending the victim's wait with an error. If the cycle is caused only by queue
+    /// order, the waiter jumps the queue instead. If the waiter's blocker is itself in `wait_behind` on that row, the
+    /// blocker is woken instead, so that it can release the row.
     fn break_up(&self, deadlock: crate::deadlock::Deadlock) {
         let Some(wait) = deadlock.cycle.first() else { return };
         let soft = wait.soft;
@@ -347,7 +352,7 @@ impl LockWaiter {
         self.rows.change(|state, _| state.locks.jump_queue(*owner, key).is_some())
     }
 
-    /// Leaves the queue.
+    /// Cancels this request, and removes it from the row's lock queue.
     pub(super) fn give_up(&self) {
         let (owner, key) = &self.name;
         self.rows.change(|state, grants| *grants = state.locks.give_up(*owner, key));
@@ -358,7 +363,7 @@ impl LockWaiter {
 pub(super) struct WaitEdgeGuard(LockWaiter);
 
 impl WaitEdgeGuard {
-    /// Completes when the wait is over, with the deadlock if one has ended it.
+    /// Completes when the wait ends. Returns the deadlock, if that is what has ended it.
     pub(super) async fn deadlock(&mut self) -> Option<wire::Deadlock> {
         match self.0.woken().await {
             Some(WakeReason::Deadlock(deadlock)) => Some(deadlock),
@@ -370,7 +375,7 @@ impl WaitEdgeGuard {
 impl Drop for WaitEdgeGuard {
     fn drop(&mut self) {
         let mut state = self.0.rows.state.lock();
-        // Leave the wait registered if a later request has replaced this one.
+        // End the registered wait, unless a later request of the same transaction has taken it over.
         if state.waiting.get(&self.0.name).is_none_or(|call| call.id == self.0.id) {
             state.locks.go_on(self.0.name.0);
         }

@@ -1,21 +1,20 @@
 //! Handles row lock requests: locking and reading rows, checking that locks are still held, and releasing them.
 //!
 //! ```text
-//!   claim each row, waiting in its queue ─► latches ─► snapshot ─► newest versions ─► reply, release latches
-//!                                           (writes admitted before the claim are applied by then)
+//!   request each row lock, waiting in its queue ─► latches ─► snapshot ─► newest versions ─► reply, release latches
+//!                                                  (earlier writes of these rows are applied by then)
 //! ```
 //!
-//! If a row that was just granted has a prewritten lock, that lock's owner becomes the holder, and the claimant waits
-//! in the row's queue as usual. Usually the owner has committed and released its row locks, and its commit arrives in a
-//! moment. If it does not, or the lock is a spilled one, the lock is reported to the claimant, which checks its
-//! primary.
+//! A row that was just granted may have another transaction's prewritten lock. That transaction then becomes the row's
+//! holder, and the requester waits in the queue as usual. Usually it has already committed, and its lock is resolved in
+//! a moment. If not, or if the lock is a spilled one, the client is told of the lock and checks its primary.
 //!
-//! A request for existing rows does not wait for the holder of a key that has no committed row. It waits only at its
-//! first key. At a later key it returns the keys before it instead, so that those without a row are released before the
-//! wait.
+//! A request for existing rows does not wait for the holder of a key that has no committed row. Such a request also
+//! waits only at its first key. If a later key is held, it returns the keys before that one instead, so that those
+//! without a row are released before the client waits.
 //!
-//! A request waits at most [`SLICE`], and the client then repeats it. The claim keeps its position in the queue, and
-//! the client notices if the leader has changed.
+//! A request waits at most [`SLICE`], and the client then repeats it. It keeps its position in the queue, and the
+//! client notices if the leader has changed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -55,11 +54,11 @@ const MAX_LISTED: usize = 10_000;
 /// Maximum number of transactions in one `Await` request. A deadlock with further ones is found once some of these have
 /// ended.
 const MAX_AWAITED: usize = 1_000;
-/// How long a request waits in a row's queue for a prewritten lock to go away, before that lock is reported to the
-/// client.
+/// How long a row lock request waits for another transaction's prewrite on the row to be resolved. After that, the
+/// client is told to resolve it.
 const SOON: Duration = Duration::from_millis(50);
-/// How long the owner of a spilled (stored) lock counts as the row lock's holder. The waiting client checks that
-/// transaction's status meanwhile.
+/// A row with a large transaction's stored (spilled) lock counts as held by that transaction for this long. Meanwhile
+/// the waiting client checks whether the transaction is still alive.
 const SPILLED_STANDS_IN: Duration = Duration::from_secs(2);
 /// The longest wait of one request. The caller then repeats it.
 const SLICE: Duration = Duration::from_millis(500);
@@ -82,7 +81,7 @@ pub struct LockWaitCounts {
     pub granted: AtomicU64,
     /// Waits that ended because the waiter was the victim of a deadlock.
     pub deadlocks: AtomicU64,
-    /// The time of all waits, in microseconds.
+    /// The total time spent in row lock waits, in microseconds.
     pub waited_us: AtomicU64,
 }
 
@@ -156,15 +155,16 @@ impl Call<'_> {
         self.read_taken(request, place, &unlocked, &own).await
     }
 
-    /// Releases the row locks that this request has just taken after `key`, which has another transaction's spilled
-    /// lock; the client repeats the request. Those rows may have spilled locks too, whose owner would mistake the
-    /// requester for an earlier KEY SHARE holder.
+    /// Releases the row locks that this request has newly taken on keys after `key`, where it is blocked by a spilled
+    /// lock. The client will request them again. Those rows may have spilled locks too, and their owner would otherwise
+    /// wait for the requester as if it were an earlier KEY SHARE holder.
     fn release_behind(&self, request: &LockRowsRequest, key: &Bytes) {
         let new = request.keys.iter().filter(|later| *later > key && request.held.binary_search(later).is_err());
         self.inner.rows.release(Timestamp(request.start_ts), &Vec::from_iter(new.cloned()));
     }
 
-    /// Reads the rows just locked, once they have no prewritten lock of another transaction, or reports such a lock.
+    /// Reads the rows whose locks were just granted. If one has another transaction's prewritten lock, waits briefly
+    /// for it to be resolved, or else reports it to the client.
     async fn read_taken(
         &self,
         request: &LockRowsRequest,
@@ -196,8 +196,8 @@ impl Call<'_> {
         }
     }
 
-    /// Returns the keys on which the transaction already has a spilled (stored) lock. It needs no row lock there, and
-    /// must not queue behind transactions that are waiting for it.
+    /// Returns the requested keys that the transaction has already prewritten (spilled). It needs no row lock on them,
+    /// and must not queue behind the transactions that wait for it there.
     fn spilled_rows(&self, snapshot: &RegionSnapshot, request: &LockRowsRequest) -> Result<BTreeSet<Bytes>, MvccError> {
         let mut own = BTreeSet::new();
         if request.spilled {
@@ -211,10 +211,11 @@ impl Call<'_> {
         Ok(own)
     }
 
-    /// Returns the results for keys that another transaction holds but that have no committed row, so need no wait.
-    /// Keys with a prewritten lock are left out, because it may be committed already.
+    /// Finds the requested keys that another transaction holds but that have no committed row, and returns their
+    /// results. The request need not wait for them. Keys with a prewritten lock are left out, because it may be
+    /// committed already.
     ///
-    /// A request for one row that has no snapshot and will wait gets the row's present version as its snapshot.
+    /// If a request for a single row has no `snapshot_ts` and must wait, sets that to the row's current version.
     fn uncommitted_rows(
         &self,
         snapshot: &RegionSnapshot,
@@ -243,8 +244,8 @@ impl Call<'_> {
         Ok(rows)
     }
 
-    /// Waits for the transactions that took KEY SHARE on a row before the caller spilled its lock on it. A spilled lock
-    /// blocks only later requests.
+    /// For a row that the caller has already prewritten (spilled), waits for the transactions that took KEY SHARE on it
+    /// before that. The spilled lock alone only keeps out later requests.
     async fn outwait_sharers(
         &self,
         key: &Bytes,
@@ -254,8 +255,8 @@ impl Call<'_> {
         let (rows, owner) = (&self.inner.rows, Timestamp(request.start_ts));
         let row = self.take_row(key, place, request, SLICE).await?;
         let (Row::Held, Some(sharer)) = (&row, rows.blocker(key, owner, request.mode(), place)) else { return Ok(row) };
-        // The caller holds the row despite the conflict, because a waiter that found its spilled lock has made it the
-        // holder.
+        // The caller holds the row although a conflicting KEY SHARE lock remains: a waiter that found the caller's
+        // spilled lock has handed it the row. So wait for that other transaction explicitly.
         let who = Waiter { label: request.label.clone(), twin: Timestamp(request.twin) };
         let mut behind = match request.policy() {
             RowLockPolicy::Skip => return Ok(Row::Skipped),
@@ -271,8 +272,8 @@ impl Call<'_> {
         })
     }
 
-    /// Requests a row lock and waits for it. If the row is in a conflicting `LockPack`, waits for that pack's release
-    /// instead.
+    /// Requests a row lock, and waits for it for at most `patience`. If the row is in another transaction's `LockPack`
+    /// (many shared locks held as one), waits for that pack instead.
     async fn take_row(
         &self,
         key: &Bytes,
@@ -319,8 +320,8 @@ impl Call<'_> {
                 clock.sleep(super::quiesce::POLL).await;
                 return Ok(Row::Waiting);
             }
-            // As in PostgreSQL, only holders block a lock on an existing row. Requests that may lock absent keys keep
-            // strict queue order.
+            // As in PostgreSQL, a request for an existing row skips the queue if it conflicts with no holder. Requests
+            // that may lock absent keys always wait their turn.
             LockAttempt::Waits(waiting) if !request.absent && waiting.jump_queue() => return Ok(Row::Held),
             LockAttempt::Waits(waiting) => waiting,
         };
@@ -355,8 +356,9 @@ impl Call<'_> {
         })
     }
 
-    /// Reads the newest versions of the rows just locked, after waiting for in-flight writes on them. If a row has
-    /// another transaction's prewritten lock, returns that lock instead, and hands the row lock to that transaction.
+    /// Reads the newest versions of the rows just locked, after waiting for in-flight writes to them. If a row has
+    /// another transaction's prewritten lock, returns that lock instead. The row lock is then usually handed to that
+    /// transaction.
     async fn read_locked(
         &self,
         request: &LockRowsRequest,
@@ -377,16 +379,16 @@ impl Call<'_> {
         let rows = match read {
             Ok(Ok(rows)) => rows,
             Ok(Err((key, lock))) => {
-                // Hand the row lock to the stored lock's owner under the latch, so that its commit comes later and
-                // wakes this request.
+                // Hand the row lock to the transaction that has prewritten the row. Do so while holding the latch, so
+                // that its commit is applied afterwards and wakes this request.
                 match (&lock.spilled, request.policy()) {
                     (Some(_), _) => {
                         self.inner.rows.yield_to(lock.start_ts, &key, owner, SPILLED_STANDS_IN);
                         self.release_behind(request, &key);
                     }
                     (None, RowLockPolicy::Wait) => self.inner.rows.yield_to(lock.start_ts, &key, owner, SOON),
-                    // Do not hand over the row lock: NOWAIT and SKIP LOCKED must find the row free once the stored lock
-                    // is resolved.
+                    // Do not hand the row lock to the prewriting transaction. Once its lock is resolved, the retry of
+                    // this NOWAIT or SKIP LOCKED request must find the row free.
                     (None, RowLockPolicy::Refuse | RowLockPolicy::Skip) => {}
                 }
                 return Ok(Err((key, lock)));
@@ -414,8 +416,8 @@ impl Call<'_> {
         let owner = Timestamp(request.start_ts);
         match request.action() {
             RowLocksAction::Release => {
-                // The owner may have read these rows and committed at a timestamp unknown here. Count the release as a
-                // read, so that the rows' next writer commits after the owner.
+                // The owner may have read these rows, and this store does not know its commit timestamp. So record a
+                // read of each row now, which makes the next writer commit after the owner (`newest.rs`).
                 request.keys.iter().for_each(|key| self.inner.concurrency.newest().note(key));
                 if self.inner.rows.has_packs(owner) {
                     self.inner.concurrency.newest().note_all();
@@ -461,7 +463,8 @@ impl Call<'_> {
         let behind = request.keys.first().and_then(|key| rows.wait_behind(owner, key, (others, who)));
         let slice = (self.deadline.since(clock.now()) / 2).min(SLICE);
         let deadlock = match behind {
-            // The row lock was lost in a leader change. Pause, because the caller repeats the request.
+            // The transaction no longer holds the row, for example after a leader change. Sleep anyway, or the client
+            // would repeat the request in a tight loop.
             None => {
                 clock.sleep(slice).await;
                 None
@@ -506,7 +509,8 @@ fn read_rows(
     Ok(Ok(rows))
 }
 
-/// Adds to `row` when and how the row that the caller's snapshot had under `key` was deleted or moved, if it was.
+/// Sets `row.row_end` and `row.ended_ts` if the row that `key` had at `snapshot_ts` has since been deleted or moved to
+/// another key.
 fn with_row_end(mut row: LockedRow, reader: &Reader<'_>, key: &[u8], snapshot_ts: u64) -> Result<LockedRow, MvccError> {
     if (1..row.commit_ts).contains(&snapshot_ts)
         && let Some((ended_ts, end)) = reader.row_end(key, Timestamp(snapshot_ts))?

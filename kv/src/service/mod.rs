@@ -230,8 +230,8 @@ impl Service {
         let _ = self.inner.node.gateway.set(gateway);
     }
 
-    /// Records that this store has split `child` off a region that it led in one term throughout, so that row locks in
-    /// `child` can still be verified.
+    /// Records that `child` was split off `parent`, so that row locks granted before the split can still be verified.
+    /// This store must have led `parent` in the same term throughout the split.
     pub fn region_split(&self, parent: LockScope, child: RegionId) {
         let first_term = proto::Term(raftstore::keys::INITIAL.term.0 + 1);
         self.inner.rows.split(parent, LockScope { region: child, term: first_term });

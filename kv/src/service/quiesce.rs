@@ -2,8 +2,8 @@
 //! their owners could fail with SQLSTATE 40001.
 //!
 //! ```text
-//!   wait for the current owners ──► gate: younger transactions must retry ── no owner left ──► transfer ──► gate opens
-//!        └─ a long transaction: refused, without delaying anyone   └─ too slow: refused
+//!   wait for the current owners ──► refuse younger transactions ── no owner left ──► transfer ──► accept locks again
+//!     └─ too slow: no transfer        └─ too slow: no transfer
 //! ```
 
 use std::{sync::Arc, time::Duration};
@@ -12,14 +12,15 @@ use proto::{Region, RegionId};
 
 use super::{Service, lock_table::RowLockTable};
 
-/// The initial interval between checks whether row locks remain, and the retry pause of a refused lock request.
+/// The initial interval between checks whether a region still has row locks. Also the pause before a lock request that
+/// was refused meanwhile is retried.
 pub(super) const POLL: Duration = Duration::from_millis(2);
 /// How long to wait for the current lock owners to finish.
 const WATCH: Duration = Duration::from_millis(500);
 /// The longest time for which new transactions are refused row locks before a leadership transfer begins.
 const GATE: Duration = Duration::from_millis(250);
 
-/// A guard for a region without row locks. None are granted until it is dropped.
+/// Keeps a region free of row locks during a leader transfer: all lock requests are refused until the guard is dropped.
 pub struct QuiesceGuard {
     rows: Arc<RowLockTable>,
     region: RegionId,

@@ -230,8 +230,8 @@ impl Call<'_> {
         Ok(Ok(()))
     }
 
-    /// Prepares a read of the newest version of `key`, so that it is ordered after all finished transactions, whatever
-    /// their timestamps.
+    /// Prepares a read of the newest version of `key`, which has no timestamp. Records the read, so that later writes
+    /// are ordered after it, and waits for any in-flight write on the key.
     async fn announce_newest(&self, key: &Bytes) -> Result<(), RegionError> {
         match self.inner.concurrency.read_newest(key) {
             Some(write) if !self.inner.plant.has(Planted::PassWritesInFlight) => {

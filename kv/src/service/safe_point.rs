@@ -9,7 +9,8 @@
 //!          └──────── a search for locks below a safe point first waits for the writes registered below it
 //! ```
 //!
-//! The check follows the snapshot: a version that is still protected at the time of the check is also in the snapshot.
+//! A read checks the safe point after taking its engine snapshot. A version that is still protected at the check cannot
+//! have been deleted before the snapshot.
 
 use std::{
     collections::BTreeMap,
@@ -30,16 +31,16 @@ use crate::{Clock, Pd, PdError};
 /// A lease is shortened by one part in this many, to allow for clock drift.
 const DRIFT_DIVISOR: u32 = 20;
 
-/// What a store knows of the safe point.
+/// A store's copy of the GC safe point, with the lease for which PD has granted it.
 pub(super) struct SafePoint {
     pd: Arc<dyn Pd>,
     clock: Arc<dyn Clock>,
     refuse_below: AtomicU64,
     collect_below: AtomicU64,
-    /// When PD's grant of the safe point expires, in nanoseconds of the monotonic clock. Until then no version visible
-    /// at `refuse_below` is deleted.
+    /// The end of the lease on the safe point, in nanoseconds of the monotonic clock. Until then, PD lets no version
+    /// that is visible at `refuse_below` be garbage-collected.
     good_until: AtomicU64,
-    /// Lets concurrent callers share one request to PD.
+    /// Held while the lease is renewed at PD, so that concurrent callers share one request.
     asking: tokio::sync::Mutex<()>,
     writing: Arc<InFlightPrewrites>,
 }
@@ -84,7 +85,7 @@ impl SafePoint {
         self.good_until.fetch_max(until.0.as_nanos() as u64, Ordering::SeqCst);
     }
 
-    /// Raises `refuse_below` to a safe point that PD has made durable.
+    /// Makes the store refuse timestamps below `to`, a GC safe point that PD has stored durably.
     pub(super) fn raise(&self, to: Timestamp) {
         self.refuse_below.fetch_max(to.0, Ordering::SeqCst);
     }

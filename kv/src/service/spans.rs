@@ -1,7 +1,8 @@
-//! Plain scans of key ranges (no push-down): from the row cache where it has the keys, otherwise from the row store.
+//! Plain scans of key ranges (no push-down). Rows come from the row cache where possible, otherwise from the engine.
 //!
-//! An engine snapshot is taken only when the cache cannot answer. The read has raised `max_ts` before, so everything
-//! visible at its timestamp already has a version or a lock, and different keys may be read at different instants.
+//! An engine snapshot is taken only when the cache cannot answer. Different keys may thus be read at different
+//! instants. That is safe because the read first raises `max_ts`: every write visible to it already has a version or a
+//! lock.
 
 use bytes::Bytes;
 use proto::{
@@ -96,7 +97,7 @@ impl Call<'_> {
         Ok(reply(Body::ScanSpans(self.spans_as_leader(spans, Pages::new(spec, seen, false)).await?)))
     }
 
-    /// Serves a scan request that has neither a push-down nor `changed_after`.
+    /// Serves a plain scan: one with neither `pushdown` nor `changed_after`. Only such scans use the row cache.
     pub(super) async fn plain_scan(&self, range: KeyRange, request: ScanRequest) -> Result<Reply, RegionError> {
         let pages = Pages::new(spec(&request), seen(request.own, request.passed), request.keys_only);
         let ScanSpansResponse { rows, mut pages, error } = self.spans_as_leader(vec![range], pages).await?;
@@ -175,8 +176,9 @@ impl Call<'_> {
         })
     }
 
-    /// Reads one page of rows from `rest`, and shrinks `rest` by what the cache has answered. Returns `None` if it
-    /// needs an engine snapshot to continue.
+    /// Reads one page of rows from the key range `rest`, using the row cache where possible. Returns `None` if it needs
+    /// an engine snapshot; the caller then calls again with one, and `rest` has been advanced past the rows already
+    /// read.
     fn read_span(
         &self,
         rest: &mut KeyRange,
@@ -222,8 +224,8 @@ impl Call<'_> {
         Ok(Some(PageEnd::Done))
     }
 
-    /// Reads the uncached start of `rest` from the row store. Returns `None` if that part was removed from `rest`, and
-    /// the scan can continue in the cache.
+    /// Scans the uncached first part of `rest` in the engine. Returns `None` if it has finished that part and removed
+    /// it from `rest`, so that the scan can continue in the row cache.
     fn scan_gap(
         &self,
         rest: &mut KeyRange,
@@ -245,8 +247,8 @@ impl Call<'_> {
         Ok(None)
     }
 
-    /// Reads the remaining rows of the response from the row store. If they are few, also queues them for the row
-    /// cache.
+    /// Scans `rest` in the engine, bypassing the row cache, until the response is full. If the scan was short, queues
+    /// its key range for loading into the cache.
     fn scan_row_store(
         &self,
         rest: &KeyRange,

@@ -62,7 +62,7 @@ impl Call<'_> {
     }
 
     /// Returns a batch of the keys that a transaction has locked in `range`, and the key to resume at (empty at the
-    /// end). The locks are checked again under latches.
+    /// end). The search takes no latches, so the caller must read the locks again under latches.
     pub(super) async fn own_locks(
         &self,
         start_ts: Timestamp,

@@ -54,8 +54,8 @@ impl Call<'_> {
         })
     }
 
-    /// Passes the announced writes of a transaction that wants to be serialized before its commit timestamp to this
-    /// node's conflict tracker, which may refuse them.
+    /// Handles a transaction's request to be serialized before its commit timestamp. This node's conflict tracker
+    /// refuses it if its writes conflict with reads on this node (`client/reorder.rs`).
     pub(super) fn reorder(&self, request: ReorderRequest) -> Reply {
         let accepted = self.inner.node.conflicts.get().is_some_and(|conflicts| conflicts.receive(request));
         reply(Body::Reorder(ReorderResponse { accepted }))

@@ -33,7 +33,7 @@ const MAX_NEIGHBOURS: u32 = 4096;
 pub(super) struct LatchedSnapshot {
     pub(super) turn: LatchGuard,
     pub(super) snapshot: RegionSnapshot,
-    /// For a prewrite: makes searches for locks below the GC safe point wait until it has finished.
+    /// Set for a prewrite. While it is held, garbage collection's search for old locks waits for this write.
     begun: Option<PrewriteGuard>,
     writes: WriteGuard,
 }
@@ -49,8 +49,8 @@ impl Call<'_> {
         if let Err(refused) = self.check_timestamp(newest).await? {
             return Ok(answer(txn::prewrite_failed(refused)));
         }
-        // Rows that the gateway read from a follower had no lock request, which would have cached them. Cache them
-        // here.
+        // A row that was read from a follower (speculatively) had no lock request here, so it may be missing from the
+        // leader's row cache. Load it now.
         for write in request.mutations.iter_mut().filter(|write| write.is_speculative) {
             self.cache_rows([(&write.key, write.value.len())].into_iter());
             if self.inner.plant.has(Planted::TrustSpeculativeRead) {
@@ -98,7 +98,7 @@ impl Call<'_> {
         }
     }
 
-    /// Takes the lower bound of the commit timestamp from PD, on behalf of the gateway.
+    /// Fetches a timestamp from PD on the client's behalf, and makes it the request's `min_commit_ts`.
     async fn take_floor(&self, request: &mut PrewriteRequest) -> Result<(), RegionError> {
         request.newest_reads = self.inner.concurrency.newest().told();
         if !self.inner.plant.has(Planted::SkipLeaderFloor) {
@@ -108,8 +108,9 @@ impl Call<'_> {
         Ok(())
     }
 
-    /// Publishes the in-memory locks of a 1PC or async commit, and chooses a timestamp above every read served by this
-    /// or an earlier leader. Returns no timestamp if the request demands a specific one that is too low.
+    /// Locks the keys of a 1PC or async commit in memory, and chooses a commit timestamp above every read served by
+    /// this or an earlier leader. The timestamp is `None` if the request allows only a specific one, and that is too
+    /// low.
     async fn announce_write(
         &self,
         snapshot: &RegionSnapshot,
@@ -136,8 +137,8 @@ impl Call<'_> {
         Ok((Some(commit_ts), published))
     }
 
-    /// Returns the transaction whose row lock conflicts with a write. Returns zero if the write requires an unbroken
-    /// row lock (`guard`) but has lost it, because any transaction may have held the row since.
+    /// Returns the transaction whose row lock conflicts with a write, if any. Returns zero, for an unknown transaction,
+    /// if the write requires its own row lock (`guard`) and that lock was lost.
     pub(super) fn write_blocker(
         &self,
         write: &Mutation,
@@ -154,9 +155,11 @@ impl Call<'_> {
         !self.inner.plant.has(Planted::ForgetNewestReads) && published.was_read_since(known)
     }
 
-    /// Returns the lower bound of a commit timestamp: `floor`, unless one of the keys was read without a timestamp
-    /// since this store reported the read count `known`. In that case it is a new timestamp from PD, because the write
-    /// must follow that read and everything that ended before it. PD must have issued `floor` after that report.
+    /// Returns the lower bound for a write's commit timestamp. That is `floor`, unless the newest version of one of its
+    /// keys was read after this store reported the read count `known`. The write must then follow that read, so the
+    /// bound is a new timestamp from PD (`newest.rs`).
+    ///
+    /// PD must have issued `floor` after the client learnt `known`.
     pub(super) async fn floor_above_reads(
         &self,
         published: &MemoryLockGuard,
@@ -174,7 +177,8 @@ impl Call<'_> {
         fresh.map_err(|pd| RegionError::server_busy(&format!("{pd}; for a commit timestamp"), super::BUSY_BACKOFF_MS))
     }
 
-    /// Makes `max_ts` cover the reads that earlier leaders have served of the region.
+    /// Makes sure that `max_ts` is above all reads that earlier leaders of the region have served. This takes one
+    /// timestamp from PD after each election, split or merge.
     pub(super) async fn know_reads(&self, snapshot: &RegionSnapshot) -> Result<(), RegionError> {
         let concurrency = &self.inner.concurrency;
         let (region, version) = (snapshot.region.id, snapshot.region.epoch.version);
@@ -244,8 +248,8 @@ impl Call<'_> {
         Ok(reply(Body::Resolve(ResolveResponse { resume_key, ..response })))
     }
 
-    /// Adds the same transaction's locks on the following keys to the request, to resolve them in one batch. They are
-    /// checked again under latches.
+    /// Extends a resolve request by the same transaction's locks on the following keys, so that all are resolved in one
+    /// batch. The search takes no latches, so the locks are read again later.
     async fn add_neighbours(&self, request: &mut ResolveRequest) -> Result<Result<(), MvccError>, RegionError> {
         let Some(last) = request.keys.last() else { return Ok(Ok(())) };
         let snapshot = self.snapshot().await?;
@@ -271,8 +275,8 @@ impl Call<'_> {
         if range.is_empty() {
             return Ok(reply(Body::UnsafeDeleteRange(UnsafeDeleteRangeResponse {})));
         }
-        // Latch all keys. A concurrent commit copies values from its locks when its batch is applied, and would find
-        // those locks deleted.
+        // Exclude all other writes. Otherwise a concurrent commit, which copies values from its locks when it is
+        // applied, could find those locks deleted.
         let turn = self.within("waiting for latches", self.inner.turns.take_all()).await?;
         let snapshot = self.snapshot().await?;
         if !snapshot.region.range.covers(&range) {
@@ -285,8 +289,9 @@ impl Call<'_> {
         Ok(reply(Body::UnsafeDeleteRange(UnsafeDeleteRangeResponse {})))
     }
 
-    /// Runs a write command: takes latches, evaluates, proposes and waits. If `ends` names a transaction, its row locks
-    /// on `keys` are released afterwards. `refuse` builds the response for unreadable stored data.
+    /// Runs a write command: takes the latches of `keys`, calls `evaluate`, and proposes the resulting batch. If `ends`
+    /// names a transaction, its row locks on `keys` are released once the batch is applied. `refuse` turns a key error
+    /// into the command's response.
     pub(super) async fn write<R>(
         &self,
         keys: &[Bytes],

@@ -1,11 +1,12 @@
-//! Keys, records and scan tokens of namespaces. PURE.
+//! The storage formats of the public KV service: keys, values, namespace records and scan tokens. Pure logic, without
+//! I/O.
 //!
 //! ```text
 //! keyspace 2 ‖ 0 ‖ 0 ‖ bytes(name)          1u8 ‖ mode u8 ‖ keyspace u32      the namespace of this name
 //! keyspace N ‖ 0 ‖ 0 ‖ bytes(key)           strong:    1u8 ‖ value
 //!                                           eventual:  see `lww`
 //!
-//! bytes(b)   b with 00 → 00 FF, then 00 01: prefix-free, in the order of b
+//! bytes(b)   b with each 00 escaped as 00 FF, followed by 00 01: prefix-free, and sorts like b
 //! token      1u8 ‖ keyspace u32 ‖ read_ts u64 ‖ reverse u8 ‖ border          a scan's resume point, opaque to clients
 //! ```
 
@@ -23,13 +24,14 @@ const TERMINATOR: u8 = 0x01;
 /// The consistency guarantee of a namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// Linearizable; a write waits for a quorum.
+    /// Linearizable: a write returns once a quorum has it, and every later read sees it.
     Strong,
-    /// Any node accepts a write and any replica answers; the write with the latest timestamp wins in the end.
+    /// Eventually consistent: any node accepts a write, and any replica serves reads. The write with the latest
+    /// timestamp wins.
     Eventual,
 }
 
-/// A named part of the key space.
+/// A namespace of the public KV service: a named, separate set of keys with one consistency mode.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Namespace {
     /// The name that clients use.
@@ -110,7 +112,7 @@ pub fn registry() -> KeyRange {
     range(keyspace::NAMESPACES_KEYSPACE, b"", b"")
 }
 
-/// A namespace's record.
+/// Encodes the record that defines a namespace: its mode and its keyspace id.
 pub fn encode_namespace(mode: Mode, keyspace: u32) -> Bytes {
     let mut out = BytesMut::with_capacity(6);
     out.put_u8(VERSION);
@@ -122,7 +124,7 @@ pub fn encode_namespace(mode: Mode, keyspace: u32) -> Bytes {
     out.freeze()
 }
 
-/// Reads [`encode_namespace`]'s bytes; `None` when they are not of this version.
+/// Decodes a record from [`encode_namespace`]. Returns `None` if it is malformed or has another format version.
 pub fn decode_namespace(mut record: &[u8]) -> Option<(Mode, u32)> {
     if record.len() != 6 || record.get_u8() != VERSION {
         return None;
@@ -135,7 +137,7 @@ pub fn decode_namespace(mut record: &[u8]) -> Option<(Mode, u32)> {
     Some((mode, record.get_u32()))
 }
 
-/// Encodes a value of a strong namespace.
+/// Encodes a value for storage in a strongly consistent namespace, by prefixing the format version.
 pub fn encode_value(value: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(1 + value.len());
     out.put_u8(VERSION);
@@ -143,7 +145,7 @@ pub fn encode_value(value: &[u8]) -> Bytes {
     out.freeze()
 }
 
-/// Reads [`encode_value`]'s bytes.
+/// Decodes a record from [`encode_value`]. Returns `None` if it has another format version.
 pub fn decode_value(record: Bytes) -> Option<Bytes> {
     (record.first() == Some(&VERSION)).then(|| record.slice(1..))
 }
@@ -157,7 +159,7 @@ pub struct Token {
     pub read_ts: Timestamp,
     /// Whether the scan runs in reverse.
     pub reverse: bool,
-    /// The stored key at the start of the remaining range, or at its end in reverse.
+    /// The encoded key at which the scan continues: the start of the remaining range, or its end in a reverse scan.
     pub border: Bytes,
 }
 

@@ -1,4 +1,5 @@
-//! Last-writer-wins values of eventual namespaces: of two writes of a key, the one with the later stamp wins. PURE.
+//! The values of eventually consistent namespaces. Each carries a timestamp, and the last writer wins. Pure logic,
+//! without I/O.
 //!
 //! ```text
 //! 1u8 ‖ wall ms u64 ‖ count u32 ‖ store u64 ‖ kind u8 (0: deleted, 1: value) ‖ value
@@ -16,16 +17,17 @@ const HEAD: usize = 22;
 /// When and where a write was accepted. Stamps are unique: a store numbers its writes within each millisecond.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stamp {
-    /// By the accepting node's wall clock, Unix milliseconds; never backward on one node.
+    /// When the write was accepted, in Unix milliseconds by that node's wall clock. It never decreases on one node.
     pub wall_ms: u64,
-    /// Counts the writes of one millisecond.
+    /// A counter that orders one store's writes within the same millisecond.
     pub count: u32,
     /// The store that accepted the write.
     pub store: StoreId,
 }
 
 impl Stamp {
-    /// Returns the store's next stamp after `self`. It uses `wall_ms` if that is later, and otherwise counts up.
+    /// Returns a stamp above `self`, for the store's next write. It has the time `wall_ms` if that is later than
+    /// `self`'s. Otherwise only the counter is incremented.
     pub fn next(self, wall_ms: u64, store: StoreId) -> Stamp {
         if wall_ms > self.wall_ms {
             return Stamp { wall_ms, count: 0, store };
@@ -60,7 +62,7 @@ impl StampedWrite {
         out.freeze()
     }
 
-    /// Reads [`StampedWrite::encode`]'s bytes; `None` when they are not of this version.
+    /// Decodes a record from [`StampedWrite::encode`]. Returns `None` if it is malformed or has another format version.
     pub fn decode(mut record: Bytes) -> Option<StampedWrite> {
         if record.len() < HEAD || record.get_u8() != VERSION {
             return None;

@@ -57,7 +57,7 @@ pub enum SpaceError {
     /// The namespace already exists in the other mode.
     #[error("namespace {0:?} exists already, in the other mode")]
     OtherMode(String),
-    /// The namespace's mode has no such operation.
+    /// The operation needs a strongly consistent namespace, but this one is eventually consistent.
     #[error("namespace {0:?} is eventual: {1}")]
     NotStrong(String, &'static str),
     /// An error of the underlying transaction.
@@ -67,7 +67,7 @@ pub enum SpaceError {
 
 type Result<T> = std::result::Result<T, SpaceError>;
 
-/// One change of a write; `None`: the key is deleted.
+/// A key with its new value, or with `None` to delete it.
 pub type Change = (Bytes, Option<Bytes>);
 
 /// The parameters of a scan of a namespace.
@@ -193,7 +193,7 @@ impl Namespaces {
         namespace
     }
 
-    /// The namespace of a name.
+    /// Looks up a namespace by name. Fails with `SpaceError::NoNamespace` if there is none.
     pub async fn find(&self, name: &str) -> Result<Namespace> {
         if let Some(known) = self.known.read().get(name) {
             return Ok(known.clone());
@@ -230,7 +230,7 @@ impl Namespaces {
         records.into_iter().map(value).collect()
     }
 
-    /// Returns the undecoded records of the keys at one instant, in the requested order.
+    /// Like `get`, but returns the stored records without decoding them, so that it works for both namespace modes.
     pub async fn stored(&self, namespace: &Namespace, asked: &[Bytes]) -> Result<Vec<Option<Bytes>>> {
         let encoded: Vec<_> = asked.iter().map(|key| keys::encode(namespace.keyspace, key)).collect();
         match &encoded[..] {
@@ -397,8 +397,8 @@ impl Namespaces {
     }
 }
 
-/// The commit options of all operations. Each is one transaction, whose start timestamp already follows everything
-/// acknowledged before it.
+/// The commit options of all namespace operations. They need no second timestamp from PD, because each operation has
+/// just fetched its start timestamp.
 const OWN_START: CommitOptions = CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None };
 
 fn set(txn: &Txn, key: Bytes, value: Option<&[u8]>) -> std::result::Result<(), Error> {

@@ -1,4 +1,5 @@
-//! Checks the secondary keys of an async commit, for a client that found one of its locks expired. PURE.
+//! Checks the secondary keys of an async commit, for a client that found one of its locks expired. Pure logic, without
+//! I/O.
 
 use proto::{
     Batch, Timestamp,

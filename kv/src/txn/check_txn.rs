@@ -1,4 +1,4 @@
-//! Checks a transaction's status at its primary key, for a client that found one of its locks. PURE.
+//! Checks a transaction's status at its primary key, for a client that found one of its locks. Pure logic, without I/O.
 //!
 //! A spilled transaction may run for long. Its commit timestamp is pushed above the reader's snapshot, so that the
 //! reader need not wait.
@@ -22,8 +22,8 @@ pub fn check_txn(reader: &Reader<'_>, request: &CheckTxnRequest) -> Result<(Batc
         if let Some(secondaries) = lock.secondaries.as_ref().filter(|_| lock.is_expired(now)) {
             Outcome::AsyncLock(AsyncLock { min_commit_ts: lock.min_commit_ts.0, secondaries: secondaries.clone() })
         } else if lock.is_expired(now) {
-            // Write the rollback record even if the lock names another primary, so that the answer for this key stays
-            // true.
+            // Always write a rollback record, even if the lock names another key as its primary. It keeps a late
+            // prewrite from contradicting this answer.
             batch.delete(Cf::Lock, primary.clone());
             keep_out(&mut batch, primary, start_ts);
             Outcome::RolledBack(true)

@@ -1,4 +1,4 @@
-//! Commit: turns a transaction's locks into versions. All keys of a request, or none. PURE.
+//! Commit: turns a transaction's locks into versions. All keys of a request, or none. Pure logic, without I/O.
 
 use proto::{
     Batch, Timestamp,

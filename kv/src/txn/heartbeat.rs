@@ -1,4 +1,4 @@
-//! Heartbeat: a transaction that takes long prolongs the TTL of its primary's lock. PURE.
+//! Heartbeat: a transaction that takes long prolongs the TTL of its primary's lock. Pure logic, without I/O.
 
 use proto::{
     Batch, Cf, Timestamp,

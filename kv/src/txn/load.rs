@@ -1,4 +1,4 @@
-//! Load: the rows of a sorted run become versions, all at one timestamp. PURE.
+//! Load: the rows of a sorted run become versions, all at one timestamp. Pure logic, without I/O.
 //!
 //! No other client writes in the run's range, so there is no write conflict. A repeated load writes the same versions
 //! again.

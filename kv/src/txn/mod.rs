@@ -1,4 +1,4 @@
-//! The commands of the commit protocol, one per file. PURE: `(snapshot, request) -> (batch, response)`.
+//! The commands of the commit protocol, one per file. It does no I/O: `(snapshot, request) -> (batch, response)`.
 //!
 //! The caller holds the latches of all keys of the request from before the snapshot until the batch is applied, so
 //! what a command reads stays true until what it writes is visible.
@@ -58,8 +58,8 @@ fn key_error(kind: Kind) -> wire::KeyError {
     wire::KeyError { kind: Some(kind) }
 }
 
-/// From this many keys on, a commit batch counts as large: reading each value from its lock while the batch is applied
-/// would delay the store's loop.
+/// The number of keys from which a commit batch counts as large. Looking up that many values in their locks during
+/// apply would stall the store's Raft loop.
 const LARGE_BATCH_KEYS: usize = 64;
 /// A large commit batch includes values of up to this many bytes, instead of having each replica copy them from the
 /// locks. That is cheaper than the lookups.
@@ -85,8 +85,8 @@ fn roll_back_lock(batch: &mut Batch, key: &Bytes, lock: &Lock) {
     }
 }
 
-/// Writes a rollback record, which rejects later prewrites of `key` by transaction `start_ts` if the key is its primary
-/// or the commit is async.
+/// Adds a rollback record of transaction `start_ts` for `key`. It makes a late prewrite of that key fail, if the key is
+/// the primary or the transaction is an async commit.
 fn keep_out(batch: &mut Batch, key: &[u8], start_ts: Timestamp) {
     batch.put(Cf::Lock, codec::versioned(key, start_ts), rollback_record());
 }

@@ -1,6 +1,8 @@
-//! Prewrite: locks every key with its new value, unless another transaction has written one since the snapshot. As a
-//! 1PC it writes the versions at once. For an async commit, the locks carry a minimum commit timestamp above every read
-//! served here. All keys of a request succeed, or none. PURE.
+//! Prewrite: locks each key with its new value, unless another transaction has written the key since the snapshot. All
+//! keys of a request succeed, or none. Pure logic, without I/O.
+//!
+//! A 1PC writes versions instead of locks. An async commit's locks carry a minimum commit timestamp above every read
+//! that the store has served.
 
 use bytes::Bytes;
 use proto::{
@@ -21,12 +23,12 @@ use super::key_error;
 /// The kind of records that a prewrite writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PrewriteMode {
-    /// Locks, to be committed later.
+    /// Two-phase commit: write locks, which a later request commits.
     Locks,
-    /// Versions at this timestamp: the request holds all keys of the transaction.
+    /// One-phase commit: write versions at this timestamp. The request has all keys of the transaction.
     OnePc(Timestamp),
-    /// Async-commit locks with this minimum commit timestamp. Together with those of the other regions they commit the
-    /// transaction.
+    /// Async commit: write locks with this minimum commit timestamp. The transaction is committed once all its keys
+    /// have one.
     Async(Timestamp),
 }
 
@@ -87,7 +89,7 @@ pub fn prewrite(
         return Ok((Batch::default(), refused(Kind::CommitFenced(fenced))));
     }
     let mut batch = Batch::default();
-    // Existing locks keep their `min_commit_ts`, because other clients may already have relied on it.
+    // Locks from an earlier attempt keep their `min_commit_ts`, because other clients may already have relied on it.
     let new = OwnLock { min_commit_ts: at_least, decides: matches!(mode, PrewriteMode::Async(_)) };
     let (mut min_commit_ts, mut decided) = (Timestamp::ZERO, true);
     for (mutation, own_lock) in request.mutations.iter().zip(own_locks) {
@@ -138,8 +140,8 @@ pub(super) fn obstacle(
     let (key, start_ts) = (&mutation.key, Timestamp(request.start_ts));
     if let Some(lock) = lock {
         return Ok(Some(match lock.start_ts == start_ts {
-            // Only a transaction that must commit at a specific timestamp can have fallen back from async to plain
-            // locks.
+            // The transaction's existing lock must be of the kind that it requests. The exception: an async commit that
+            // needs a specific timestamp may have fallen back to a two-phase lock.
             true if lock.secondaries.is_some() != request.async_commit
                 && !request.try_one_pc
                 && (lock.secondaries.is_some() || (request.validated_ts == 0 && !request.only_above_floor)) =>
@@ -168,7 +170,8 @@ pub(super) fn obstacle(
         let conflict = WriteConflict { key: key.clone(), start_ts: start_ts.0, conflict_start_ts, conflict_commit_ts };
         Ok(Some(PrewriteConflict::Error(Kind::Conflict(conflict))))
     };
-    // A speculative write is based on a follower's row, which the leader may have deleted and garbage-collected since.
+    // A speculative write was computed from a follower's version of the row. If that version is gone here, the row has
+    // since been deleted and garbage-collected, which is a conflict.
     if mutation.is_speculative && newest.is_none_or(|newest| newest.commit_ts.0 < mutation.seen_ts) {
         return conflict((Timestamp::ZERO, Timestamp::ZERO));
     }

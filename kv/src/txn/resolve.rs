@@ -1,4 +1,5 @@
-//! Resolve: commits or rolls back the locks of a transaction whose outcome is known from its primary. PURE.
+//! Resolve: commits or rolls back the locks of a transaction whose outcome is known from its primary. Pure logic,
+//! without I/O.
 
 use proto::{
     Batch, Timestamp,

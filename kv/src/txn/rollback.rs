@@ -1,4 +1,5 @@
-//! Rollback: removes a transaction's locks, and writes rollback records that reject its late prewrites. PURE.
+//! Rollback: removes a transaction's locks, and writes rollback records that reject its late prewrites. Pure logic,
+//! without I/O.
 
 use proto::{
     Batch, Timestamp,

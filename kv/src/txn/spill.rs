@@ -1,10 +1,10 @@
 //! Spill: writes a part of a large transaction as locks, and rolls such writes back to a savepoint. All keys of a
-//! request succeed, or none. PURE.
+//! request succeed, or none. Pure logic, without I/O.
 //!
 //! ```text
-//!   key not locked        the checks of a prewrite, then a lock with the write
-//!   own lock, spill 3     request of spill 3 or earlier: ignored, as a duplicate or a late arrival
-//!                         request of spill 4: replaces the current write, which is retained if a savepoint needs it
+//!   key not locked          check for conflicts as in a prewrite, then store the write as a lock
+//!   own lock from spill 3   a request of spill 3 or earlier is a duplicate or late, and is ignored
+//!                           a request of spill 4 replaces the write; the old one is kept if a savepoint needs it
 //! ```
 //!
 //! As in two-phase commit, the primary's commit decides the outcome. Spilled locks are then resolved like any others.
@@ -51,7 +51,7 @@ pub fn spill(
             },
             other => match obstacle(reader, request, &oldest(mutation), other, row_blocker)? {
                 None => first(request, mutation),
-                // The transaction is already committed on this key, so this is a late request.
+                // The transaction has already committed this key, so the request is a delayed duplicate.
                 Some(_) if reader.commit_of(key, start_ts)?.is_some() => {
                     return refuse(Kind::Aborted(Aborted { start_ts: start_ts.0 }));
                 }
@@ -86,7 +86,8 @@ pub fn drop_generations(
     Ok(batch)
 }
 
-/// The result of applying a spilled mutation to the transaction's own lock.
+/// What a newly spilled write does to the lock that its transaction already has on the key: keep it, replace it, or
+/// fail.
 enum OwnLockAction {
     Stands,
     Replaced(Lock),
@@ -134,8 +135,8 @@ fn over(
             return Ok(OwnLockAction::Refused(Kind::AlreadyExists(AlreadyExists { key: key.clone() })));
         }
     }
-    // Retain the first deletion or move of the key's row: a later one concerns a row that this transaction has
-    // inserted.
+    // Keep the first delete or move that was recorded for the key. It is the one that ended the committed row; later
+    // ones concern rows that this transaction has inserted.
     let deleted = (own.kind == WriteKind::Delete)
         .then(|| Box::new(RowEnd { generation: spilled.generation, ..RowEnd::default() }));
     let row_end = own.row_end.clone().or(deleted).or_else(|| mutation.row_end.clone());
@@ -146,7 +147,8 @@ fn over(
     Ok(OwnLockAction::Replaced(Lock { kind, value, spilled: Some(spilled), row_end, ..own }))
 }
 
-/// Returns the mutation's first write to its key, the only one that is checked against the key's previous state.
+/// Returns the oldest of the writes that `mutation` carries for its key. Only that one is checked against the key's
+/// previous state.
 fn oldest(mutation: &Mutation) -> Cow<'_, Mutation> {
     let Some(first) = mutation.earlier.first() else { return Cow::Borrowed(mutation) };
     Cow::Owned(Mutation {

@@ -1,10 +1,12 @@
-//! Validation: checks that a serializable transaction's reads are unchanged up to its commit timestamp. PURE.
+//! Validation: checks that a serializable transaction's reads are unchanged up to its commit timestamp. Pure logic,
+//! without I/O.
 //!
 //! ```text
-//!   start_ts ───────────── at
-//!      │  a version of       │   a version above `at` is irrelevant: that transaction comes later;
-//!      │  another one here:  │   a lock that may commit at or below `at` has to be resolved first
-//!      │  a conflict         │
+//!   versions of other transactions in the ranges that were read:
+//!     up to the snapshot         were seen by the reads
+//!     after it, up to `at`       a conflict (`at` is the intended commit timestamp)
+//!     after `at`                 irrelevant: that transaction comes later
+//!   a lock that may commit at or below `at` has to be resolved first
 //! ```
 //!
 //! A version that changes nothing (from a spilled row lock) is no conflict, and neither is the transaction's own.
@@ -29,7 +31,7 @@ pub enum Validity {
     Holds,
     /// The reads are unchanged below this key, at which validation has to resume.
     HoldsUpTo(Bytes),
-    /// A lock blocks the validation, or a read has changed.
+    /// The validation has failed: a lock must be resolved first, or a key that was read has changed.
     Refused(KeyError),
 }
 
@@ -47,7 +49,7 @@ pub fn validate(reader: &Reader<'_>, request: &ValidateRequest) -> Result<Valida
     })
 }
 
-/// Finds the change with the lowest commit timestamp. After each change, the search continues below its timestamp.
+/// Finds the earliest change to `spans` since the snapshot. Once it has found a change, it only looks for older ones.
 fn first_change(
     reader: &Reader<'_>,
     spans: Vec<KeyRange>,

@@ -33,7 +33,7 @@ use tokio::sync::watch;
 
 use queue::{Queue, QueueFull};
 
-/// The pause between attempts to merge writes into unreachable regions.
+/// The pause before retrying to flush queued writes to regions that were unreachable.
 const AGAIN_AFTER: Duration = Duration::from_millis(200);
 
 /// This node's durable queue of writes to eventually consistent namespaces, and the reads and writes that use it.
@@ -43,7 +43,7 @@ pub struct EventualWriter {
     spaces: Namespaces,
     clock: Arc<dyn Clock>,
     queue: Mutex<Queue>,
-    /// Counts accepted writes, to wake the `carry` task.
+    /// Counts accepted writes. A change wakes the background task (`carry`) that flushes the queue to the regions.
     accepted: watch::Sender<u64>,
 }
 
@@ -95,12 +95,14 @@ impl EventualWriter {
         Ok(())
     }
 
-    /// Returns the values of the keys as far as this node knows, in the requested order.
+    /// Returns the values of the keys in the requested order. Each is the newer of this node's queued write and the
+    /// stored value, and may be stale.
     pub async fn get(&self, namespace: &Namespace, asked: &[Bytes]) -> Result<Vec<Option<Bytes>>, SpaceError> {
         space::check_keys(asked)?;
         let mut values = Vec::with_capacity(asked.len());
         for key in asked {
-            // Read the queue first: a write that leaves it meanwhile is in the regions by then.
+            // Read the write queue before the region. A write that leaves the queue between the two reads is then found
+            // in the region.
             let waiting = self.queue.lock().get(&(namespace.keyspace, key.clone())).cloned();
             let stored = match self.here(&keys::encode(namespace.keyspace, key))? {
                 Some(stored) => stored,
@@ -132,7 +134,7 @@ impl EventualWriter {
 
     /// Returns one page of a scan's results. Writes that are still in this node's queue are not included.
     pub async fn scan(&self, namespace: &Namespace, query: &space::ScanQuery) -> Result<space::SpacePage, SpaceError> {
-        // Always read the values, because deletions are stored in them.
+        // Read the values even for a keys-only scan, because a deletion is stored as a value (a tombstone).
         let records = space::ScanQuery { keys_only: false, ..query.clone() };
         let page = self.spaces.scan_stored(namespace, &records).await?;
         let mut rows = Vec::with_capacity(page.rows.len());
@@ -176,11 +178,12 @@ impl EventualWriter {
         let (gone, stamp) = self.queue.lock().arrived(carried);
         let mut ops = vec![WriteOp::Put(Cf::Meta, queue::stamp_key(), stamp)];
         ops.extend(gone.into_iter().map(|key| WriteOp::Delete(Cf::Meta, key)));
-        // No sync is needed: writes that reappear after a crash are merged again, without effect.
+        // No sync is needed. If a crash brings these queued writes back, they are flushed to the regions again, which
+        // changes nothing.
         self.engine.write(WriteBatch { ops })
     }
 
-    /// Returns whether the queue is empty.
+    /// Returns whether all accepted writes have been flushed from this node's queue to the regions.
     pub fn is_idle(&self) -> bool {
         self.queue.lock().is_empty()
     }

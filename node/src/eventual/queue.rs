@@ -1,8 +1,9 @@
-//! The durable queue of writes to eventually consistent namespaces: its in-memory state and its record format. PURE.
+//! The durable queue of writes to eventually consistent namespaces: its in-memory state and its record format. This
+//! module does no I/O.
 //!
 //! ```text
-//! 'N' 'q' ‖ number u64   1u8 ‖ keyspace u32 ‖ length of key u32 ‖ key ‖ stamped write (see `kv::space::lww`)
-//! 'N' 't'                the last stamp given, as a stamped deletion: stamps grow over restarts too
+//! 'N' 'q' ‖ number u64   1u8 ‖ keyspace u32 ‖ length of key u32 ‖ key ‖ timestamped write (see `kv::space::lww`)
+//! 'N' 't'                the last write timestamp, encoded as a deletion, so that timestamps grow across restarts
 //! ```
 
 use std::collections::BTreeMap;
@@ -91,12 +92,12 @@ pub struct Queue {
 pub struct FlushBatch {
     /// The keyspace id of the writes' namespace.
     pub keyspace: u32,
-    /// The writes.
+    /// The batch's keys, each with its queued write.
     pub writes: Vec<(Bytes, StampedWrite)>,
     numbers: Vec<u64>,
 }
 
-/// The error for a full queue.
+/// The error for a write that is refused because the queue has reached `QUEUE_BYTES_MAX`.
 #[derive(Debug, PartialEq, Eq)]
 pub struct QueueFull;
 
@@ -162,12 +163,13 @@ impl Queue {
         Ok(stamped.collect())
     }
 
-    /// Takes the record keys of queued writes that durable later writes have replaced. These records can be deleted.
+    /// Returns the on-disk keys of obsolete queue records, for the caller to delete. A record is obsolete once a later
+    /// write of the same user key is durable.
     pub fn replaced(&mut self) -> Vec<Bytes> {
         std::mem::take(&mut self.replaced).into_iter().map(record_key).collect()
     }
 
-    /// Queues writes whose records are durable, which makes them visible to local reads.
+    /// Adds writes to the in-memory queue, where this node's reads see them. Their queue records must be durable.
     pub fn accept(&mut self, accepted: Vec<AcceptedWrite>) {
         accepted.into_iter().for_each(|a| self.put(a.place, a.waiting));
     }
@@ -199,8 +201,8 @@ impl Queue {
         Some(carried)
     }
 
-    /// Removes a batch that has reached the regions. Returns the keys of its records, to be deleted, and the record of
-    /// the last issued timestamp, which must be written first.
+    /// Removes a batch from the queue after it was flushed to the regions. Returns the keys of the queue records to
+    /// delete, and the encoded last write timestamp, which the caller must store before it deletes them.
     pub fn arrived(&mut self, carried: FlushBatch) -> (Vec<Bytes>, Bytes) {
         for (key, write) in carried.writes {
             let place = (carried.keyspace, key);
@@ -218,7 +220,7 @@ impl Queue {
 /// A write that has its timestamp, but whose queue record is not durable yet.
 #[derive(Debug)]
 pub struct AcceptedWrite {
-    /// Key and value of its record.
+    /// The key and value of the on-disk queue record that the caller must write.
     pub record: (Bytes, Bytes),
     place: NamespacedKey,
     waiting: QueuedWrite,

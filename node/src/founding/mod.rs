@@ -17,8 +17,9 @@
 //! 3. A data directory is identified by its random UUID, not by its address. A wiped founder becomes a new store, and
 //!    never reuses its old peer ids, whose votes it has forgotten.
 //!
-//! Once per round, the core takes the other nodes' answers and returns the next step. It does no I/O: `Membership`
-//! probes, syncs and sends records. After its store has started, a node never takes part in a founding again.
+//! `FoundingState` takes the other nodes' answers once per round, and returns the next step. It does no I/O:
+//! `Membership` probes, syncs and sends records. After its store has started, a node never takes part in a bootstrap
+//! again.
 
 pub mod record;
 
@@ -36,11 +37,12 @@ pub type Answers = Vec<(String, Result<ProbeResponse, String>)>;
 /// The next action of a node that is bootstrapping a cluster, after a round of probing the other nodes.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
-    /// Probe again after a pause. The text tells the user what is missing.
+    /// Probe the other nodes again after a pause. The string tells the user what this node is waiting for.
     Wait(String),
     /// Sync this founding record to disk, call [`FoundingState::synced`], and probe again at once.
     Sync(FoundingRecord),
-    /// Send this node's founding record to these addresses, then probe again. The text tells the user what is missing.
+    /// Send this node's founding record to these addresses, then probe again. The string tells the user what this node
+    /// is waiting for.
     Hand(Vec<String>, String),
     /// The cluster is bootstrapped: mark the store as started and run.
     Start(StoreId),
@@ -94,7 +96,8 @@ impl FoundingState {
         }
     }
 
-    /// Answers another node's probe.
+    /// Answers another node's bootstrap probe with this node's UUID, `--join` list and founding record. The answer is a
+    /// refusal if the two nodes share a data directory or disagree on the founders.
     pub fn answer(&mut self, asked: &ProbeRequest) -> ProbeResponse {
         let refusal = if asked.uuid == self.me.uuid {
             format!(
@@ -113,8 +116,8 @@ impl FoundingState {
         } else {
             String::new()
         };
-        // A conflict between two nodes of the `--join` list stops both, whichever probed first. A node outside the list
-        // only gets the refusal.
+        // If the prober is in the `--join` list, remember the conflict, so that both nodes stop whichever probed first.
+        // A prober outside the list is only refused.
         if !refusal.is_empty() && self.founders.contains(&asked.address) {
             self.conflict = Some(refusal.clone());
         }
@@ -168,7 +171,7 @@ impl FoundingState {
     pub fn round(&self, answers: &Answers) -> Step {
         for (address, answer) in answers {
             match answer {
-                // Refused probes no longer matter to a node that already holds a founding record.
+                // A refused probe is fatal only while this node has no founding record yet.
                 Ok(a) if !a.refusal.is_empty() && self.held.is_none() => {
                     return Step::Fail(format!("{address} refuses: {}", a.refusal));
                 }
@@ -187,7 +190,8 @@ impl FoundingState {
         }
     }
 
-    /// For a running node: returns an error message if an address of `--join` belongs to another cluster.
+    /// Returns an error message if the probe answers show that a node in the `--join` list belongs to another cluster.
+    /// Used after this node has started.
     pub fn stray(&self, answers: &Answers) -> Option<String> {
         let own = self.held.as_ref()?.cluster_id;
         let foreign = |(at, answer): &(String, Result<ProbeResponse, String>)| {
@@ -267,8 +271,8 @@ impl FoundingState {
                     }
                     None => to_hand.push(founder.address.clone()),
                 },
-                // Another data directory answers at this address. The founder's own is lost, with any founding record
-                // in it, so do not wait for it.
+                // A different data directory answers at this founder's address. So the founder's directory is lost,
+                // along with any founding record in it, and there is no need to wait for it.
                 Some(Ok(_)) => {}
                 Some(Err(reason)) => waiting.push(format!("{} ({reason})", founder.address)),
                 None => waiting.push(founder.address.clone()),

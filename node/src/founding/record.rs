@@ -6,7 +6,7 @@ use proto::{
     wire::{self, FoundingRecord},
 };
 
-/// Format of the records this version writes and reads.
+/// The format version of the founding records that this build writes and reads.
 pub const RECORD_FORMAT: u32 = 1;
 /// The number of replicas of each initial region, if there are that many founders.
 pub const REPLICAS: usize = 3;
@@ -29,7 +29,7 @@ pub struct Proposal {
     pub cluster_id: u64,
     /// The number of user regions, 1 to [`MAX_USER_REGIONS`].
     pub user_regions: u32,
-    /// The highest cluster version that is supported.
+    /// The highest cluster version that this node's build supports.
     pub max_version: u32,
 }
 
@@ -40,8 +40,9 @@ impl Proposal {
     }
 }
 
-/// Builds the founding record. Founders become stores 1, 2, … in the given order. Region 1 is PD's, and `user_regions`
-/// regions share the remaining keys, split at the first user tables.
+/// Builds the founding record, which describes a new cluster. The `founders` (initial nodes) become stores 1, 2, … in
+/// the given order. Region 1 holds PD's keys. The remaining keys are divided into `user_regions` regions, at the
+/// boundaries of the first user tables.
 pub fn compose(proposal: Proposal, founders: &[Founder]) -> FoundingRecord {
     let Proposal { cluster_id, user_regions, max_version: cluster_version } = proposal;
     assert!(!founders.is_empty() && (1..=MAX_USER_REGIONS).contains(&user_regions));
@@ -67,7 +68,8 @@ pub fn compose(proposal: Proposal, founders: &[Founder]) -> FoundingRecord {
     FoundingRecord { format: RECORD_FORMAT, cluster_id, regions, founders, cluster_version }
 }
 
-/// Region 1's range, then the user regions': from keyspace 1 on, cut at tables 101, 102, …
+/// Returns the key ranges of a new cluster's regions. The first is PD's keyspace. The user regions cover all later
+/// keys, and are split at tables 101, 102, …
 fn ranges(user_regions: u32) -> Vec<KeyRange> {
     let pd = keyspace::keyspace_range(keyspace::PD_KEYSPACE);
     let cut = |i| keyspace::table_prefix(keyspace::SQL_KEYSPACE, keyspace::FIRST_USER_TABLE + i);

@@ -10,22 +10,22 @@ use crate::pd::role::{PdRole, now};
 
 /// The interval between checks for a new safe point.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The timeout of one search for locks below a GC safe point. Ten thousand regions take a few minutes. The search then
-/// starts again, because a live transaction may be blocking it, or PD may have moved.
+/// The timeout for resolving all locks below a GC safe point, which takes a few minutes with 10,000 regions. After a
+/// timeout the work starts over, because a live transaction may be blocking it, or PD may have moved.
 const PATIENCE: Duration = Duration::from_secs(20 * 60);
 
 /// The task that advances the safe point while this node is PD.
 pub struct GcCoordinator {
     /// Tells whether this node is PD.
     pub role: Arc<PdRole>,
-    /// Finds and resolves old locks.
+    /// The transaction client, used to resolve the locks below a new GC safe point.
     pub client: kv::Client,
     /// The node's clock.
     pub clock: Arc<dyn Clock>,
 }
 
 impl GcCoordinator {
-    /// Runs until the node stops.
+    /// Advances the GC safe point and resolves the locks below it, whenever this node is PD. Runs until the node stops.
     pub async fn run(self) {
         loop {
             self.clock.sleep(PAUSE).await;

@@ -38,17 +38,18 @@ use raftstore::{
 
 /// The interval between checks for regions to sweep.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The limits of one step of a GC sweep, which takes a few milliseconds to read. Its deletions are one Raft log entry.
+/// The limits of one step of a GC sweep: the records read (a few milliseconds of work) and the records deleted. One
+/// step's deletions form one Raft log entry.
 const PAGE: PageLimit = PageLimit { records: 4_096, goes: 1_024 };
 
 /// The state of a region when this store last scanned it for garbage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct SweepRecord {
     version: u64,
-    /// The applied index. If it has advanced since, there may be new garbage.
+    /// The region's applied index at the last GC sweep. If the index has advanced since, there may be new garbage.
     applied: LogIndex,
     safe_point: Timestamp,
-    /// The safe point at which a record becomes garbage even without further writes.
+    /// The lowest GC safe point at which the region will have new garbage even without further writes.
     next_garbage: Option<Timestamp>,
 }
 
@@ -67,7 +68,7 @@ impl SweepRecord {
 pub struct GcCounts {
     /// The number of deleted versions and rollback records.
     pub records: AtomicU64,
-    /// The number of completed sweeps of a region.
+    /// The number of garbage collection passes over a region that have completed, summed over all regions.
     pub sweeps: AtomicU64,
 }
 
@@ -117,7 +118,8 @@ impl OldVersions {
 
     /// Deletes obsolete versions in the regions that this store leads, until the node stops.
     pub async fn run(self: Arc<Self>) {
-        // The store's change counter and the safe point at the last pass that left nothing to do.
+        // The store's change counter and the GC safe point, as of the last pass that left nothing to collect. While
+        // both are unchanged, passes are skipped.
         let mut done = None;
         loop {
             self.clock.sleep(PAUSE).await;
@@ -152,7 +154,8 @@ impl OldVersions {
         swept.is_other(replica) || (safe_point > swept.safe_point && (ripe || swept.applied != replica.applied))
     }
 
-    /// Sweeps regions as one job. A region that fails is swept again later, by whichever store leads it then.
+    /// Collects the garbage of these regions, tracked as one background job. If a region fails, its leader's store
+    /// tries again in a later pass.
     async fn sweep_all(&self, replicas: &[&ReplicaStatus]) -> Result<(), String> {
         let (job, mut outcome) =
             (self.client.jobs().start(JobKind::OldVersions, Bytes::new(), replicas.len() as u64), Ok(()));
@@ -181,8 +184,8 @@ impl OldVersions {
         Ok(())
     }
 
-    /// Deletes a region's garbage. Returns the next safe point at which there is new garbage, and the number of
-    /// proposals.
+    /// Deletes a region's obsolete versions and rollback records. Returns the lowest safe point at which more will
+    /// become obsolete, and the number of Raft proposals made.
     async fn walk(
         &self,
         region: &Region,
@@ -217,8 +220,8 @@ impl OldVersions {
         let (mut from, mut proposals) = (start.clone(), 0);
         loop {
             let Page { goes, resume } = job.batch(async { page(&*self.engine.snapshot(), &from) }).await?;
-            // Propose all deletions of a step at once. Only the planted bug needs one proposal per record, to be
-            // observable.
+            // Put all deletions of this step into one proposal. The planted (test-only) bug `GcMarkerFirst` needs one
+            // proposal per record, so that its wrong deletion order becomes observable.
             let part = if self.plant.has(Planted::GcMarkerFirst) { 1 } else { goes.len().max(1) };
             for part in goes.chunks(part) {
                 job.batch(self.propose(target, part)).await?;

@@ -52,7 +52,8 @@ const PUBLISH_DEADLINE: Duration = Duration::from_secs(60);
 
 /// The number of extra timestamps that each request to a remote PD fetches, beyond those that callers wait for.
 const SPARE_TIMESTAMPS: u32 = 32;
-/// How long a prefetched timestamp stays usable after it was requested: far less than any retention of old versions.
+/// How long a prefetched timestamp may be used after it was requested. This is far shorter than the time for which GC
+/// retains old versions.
 const SPARE_LIFETIME: Duration = Duration::from_millis(50);
 
 /// The network, clock and task spawner of a [`PdClient`].
@@ -85,7 +86,7 @@ struct Inner {
     outlived: AtomicBool,
     target: Mutex<Target>,
     timestamps: Mutex<Queue>,
-    /// Wakes pending calls, in order, when this node sees a new leader of region 1, and so a new PD.
+    /// Notified when this node sees a new leader of region 1, which is the new PD. It wakes pending calls in order.
     moved: Notify,
 }
 
@@ -104,7 +105,7 @@ struct Target {
 enum PdEndpoint {
     /// This node's own PD role.
     Here(StoreId, Arc<PdRole>),
-    /// Another node, with its address.
+    /// PD is on another node: that node's store id and gRPC address.
     There(StoreId, String),
 }
 
@@ -114,7 +115,7 @@ enum PdEndpoint {
 struct Queue {
     waiting: Vec<oneshot::Sender<Result<Timestamp, PdError>>>,
     in_flight: bool,
-    /// The unused timestamps of the last answer, and when they were asked for.
+    /// The prefetched timestamps that remain from PD's last response, and the time of that request.
     spare: (std::ops::Range<u64>, Instant),
 }
 
@@ -141,8 +142,8 @@ impl PdClient {
         let mut leadership = role.leadership();
         self.inner.boot_id.store(boot_id, Ordering::Relaxed);
         *self.inner.local.write() = Some((store, role));
-        // Only this task watches region 1, and it wakes the callers in order. A watch wakes its receivers in an
-        // arbitrary order, which would make simulator runs unrepeatable.
+        // Forward leader changes of region 1 through a `Notify`, which wakes pending calls in order. A watch channel
+        // wakes its receivers in arbitrary order, which would make simulator runs unrepeatable.
         let inner = Arc::downgrade(&self.inner);
         self.inner.drivers.spawn.spawn(Box::pin(async move {
             while leadership.changed().await.is_ok() {
@@ -180,7 +181,7 @@ impl PdClient {
 
     /// Records that `asked` is not PD, and that `hint` may be.
     fn learn(&self, asked: StoreId, hint: Option<StoreId>) {
-        // A store that names itself is between terms, so try the others.
+        // Ignore a hint that names the store just asked. That store is between leadership terms, so try the others.
         self.inner.target.lock().leader = hint.filter(|h| *h != asked);
     }
 
@@ -188,7 +189,7 @@ impl PdClient {
         self.inner.target.lock().leader = Some(store);
     }
 
-    /// Sends a request once, to the store that seems to be PD.
+    /// Sends a request to the store that is believed to be PD, without retrying.
     async fn attempt(&self, request: PdRequest, limit: Duration) -> Result<PdResponse, String> {
         let (store, response) = match self.endpoint()? {
             PdEndpoint::Here(store, role) => {
@@ -229,8 +230,8 @@ impl PdClient {
         }
     }
 
-    /// Calls another node. Gives up as soon as this node's replica of region 1 learns of another leader, because the
-    /// callee may be a hung process whose connections are still open.
+    /// Awaits a call to the presumed PD on another node. Gives up as soon as the local replica of region 1 sees a
+    /// different leader, because the callee may be a hung process whose connections are still open.
     async fn ask<T>(
         &self,
         store: StoreId,
@@ -414,7 +415,8 @@ impl PdClient {
                 (waiting.len() as u32 + SPARE_TIMESTAMPS, SPARE_TIMESTAMPS, self.inner.drivers.clock.now());
             let answer = match self.call(Body::Timestamp(TimestampRequest { count, spare }), self.deadline()).await {
                 Ok(Out::Timestamp(t)) if t.count == count && t.last >= u64::from(count) => {
-                    // The callers get the newest timestamps. The oldest are kept for `spare_timestamp`.
+                    // The waiting callers get the newest timestamps of the batch. The older ones are kept as prefetched
+                    // timestamps for `spare_timestamp`.
                     let (first, spare) = (t.last - u64::from(count) + 1, u64::from(spare));
                     self.inner.timestamps.lock().spare = (first..first + spare, asked);
                     Ok(first + spare - 1)
@@ -423,7 +425,7 @@ impl PdClient {
                 Err(error) => Err(error),
             };
             for (waiter, position) in waiting.into_iter().zip(1..) {
-                // A caller that has gone away leaves a timestamp unused.
+                // If a caller has stopped waiting, its timestamp simply stays unused.
                 let _ = waiter.send(answer.clone().map(|before| Timestamp(before + position)));
             }
         }

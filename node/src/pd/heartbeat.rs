@@ -34,8 +34,8 @@ use crate::{
 
 /// The interval between checks for changes to report.
 const POLL: Duration = Duration::from_millis(200);
-/// The shorter check interval after an operator step has ended. Its result, such as the leader of a newly split region,
-/// shows within milliseconds.
+/// A shorter interval between checks for changes to report to PD, used just after an operator step has ended. The
+/// step's result, such as the leader of a newly split region, appears within milliseconds.
 const SOON: Duration = Duration::from_millis(5);
 /// The number of checks at the interval `SOON`.
 const SOON_ROUNDS: u32 = 4;
@@ -43,7 +43,7 @@ const SOON_ROUNDS: u32 = 4;
 const BEAT: Duration = Duration::from_secs(1);
 /// The longest interval between full reports, which repair any gaps in PD's view.
 const FULL: Duration = Duration::from_secs(30);
-/// The pause after a failed heartbeat.
+/// The pause before retrying a heartbeat to PD that failed.
 const RETRY: Duration = Duration::from_millis(100);
 /// How long PD may hold a long poll for operator steps before it answers.
 const LISTEN: Duration = Duration::from_secs(2);
@@ -76,8 +76,8 @@ impl ReportedRegion {
     }
 }
 
-/// A cached status of all replicas, refreshed only when one has changed. With 10,000 replicas a refresh takes
-/// milliseconds.
+/// A cached copy of all replicas' statuses. It is refreshed only when a replica has changed, because a refresh takes
+/// milliseconds with 10,000 replicas.
 #[derive(Default)]
 struct ReplicaSummary {
     /// The value of [`StoreHandle::changes`] before the status was read.
@@ -106,20 +106,21 @@ impl ReplicaSummary {
     }
 }
 
-/// Decides when a heartbeat is due, and which regions it includes. PURE.
+/// Decides when a heartbeat to PD is due, and which regions it includes. It does no I/O.
 #[derive(Default)]
 struct Reporter {
-    /// The store's change counter at which everything was last reported.
+    /// The value of `StoreHandle::changes` at the last periodic heartbeat. While that counter is unchanged, the
+    /// replicas need not be checked for changes to report.
     settled: Option<u64>,
     leaders: usize,
-    /// The regions that this store leads, as last reported to the PD leader of `pd_term`.
+    /// The regions that this store leads, in the state last reported to the PD whose term is `pd_term`.
     reported: BTreeMap<RegionId, ReportedRegion>,
     pd_term: u64,
     last: Option<Instant>,
     last_full: Option<Instant>,
 }
 
-/// A heartbeat that is due.
+/// The contents of a heartbeat to PD that is due now.
 struct DueReport<'a> {
     full: bool,
     /// Whether this is a periodic heartbeat, which also includes regions whose only change is their applied index.
@@ -158,7 +159,8 @@ impl Reporter {
         let (beat, changes) = (over(self.last, BEAT), look.changes);
         let changed = |r: &ReplicaStatus| {
             let (now, before) = (told(r), self.reported.get(&r.view.region.id));
-            // A mere advance of the applied index waits for the next periodic heartbeat.
+            // If only the region's applied index has changed, report it with the next periodic heartbeat and not at
+            // once.
             before.is_none_or(|b| b.matters() != now.matters() || (beat && *b != now))
         };
         let leads_pd = look.pd_region().is_some();
@@ -202,13 +204,13 @@ impl Reporter {
 
 /// Sends the store's heartbeats, and acts on PD's responses.
 pub struct Heartbeat {
-    /// This node's cluster membership.
+    /// The data directory's membership state, which persists the peers of region 1 and the stores' addresses.
     pub membership: Arc<Membership>,
-    /// The cluster.
+    /// The cluster's id, which is sent in every heartbeat.
     pub cluster: ClusterId,
-    /// The store's record, for PD to save.
+    /// This store's description (id, addresses, labels), which is sent in every heartbeat and persisted by PD.
     pub record: wire::Store,
-    /// The store.
+    /// The handle of the store whose replicas are reported.
     pub store: StoreHandle,
     /// The PD client.
     pub pd: PdClient,
@@ -216,24 +218,25 @@ pub struct Heartbeat {
     pub book: Arc<AddressBook>,
     /// The node's clock.
     pub clock: Arc<dyn Clock>,
-    /// The probes of disk and CPU, the state engine, and the cluster version.
+    /// The node's I/O, from which heartbeats read the disk space, CPU time, region sizes and cluster version.
     pub drivers: Drivers,
-    /// The load of the regions.
+    /// Measures the request load of the regions that this store leads.
     pub load: Arc<LoadMeter>,
-    /// The sizes of the regions.
+    /// Measures the approximate sizes of the regions that this store leads.
     pub sizes: Arc<RegionSizes>,
     /// The garbage collector, which exchanges the safe point with PD.
     pub old_versions: Arc<OldVersions>,
-    /// Runs the operator steps in PD's responses.
+    /// Executes the operator steps (such as splits and leader transfers) that PD sends in its heartbeat responses.
     pub steps: Arc<StepRunner>,
     /// Set when the process is about to end.
     pub stopping: Arc<AtomicBool>,
-    /// Set to the reason once this node must stop.
+    /// Set to an error message when PD's response means that this node must stop, for example because its store was
+    /// removed.
     pub end: watch::Sender<Option<String>>,
 }
 
 impl Heartbeat {
-    /// Reports until the node stops.
+    /// Sends this store's heartbeats to PD and acts on the responses, until the node stops.
     pub async fn run(self: Arc<Self>) {
         let (mut region_one, mut ended) = (self.store.watch(PD_REGION), self.steps.ended());
         let (mut reporter, mut trouble, mut cpu) = (Reporter::default(), String::new(), CpuMeter::default());
@@ -298,13 +301,14 @@ impl Heartbeat {
             };
             match self.pd.heartbeat(request).await {
                 Ok(answer) if answer.refusal.is_empty() => self.steps.begin(answer.steps),
-                // `run` logs the reason for the failure.
+                // Retry silently: the heartbeat loop in `run` already logs why PD is unreachable or refuses this store.
                 _ => self.clock.sleep(BEAT).await,
             }
         }
     }
 
-    /// Returns the state whose change is reported at once: whether the process is stopping, and how full its disk is.
+    /// Returns whether the process is stopping, and how full its disk is. A change of either triggers an immediate
+    /// heartbeat to PD.
     fn fitness(&self) -> (bool, DiskRoom) {
         (self.stopping.load(Ordering::Relaxed), self.store.disk_room())
     }
@@ -355,8 +359,8 @@ impl Heartbeat {
         }
     }
 
-    /// Returns the error message for a node that must stop because PD reports its store as removed. Its data, if any,
-    /// exists elsewhere, and the store id is never used again.
+    /// Returns the error message for a node that must stop because PD reports its store as removed. A removed store's
+    /// data lives on other stores, and its id is never used again.
     fn removal_reason(&self) -> String {
         format!(
             "store {} was removed from the cluster: this node ends. With an empty data directory it joins as a new store",
@@ -490,11 +494,11 @@ mod tests {
         ReplicaStatus { view: Arc::new(view), applied, committed: applied, progress: Vec::new() }
     }
 
-    /// Sends the heartbeat due at `ms` to the PD of `pd_term`. Returns whether it is full, its region ids, and whether
-    /// a full one must follow.
+    /// Simulates the heartbeat that is due at time `ms`, if any, to a PD with the term `pd_term`. Returns whether it
+    /// was a full report, the ids of its regions, and whether a full report must follow.
     fn report(r: &mut Reporter, ms: u64, pd_term: u64, replicas: &[ReplicaStatus]) -> Option<(bool, Vec<u64>, bool)> {
         let now = Instant(Duration::from_millis(ms));
-        // Derive the change counter from the replicas, so that the same input counts as unchanged.
+        // Fake the store's change counter with a hash of the replicas, so that equal input counts as unchanged.
         let changes = replicas.iter().map(|r| r.view.region.id.0 * 1_000 + r.applied.0).sum();
         let look = ReplicaSummary { changes, replicas: replicas.to_vec() };
         let due = r.due(now, &look)?;

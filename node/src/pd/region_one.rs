@@ -19,7 +19,7 @@ pub struct RegionOne {
 }
 
 impl RegionOne {
-    /// Creates the store for the leader of region 1 in `term`.
+    /// Creates PD's `MetaStore` on `store`, which leads region 1 in `term`.
     pub fn new(store: StoreHandle, region: &Region, term: Term) -> Self {
         RegionOne { store, term, epoch: Mutex::new(region.epoch) }
     }

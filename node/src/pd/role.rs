@@ -31,8 +31,8 @@ use crate::load::LoadMeter;
 const TICK: Duration = Duration::from_millis(250);
 /// The pause between attempts to start PD while region 1 can't be read.
 const RETRY: Duration = Duration::from_millis(100);
-/// After PD has moved to this node, how long it ignores which gateway uses it most, so that it does not move again.
-/// Each move restarts the timers of GC and merges.
+/// How long PD stays on this node after moving here, even if another node requests most timestamps. PD should move
+/// rarely, because each move restarts its GC and merge timers.
 const STAYS_FOR: Duration = Duration::from_secs(600);
 /// The longest wait of a long-polling call, in milliseconds. Callers then repeat it.
 pub const MAX_WAIT_MS: u64 = 10_000;
@@ -40,7 +40,7 @@ pub const MAX_WAIT_MS: u64 = 10_000;
 /// The data that PD needs at startup, besides its persisted state in region 1.
 #[derive(Clone, Debug)]
 pub struct PdBootstrap {
-    /// The cluster.
+    /// The cluster's id.
     pub cluster: ClusterId,
     /// The founders, from the founding record.
     pub founders: Vec<wire::Store>,
@@ -50,7 +50,7 @@ pub struct PdBootstrap {
     pub founded_version: u32,
     /// The scheduling rules.
     pub rules: pd::Rules,
-    /// A planted bug.
+    /// A bug to inject into PD on purpose, to check that the simulator finds it.
     #[cfg(feature = "planted-bugs")]
     pub planted: Option<pd::Planted>,
 }
@@ -60,7 +60,7 @@ pub struct PdRole {
     origin: PdBootstrap,
     store: StoreHandle,
     clock: Arc<dyn Clock>,
-    /// The leadership of region 1. This store need not have a replica of it.
+    /// Watches who leads region 1, as this store's replica sees it. Shows no leader if the store has no such replica.
     leadership: watch::Receiver<Leadership>,
     running: RwLock<Option<Arc<Service>>>,
     /// The wait-for graph of all stores. Each new PD rebuilds it from their reports.
@@ -106,8 +106,8 @@ impl PdRole {
         leadership
     }
 
-    /// Starts and stops the service as this store gains and loses the leadership of region 1. Ends when the store
-    /// stops.
+    /// Starts PD's service when this store becomes the leader of region 1, and stops it when the store loses that
+    /// leadership. Returns when the store stops.
     pub async fn run(self: Arc<Self>) {
         let mut leadership = self.leadership.clone();
         loop {
@@ -126,7 +126,7 @@ impl PdRole {
         }
     }
 
-    /// Returns how long to sleep if the leadership does not change.
+    /// Returns how long the `run` loop sleeps before its next tick, unless region 1's leadership changes first.
     fn pause(&self, seen: Leadership) -> Duration {
         match (seen.serves, self.is_running()) {
             (true, true) => TICK,
@@ -200,8 +200,8 @@ impl PdRole {
         Some(last)
     }
 
-    /// Like `try_timestamps`, for one start timestamp that need not be fresh. It does not count towards moving PD to
-    /// the busiest gateway, because remote gateways prefetch such timestamps at no cost.
+    /// Like `try_timestamps`, but for one start timestamp that need not be the latest. The request is not counted when
+    /// deciding which node PD should move to, because remote nodes prefetch such timestamps at no extra cost.
     pub fn try_spare_timestamp(&self) -> Option<Timestamp> {
         self.running.read().as_ref()?.try_timestamps(now(&*self.clock), 1)
     }
@@ -222,7 +222,7 @@ impl PdRole {
         RegionError::not_leader(PD_REGION, seen.leader.filter(|l| l.store != self.store.store()), seen.term)
     }
 
-    /// Answers a request as PD; waits as long as the request says (at most [`MAX_WAIT_MS`]).
+    /// Answers a request as PD. A long-polling request is held for up to its `wait_ms`, capped at [`MAX_WAIT_MS`].
     pub async fn call(&self, request: PdRequest) -> PdResponse {
         let error = |e| PdResponse { error: Some(e), ..PdResponse::default() };
         let wait_ms = match &request.body {
@@ -272,7 +272,8 @@ impl PdRole {
         let mut changes = service.changes();
         loop {
             changes.mark_unchanged();
-            // Return an error: an empty answer would make the store poll again at once, until the role has resigned.
+            // A failed service must answer with an error. After an empty answer the store would poll again at once, and
+            // spin until this node has given up the PD role.
             if service.has_failed() {
                 return Err(MetaError::NotLeading(Box::new(self.not_pd())));
             }

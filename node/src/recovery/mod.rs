@@ -13,7 +13,8 @@
 //! may have issued. The recovery is recorded in the data directory, and logged at every start.
 //!
 //! The lost stores must never run again: two of them may form a quorum of the old members, and diverge from the
-//! recovered cluster. A single one learns that its regions have other members, and PD tells it that it was removed.
+//! recovered cluster. If only one returns, it learns that its regions have other members, and PD tells it that it was
+//! removed.
 
 pub mod plan;
 
@@ -38,7 +39,7 @@ pub use plan::{FORMAT, RecoveryOptions};
 /// Why an unsafe recovery could not inspect a store, or apply its plan.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum RecoveryError {
-    /// The problem needs an administrator.
+    /// The recovery was refused, for the reason in the string. An administrator must resolve the problem.
     #[error("{0}")]
     Refused(String),
     /// The disk failed, or its data is corrupt.
@@ -166,8 +167,8 @@ impl StoppedStore {
         Ok(regions)
     }
 
-    /// Applies the logs of all recovered regions before any is changed: a merge only applies while both regions are as
-    /// they were when it was proposed.
+    /// Applies the remaining log entries of all regions that are recovered on this store. This must precede any change
+    /// of their membership, because a merge entry applies only while both regions are unchanged since its proposal.
     fn catch_up(&self, plan: &RecoveryPlan) -> Result<(), RecoveryError> {
         let here = |id: RegionId| self.engine.snapshot().get(Cf::Meta, &raftstore::keys::region_key(id));
         let mine = plan.rescues.iter().filter(|r| r.store_id == self.store.0).map(region_of);
@@ -206,8 +207,8 @@ impl StoppedStore {
         Ok(go_on_alone(&self.engine, &*self.log, self.store, region, floor, also)?)
     }
 
-    /// Recovers the regions that were created by applying splits in a surviving replica's log. The plan cannot know
-    /// them, and they lack a quorum like their parents.
+    /// Recovers the regions that came into being when splits in a surviving replica's log were applied. The recovery
+    /// plan does not list these regions, but they lack a quorum just like their parents.
     fn born(&self, plan: &RecoveryPlan) -> Result<Vec<Region>, RecoveryError> {
         let lost = plan.lost_stores.iter().map(|id| StoreId(*id)).collect();
         let found = remains(&*self.engine, &*self.log)?;
@@ -228,7 +229,8 @@ fn region_of(rescue: &wire::Rescue) -> RegionId {
     RegionId(rescue.region.as_ref().map_or(0, |r| r.id))
 }
 
-/// Returns the writes that advance PD's records past anything that the lost stores may have issued.
+/// Returns the writes that advance PD's persisted id and timestamp counters past any value that the lost stores may
+/// have issued.
 fn pd_records(state: &dyn Snapshot, plan: &RecoveryPlan, wall_ms: u64) -> Result<Vec<WriteOp>, EngineError> {
     let range = pd::keys::all();
     let mut cursor = state.cursor(Cf::Data, &range.start, &range.end);
@@ -247,7 +249,8 @@ fn pd_records(state: &dyn Snapshot, plan: &RecoveryPlan, wall_ms: u64) -> Result
     Ok(writes.into_iter().map(op).collect())
 }
 
-/// Returns region 1 as the plan recovers it, so that the stores can find PD.
+/// Returns the metadata of region 1 (PD's region) after the recovery, so that the stores can find PD. Returns `None` if
+/// the plan does not recover region 1.
 fn region_one(plan: &RecoveryPlan) -> Option<wire::Region> {
     let rescue = plan.rescues.iter().find(|r| r.region.as_ref().is_some_and(|r| r.id == PD_REGION.0))?;
     let peer = wire::Peer { id: rescue.peer_id, store_id: rescue.store_id, role: wire::PeerRole::Voter as i32 };

@@ -1,9 +1,9 @@
-//! Plans an unsafe recovery: chooses the replica that each region continues with, from the surveys and the list of lost
-//! stores.
+//! Plans an unsafe recovery: chooses the replica that each region continues with. The input is a report (survey) from
+//! each surviving store, and the list of lost stores.
 //!
 //! Among the surviving replicas of a region without a quorum, the one with the newest log wins, as in an election: it
-//! has every committed entry that any survivor has. Doubtful cases are refused: a store that is neither surveyed nor
-//! lost, or a stale survivor of whose range newer regions leave nothing, or several pieces.
+//! has every committed entry that any survivor has. Planning fails in doubtful cases: if a store is neither surveyed
+//! nor declared lost, or if newer regions cover a stale survivor's whole range or cut it into several pieces.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,22 +14,22 @@ use proto::{
 
 /// The format version of the store reports (surveys) and plans of an unsafe recovery.
 pub const FORMAT: u32 = 1;
-/// Added to `conf_ver`, to skip any membership changes that only the lost stores saw. Far more than a region has in
-/// days.
+/// A recovery adds this to `conf_ver`, to skip any membership changes that only the lost stores saw. It is far more
+/// changes than a region goes through in days.
 const CONF_VERS_SKIPPED: u64 = 100_000;
-/// Added to the term, to skip any elections that the lost stores held among themselves.
+/// A recovery adds this to the Raft term, to skip any elections that the lost stores held among themselves.
 const TERMS_SKIPPED: u64 = 100_000;
 
 /// The replicas of one region that were found on the surviving stores.
 struct KnownReplicas<'a> {
-    /// The region according to the replica with the newest epoch.
+    /// The region's metadata, taken from the surviving replica with the newest epoch.
     region: Region,
     replicas: Vec<(StoreId, &'a ReplicaRemains, Region)>,
 }
 
 /// The administrator's input to a recovery plan.
 pub struct RecoveryOptions<'a> {
-    /// Stores that never come back.
+    /// The stores that are permanently lost, and must never be started again.
     pub lost: &'a [StoreId],
     /// The regions to leave unchanged, whatever their state.
     pub leave: &'a [u64],
@@ -85,7 +85,8 @@ fn names<'a>(stores: impl IntoIterator<Item = &'a StoreId>) -> String {
     stores.into_iter().map(|s| s.0.to_string()).collect::<Vec<_>>().join(", ")
 }
 
-/// Checks that every known store has either supplied a survey or is declared lost, and that all belong to one cluster.
+/// Checks that each known store has either supplied a report of its replicas (a survey) or is declared lost. Also
+/// checks that all surveys come from the same cluster.
 fn check_stores(surveys: &[RecoverySurvey], lost: &BTreeSet<StoreId>) -> Result<(), String> {
     let Some(first) = surveys.first() else { return Err("no survey: at least one store must be left".into()) };
     let mut surveyed = BTreeSet::new();
@@ -183,16 +184,17 @@ fn rescue(known: &KnownReplicas<'_>, lost: &BTreeSet<StoreId>) -> Result<Rescue,
     })
 }
 
-/// Narrows a recovered region so that it overlaps no other. If its surviving replica has missed a split or merge, the
-/// region retains only the keys that no newer region has.
+/// Shrinks a recovered region's range so that it overlaps no other region. An overlap means that the surviving replica
+/// missed a split or merge. The region then keeps only the keys that no newer region has.
 fn narrow(regions: &[&KnownReplicas<'_>], rescue: &mut Rescue) -> Result<(), String> {
     let Some(region) = rescue.region.clone().and_then(|r| Region::try_from(r).ok()) else { return Ok(()) };
     let mut keeps = vec![region.range.clone()];
     for other in regions.iter().map(|k| &k.region).filter(|other| other.id != region.id) {
         let Some(common) = other.range.intersect(&region.range) else { continue };
         if other.epoch.version <= region.epoch.version {
-            // The other region is not newer. If it is recovered too, it is narrowed itself; if it still has a quorum,
-            // both claim to be the newer one.
+            // The overlapping region is not newer, so this region keeps the shared keys. If the other region is being
+            // recovered too, its own call of `narrow` handles the overlap. If it still has a quorum, both keep their
+            // claim.
             continue;
         }
         rescue.version_floor = rescue.version_floor.max(other.epoch.version);

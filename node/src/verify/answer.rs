@@ -21,8 +21,8 @@ pub async fn answer(store: &StoreHandle, request: &VerifyRequest) -> VerifyRespo
     let (region, mark) = (RegionId(request.region_id), request.mark);
     if let Some(epoch) = request.begin {
         let target = Target { region, epoch: epoch.into(), term: None };
-        // An unknown outcome is no refusal: the hashing entry may have been applied, as later requests for hashes will
-        // show.
+        // Do not report a proposal with an unknown outcome as refused. The log entry that triggers hashing may have
+        // been applied, and the caller finds out when it asks for the hashes.
         let refusal = match store.mark(&target, mark).await {
             Err(raftstore::ProposeError::Region(error)) => error.to_string(),
             Ok(()) | Err(raftstore::ProposeError::Unknown(_)) => String::new(),

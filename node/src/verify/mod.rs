@@ -33,7 +33,7 @@ use raftstore::{StoreHandle, verify::differences};
 
 use crate::{AddressBook, NodeRpc, PdClient};
 
-/// The longest wait of one call. Callers then repeat it.
+/// The longest time that one `Verifier::verify` call waits for hashes. The caller then repeats the call.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 /// The interval between polls for the replicas' hashes.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
@@ -44,7 +44,7 @@ const BEGIN_AGAIN: Duration = Duration::from_millis(200);
 
 /// Compares the replicas of a region by asking their stores for hashes.
 pub struct Verifier {
-    /// The cluster.
+    /// The cluster's id, which is sent with each request for hashes.
     pub cluster: ClusterId,
     /// This node's store.
     pub store: StoreHandle,
@@ -62,7 +62,8 @@ pub struct Verifier {
 type HashReply = Result<Option<ReplicaHash>, String>;
 
 impl Verifier {
-    /// Starts to compare the replicas of a region, or continues the comparison that `request.mark` names.
+    /// Compares the replicas of a region. Starts a new comparison if `request.mark` is 0, and otherwise continues the
+    /// comparison with that id.
     pub async fn verify(&self, request: &VerifyRegionRequest) -> Result<VerifyRegionResponse, PdError> {
         let id = RegionId(request.region_id);
         let end = self.clock.now() + Duration::from_millis(request.wait_ms).min(WAIT_MAX);
@@ -77,7 +78,8 @@ impl Verifier {
                     said.insert(peer.store, self.ask(peer.store, id, mark, false).await);
                 }
             }
-            // A replica that has returned its hash also knows the region's peers at the log index that was hashed.
+            // The region's membership may have changed since it was looked up. Use the peers as of the hashed log
+            // index, which each replica reports with its hash.
             let marked = said.values().find_map(|s| s.as_ref().ok()?.as_ref()?.region.clone());
             if let Some(marked) = marked.and_then(|r| Region::try_from(r).ok())
                 && marked.peers != region.peers
@@ -99,8 +101,8 @@ impl Verifier {
         found.region.ok_or_else(|| PdError::Refused(format!("no region {}", region.0)))
     }
 
-    /// Makes the region's leader propose a mark: a log entry at which all replicas hash their data. Returns the mark's
-    /// id and the region.
+    /// Starts a comparison: makes the region's leader propose a log entry (a mark) at which all replicas hash their
+    /// data. Returns the comparison's id and the region's metadata.
     async fn begin(&self, id: RegionId) -> Result<(u64, Region), PdError> {
         let mut trouble = String::new();
         for attempt in 0..BEGIN_ATTEMPTS {
@@ -172,7 +174,7 @@ impl Verifier {
         }
     }
 
-    /// Finds the key ranges in which the replica on `store` differs from the one on `usual`.
+    /// Finds the key ranges in which the replica on `store` differs from the reference replica, which is on `usual`.
     async fn difference(
         &self,
         region: RegionId,

@@ -1,4 +1,4 @@
-//! The background replica check: PD's node compares one region after another, in an endless cycle.
+//! The background replica check: PD's node compares the replicas of one region after another, in an endless cycle.
 //!
 //! The check wakes a hibernating region, and reads the region once on each of its stores. At one region a minute, a
 //! thousand regions take most of a day.
@@ -37,7 +37,7 @@ pub struct VerifyCounts {
 
 /// One node's task for the background replica check.
 pub struct PeriodicVerifier {
-    /// Runs the comparisons.
+    /// Compares the replicas of one region.
     pub verifier: Arc<Verifier>,
     /// This node's PD role. The check runs only while this node is PD.
     pub role: Arc<PdRole>,
@@ -50,9 +50,9 @@ pub struct PeriodicVerifier {
 }
 
 impl PeriodicVerifier {
-    /// Runs until the node stops.
+    /// Compares the replicas of one region after another, whenever this node is PD. Runs until the node stops.
     pub async fn run(self) {
-        // The start key of the next region.
+        // The start key of the next region to check.
         let mut at = Bytes::new();
         loop {
             self.clock.sleep(self.every).await;
@@ -76,7 +76,7 @@ impl PeriodicVerifier {
         let count = |counter: &AtomicU64| counter.fetch_add(1, Ordering::Relaxed);
         let answer = match self.outcome(region).await {
             Ok(answer) => answer,
-            // The region may no longer exist. Otherwise the next cycle checks it.
+            // Do not retry now. Either the region no longer exists, or the next cycle over all regions checks it.
             Err(error) => {
                 count(&self.counts.incomplete);
                 return tracing::info!(region = region.0, %error, "a region was not verified");

@@ -245,7 +245,7 @@ async fn a_gateway_whose_node_is_back_holds_up_no_change_of_the_schema() {
             back.node.pd_client().catalog_lease(78, 2, Duration::from_millis(20)).await.expect("PD answers");
         }
     };
-    // The lease of gateway 77 runs for 8 s.
+    // Gateway 77's catalog lease lasts 8 s, so finishing within 5 s proves that PD ended the lease early.
     tokio::time::timeout(Duration::from_secs(5), follow).await.expect("the old lease is over");
     change.await.expect("no panic").expect("everybody follows");
 }

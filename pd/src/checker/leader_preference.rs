@@ -22,7 +22,8 @@ pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     if eligibility.prefers_any(&stores) {
         let to = placement::best_leader(survey, view, &[]).filter(|to| eligibility.prefers(*to))?;
         let reason = format!("{leader} is outside {preference}");
-        // `Kind::Improve` lets the transfer wait until transactions have released their row locks.
+        // Use the low priority `Kind::Improve`, so that the leader transfer waits until transactions have released
+        // their row locks.
         return Some(plan(view, Kind::Improve, RULE, vec![Step::TransferLeader { to }], reason));
     }
     if !view.is_settled() {

@@ -32,6 +32,7 @@ pub const CHECKERS: &[Checker] = &[
     merge_regions::check,
 ];
 
-/// The checkers that may preempt a running operator (a multi-step region change) of a scheduler. Other checkers would
-/// mistake the operator's intermediate state for a fault, for example its new learner for a leftover one.
+/// The checkers that also run on a region while a scheduler's operator (a multi-step change) is in progress, and may
+/// preempt it. The other checkers would mistake the operator's intermediate state for a fault, for example its new
+/// learner for a leftover one.
 pub const URGENT: &[Checker] = &[store_down::check];

@@ -13,7 +13,8 @@ use crate::{
 
 /// How many voters the region should have.
 pub fn wanted(survey: &SchedulingView<'_>, view: &RegionView) -> usize {
-    // A store that already has a replica counts whatever its disk and labels, unless it is lost or draining.
+    // Count the stores that could hold a voter. A store that already has a replica counts even if its disk is full or
+    // its labels do not match, unless it is lost or draining.
     let eligibility = survey.eligibility(view);
     let may = |s: &crate::scheduling_view::StoreStats| {
         (s.takes_replicas() && eligibility.allows(s.store))
@@ -55,9 +56,9 @@ fn too_few(survey: &SchedulingView<'_>, view: &RegionView, missing: usize) -> Op
     Some(plan(view, Kind::Repair, "replica-count", steps, reason))
 }
 
-/// Plans the removal of one surplus voter. It picks a dead or disallowed store first and avoids the last preferred
-/// store; then it picks the failure domain with the most replicas, a follower, and the store with the most data.
-/// Draining stores are left to `store_leaving`, which never lowers the count.
+/// Plans the removal of one surplus voter. In order of importance, it prefers a voter that is on a dead store, is on a
+/// disallowed store, is not on the last preferred store, shares its failure domain most, is a follower, and is on the
+/// store with the most data. Draining stores are left to `store_leaving`, which never lowers the count.
 fn too_many(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     let (wanted, eligibility) = (wanted(survey, view), survey.eligibility(view));
     // Do not remove a voter just because few stores are usable at present: the region would lose a copy for nothing.

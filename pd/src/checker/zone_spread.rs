@@ -1,4 +1,5 @@
-//! Spreads a region's replicas over failure domains: moves one if fewer would then share a zone, rack or other label.
+//! Spreads a region's replicas over failure domains (zones, racks, …). It moves a replica if that makes fewer replicas
+//! share a domain.
 
 use crate::{
     cluster::RegionView,
@@ -14,7 +15,8 @@ pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     }
     let stores = SchedulingView::stores_of(&view.region);
     let (now, eligibility) = (crowding(survey, stores.iter().copied()), survey.eligibility(view));
-    // With fewer zones than replicas, some replicas always share a zone. Skip the search if no better spread exists.
+    // Skip the search for a move if the replicas are already spread as well as possible. With fewer zones than
+    // replicas, even the best placement has replicas that share a zone.
     let is_usual = || {
         stores.len() == eligibility.replicas
             && stores.iter().all(|s| survey.site(*s).is_some_and(StoreStats::takes_replicas))

@@ -75,7 +75,7 @@ impl Load {
 /// A region as its leader reported it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RegionView {
-    /// Range, epoch, peers.
+    /// The region's metadata: key range, epoch and peers.
     pub region: Region,
     /// The region's leader, if known.
     pub leader: Option<Peer>,
@@ -85,11 +85,11 @@ pub struct RegionView {
     pub applied_index: u64,
     /// The leader's commit index.
     pub committed_index: u64,
-    /// The approximate size of the region's data.
+    /// The approximate size of the region's data, in bytes.
     pub approximate_bytes: u64,
     /// The approximate number of keys in the region.
     pub approximate_keys: u64,
-    /// The other peers, as the leader sees them.
+    /// The replication progress of all peers except the leader, as the leader reported it.
     pub progress: Vec<Progress>,
     /// The leader's recent load.
     pub load: Load,
@@ -98,9 +98,10 @@ pub struct RegionView {
     /// The SQL gateway that sends most of the region's short requests, or the regions that it commits with. PD moves
     /// the leader near them. The value is kept across leader changes and idle periods.
     pub affinity: Option<wire::Affinity>,
-    /// When reports stopped including an affinity (monotonic clock, ms), if `affinity` is kept from an earlier report.
+    /// When the leader stopped reporting an affinity (a main SQL gateway), in ms on PD's monotonic clock. Set only
+    /// while `affinity` is left over from an earlier report.
     pub affinity_unreported_ms: Option<u64>,
-    /// Since when (monotonic, ms) `affinity` names the same gateway.
+    /// Since when the same SQL gateway has been the region's main user, in ms on PD's monotonic clock.
     pub gateway_since_ms: u64,
 }
 
@@ -177,7 +178,7 @@ impl RegionView {
     pub fn is_joint(&self) -> bool {
         self.region.peers.iter().any(|p| matches!(p.role, PeerRole::IncomingVoter | PeerRole::DemotingVoter))
     }
-    /// Peers that vote, outside a joint state.
+    /// Returns the peers with the role `Voter`. Peers that a joint state is promoting or demoting are not included.
     pub fn voters(&self) -> impl Iterator<Item = &Peer> {
         self.region.peers.iter().filter(|p| p.role == PeerRole::Voter)
     }

@@ -2,20 +2,20 @@
 //!
 //! ```text
 //! store ID [zone=Z] [state=draining|removed] [free=PERCENT] [cpu=PERCENT] [slow|stopping|full=yes]   registers and reports
-//! silent ID                                                                  reports no more
+//! silent ID                               the store stops sending heartbeats
 //! region ID START..END on=1,2,3 [leader=1] [learners=4] [joint=3:4] [bytes=N] [load=N] [as=PEER] [lags=4] [dead=3] [epoch=C/V]
-//!        [gateway=STORE] [primaries=KEY,…]                                   its affinity
+//!        [gateway=STORE] [primaries=KEY,…]                                   the region's affinity
 //! policy START..END [replicas=N] [constraints=LABELS] [leader-preference=LABELS]     one more placement rule
 //! no-policies                             no placement rules
-//! violations                              where each region is, and what breaks its policy
-//! at MS                                   that much later; all but silent stores report again
-//! plan                                    what would be planned now
-//! round                                   plans, admits, and says what
-//! do                                      every step that is due is carried out; prints them
-//! settle                                  rounds and steps until nothing is planned any more; prints the plans' rules
-//! spread                                  replicas and leaders of each store
+//! violations                              prints where each region is, and how it violates its policy
+//! at MS                                   advances the clock; all stores that are not silent report again
+//! plan                                    prints what would be planned now
+//! round                                   runs a planning round, starts its operators, and prints them
+//! do                                      executes and prints every step that is due
+//! settle                                  repeats `round` and `do` until nothing is planned; prints the plans' rules
+//! spread                                  prints the replica and leader counts of each store
 //! operators | finished | cancel ID | steps STORE
-//! by-hand move|transfer|merge|split …      see the service: here only admission
+//! by-hand move|transfer|merge|split …     an administrator's request; only its admission is tested here
 //! ```
 
 use std::{collections::BTreeSet, error::Error, fmt::Write};
@@ -35,7 +35,7 @@ use crate::{
     placement, planner, violations,
 };
 
-/// The commit index of every leader. A lagging peer has a tenth of it.
+/// The commit index that every simulated leader reports. A lagging peer has replicated a tenth of it.
 const COMMITTED: u64 = 10_000;
 
 pub(super) struct PlanScript {

@@ -1,4 +1,4 @@
-//! Operators: what PD has decided to do with a region, step by step.
+//! Operators: changes to a region that PD has decided on and executes step by step, such as a replica move or a split.
 //!
 //! ```text
 //!   checker, scheduler, person ──▶ Plan ── admitted ──▶ Operator ──▶ step ──▶ leader's store
@@ -41,18 +41,18 @@ pub enum Kind {
     Admin,
 }
 
-/// How the keys of a split are found.
+/// How the keys at which a region is split are chosen.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SplitBy {
-    /// At the given keys.
+    /// Split at the given keys.
     Keys(Vec<Bytes>),
-    /// Into this many parts of similar size.
+    /// Split into this many parts of similar size.
     Size(u32),
-    /// Into two parts, by the keys that requests access.
+    /// Split into two parts of similar load, judged by the keys that requests access.
     Load,
 }
 
-/// Ids for a region that a split makes.
+/// The ids for one new region that a split creates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChildIds {
     /// The new region's id.
@@ -71,8 +71,8 @@ pub enum Step {
         /// The learner's peer id, assigned when PD starts to execute the plan.
         peer: PeerId,
     },
-    /// Promotes learners and demotes voters through one joint state (a single change needs none). With both lists
-    /// empty, it leaves a leftover joint state.
+    /// Promotes learners and demotes voters atomically, through a Raft joint configuration (a single change needs
+    /// none). With both lists empty, the step leaves a joint configuration that an earlier change left behind.
     Joint {
         /// The stores whose learners become voters.
         promote: Vec<StoreId>,
@@ -93,12 +93,13 @@ pub enum Step {
     Split {
         /// How the split keys are chosen.
         by: SplitBy,
-        /// The ids for the new regions, assigned when PD starts to execute the plan. Some may stay unused.
+        /// The ids for the regions that the split creates, assigned when PD starts to execute the plan. Some may stay
+        /// unused.
         ids: Vec<ChildIds>,
     },
     /// Merges the region into a neighbour, which takes over its range.
     Merge {
-        /// The neighbour, which is the merge's target.
+        /// The adjacent region that takes over the range (the merge's target).
         into: RegionId,
     },
 }
@@ -116,7 +117,7 @@ pub struct Plan {
     pub steps: Vec<Step>,
     /// The checker's or scheduler's name, or "admin".
     pub rule: &'static str,
-    /// The human-readable reason, with scores before and after where there are any.
+    /// Why the plan was made, for administrators. A balancing plan includes the stores' scores before and after.
     pub reason: String,
 }
 
@@ -131,7 +132,8 @@ impl Plan {
         self.steps.iter().map(of).sum()
     }
 
-    /// Assigns [`Plan::wants_ids`] consecutive ids to the steps, starting at `next`.
+    /// Gives ids to the plan's new learners and new regions. It uses [`Plan::wants_ids`] consecutive ids from `next`
+    /// on. `peers` is the region's number of peers.
     pub fn give_ids(&mut self, mut next: u64, peers: usize) {
         let mut take = || {
             next += 1;
@@ -209,17 +211,18 @@ pub struct Operator {
     pub plan: Plan,
     /// The stores of the region's peers when the operator started, sorted.
     pub(crate) stores: Vec<StoreId>,
-    /// Stores on which an operator that this one preempted may still add or remove a learner, by a step already sent.
+    /// The stores on which a learner may still be added or removed, by a step that a preempted operator had already
+    /// sent. This operator ignores peer changes on these stores.
     pub(crate) loose: Vec<StoreId>,
-    /// The first step that is not done.
+    /// The index in `plan.steps` of the current step, which is the first one that is not done.
     pub(crate) at: usize,
     /// When the operator started, on PD's monotonic clock.
     pub(crate) since_ms: u64,
-    /// When step `at` became the current step.
+    /// When the current step (index `at`) began, in ms on PD's monotonic clock.
     pub(crate) step_since_ms: u64,
     /// When the current step was last sent, and the region's term then.
     pub(crate) sent: Option<(u64, proto::Term)>,
-    /// How often the region's leader has refused the current step.
+    /// The number of times that the region's leader has refused the current step.
     pub(crate) refusals: u32,
     /// The latest reason why the current step was refused or held back.
     pub(crate) trouble: String,
@@ -258,7 +261,7 @@ impl Outcome {
 pub struct FinishedOperator {
     /// The operator's final state.
     pub operator: Operator,
-    /// How it ended.
+    /// How the operator ended.
     pub outcome: Outcome,
     /// When the operator ended, on PD's monotonic clock.
     pub at_ms: u64,

@@ -24,7 +24,7 @@ const COOL_DOWN_MS: u64 = 60_000;
 /// An operator fails after this many refusals of a step. One is not enough: a leader also refuses a step that merely
 /// comes too early, when its view of a learner lags.
 pub const REFUSALS_MAX: u32 = 3;
-/// The low bits of an operator id, which count the operators of one PD term.
+/// The number of low bits of an operator id that hold a counter. The higher bits hold PD's term.
 const COUNT_BITS: u32 = 24;
 
 /// The reason why a plan was not admitted.
@@ -48,7 +48,7 @@ pub struct Operators {
 }
 
 impl Operators {
-    /// Creates an empty registry for the PD of this term of region 1.
+    /// Creates an empty registry for a PD that leads region 1 in `term`. The term makes its operator ids unique.
     pub fn new(term: Term) -> Self {
         Operators { next: term.0 << COUNT_BITS, ..Operators::default() }
     }
@@ -100,7 +100,8 @@ impl Operators {
         })
     }
 
-    /// Admits a plan whose ids are assigned, replacing any operators of lower priority on its regions.
+    /// Starts an operator for `plan`, whose new peer and region ids must already be assigned. It replaces any operators
+    /// of lower priority on the same regions.
     pub fn admit(&mut self, now: ClockReading, mut plan: Plan, cluster: &Cluster) -> Result<OperatorId, PlanRejection> {
         let replaced = self.objection(now, &plan, cluster)?;
         let under_way = replaced.iter().filter_map(|old| self.running.get(old));
@@ -270,9 +271,9 @@ impl Operators {
     }
 }
 
-/// Accounts for steps that the replaced operators `others` have already sent and that cannot be recalled. If such a
-/// step adds a learner where `plan` wants one, `plan` adopts its peer id. Returns the other affected stores, whose peer
-/// changes the new operator must ignore.
+/// Adapts `plan` to the steps that the operators it replaces (`others`) have already sent, which cannot be recalled. If
+/// such a step adds a learner on a store where `plan` wants one too, `plan` reuses that peer id. Returns the other
+/// stores that those steps affect, whose peer changes the new operator must ignore.
 fn take_over<'a>(plan: &mut Plan, others: impl Iterator<Item = &'a Operator>) -> Vec<StoreId> {
     let mut loose = Vec::new();
     for other in others.filter(|other| other.plan.region == plan.region) {
@@ -296,7 +297,8 @@ fn take_over<'a>(plan: &mut Plan, others: impl Iterator<Item = &'a Operator>) ->
     loose
 }
 
-/// No further leader transfer is inserted into an operator that has this many.
+/// The maximum number of leader transfers in one operator. PD inserts an extra one whenever a step would demote the
+/// current leader.
 const DETOURS_MAX: usize = 3;
 
 /// Inserts a leader transfer if the current step would demote the leader, which can happen after an election or an
@@ -320,7 +322,7 @@ fn lead_elsewhere_first(op: &mut Operator, now: ClockReading, cluster: &Cluster)
 fn is_due(op: &Operator, now: ClockReading, view: &RegionView) -> bool {
     op.sent.is_none_or(|(at, term)| term != view.term || now.monotonic_ms.saturating_sub(at) >= RESEND_MS)
         && match &op.plan.steps[op.at] {
-            // Once the learner exists, it only has to catch up.
+            // Do not resend the step once the learner exists, because the learner then only has to catch up.
             Step::AddLearner { store, .. } => !view.is_on(*store),
             // The leader leaves a joint state by itself once it has entered it.
             Step::Joint { promote, demote } => !view.is_joint() || (promote.is_empty() && demote.is_empty()),

@@ -67,7 +67,8 @@ fn below_quorum<'a>(
     (alive < quorum).then(|| format!("{alive} of {all} voters {when} are alive, a quorum is {quorum}"))
 }
 
-/// Returns the unsafe plans that `Planted::RemovalBelowQuorum` adds to a planning round.
+/// Implements the test-only bug `Planted::RemovalBelowQuorum`: returns plans that remove a live voter from each region
+/// that already has a dead one.
 #[cfg(feature = "planted-bugs")]
 pub(crate) fn removals_below_quorum(now: crate::ClockReading, cluster: &crate::Cluster) -> Vec<super::Plan> {
     let removal = |view: &RegionView| {

@@ -1,9 +1,9 @@
 //! Moves leaders from stores that lead many regions to stores that lead few, idle regions first. A busy region never
 //! moves to a store that already has more load.
 //!
-//! Three kinds of leader stay: one that affinity binds to its store (`colocate_leader`); one in use on PD's store,
-//! where commits get timestamps without a message, unless that store is overloaded; and one that would leave the
-//! stores that its placement policy prefers.
+//! A leader is not moved in three cases. First, if `colocate_leader` keeps it near the clients that use it. Second, if
+//! it is in use on PD's store, where commits get timestamps without a network message, unless that store is overloaded.
+//! Third, if it would leave the stores that its placement policy prefers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -72,7 +72,7 @@ fn one<'a>(
         for to in sites.iter().take_while(|to| to.leaders + 2 <= from.leaders) {
             let own = transfers.entry(from.store).or_insert_with(|| transfers_of(survey, from.store));
             let Some(views) = own.get(&to.store) else { continue };
-            // Skip a transfer that `hot_region` would undo.
+            // Skip a leader transfer that the `hot_region` scheduler would undo to balance the load.
             let stays = |load: u64| hot_region::evens_out(load, to.load + load, from.load.saturating_sub(load));
             let goes = |v: &&&RegionView| !taken.contains(&v.id()) && !stays(v.load_at(survey.now).score());
             let Some(view) = views.iter().rfind(goes) else { continue };

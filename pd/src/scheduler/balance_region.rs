@@ -19,8 +19,8 @@ use crate::{
 };
 
 const RULE: &str = "balance-region";
-/// Roughly how many regions a round tries, over all pairs of stores. Labels and policies can keep stores uneven
-/// permanently; without this limit every round would try all regions of each store for each lighter store.
+/// Roughly how many replica moves one planning round examines, over all pairs of stores. Labels and placement policies
+/// can keep stores uneven permanently. Without this limit, every round would then try every region for every pair.
 const TRIES_A_ROUND: usize = 200_000;
 /// The minimum number of regions that a round tries for one pair of stores.
 const TRIES_A_PAIR_MIN: usize = 16;
@@ -52,7 +52,8 @@ pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     plans
 }
 
-/// Returns the stores that may give or take replicas, those with the least data first.
+/// Returns the stores that take part in replica balancing, sorted by data size, smallest first. They are the stores
+/// that can receive replicas, and the live stores with a full disk.
 fn sites<'a>(survey: &'a SchedulingView<'_>) -> Vec<&'a StoreStats> {
     let mut sites: Vec<&StoreStats> = survey.sites().filter(|s| s.takes_replicas() || s.live && s.full).collect();
     sites.sort_by_key(|s| (s.weight, s.store));
@@ -85,8 +86,8 @@ impl<'a> Balance<'a> {
             if self.exhausted.contains(&from.store) {
                 continue;
             }
-            // With a smaller difference in data size, moving even an empty region would leave the target store with
-            // more data.
+            // Consider only target stores with sufficiently less data than the source. Otherwise moving even an empty
+            // region would reverse the imbalance.
             let lighter = sites.iter().take_while(|to| to.weight + 2 * EMPTY_REGION_BYTES <= from.weight);
             let plans = lighter.filter(|to| survey.may_arrive(to)).map(|to| self.best_move(from, to, tries));
             match plans.flatten().find(|plan| survey.has_room(plan)) {
@@ -97,7 +98,8 @@ impl<'a> Balance<'a> {
         None
     }
 
-    /// Returns the best move among a sample of `tries` replicas. The sample rotates with the round and the target.
+    /// Returns the best plan that moves a replica from `from` to `to`. It examines only `tries` of the replicas, and
+    /// that sample changes with the time and the target store.
     fn best_move(&self, from: &StoreStats, to: &StoreStats, tries: usize) -> Option<Plan> {
         let (survey, views) = (&self.survey, self.replicas.get(&from.store)?);
         let turn = (survey.now.monotonic_ms / 1_000).wrapping_add(to.store.0) as usize;

@@ -1,9 +1,9 @@
-//! Moves a region's leader to the store of the gateway that uses it, or else to the leader of the regions that take
-//! part in the same transactions.
+//! Moves a region's leader to the store on the node whose SQL gateway uses the region most. Without such a gateway, it
+//! moves the leader to the store that leads the other regions of the same transactions.
 //!
-//! A request to the gateway's own store needs no message, and commits on one store share their log syncs.
-//! PD's own region follows the gateway that takes the timestamps. [`SchedulingView::home`] names the store.
-//! A leader preference comes before an affinity.
+//! A request to the gateway's own store needs no network message, and commits on one store share their log syncs. PD's
+//! own region moves to the gateway that requests the most timestamps. [`SchedulingView::home`] chooses the store. A
+//! placement policy's leader preference overrides that choice.
 
 use proto::PD_REGION;
 
@@ -28,8 +28,8 @@ pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
             plans.push(plan);
         }
     }
-    // Move PD's leader only in a quiet cluster: a new PD forgets running operators and how long a store has been
-    // silent.
+    // Move PD's own leader only while no region is being changed and all stores are live. A new PD would forget the
+    // running operators, and how long a store has been silent.
     let is_quiet = survey.borders == 0
         && survey.sites().all(|site| site.arriving + site.leaving + site.leaders_moving == 0)
         && survey.cluster.member_ids().into_iter().all(|store| survey.is_live(store));

@@ -23,10 +23,11 @@ use crate::{
 pub const RULE: &str = "colocate-replica";
 /// How long one gateway must have used a region before it is moved, in ms, because a move costs a snapshot.
 const STEADY_MS: u64 = 10_000;
-/// A region is worth moving if it gets at least one request per second for each this many bytes of its size.
+/// A region is worth moving near its SQL gateway only if it is busy for its size: at least one request per second for
+/// every this many bytes.
 const BYTES_A_REQUEST: u64 = 1 << 20;
-/// A store receives colocated replicas until its data reaches this percentage of the mean, plus twice the region's
-/// size.
+/// A replica moves to a store near its SQL gateway only if the store's data then stays within this percentage of the
+/// mean over all stores, plus twice the region's size.
 const ARRIVE_PERCENT: u64 = 125;
 /// A store keeps colocated replicas until its data reaches this percentage of the mean. The gap to `ARRIVE_PERCENT`
 /// prevents moves back and forth.
@@ -68,7 +69,8 @@ impl Copysets {
         })
     }
 
-    /// Whether `balance-region` must leave the region's replica on this store, to keep it near the region's gateway.
+    /// Returns whether the `balance-region` scheduler must leave the region's replica on `site`, to keep it near the
+    /// SQL gateway that uses the region.
     pub(super) fn keeps(&mut self, survey: &SchedulingView<'_>, view: &RegionView, site: &StoreStats) -> bool {
         site.weight <= self.limit(STAY_PERCENT, view) && self.of(survey, view).contains(&site.store)
     }
@@ -88,8 +90,8 @@ impl Copysets {
         let from = strays.filter(|from| may_move(survey, view, *from, to)).min_by_key(|from| view.is_led_by(*from))?;
         let reason =
             format!("the gateway of {gateway} sends most of its requests, and its regions gather on the same stores");
-        // Transfer the leader in a plan of its own, which waits until row locks are released. A transfer within a
-        // replica move would abort the locks' owners with SQLSTATE 40001.
+        // If the leader's replica must move, first transfer the leadership in a separate plan, which waits until row
+        // locks are released. A transfer inside a replica move would abort the lock holders with SQLSTATE 40001.
         let steps = match view.is_led_by(from) && view.region.peers.len() > 1 {
             true => vec![Step::TransferLeader { to: placement::best_leader(survey, view, &[from])? }],
             false => placement::replace(survey, view, &[to], &[from])?,
@@ -98,7 +100,8 @@ impl Copysets {
     }
 }
 
-/// Plans replica moves that gather the regions which one gateway uses steadily and often on the same group of stores.
+/// Plans replica moves that put the regions of one SQL gateway on the same group of stores. Only regions that the
+/// gateway uses steadily and often are moved.
 pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     let (mut survey, mut plans) = (survey.clone(), Vec::new());
     let (mut copysets, now) = (Copysets::new(&survey), survey.now);

@@ -9,7 +9,7 @@ use crate::{
 };
 
 const RULE: &str = "hot-region";
-/// The load from which a store counts as busy. Lower loads are not balanced.
+/// The load score (roughly requests per second) from which a store counts as busy. Lower loads are not balanced.
 const BUSY_FROM: u64 = 1_000;
 /// The maximum number of concurrent transfers. Load is averaged over seconds, so a transfer's effect shows late.
 const MOVES: usize = 2;
@@ -28,8 +28,9 @@ pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     plans
 }
 
-/// Returns whether moving a region with `load` helps, between stores with the loads `from` and `to`. The load must be
-/// at least an eighth of the gap (less is noise) and at most half of it (more would reverse the imbalance).
+/// Returns whether moving a region with `load` helps, from a store with the load `from` to one with the load `to`. The
+/// region's load must be between an eighth and a half of the difference. Less is noise, and more would reverse the
+/// imbalance.
 pub(super) fn evens_out(load: u64, from: u64, to: u64) -> bool {
     let gap = from.saturating_sub(to);
     from >= BUSY_FROM && load > 0 && load * 8 >= gap && load * 2 <= gap

@@ -11,7 +11,7 @@ use crate::{operator::Plan, scheduling_view::SchedulingView};
 
 /// A scheduler: a named, pure planning function.
 pub struct Scheduler {
-    /// The name that administrators use.
+    /// The name by which administrators enable and disable the scheduler.
     pub name: &'static str,
     /// A one-line description for administrators.
     pub does: &'static str,

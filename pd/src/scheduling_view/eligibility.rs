@@ -4,7 +4,7 @@ use proto::{StoreId, placement::PlacementPolicy};
 
 use crate::{Cluster, Rules, placement::IsolationScore};
 
-/// The stores that one policy admits.
+/// One placement policy evaluated against the current stores: which of them may hold replicas, and which should lead.
 #[derive(Clone, Debug)]
 pub struct Eligibility {
     /// The number of voters that a region should have, if there are enough stores.

@@ -1,7 +1,8 @@
 //! Serves catalog lease requests, and lets a DDL statement wait until no gateway can commit under an older version.
 //!
-//! PD passes the journal entry of the published version on to the gateways, which saves each gateway a read.
-//! The version number is persisted only if some gateway has not acknowledged it and may ask the next PD for a lease.
+//! PD passes the catalog change behind the published version on to the gateways, which saves each gateway a read. PD
+//! persists the version number only if some gateway has not acknowledged it, since that gateway may ask the next PD for
+//! a lease.
 
 use std::collections::BTreeSet;
 
@@ -22,8 +23,8 @@ use crate::{
 };
 
 impl State {
-    /// Records that the earlier processes of `process`'s store have ended. Returns whether that ended any catalog
-    /// lease.
+    /// Records that all processes that ran on the same store before `process` have ended, and ends their gateways'
+    /// catalog leases. Returns whether any lease ended.
     fn outlived(&mut self, process: Process, granted: Option<LeaseGrant>) -> bool {
         let over = self.gateways.outlived(process);
         self.catalog.end(&over);
@@ -85,7 +86,8 @@ impl Service {
         GatewayAliveResponse { alive: self.state.lock().gateways.is_alive(gateway, now.monotonic_ms) }
     }
 
-    /// Lists the gateways whose catalog lease is unexpired, by PD's timestamps or by the gateway's monotonic clock.
+    /// Lists the SQL gateways that may still hold a catalog lease. A lease counts until it has expired both by PD's
+    /// timestamps and by the monotonic clock that its gateway uses.
     pub(super) async fn live_gateways(&self, now: ClockReading) -> Result<LiveGatewaysResponse, Failure> {
         let at = self.allocate(now, 1).await?;
         let state = self.state.lock();

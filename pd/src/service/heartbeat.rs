@@ -46,7 +46,8 @@ impl Service {
         })
     }
 
-    /// Serves a store's long poll for operator steps. Returns `None` while no step is due and the store is not refused.
+    /// Serves a store's long poll for operator steps. Responds with the steps that are due, or with a refusal of the
+    /// store. Returns `None` if there is neither, so that the caller keeps waiting.
     pub async fn listen(
         &self,
         now: ClockReading,
@@ -170,7 +171,8 @@ impl Service {
     }
 }
 
-/// Returns the replica's region if its leader has reported a newer membership without that replica.
+/// Returns the region's current metadata if `replica` has been removed from it, that is, if the leader has reported a
+/// newer membership without that replica.
 fn without(cluster: &Cluster, replica: &StaleReplica) -> Option<proto::wire::Region> {
     let conf_ver = replica.epoch.map_or(0, |e| e.conf_ver);
     let view = cluster.region(RegionId(replica.region_id))?;
@@ -178,7 +180,7 @@ fn without(cluster: &Cluster, replica: &StaleReplica) -> Option<proto::wire::Reg
     (newer && view.region.peer(PeerId(replica.peer_id)).is_none()).then(|| (&view.region).into())
 }
 
-/// The store's own record inside its heartbeat.
+/// Returns the description of the sending store that the heartbeat contains.
 fn said_by(request: &HeartbeatRequest) -> Option<&Store> {
     request.store.as_ref()?.store.as_ref()
 }

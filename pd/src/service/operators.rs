@@ -25,9 +25,10 @@ use crate::{
 
 /// The interval between planning rounds. Stores report once a second.
 const PLAN_EVERY_MS: u64 = 1_000;
-/// PD plans this often even if the cluster is unchanged, because regions become old enough to merge.
+/// The longest interval between planning rounds in an unchanged cluster, in ms. Rounds are still needed, because
+/// regions become old enough to merge.
 const LOOK_AGAIN_MS: u64 = 10_000;
-/// Format of the settings this version writes and reads.
+/// The format version of the persisted `PdSettings` that this build writes and reads.
 const SETTINGS_FORMAT: u32 = 1;
 
 /// Reads the names of the disabled schedulers from PD's durable records.
@@ -79,7 +80,8 @@ impl Service {
         Ok(())
     }
 
-    /// Allocates and persists the plan's ids, then admits it.
+    /// Starts an operator for `plan`, after allocating and persisting the ids for its new peers and regions. Fails if
+    /// the plan is refused.
     pub(super) async fn admit(&self, now: ClockReading, mut plan: Plan) -> Result<OperatorId, Failure> {
         let refused = |e: crate::operator::PlanRejection| Failure::Refused(e.to_string());
         let peers = {

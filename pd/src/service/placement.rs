@@ -22,7 +22,8 @@ pub(super) fn load(durable: &BTreeMap<Bytes, Bytes>) -> Result<PlacementRules, M
 }
 
 impl Service {
-    /// Replaces the rules, unless those in force are of the same catalog version or of a newer one.
+    /// Persists and adopts new placement rules. Does nothing unless they come from a newer catalog version than the
+    /// current rules.
     pub(super) async fn set_placement_rules(
         &self,
         message: &wire::PlacementRules,

@@ -1,4 +1,5 @@
-//! Drives the GC safe point: takes the nodes' reports, grants leases, and advances the phases.
+//! The PD service's part of garbage collection: receives the nodes' GC reports, sends them the safe point, and advances
+//! it.
 
 use proto::{StoreId, wire};
 

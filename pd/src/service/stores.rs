@@ -84,9 +84,9 @@ impl Service {
         Ok(id)
     }
 
-    /// Returns the records, with the address cleared, of stores that lose `address` to a new store (after a wiped data
-    /// directory or a moved machine). Fails if one of them is still live: two nodes would keep taking the address from
-    /// each other.
+    /// Prepares giving `address` to a new store, after a data directory was wiped or a machine moved. Returns the
+    /// records of the stores that had this address, with the address cleared. Fails if one of them is still live,
+    /// because two nodes would keep taking the address from each other.
     fn evicted_by(&self, now: ClockReading, address: &str) -> Result<Vec<wire::Store>, Failure> {
         let state = self.state.lock();
         if state.cluster.store_count() >= MAX_STORES {

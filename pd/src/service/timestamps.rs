@@ -1,4 +1,5 @@
-//! Serves timestamps: allocates them below a persisted bound, raises that bound, and then confirms PD's leadership.
+//! Serves timestamp requests. PD allocates timestamps below a persisted upper bound, which it raises when needed, and
+//! confirms its leadership before it responds.
 
 use proto::{Timestamp, wire::TimestampResponse};
 

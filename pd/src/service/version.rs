@@ -1,4 +1,4 @@
-//! Makes the cluster version durable, when `upgrade` allows a change of it.
+//! Finalizes rolling upgrades: persists a new cluster version when the checks in the `upgrade` module allow it.
 
 use std::collections::BTreeMap;
 

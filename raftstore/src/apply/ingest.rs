@@ -1,7 +1,8 @@
-//! Applies entries that carry sorted files. The engine ingests a file outside its write batches, and durably at once.
+//! Applies log entries that carry sorted (SST) files. The engine ingests a file outside its write batches, and the file
+//! is durable at once.
 //!
-//! All earlier entries are made durable first. After a crash the state is then ahead of its applied index by this entry's files at most.
-//! The entry is committed, so the replica applies the entry again, with the same result.
+//! All earlier entries are therefore made durable first. After a crash, the state is then ahead of its applied index by
+//! at most this entry's files. The entry is committed, so the replica applies it again, with the same result.
 
 use proto::Region;
 
@@ -9,7 +10,8 @@ use super::ApplyBatch;
 use crate::{engine::EngineError, log::Position};
 
 impl ApplyBatch<'_> {
-    /// Ingests the files of the entry whose operations begin at `first_op`. `previous` is the task's preceding entry.
+    /// Ingests the SST files of the entry being applied, after making all earlier entries durable. The entry's own
+    /// writes begin at `ops[first_op]`. `previous` is the position of the preceding entry in the same task.
     pub(super) fn ingest(
         &mut self,
         region: &Region,

@@ -1,5 +1,5 @@
-//! Applies marks, the log entries at which replicas are hashed for comparison: writes everything applied so far and
-//! takes an engine snapshot, before any later entry is applied.
+//! Applies marks: the log entries at which all replicas hash their data for a consistency check. The applier writes
+//! everything applied so far and takes an engine snapshot, before it applies any later entry.
 
 use std::sync::Arc;
 
@@ -33,7 +33,8 @@ impl ApplyBatch<'_> {
         }
         let snapshot = self.engine.snapshot();
         for id in std::mem::take(&mut self.marks) {
-            // Bound the list, because a log replay at startup never collects the snapshots.
+            // Limit the engine snapshots that wait to be hashed, because nothing takes them during the log replay at
+            // startup.
             if self.marked.len() < WAITING_AT_MOST {
                 self.marked.push(HashTask { id, region: region.clone(), position, snapshot: snapshot.clone() });
             }

@@ -44,8 +44,8 @@ use crate::{
 
 pub(crate) use destroy::{burial, destruction};
 
-/// The metadata of regions whose latest applied change the store's Raft state machine has not seen yet. Entries stay
-/// for only a turn or two of its event loop.
+/// The new metadata of regions that the applier has changed, for as long as `StoreCore` has not learned of the change
+/// and still sends tasks with the old metadata. That is only one or two iterations of the store loop.
 type PendingRegionStates = BTreeMap<RegionId, Arc<Region>>;
 
 /// Applies the committed entries of all regions of a store.
@@ -98,9 +98,10 @@ impl Applier {
         if !marked.is_empty() {
             self.marked.lock().extend(marked);
         }
-        // A tombstone must be durable before the log is deleted, or the replica could return as a voter that forgot its
-        // votes. A split must be durable before the new replica sends messages: its votes and acknowledgements are in a
-        // new log, and after a crash a snapshot of the parent could skip the split.
+        // Two results need an engine sync. A tombstone must be durable before the log is deleted, or the replica could
+        // return as a voter that forgot its votes. A split must be durable before the new replica sends messages.
+        // Otherwise, after a crash, a snapshot of the parent could skip the split and orphan the new replica's votes
+        // and acknowledgements.
         let to_be_durable = |done: &ApplyResult| match done {
             ApplyResult::Destroyed(_) => true,
             ApplyResult::Entries { outcomes, .. } => self.syncs_births && outcomes.iter().any(gives_birth),
@@ -112,7 +113,7 @@ impl Applier {
     }
 }
 
-/// Whether applying `tasks` is one small write to the engine: no sync, no file and no change of a region.
+/// Returns whether applying `tasks` takes only one small engine write, with no sync, file ingestion or region change.
 pub(crate) fn is_brief(tasks: &[ApplyTask]) -> bool {
     const BRIEF_BYTES: usize = 32 << 10;
     let is_plain = |op: &wire::Op| matches!(op.kind, Some(Kind::Put(_) | Kind::Delete(_) | Kind::Move(_)));
@@ -132,7 +133,7 @@ fn gives_birth(outcome: &EntryOutcome) -> bool {
     matches!(&outcome.change, Some(Ok(RegionChange::Split { born, .. })) if !born.is_empty())
 }
 
-/// The state of one apply round, which builds one engine batch.
+/// The state of one `Applier::run` call (an apply round), which collects its writes into one engine batch.
 struct ApplyBatch<'a> {
     engine: &'a dyn Engine,
     store: StoreId,
@@ -143,9 +144,10 @@ struct ApplyBatch<'a> {
     /// An engine snapshot from before this round's unwritten operations, taken on first use.
     before: OnceLock<Arc<dyn Snapshot>>,
     ops: Vec<WriteOp>,
-    /// The values written by `ops[..seen]`. It is updated only when `value` needs it.
+    /// The values that `ops[..seen]` write, so that reads see writes that are not in the engine yet. `value` updates
+    /// this map lazily.
     pending: HashMap<(Cf, Bytes), Option<Bytes>>,
-    /// Ranges that `ops[..seen]` delete.
+    /// The key ranges that the range deletions in `ops[..seen]` cover.
     deleted: Vec<(Cf, Bytes, Bytes)>,
     seen: usize,
     /// The ids of the replica comparisons that the entry being applied requests.
@@ -214,7 +216,7 @@ impl<'a> ApplyBatch<'a> {
         self.ops.push(WriteOp::Put(Cf::Meta, keys::apply_key(region.id), keys::encode_apply(state)));
     }
 
-    /// Writes the batch's operations so far to the engine. They must end with the update of their applied index.
+    /// Writes the operations collected so far to the engine. The last of them must update the applied index to match.
     fn write_so_far(&mut self) -> Result<(), EngineError> {
         self.engine.write(WriteBatch { ops: std::mem::take(&mut self.ops) })?;
         // Later reads must see what was just written, so drop the cached state.
@@ -225,7 +227,8 @@ impl<'a> ApplyBatch<'a> {
         Ok(())
     }
 
-    /// Returns the newer of `known` and the applier's own metadata of the region. Epochs only grow along a log.
+    /// Returns the region's latest metadata: `known` from the apply task, or the applier's own copy if that has a newer
+    /// epoch.
     fn current(&mut self, known: Arc<Region>) -> Arc<Region> {
         match self.ahead.get(&known.id) {
             Some(ahead) if ahead.epoch > known.epoch => ahead.clone(),
@@ -343,8 +346,8 @@ impl<'a> ApplyBatch<'a> {
                     self.pending.insert((*cf, k.clone()), None);
                 }
                 WriteOp::DeleteRange(cf, start, end) => {
-                    // Mark this batch's earlier writes in the range as deleted. `range_deleted` covers keys that are
-                    // only in the engine.
+                    // Mark the keys that this batch has already written in the deleted range as deleted. For keys that
+                    // exist only in the engine, `range_deleted` is consulted instead.
                     self.pending
                         .iter_mut()
                         .filter(|((c, k), _)| c == cf && k >= start && (end.is_empty() || k < end))

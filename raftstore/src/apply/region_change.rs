@@ -64,9 +64,9 @@ impl ApplyBatch<'_> {
         Ok(Ok(RegionChange::Split { regions, born }))
     }
 
-    /// Writes the first records of a region created by a split, and returns `true`. If this store is not a member, or
-    /// has a tombstone because the region moved away before the split was applied here, it deletes the range's data
-    /// instead.
+    /// Writes the initial metadata of a region that a split creates, and returns `true`. If this store is not to hold
+    /// the region, it deletes the range's data instead and returns `false`. That happens if the store is not a member,
+    /// or if the region already moved away and left a tombstone.
     fn gives_birth(&mut self, new: &Region, position: Position) -> Result<bool, EngineError> {
         let peer = new.peer_on(self.store);
         let before = self.before.get_or_init(|| self.engine.snapshot());

@@ -12,7 +12,8 @@ use tracing::{debug, error};
 use super::Drivers;
 use crate::{Event, StoreHandle};
 
-/// How often free disk space is checked. A disk cannot fill half of its reserve faster than this.
+/// The interval between checks of the free disk space. It is too short for writes to use up half of the space that the
+/// store keeps in reserve.
 const DISK_EVERY: Duration = Duration::from_millis(250);
 
 /// Owns the maintenance thread. Dropping it ends the thread.
@@ -41,7 +42,7 @@ impl MaintenanceTrigger {
 
 impl MaintenanceThread {
     pub(super) fn start(drivers: &Drivers, handle: StoreHandle) -> std::io::Result<MaintenanceThread> {
-        // The capacity holds one `Round` and the `End`.
+        // The channel needs room for only two commands: one `Round` and the final `End`.
         let (sender, orders) = mpsc::sync_channel(2);
         let (engine, log, failed) = (drivers.engine.clone(), drivers.log.clone(), drivers.failed.clone());
         let free_bytes = drivers.free_bytes.clone();

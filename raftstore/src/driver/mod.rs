@@ -1,4 +1,4 @@
-//! The threads that run a `StoreCore`, the store's I/O-free state machine, in production, and do its I/O.
+//! The production threads that run a `StoreCore` (the store's I/O-free state machine) and do its I/O.
 //!
 //! ```text
 //!  store loop   inbox ─► turn ─► answers, sends ─► apply ─► turn ─► answers ─► log write + fdatasync ─► turn …
@@ -7,14 +7,14 @@
 //!  snapshots    building outgoing snapshots · installing received ones
 //! ```
 //!
-//! The store loop runs the core's turns, writes the log and applies entries, so a commit costs one fdatasync on each
+//! The store loop calls `StoreCore::turn`, writes the log and applies entries, so a commit costs one fdatasync on each
 //! store of the quorum. Events that arrive during a disk write wait in the inbox and form one batch: the busier the
 //! store, the bigger the batches. A stalled disk stalls the loop, so heartbeats stop and other stores elect new
-//! leaders. The core does not rely on this design, because it receives completions as events.
+//! leaders. `StoreCore` does not rely on this design, because it receives completions as events.
 //!
-//! While the loop is parked, a worker that brings an event takes the turn itself (flat combining: Hendler et al., 2010).
-//! So a proposal leaves, and the last acknowledgement is applied and answered, without a change of thread.
-//! A worker never writes the log, and applies only small entries of leaders that need no sync. It wakes the loop for the rest.
+//! While the loop is parked, a worker thread that queues an event calls `turn` itself (flat combining: Hendler et al.,
+//! 2010). A proposal is then sent, and later applied and answered, without a thread switch. A worker never writes the
+//! log, and applies only a leader's small entries that need no sync. It wakes the loop for everything else.
 
 mod hasher;
 mod maintenance;
@@ -49,10 +49,11 @@ use time_slice::{DEFAULT_SLICE_NS, SHORT_SLICE_NS, set_slice};
 /// The approximate byte limit of one batch of Raft messages passed to the transport. A single message may exceed it.
 const FRAME_BYTES_ABOUT: usize = 4 << 20;
 
-/// If a worker thread needs longer than this for one `StoreCore::turn`, it has hit a write stall or a tick of many
-/// regions.
+/// A worker thread that processes the store's events in place of the store loop counts as slow beyond this time. It has
+/// then hit a write stall, or had to tick many regions.
 const SLOW_TURN: Duration = Duration::from_millis(20);
-/// After a worker thread was slow in `StoreCore::turn`, only the store loop's own thread calls that for this long.
+/// After a worker thread was slow to process the store's events, only the store loop's own thread processes them for
+/// this long.
 const AFTER_SLOW_TURN: Duration = Duration::from_secs(1);
 
 thread_local! {
@@ -66,8 +67,8 @@ pub fn become_worker() {
     IS_WORKER.set(true);
 }
 
-/// Undoes [`become_worker`] for a CPU-bound thread, which the kernel might preempt for long while it processes a
-/// store's events.
+/// Undoes [`become_worker`]. Call it when the thread becomes CPU-bound: the kernel might then preempt it for a long
+/// time while it processes a store's events, and so stall the store.
 pub fn cease_to_be_worker() {
     set_slice(DEFAULT_SLICE_NS);
     IS_WORKER.set(false);
@@ -75,9 +76,9 @@ pub fn cease_to_be_worker() {
 
 /// The engines, transport, clock and callbacks that a store runs on.
 pub struct Drivers {
-    /// The state engine.
+    /// The engine that holds the applied state of all regions.
     pub engine: Arc<dyn Engine>,
-    /// The Raft log.
+    /// The engine that stores the Raft logs of all regions.
     pub log: Arc<dyn LogEngine>,
     /// The transport to other stores.
     pub transport: Arc<dyn Transport>,
@@ -179,8 +180,8 @@ fn caught<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     std::panic::catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(panic_message(&*panic)))
 }
 
-/// Runs the store loop's thread. The `StoreLoop` is lent to worker threads through `shared` only while this thread is
-/// parked, so a worker never finds one that has ended.
+/// The body of the store loop's thread. While the thread is parked, it leaves the `StoreLoop` in `shared`, where worker
+/// threads can use it. At all other times `shared` is empty, so a worker never uses a loop that has ended.
 fn run(shared: &Mutex<Option<StoreLoop>>, held: &mut Option<StoreLoop>, stopping: &AtomicBool) -> Result<(), String> {
     // Run the first iteration at once, so that committed entries are applied and a sole voter becomes leader without
     // waiting for a tick.
@@ -212,10 +213,10 @@ fn run(shared: &Mutex<Option<StoreLoop>>, held: &mut Option<StoreLoop>, stopping
     }
 }
 
-/// The state shared between the parked store loop and the worker threads that process events in its place.
+/// The state that worker threads need to process the store's events while the store loop's thread is parked.
 #[derive(Default)]
 struct Workers {
-    /// When the parked loop will wake by itself; `None` before it first parks.
+    /// When the parked store loop will wake on its timer; `None` until it first parks.
     loop_wakes_at: Option<Instant>,
     /// Worker threads must not process the store's events before this time.
     not_before: Option<Instant>,
@@ -246,7 +247,8 @@ impl StoreLoop {
         self.writes.is_empty() && self.applies.is_empty() && self.workers.failure.is_none()
     }
 
-    /// Processes the queued events on the calling worker thread. Returns whether the store loop may stay parked.
+    /// Processes the store's queued events on the calling worker thread, in place of the parked store loop. Returns
+    /// `false` if work is left for which the store loop must be woken.
     fn turn_on_worker(&mut self) -> bool {
         let begun = self.clock.now();
         if self.workers.loop_wakes_at.is_none() || !self.is_at_rest() || Some(begun) < self.workers.not_before {
@@ -284,14 +286,15 @@ impl StoreLoop {
 
     /// Passes events to the state machine, and applies entries unless that can wait. Returns the completion events.
     fn turn(&mut self, events: Vec<Event>) -> Result<Vec<Event>, String> {
-        // A follower writes and acknowledges first, because the commit waits for that but not for the follower's apply.
+        // On followers, postpone applying until after the log write. The leader's commit waits for a follower's write
+        // and acknowledgement, but not for its apply.
         let was_put_off = !self.applies.is_empty();
         let may_wait = !self.decide(events) && !was_put_off && !self.writes.is_empty();
         if may_wait || self.applies.is_empty() { Ok(Vec::new()) } else { self.apply() }
     }
 
-    /// Passes events to the state machine and executes its non-blocking effects. Returns whether a leader has entries
-    /// to apply.
+    /// Passes events to `StoreCore`, then sends the resulting answers and messages, and queues the disk work. Returns
+    /// whether a region that this store leads has entries to apply.
     fn decide(&mut self, events: Vec<Event>) -> bool {
         let mut effects: Effects = self.core.turn(self.clock.now(), events);
         self.handle.answer(&mut effects);

@@ -7,7 +7,7 @@ use proto::KeyRange;
 
 use super::{Cf, Cursor, Engine, PART_FAMILIES, Part, Snapshot, WriteBatch, WriteOp, check_parts, part_name};
 
-/// Runs the suite; `make` gives an empty engine each time.
+/// Runs the contract tests that every `Engine` must pass. `make` creates a new, empty engine on each call.
 pub(super) fn check(make: &dyn Fn() -> Arc<dyn Engine>) {
     a_sorted_file_is_laid_over_the_state(&*make(), &*make());
     batches_are_atomic_and_ordered(&*make());

@@ -33,9 +33,10 @@ type VersionedMap = BTreeMap<Bytes, Versions>;
 #[derive(Default)]
 struct State {
     maps: [VersionedMap; CF_COUNT],
-    /// Sequence of the last write.
+    /// The sequence number of the last write batch.
     sequence: u64,
-    /// Keys with a version that went out of use at this sequence; collected when no snapshot is older.
+    /// The keys that have obsolete versions, each with the sequence number at which the version became obsolete. The
+    /// version is dropped once no open snapshot is older than that.
     garbage: VecDeque<(u64, Cf, Bytes)>,
     /// Present when crashes are to be simulated.
     durability: Option<Durability>,
@@ -101,7 +102,7 @@ impl MemoryEngine {
         engine
     }
 
-    /// How many batches a crash may lose now.
+    /// Returns the number of unsynced write batches, which a simulated crash may lose.
     pub fn unsynced(&self) -> usize {
         let written = |d: &Durability| d.unsynced.iter().filter(|u| matches!(u, UnsyncedChange::Written(_))).count();
         self.shared.state.read().durability.as_ref().map_or(0, written)

@@ -27,7 +27,7 @@ pub enum EngineError {
     /// Read or write failed.
     #[error("storage engine: {0}")]
     Io(String),
-    /// Another process has the directory open, or it can't be created or written.
+    /// The engine's directory cannot be created or written, or another process has it open.
     #[error("{0}")]
     Directory(String),
     /// A record does not decode.
@@ -53,8 +53,8 @@ pub struct WriteBatch {
     pub ops: Vec<WriteOp>,
 }
 
-/// Keys of the data column family that differ only in this many final bytes form a key group, such as one row's
-/// versions.
+/// The length of the version suffix of keys in the `data` column family, in bytes. Keys that differ only in this suffix
+/// form a key group, such as all versions of one row.
 pub const GROUP_SUFFIX_LEN: usize = 8;
 
 /// A callback that receives one record's key and value.
@@ -62,14 +62,14 @@ pub type PutRecord<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), EngineError> + 'a
 /// A function that passes one or more records, in key order, to a `PutRecord` callback.
 pub type SortedRecords<'a> = dyn Fn(&mut PutRecord<'_>) -> Result<(), EngineError> + 'a;
 
-/// One gauge of an engine.
+/// One statistic of a storage engine, which is exported as a Prometheus gauge.
 #[derive(Clone, Debug)]
 pub struct Statistic {
     /// The metric's name, with its unit.
     pub name: &'static str,
-    /// A sentence that says what it measures.
+    /// The metric's help text: one sentence that says what it measures.
     pub help: &'static str,
-    /// The current value for each column family, by the family's name.
+    /// The statistic's current value for each column family, with the family's name.
     pub values: Vec<(&'static str, u64)>,
 }
 
@@ -83,7 +83,7 @@ pub trait Engine: Send + Sync + 'static {
     fn observer(&self) -> &ObserverSlot;
     /// Makes everything written so far durable.
     fn sync(&self) -> Result<(), EngineError>;
-    /// Roughly how many bytes `start..end` takes on disk, all column families.
+    /// Returns the approximate size of the keys `start..end` on disk, in bytes, summed over the column families.
     fn approximate_size(&self, start: &[u8], end: &[u8]) -> Result<u64, EngineError>;
     /// How far compaction is behind the writes: 0 while it keeps up, 100 where the engine begins to stall writes. May block.
     fn compaction_debt(&self) -> Result<u32, EngineError> {
@@ -99,17 +99,18 @@ pub trait Engine: Send + Sync + 'static {
     /// Exports the user data and locks of `range` in `snapshot` as new sorted files in `folder`. It reads the whole
     /// range, so never call it on the store loop.
     fn export(&self, snapshot: &dyn Snapshot, range: &KeyRange, folder: &str) -> Result<Vec<Part>, EngineError>;
-    /// Ingests one column family's exported files over the existing data, and keeps the files. The result is visible on
-    /// return and durable even if earlier writes are not, so each attempt must first delete any data to be replaced.
+    /// Ingests the exported files of one column family on top of the existing data, without deleting the files. The
+    /// result is visible on return, and is durable even if earlier writes are not. To replace data, delete it before
+    /// each attempt, because a crash may have undone an earlier deletion.
     fn ingest(&self, folder: &str, parts: &[Part], cf: Cf) -> Result<(), EngineError>;
-    /// Builds a file for the data family that any engine of this kind accepts in [`Engine::ingest_file`]. Changes no
-    /// state.
+    /// Builds an in-memory sorted file (for RocksDB, an SST) of `data` column family records, without changing the
+    /// engine. Any engine of the same type accepts it in [`Engine::ingest_file`].
     fn sorted_file(&self, records: &SortedRecords<'_>) -> Result<Bytes, EngineError>;
-    /// As [`Engine::ingest`], for one file in memory.
+    /// Like [`Engine::ingest`], but for one sorted file whose contents are passed in memory.
     fn ingest_file(&self, cf: Cf, file: Bytes) -> Result<(), EngineError>;
 }
 
-/// A view of the state.
+/// A point-in-time, read-only view of the state engine. Later writes do not change it.
 pub trait Snapshot: Send + Sync {
     /// The value of a key.
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, EngineError>;

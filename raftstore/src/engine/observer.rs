@@ -1,4 +1,4 @@
-//! Notifies a cache above the engine of every change to the state.
+//! Lets a cache on top of the state engine observe every write, so that it can stay consistent with the engine.
 
 use std::sync::Arc;
 
@@ -7,16 +7,16 @@ use proto::KeyRange;
 
 use super::WriteOp;
 
-/// Is called for each change on the writer's thread, after the change is visible and before the writer continues. The
-/// observer therefore sees a log entry's writes before the entry counts as applied.
+/// A listener for changes to the state engine. It is called on the writer's thread, after the change is visible and
+/// before the writer continues. It therefore sees a log entry's writes before the entry counts as applied.
 pub trait Observer: Send + Sync + 'static {
-    /// A batch was written.
+    /// Called after the engine has written a batch with these operations.
     fn written(&self, ops: &[WriteOp]);
-    /// Files with keys of `range` were ingested.
+    /// Called after the engine has ingested files with keys in `range`.
     fn ingested(&self, range: &KeyRange);
 }
 
-/// The place for an engine's one observer.
+/// Holds an engine's observer. An engine has at most one.
 #[derive(Default)]
 pub struct ObserverSlot(RwLock<Option<Arc<dyn Observer>>>);
 

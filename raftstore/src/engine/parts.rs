@@ -1,11 +1,11 @@
-//! A range of the state as files ("parts"): every file holds records of one column family in key order.
+//! Exports a key range of the state engine as sorted files ("parts"). Each file holds the records of one column family.
 
 use bytes::Bytes;
 use proto::KeyRange;
 
 use super::{Cf, EngineError, Files, Snapshot};
 
-/// The families that hold users' records, in the order in which they are exported and ingested.
+/// The column families that hold user data, in the order in which snapshots export and ingest them.
 pub const PART_FAMILIES: [Cf; 2] = [Cf::Data, Cf::Lock];
 /// An exported file is closed when its records reach this size: small enough that a broken transfer costs seconds, and
 /// big enough that a region needs few files.
@@ -13,18 +13,19 @@ const PART_BYTES_ABOUT: usize = 8 << 20;
 /// The read size for computing a checksum.
 const BLOCK_BYTES: usize = 1 << 20;
 
-/// One file of an exported range; its name follows from its place in the list ([`part_name`]).
+/// The description of one file of an exported key range. The file's name is derived from its index in the export
+/// ([`part_name`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Part {
     /// The column family of the part's records.
     pub cf: Cf,
-    /// Size of the file.
+    /// The size of the exported file, in bytes.
     pub bytes: u64,
     /// CRC-32 of the file.
     pub checksum: u32,
 }
 
-/// Returns the name of an exported range's file number `at`, counted from 0.
+/// Returns the file name of the exported file with index `at`, such as `0000.sst` for the first.
 pub fn part_name(at: usize) -> String {
     format!("{at:04}.sst")
 }

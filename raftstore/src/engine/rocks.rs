@@ -28,12 +28,13 @@ use super::{
     parts::{self, PartWriter},
 };
 
-/// Sizes, chosen so that three processes fit on a small machine.
+/// RocksDB's memory and thread settings. The defaults let three processes fit on a small machine.
 #[derive(Clone, Copy, Debug)]
 pub struct RocksOptions {
     /// Cache of uncompressed blocks, bytes, shared by the column families.
     pub block_cache_bytes: usize,
-    /// One memtable of the data family, bytes; the lock family gets half of it.
+    /// The size of one memtable of the `data` column family, in bytes. The `lock` column family's memtables are half as
+    /// big.
     pub memtable_bytes: usize,
     /// Threads that flush and compact.
     pub background_jobs: i32,
@@ -48,7 +49,8 @@ impl Default for RocksOptions {
 /// The limit on all memtables together, as a multiple of the data memtable's size. Beyond it RocksDB flushes the
 /// oldest.
 const MEMTABLES_AT_MOST: usize = 3;
-/// Past this much write-ahead log the oldest memtable is flushed, so that recovery stays a matter of seconds.
+/// The limit on RocksDB's write-ahead log, in bytes. Beyond it the oldest memtable is flushed, so that crash recovery
+/// takes only seconds.
 const WAL_BYTES_AT_MOST: u64 = 256 << 20;
 /// Bloom filter bits per key, for about 1 % false positives.
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
@@ -59,18 +61,21 @@ const OPEN_FILES_AT_MOST: i32 = 1024;
 
 /// The size of the sliding window, in records, in which a file's deletions are counted.
 const DELETIONS_WINDOW: usize = 16 << 10;
-/// A file is compacted if one window holds this many deletions.
+/// An SST file is marked for compaction if any `DELETIONS_WINDOW` consecutive records contain this many deletions.
 const DELETIONS_IN_WINDOW: usize = 8 << 10;
-/// A file is also compacted if this fraction of all its records are deletions.
+/// An SST file is marked for compaction if at least this fraction of all its records are deletions.
 const DELETIONS_PART: f64 = 0.5;
 
-/// The level-0 file counts at which compaction debt is 0 and 100; the latter is `level0_slowdown_writes_trigger`.
+/// The level-0 file counts that `Engine::compaction_debt` maps to 0 and to 100. The second is RocksDB's
+/// `level0_slowdown_writes_trigger`.
 const LEVEL_0_FILES: (u64, u64) = (10, 20);
-/// The pending compaction bytes at which the debt is 0 and 100; the latter is `soft_pending_compaction_bytes_limit`.
+/// The pending compaction bytes that `Engine::compaction_debt` maps to 0 and to 100. The second is RocksDB's
+/// `soft_pending_compaction_bytes_limit`.
 const PENDING_COMPACTION_BYTES: (u64, u64) = (16 << 30, 64 << 30);
 
-/// RocksDB would immediately rewrite each file ingested while a snapshot was open (see
-/// `findings/rocksdb_ingest_rewrite.sh`). This option delays that by 30 days; it cannot be turned off.
+/// A RocksDB option that delays needless compactions by 30 days, since they cannot be turned off. Without it, RocksDB
+/// immediately rewrites each file that was ingested while a snapshot was open (see
+/// `findings/rocksdb_ingest_rewrite.sh`).
 const REWRITE_LATE: &str = "bottommost_file_compaction_delay=2592000";
 
 const CF_NAMES: [(Cf, &str); 3] = [(Cf::Data, "data"), (Cf::Lock, "lock"), (Cf::Meta, "meta")];
@@ -85,7 +90,7 @@ const STATISTICS: [(&str, &str, &str); 6] = [
     ("rocksdb.block-cache-usage", "rocksdb_block_cache_bytes", "Memory of the block cache, which all families share."),
 ];
 
-/// The state in RocksDB.
+/// The state engine implemented on RocksDB.
 #[derive(Clone)]
 pub struct RocksEngine {
     db: Arc<DB>,
@@ -100,8 +105,8 @@ const FILES: &str = "snapshots";
 const SCRATCH: &str = "scratch";
 
 impl RocksEngine {
-    /// Opens or creates the database in `directory`. Refused with a reason when another process has it open or
-    /// the directory can't be written.
+    /// Opens or creates the database in `directory`. Fails if another process has it open, or if the directory cannot
+    /// be written.
     pub fn open(directory: &Path, options: RocksOptions) -> Result<Self, EngineError> {
         super::writable_directory(directory)?;
         let cache = Cache::new_hyper_clock_cache(options.block_cache_bytes, 0);
@@ -165,8 +170,9 @@ fn table_options() -> BlockBasedOptions {
     table
 }
 
-/// The SST options for `cf`. The data family's Bloom filters hold keys without their version suffix instead of whole
-/// keys. With `None`, filters hold both, so that the file suits any column family.
+/// Returns the SST options for the column family `cf`. For `data`, Bloom filters hold keys without their version
+/// suffix, and for the others whole keys. With `cf` = `None`, filters hold both, so that the file suits any column
+/// family.
 fn file_options(mut table: BlockBasedOptions, cf: Option<Cf>) -> Options {
     let mut options = Options::default();
     if cf == Some(Cf::Data) {
@@ -237,7 +243,8 @@ fn io(error: rocksdb::Error) -> EngineError {
     }
 }
 
-/// Replaces an empty `end`, since RocksDB needs one, by a key above all of ours, which start with a keyspace number.
+/// Returns an explicit upper bound for a range, which RocksDB requires. An empty (unbounded) `end` becomes a key above
+/// all stored keys, which start with a small keyspace number.
 fn end_key(end: &[u8]) -> &[u8] {
     const AFTER_ALL: [u8; 16] = [0xff; 16];
     if end.is_empty() { &AFTER_ALL } else { end }
@@ -335,7 +342,8 @@ impl Engine for RocksEngine {
         for (at, _) in parts.iter().enumerate().filter(|(_, part)| part.cf == cf) {
             let part = directory.join(part_name(at));
             let link = part.with_extension("link");
-            // RocksDB takes ownership of the link. An attempt before a crash may have left one behind.
+            // Ingest a hard link, because RocksDB takes ownership of the ingested path. First remove any link that an
+            // attempt before a crash has left behind.
             let _ = fs::remove_file(&link);
             fs::hard_link(&part, &link).map_err(|e| file_error(&link, &e))?;
             links.push(link);
@@ -376,7 +384,7 @@ impl PartWriter for SstFile<'_> {
 
 /// A snapshot that keeps its database open.
 struct RocksSnapshot {
-    // Declared, and so dropped, before the database it points into.
+    // This field must be declared before `db`, so that the snapshot is dropped before the database that it borrows.
     snapshot: SnapshotWithThreadMode<'static, DB>,
     db: Arc<DB>,
 }

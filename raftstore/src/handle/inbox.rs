@@ -12,7 +12,8 @@ use crate::{config::Limits, effect::Event};
 type Waker = Arc<dyn Fn() + Send + Sync>;
 
 thread_local! {
-    /// The wakers to call when [`together`] ends; `None` outside of it.
+    /// The store wake-ups that this thread has deferred until the enclosing [`together`] call ends; `None` outside such
+    /// a call.
     static LATER: RefCell<Option<Vec<Waker>>> = const { RefCell::new(None) };
 }
 
@@ -84,7 +85,8 @@ impl Inbox {
         self.waker.get().into_iter().for_each(wake_together);
     }
 
-    /// Queues an event. Only requests and Raft messages count against the limits; completions are always accepted.
+    /// Queues an event for the store loop. Requests and Raft messages are rejected when their limit is reached. Other
+    /// events, such as I/O completions, have no limit.
     pub(crate) fn push(&self, event: Event) -> Result<(), InboxRejection> {
         let mut queue = self.queue.lock();
         if queue.closed {

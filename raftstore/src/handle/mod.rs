@@ -40,7 +40,7 @@ const BUSY_BACKOFF_MS: u64 = 20;
 /// A replica's state, for PD, administrators and tests.
 #[derive(Clone, Debug)]
 pub struct ReplicaStatus {
-    /// Region, role, term, leader, lease.
+    /// The replica's region metadata, Raft role, term, known leader and lease.
     pub view: Arc<ReplicaView>,
     /// A lower bound of the applied index.
     pub applied: LogIndex,
@@ -103,7 +103,8 @@ impl StoreHandle {
         }
         let applied = replica.applied();
         let engine = self.shared.engine.snapshot();
-        // If the lease held before and after, in one term, the snapshot has every write acknowledged before this call.
+        // Check the lease again. If it was valid before and after taking the snapshot, in the same term, the snapshot
+        // contains every write acknowledged before this call.
         let after = replica.view();
         if let Err(e) = check(&self.shared.config, &after, target) {
             return Some(Err(e));
@@ -125,8 +126,8 @@ impl StoreHandle {
         self.leased(target).is_some()
     }
 
-    /// Returns the region's metadata if [`StoreHandle::holds_lease`] is true. The engine then has all acknowledged
-    /// writes.
+    /// Returns the region's metadata if this store holds its leader lease, like [`StoreHandle::holds_lease`]. The local
+    /// engine then contains all acknowledged writes of the region.
     pub fn leased(&self, target: &Target) -> Option<Arc<Region>> {
         let look = |replica: &ReplicaShared| {
             let view = replica.view();
@@ -155,7 +156,8 @@ impl StoreHandle {
         }
         let applied = replica.applied();
         let engine = self.shared.engine.snapshot();
-        // The replica may have been destroyed meanwhile, in which case its last published state proves nothing.
+        // Check that the replica was not destroyed while this call waited. A destroyed replica's last published state
+        // could still pass the checks below.
         let here = self.shared.replicas.get(target.region).is_some_and(|now| Arc::ptr_eq(&now, &replica));
         let view = replica.view();
         check(&self.shared.config, &view, &pinned)?;
@@ -197,7 +199,7 @@ impl StoreHandle {
         stood.then(|| RegionSnapshot { engine, region: before.region.clone(), term: before.term, applied })
     }
 
-    /// Returns the regions that this store leads and that are not hibernating, except PD's.
+    /// Returns the regions that this store leads and that are not hibernating. PD's own region is left out.
     pub fn led_awake(&self) -> Vec<Arc<Region>> {
         self.shared.replicas.led_awake()
     }
@@ -215,8 +217,8 @@ impl StoreHandle {
         self.shared.replicas.with(region, |replica| replica.resolved().0)?
     }
 
-    /// Replicates and applies a batch. On `Ok` it is applied locally; on a `Region` error it will never be applied
-    /// anywhere.
+    /// Replicates a batch of writes through Raft, and waits until it is applied on this store. After a
+    /// `ProposeError::Region` error, the batch will never be applied on any replica.
     pub async fn propose(&self, target: &Target, batch: Batch) -> Result<(), ProposeError> {
         let look = |replica: &ReplicaShared| check(&self.shared.config, &replica.view(), target);
         self.shared.replicas.with(target.region, look).unwrap_or_else(|| Err(self.not_here(target.region)))?;
@@ -265,9 +267,12 @@ impl StoreHandle {
         self.change(target, AdminChange::Transfer(to)).await.map(drop)
     }
 
-    /// Merges `source`, which this store leads, into its neighbour `into`. That must be the target's current metadata,
-    /// with peers on the same stores. The source serves no requests meanwhile: for a few round trips or, if a peer is
-    /// down or the target changes, until the merge is abandoned. Returns the merged region once it is applied locally.
+    /// Merges `source`, which this store leads, into the adjacent region `into`. `into` must be that region's current
+    /// metadata, and both regions must have their peers on the same stores. Returns the merged region once the merge is
+    /// applied locally.
+    ///
+    /// The source serves no requests during the merge. That normally takes a few round trips. If a peer is down or the
+    /// target changes, it lasts until the merge is abandoned.
     pub async fn merge(&self, source: &Target, into: &Region) -> Result<Region, AdminError> {
         let mut regions = self.change(source, AdminChange::Merge(Box::new(into.clone()))).await?;
         regions.pop().ok_or_else(|| AdminError::Unknown("the answer names no region".into()))
@@ -300,7 +305,8 @@ impl StoreHandle {
         let replicas = self.statuses();
         if let Err(reason) = receive::check(&content, self.shared.config.store, &replicas) {
             if receive::is_here(&content, &replicas) {
-                // The leader does not know that the replica already has this state, so let Raft respond to the message.
+                // The replica already has the snapshot's state, but the leader does not know that. Pass the message on,
+                // so that Raft's response tells the leader.
                 let _ = self.shared.inbox.push(Event::Received(vec![message]));
             }
             return Err(reason);
@@ -327,12 +333,14 @@ impl StoreHandle {
         self.propose(target, batch).await
     }
 
-    /// Returns the local replica's hashes for the comparison `id`; `None` if they are not ready yet or were discarded.
+    /// Returns the local replica's hash tree for the consistency check with this `id`. Returns `None` if it is not
+    /// computed yet, or was already evicted.
     pub fn verified(&self, region: RegionId, id: u64) -> Option<HashedReplica> {
         self.shared.kept.of(region, id)
     }
 
-    /// Stores a region's hashes for a replica comparison. Called by the code that runs the store.
+    /// Stores a replica's computed hash tree, so that `verified` can return it. Called by the hashing thread or the
+    /// simulator.
     pub fn keep_verified(&self, verified: HashedReplica) {
         self.shared.kept.keep(verified);
     }
@@ -362,7 +370,8 @@ impl StoreHandle {
         self.shared.metrics.slow_score.get().clamp(0, 100) as u32
     }
 
-    /// The last reading of [`Engine::compaction_debt`], 0 to 100.
+    /// Returns the last reading of [`Engine::compaction_debt`]: 0 while compaction keeps up, 100 when writes begin to
+    /// stall.
     pub fn compaction_debt(&self) -> u32 {
         self.shared.metrics.compaction_debt.get().clamp(0, 100) as u32
     }
@@ -379,7 +388,7 @@ impl StoreHandle {
 
     /// Reports that messages to `store` were lost, so that leaders go back to probing its replicas.
     pub fn unreachable(&self, store: StoreId) {
-        // A stopping store does not need the event.
+        // Ignore the error, which only means that the store is stopping.
         let _ = self.shared.inbox.push(Event::Unreachable(store));
     }
 
@@ -404,7 +413,8 @@ impl StoreHandle {
         let _ = self.shared.inbox.push(Event::DiskFree(bytes));
     }
 
-    /// Returns the store's disk space level. Below `Enough`, it leads only regions that no other store can lead.
+    /// Returns the store's disk space level. At any level below `Enough`, the store leads only regions that no other
+    /// store can lead.
     pub fn disk_room(&self) -> DiskRoom {
         DiskRoom::try_from(self.shared.metrics.disk_room.get() as i32).unwrap_or_default()
     }
@@ -414,8 +424,9 @@ impl StoreHandle {
         self.shared.replicas.all().iter().map(|replica| status(replica)).collect()
     }
 
-    /// Like `statuses`, but current as of some time after the call, and with an engine snapshot taken afterwards that
-    /// no lease protects. Wakes no region. The list is empty if the store is stopping or too busy.
+    /// Returns the status of all replicas as of some time after the call, and an engine snapshot taken after that. No
+    /// leader lease is checked, so the snapshot may be stale. No hibernating region is woken. The list is empty if the
+    /// store is stopping or too busy.
     pub async fn look(&self) -> (Vec<ReplicaStatus>, Arc<dyn Snapshot>) {
         let answer = match self.shared.ask(Event::Look) {
             Ok(answer) => answer.await.ok(),
@@ -430,7 +441,7 @@ impl StoreHandle {
         self.shared.engine.observer().set(observer);
     }
 
-    /// Builds a file for [`Batch::ingest`].
+    /// Builds a sorted (SST) file from `records`, to be proposed with [`Batch::ingest`].
     pub fn sorted_file(&self, records: &SortedRecords<'_>) -> Result<bytes::Bytes, EngineError> {
         self.shared.engine.sorted_file(records)
     }
@@ -446,7 +457,7 @@ impl StoreHandle {
         self.shared.replicas.changes()
     }
 
-    /// Roughly what a range takes on this store's disk, bytes.
+    /// Returns the approximate size of a key range on this store's disk, in bytes.
     pub fn approximate_bytes(&self, range: &proto::KeyRange) -> Result<u64, EngineError> {
         self.shared.engine.approximate_size(&range.start, &range.end)
     }
@@ -480,8 +491,9 @@ impl StoreHandle {
         let _ = self.shared.inbox.push(event);
     }
 
-    /// Publishes the replica changes in `effects` and delivers the answers. Call it before sending the Raft messages in
-    /// `effects`, because a lease must end before TimeoutNow is sent.
+    /// Publishes the replica states in `effects`, and delivers its answers to the waiting callers. Call it before
+    /// sending the Raft messages in `effects`, because readers must see a lease end before TimeoutNow lets another peer
+    /// lead.
     pub fn answer(&self, effects: &mut Effects) {
         for seen in effects.seen.drain(..) {
             self.shared.replicas.publish(seen);
@@ -526,7 +538,8 @@ fn not_taken(reason: InboxRejection, region: RegionId) -> RegionError {
 /// Checks that this replica leads the target region in the expected term and epoch, and is not being merged.
 fn check(config: &StoreConfig, view: &ReplicaView, target: &Target) -> Result<(), RegionError> {
     if view.role != Role::Leader || target.term.is_some_and(|term| term != view.term) {
-        // A caller with an old epoch may not know the leader's store, so send it the current metadata.
+        // A caller with an outdated epoch may not even know the store that leads now. So return EpochMismatch with the
+        // current metadata, instead of NotLeader.
         if moved_on(view.region.epoch, target.epoch) && !config.has(Planted::StaleEpoch) {
             return Err(view.epoch_mismatch());
         }

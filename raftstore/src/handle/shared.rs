@@ -29,7 +29,7 @@ use crate::{
     verify::RecentHashes,
 };
 
-/// Who leads a region, as one replica of it sees it.
+/// A region's leader and term, as one of its replicas sees them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leadership {
     /// This replica's Raft role.
@@ -55,7 +55,8 @@ impl Leadership {
 
 /// The published state of one replica.
 pub(crate) struct ReplicaShared {
-    /// Replaced at each lease renewal. Not an `ArcSwap`, whose writes cost time for each of the many session threads.
+    /// The replica's last published state, which is replaced at each lease renewal. It is not an `ArcSwap`, whose
+    /// writes get slower with the number of threads, and there is one thread for each session.
     view: RwLock<Arc<ReplicaView>>,
     /// The leadership watch channel, set once there is a subscriber. The channel outlives the replica.
     leadership: OnceLock<watch::Sender<Leadership>>,
@@ -85,7 +86,8 @@ impl ReplicaShared {
         }
     }
 
-    /// Returns the timestamp up to which this replica can be read, and the latest that the leader has announced.
+    /// Returns two resolved timestamps: the highest at which this replica can serve follower reads, and the latest that
+    /// the leader has announced.
     pub(crate) fn resolved(&self) -> (Option<Timestamp>, Option<Timestamp>) {
         let (epoch, applied) = (self.view().region.epoch, self.applied());
         let mut resolved = self.resolved.lock();
@@ -131,8 +133,8 @@ impl ReplicaShared {
         moved || followed || ReplicaView { lease_until: before.lease_until, ..ReplicaView::clone(&view) } != *before
     }
 
-    /// Notifies the leadership watchers. The view is read under the channel's lock, so that the last update is the
-    /// newest.
+    /// Sends the replica's current leadership to its watchers. The state is read while the channel is locked, so that
+    /// concurrent calls cannot leave an older value in the channel.
     fn tell(&self, watched: &watch::Sender<Leadership>) {
         tell(watched, || Leadership::from(&*self.view()));
     }
@@ -145,8 +147,8 @@ fn tell(watched: &watch::Sender<Leadership>, leadership: impl Fn() -> Leadership
     });
 }
 
-/// The number of shards of the replica map. Lookups take no lock and share no counter; adding or removing a replica
-/// copies one shard, which has 160 entries with 10,000 regions.
+/// The number of shards of the copy-on-write map of replicas. Lookups take no lock. Adding or removing a replica copies
+/// one shard, which has about 160 entries with 10,000 regions.
 const SHARDS: usize = 64;
 
 type Shard = BTreeMap<RegionId, Arc<ReplicaShared>>;
@@ -233,7 +235,8 @@ impl Replicas {
                     led.remove(&region)
                 };
             }
-            // PD's region changes all the time, so it does not advance the change counter.
+            // Do not count changes of PD's region. It changes all the time, so callers that wait for an unchanged
+            // counter could never skip their scans.
             if known.publish(seen) && region != PD_REGION {
                 self.changed();
             }
@@ -284,7 +287,7 @@ impl Replicas {
         }
     }
 
-    /// Forgets a replica.
+    /// Removes a replica's published state, and notifies the callers that wait on or watch it.
     pub(crate) fn remove(&self, region: RegionId) {
         self.led_awake.lock().remove(&region);
         let watched = self.watched.lock();
@@ -311,7 +314,8 @@ impl Replicas {
         let now = replica.as_ref().map_or(Leadership::NONE, |r| Leadership::from(&*r.view()));
         let sender = watched.entry(region).or_insert_with(|| watch::Sender::new(now));
         if let Some(replica) = replica {
-            // A new view may have been published between reading it above and attaching the sender.
+            // Send the leadership again, because it may have changed between the read above and attaching the sender to
+            // the replica.
             replica.tell(replica.leadership.get_or_init(|| sender.clone()));
         }
         sender.subscribe()

@@ -16,7 +16,7 @@ pub(super) fn check(make: &dyn Fn() -> Arc<dyn LogEngine>) {
     a_restarted_log_forgets_everything(&*make());
 }
 
-/// An entry of a term.
+/// Builds a log entry with this index and term, and 100 bytes of dummy data.
 pub(super) fn entry(index: u64, term: u64) -> Entry {
     Entry { index, term, data: vec![7; 100].into(), ..Entry::default() }
 }
@@ -108,7 +108,8 @@ pub(super) fn restart(region: u64, behind: u64) -> LogBatch {
 }
 
 fn a_restarted_log_forgets_everything(log: &dyn LogEngine) {
-    // Restart the log after its end, in its middle, and for a region without a log.
+    // Reset a log as a snapshot does, in three cases: at an index past its end, at one in its middle, and for a region
+    // that has no log yet.
     for (region, behind) in [(1, 20), (2, 8), (3, 50)] {
         if region != 3 {
             start(log, region);

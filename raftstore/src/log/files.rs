@@ -1,4 +1,5 @@
-//! The Raft log in raft-engine: one stream of files for all regions, one fdatasync a batch.
+//! The on-disk Raft log, built on raft-engine. All regions share one sequence of files, and a batch costs one
+//! fdatasync.
 
 use std::{panic::AssertUnwindSafe, path::Path};
 
@@ -9,11 +10,13 @@ use raft_engine::{Command, Config, Engine, MessageExt, ReadableSize};
 use super::{LogBatch, LogEngine, LogError, LogState, Position, RegionLog};
 use crate::keys;
 
-/// Size at which a log file is closed and the next begun, bytes. Small enough that space comes back soon.
+/// The size at which a log file is closed and a new one is started, in bytes. It is small, so that disk space is
+/// reclaimed soon after truncation.
 const FILE_BYTES: u64 = 64 << 20;
-/// Past this the oldest files are purged, their last live entries rewritten.
+/// The total size of the log files, in bytes, above which raft-engine purges the oldest files and rewrites their
+/// remaining live entries.
 const PURGE_AT_BYTES: u64 = 512 << 20;
-/// Batches from this size on are compressed; below it the CPU costs more than the write.
+/// Log batches of at least this many bytes are compressed. For smaller ones, compression costs more time than it saves.
 const COMPRESS_FROM_BYTES: u64 = 16 << 10;
 
 /// Key of a region's hard state in raft-engine's per-region key-value space.
@@ -42,8 +45,8 @@ pub struct FileLog {
 }
 
 impl FileLog {
-    /// Opens or creates the log in `directory`. Refused with a reason when another process has it open or the
-    /// directory can't be written. A torn last record (a crash in the middle of a write) is cut off: it was never synced.
+    /// Opens or creates the log in `directory`. Fails if another process has it open, or if the directory cannot be
+    /// written. A last record that a crash has torn is discarded, which is safe because it was never synced.
     pub fn open(directory: &Path) -> Result<Self, LogError> {
         crate::engine::writable_directory(directory).map_err(|e| LogError::Directory(e.to_string()))?;
         let place = directory.display();

@@ -84,7 +84,8 @@ impl MemoryLog {
         };
         let mut logs = synced.clone();
         for batch in state.unsynced.iter().take(kept) {
-            // This cannot fail, because the batch was accepted before on top of the same prefix.
+            // Replaying the batch cannot fail, because it was already written successfully after the same earlier
+            // batches.
             write(&mut logs, batch.clone()).expect("an accepted batch is accepted again");
         }
         MemoryLog { state: Mutex::new(State { now: logs.clone(), synced: Some(logs), unsynced: VecDeque::new() }) }

@@ -20,7 +20,7 @@ pub enum LogError {
     /// Read, write or sync failed.
     #[error("Raft log: {0}")]
     Io(String),
-    /// Another process has the directory open, or it can't be created or written.
+    /// The log's directory cannot be created or written, or another process has it open.
     #[error("{0}")]
     Directory(String),
     /// A record is missing or does not decode.
@@ -31,9 +31,9 @@ pub enum LogError {
 /// A position in a log and the term of the entry there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
-    /// The entry's index.
+    /// The log entry's index.
     pub index: LogIndex,
-    /// The entry's term.
+    /// The term in which the log entry was proposed.
     pub term: Term,
 }
 
@@ -54,7 +54,7 @@ pub struct RegionLog {
 /// Changes of many regions that become durable together or not at all.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LogBatch {
-    /// At most one change a region, in no order.
+    /// Each region's changes, in no particular order. A region appears at most once.
     pub regions: Vec<(RegionId, RegionLog)>,
 }
 
@@ -68,11 +68,11 @@ impl LogBatch {
 /// A region's log state, as loaded at startup.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LogState {
-    /// Term, vote, commit.
+    /// Raft's hard state: the current term, the vote, and the commit index.
     pub hard_state: HardState,
     /// The position of the last truncated entry, just before the first one in the log.
     pub truncated: Position,
-    /// The last entry, `truncated` when there is none.
+    /// The position of the last entry. It equals `truncated` if the log is empty.
     pub last: Position,
 }
 
@@ -80,8 +80,8 @@ pub struct LogState {
 pub trait LogEngine: Send + Sync + 'static {
     /// Loads a region's log state; `None` if its log was never written.
     fn load(&self, region: RegionId) -> Result<Option<LogState>, LogError>;
-    /// Appends to `into` the entries `low..high` of a region, at least one and then as many as fit `max_bytes`. An
-    /// index that is truncated or not written yet is an error.
+    /// Reads the entries `low..high` of a region's log and appends them to `into`. It stops at `max_bytes`, but reads
+    /// at least one entry. Fails if an index is truncated or not written yet.
     fn entries(
         &self,
         region: RegionId,

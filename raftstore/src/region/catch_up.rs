@@ -22,7 +22,8 @@ use crate::{
     snapshot::{InstallTask, MergedSource, Outcome, SnapshotMeta},
 };
 
-/// Checks that a snapshot is newer than a replica with the metadata `here` and this applied index.
+/// Checks that a received snapshot is newer than the local replica, whose metadata is `here` and whose applied index is
+/// `applied`. Fails with the reason if it is not.
 pub(crate) fn is_newer(content: &SnapshotMeta, here: &proto::Region, applied: LogIndex) -> Result<(), String> {
     let (told, known) = (content.region.epoch, here.epoch);
     if told.conf_ver < known.conf_ver || told.version < known.version {
@@ -85,7 +86,8 @@ impl Replica {
         self.node.report_snapshot(peer.0, status);
     }
 
-    /// Steps the message of a snapshot whose files have arrived. Returns whether the snapshot was accepted.
+    /// Passes a MsgSnapshot to raft-rs, once the snapshot's files have arrived. Returns whether the snapshot was
+    /// accepted.
     pub(crate) fn snapshot_arrived(&mut self, now: Instant, arrived: ArrivedSnapshot, out: &mut Outbox) -> bool {
         self.wake();
         let content = self.accept_snapshot(&arrived.message);
@@ -158,8 +160,8 @@ impl Replica {
         self.snapshots.end_with(ending);
     }
 
-    /// Returns the merged-away replicas that a pending snapshot would have destroyed. That snapshot is dropped, because
-    /// this replica is being removed.
+    /// Called when this replica is removed before it starts to install an accepted snapshot. Returns the replicas of
+    /// merged-away regions that the installation would have destroyed, so that the caller destroys them instead.
     pub(crate) fn abandon_ending(&mut self) -> Vec<EndingReplica> {
         self.snapshots.abandon_ending()
     }
@@ -213,8 +215,8 @@ impl Replica {
         [Some(least(false)), away, anyone].into_iter().flatten().max().unwrap_or_default()
     }
 
-    /// Refuses a MsgSnapshot that arrives among ordinary Raft messages, without its files. A stale snapshot is let
-    /// through, because raft-rs merely responds with this replica's position.
+    /// Rejects a MsgSnapshot that arrives among ordinary Raft messages, and so without its files. A stale snapshot is
+    /// let through, because raft-rs does not install it and only responds with this replica's log position.
     pub(super) fn refuse_in_frame(&self, message: &Message) -> Result<(), DroppedMessage> {
         if message.get_msg_type() != MessageType::MsgSnapshot {
             return Ok(());

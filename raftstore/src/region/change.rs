@@ -48,13 +48,15 @@ enum PendingChange {
         ticket: RequestId,
         steps: VecDeque<Step>,
     },
-    /// A merge with this region as the source, until it commits or rolls back. `position` is `None` until proposed.
+    /// A merge of this region into `into`, pending until it commits or rolls back. `position` is that of the
+    /// PrepareMerge entry, or `None` until that is proposed.
     Merge {
         ticket: RequestId,
         into: Box<Region>,
         position: Option<Position>,
     },
-    /// A CommitMerge or AbandonMerge with this region as the target. No caller waits for it.
+    /// A proposed CommitMerge or AbandonMerge entry, for a merge of another region into this one. No caller waits for
+    /// it.
     Absorb {
         position: Position,
     },
@@ -70,7 +72,7 @@ impl PendingChange {
         }
     }
 
-    /// Returns the position of the entry that the change waits for.
+    /// Returns the position of the log entry that this split or merge waits to see applied; `None` if there is none.
     fn position(&self) -> Option<Position> {
         match self {
             PendingChange::Split { position, .. } | PendingChange::Absorb { position } => Some(*position),
@@ -187,7 +189,8 @@ impl Replica {
         self.notice_changes(now, out);
     }
 
-    /// Checks that a region change may start: the leader is established and no other change is in progress.
+    /// Checks that a region change may start: the leader has applied an entry of its own term, and no other change or
+    /// leader transfer is in progress.
     pub(super) fn check_quiet(&self) -> Result<(), AdminError> {
         let (id, raft) = (self.region.id, &self.node.raft);
         if self.changes.merging.any() {
@@ -241,7 +244,8 @@ impl Replica {
         let of = |peer: PeerId| progress.iter().find(|p| p.peer == peer);
         let last = self.node.raft.raft_log.last_index();
         for promoted in step.promoted() {
-            // With a short log, even a peer without any data lags by only a few entries, so check for data first.
+            // Check first that the learner has received a snapshot. While the log is short, even a peer without any
+            // data lags by only a few entries.
             if of(promoted).is_none_or(|p| p.needs_snapshot) {
                 return Err(refused(format!("{promoted} of {id} has no data yet: a learner becomes a voter with it")));
             }
@@ -295,7 +299,8 @@ impl Replica {
         if step.is_joint() {
             let living = self.check_living(now, &step);
             if living.is_err() && self.has_just_woken() {
-                // Wait for the peers' responses to the next heartbeat.
+                // A leader that has just left hibernation does not know yet which peers are alive. Wait for their
+                // responses to the next heartbeat.
                 return;
             }
             if let Err(error) = self.check_promoted(now, &step).and(living) {

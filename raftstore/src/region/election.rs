@@ -6,11 +6,13 @@
 //! ```
 //!
 //! Voters that campaign simultaneously reject each other, and raft-rs then makes them wait another full timeout. With
-//! random timeouts, one election in seven collided, and of a thousand regions whose store died the last needed a third
-//! attempt. Each voter therefore has its own time slot (its turn), from a ranking that all replicas compute alike from
-//! the region and term. The ranking differs by region and term, so leaders spread out and a voter that cannot win is
-//! not always first. Slots can coincide while replicas disagree on the members or the dead leader; a rejected candidate
-//! then waits only for its next slot.
+//! random timeouts, about one election in seven collides. When a store with a thousand leaders dies, some regions then
+//! need three attempts.
+//!
+//! Each voter therefore has its own time slot (its turn). The slots come from a ranking that all replicas compute alike
+//! from the region and term. The ranking differs by region and term, so leaders spread out, and a voter that cannot win
+//! is not always first. Slots can coincide while replicas disagree on the members or the dead leader. A rejected
+//! candidate then waits only for its next slot.
 
 use proto::{Epoch, Peer, PeerId, PeerRole, Region, Term};
 use raft::StateRole;
@@ -29,8 +31,7 @@ pub(super) struct ElectionState {
     pub(super) leader: Option<PeerId>,
 }
 
-/// A replica's election state: its timeout, its no-vote period after a restart, and its early campaign in a new
-/// cluster.
+/// The state that decides when a replica campaigns and whether it may vote.
 pub(super) struct Election {
     ticks: u32,
     /// The state of a seeded random generator, so that runs are repeatable.
@@ -39,8 +40,8 @@ pub(super) struct Election {
     drawn_for: Option<(ElectionState, Epoch)>,
     /// The remaining ticks during which the replica neither votes nor campaigns.
     silent_ticks: u32,
-    /// Whether this replica is the designated first leader of one of a new cluster's regions. It campaigns at every
-    /// tick.
+    /// Whether this replica campaigns at every tick, without waiting for a timeout. Only the designated first leader of
+    /// one of a new cluster's initial regions does.
     eager: bool,
     /// The number of consecutive ticks for which the replica has postponed its campaign.
     waited: u32,
@@ -51,7 +52,8 @@ pub(super) struct Election {
 }
 
 impl Election {
-    /// `fresh` means that the replica has never heard from a leader, so it cannot have acknowledged a lease.
+    /// Creates the state for an election timeout of `ticks`. The replica must not vote during the first timeout,
+    /// because a leader's lease may depend on it, unless it is `fresh`: it has never heard from a leader.
     pub(super) fn new(ticks: u32, seed: u64, fresh: bool, eager: bool) -> Self {
         let silent_ticks = if fresh { 0 } else { ticks };
         let led = (false, Term::default());
@@ -86,8 +88,8 @@ impl Election {
         self.eager && matches!(role, StateRole::Follower | StateRole::PreCandidate)
     }
 
-    /// Returns whether a replica on a store that is unfit to lead should still postpone a campaign that is `due`. It
-    /// postpones for one election timeout.
+    /// Returns whether to keep postponing a campaign that is `due`, on a store that is unfit to lead (its disk is full
+    /// or hangs). The campaign is postponed for at most one election timeout, so that another voter can win first.
     pub(super) fn waits_for_others(&mut self, due: bool) -> bool {
         self.waited = if due { self.waited + 1 } else { 0 };
         due && self.waited <= self.ticks
@@ -145,7 +147,7 @@ mod tests {
         Region { id: RegionId(id), range: KeyRange::default(), epoch, peers: (1..=voters).map(peer).collect() }
     }
 
-    /// The timeouts of all voters but the leader.
+    /// Returns the election timeouts, in ticks, of all peers except `leader`.
     fn timeouts(region: &Region, term: u64, leader: Option<PeerId>, ticks: u32) -> Vec<usize> {
         let standing = ElectionState { term: Term(term), role: StateRole::Follower, leader };
         let others = region.peers.iter().filter(|peer| Some(peer.id) != leader);

@@ -28,8 +28,8 @@ const IDLE_ELECTIONS: u32 = 2;
 #[derive(Default)]
 pub(super) struct Hibernation {
     asleep: bool,
-    /// When the leader last asked to hibernate, if it has sent nothing since. It is a clock reading, because a
-    /// hibernating replica counts no ticks.
+    /// When this follower last got the leader's request to hibernate, if it has heard nothing from the leader since. It
+    /// is a clock time, because a hibernating replica counts no ticks.
     quiet_since: Option<Instant>,
     idle_ticks: u32,
     /// The followers that have agreed to hibernate.
@@ -45,7 +45,7 @@ impl Hibernation {
         *self = Hibernation { quiet_since, grace_ticks, ..Hibernation::default() };
     }
 
-    /// Records a message from a leader.
+    /// Records that a message from the leader has arrived, which ends the leader's period of silence.
     pub(super) fn heard(&mut self) {
         self.quiet_since = None;
     }
@@ -99,7 +99,8 @@ impl Replica {
         self.node.raft.prs().iter().all(|(_, progress)| progress.matched == last)
     }
 
-    /// Counts a leader's idle ticks, and hibernates once all other peers do.
+    /// Counts one more tick for which this leader has been idle. The leader hibernates once it has been idle long
+    /// enough and all other peers have agreed to hibernate.
     pub(super) fn tick_idle(&mut self) {
         self.hibernation.grace_ticks = self.hibernation.grace_ticks.saturating_sub(1);
         if !self.config.hibernates || !self.leads() || !self.is_idle() || !self.all_are_level() {
@@ -133,7 +134,8 @@ impl Replica {
             MessageType::MsgHeartbeatResponse if self.leads() => {
                 match envelope.sleeps {
                     true => drop(self.hibernation.agreed.insert(from)),
-                    // The follower missed the request to hibernate, or was woken.
+                    // This follower is awake: it missed the request to hibernate, or was woken. So the leader must wake
+                    // too.
                     false if self.is_asleep() => self.wake(),
                     false => drop(self.hibernation.agreed.remove(&from)),
                 }

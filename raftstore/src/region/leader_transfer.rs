@@ -57,8 +57,8 @@ impl Replica {
         self.region.peers.iter().filter(|peer| peer.role == PeerRole::Voter && peer.id != self.peer.id)
     }
 
-    /// Transfers leadership to a voter if this leader is a learner, which happens when it is elected during its own
-    /// demotion. It could not campaign again after losing its quorum.
+    /// Transfers the leadership to a voter if this leader is a learner, which happens when it is elected during its own
+    /// demotion. A learner must not stay leader, because it could not campaign again after losing its quorum.
     pub(super) fn resign_as_learner(&mut self, now: Instant) {
         let is_learner = self.leads() && self.peer.role == PeerRole::Learner;
         if !is_learner || self.node.raft.lead_transferee.is_some() || self.changes.is_under_way() {
@@ -70,8 +70,8 @@ impl Replica {
         }
     }
 
-    /// Starts moving leadership to an `able` store, because this store cannot write. Returns whether it took any
-    /// action.
+    /// Starts to transfer the leadership away, because this store's disk is full or hangs. `able` tells which stores
+    /// are fit to lead. Returns whether it took any action.
     pub(crate) fn give_up(&mut self, now: Instant, able: impl Fn(StoreId) -> bool) -> bool {
         if self.node.raft.lead_transferee.is_some() || self.config.has(Planted::LeadWithoutRoom) {
             return false;

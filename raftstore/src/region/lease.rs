@@ -89,7 +89,7 @@ impl Lease {
         self.timeout_now_sent = true;
     }
 
-    /// When the lease ends; `None` when there is none.
+    /// Returns when the leader lease ends, or `None` if this leader has no lease.
     pub(super) fn until(&self, region: &Region, own: PeerId, term: Term, now: Instant) -> Option<Instant> {
         if self.timeout_now_sent || self.term != term {
             return None;
@@ -100,7 +100,8 @@ impl Lease {
         Some(start + self.duration)
     }
 
-    /// The latest instant such that heartbeats sent then or later were acknowledged by a majority.
+    /// Returns the start of the lease: the latest time such that a majority has acknowledged a heartbeat sent at or
+    /// after it. The majority is taken among the peers whose role `counts`.
     fn quorum_start(
         &self,
         region: &Region,

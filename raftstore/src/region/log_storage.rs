@@ -1,7 +1,7 @@
 //! A region's log as raft-rs reads it: recent entries from memory, older ones from the log engine.
 //!
-//! With asynchronous writes raft-rs counts entries as stable when they were handed over, not when they are on
-//! disk: so they must be readable here from that moment on, and the cache holds them until they are persisted.
+//! With asynchronous writes, raft-rs treats entries as stored as soon as it has handed them over, before they are on
+//! disk. They must be readable here from that moment on, so the cache holds them until they are persisted.
 
 use std::{cell::RefCell, collections::VecDeque, sync::Arc};
 
@@ -14,10 +14,11 @@ use raft::{
 
 use crate::log::{LogEngine, LogState, Position};
 
-/// Bytes of entries that all replicas of a store keep in memory for followers that are a little behind. Entries not
-/// persisted or not applied are kept beyond it; they are bounded by the proposal limits.
+/// The size of the entry caches of all replicas on a store together, in bytes. The caches serve followers that are
+/// slightly behind. Entries that are not yet persisted or applied are kept even above this size, and are bounded by the
+/// proposal limits.
 const STORE_CACHE_BYTES: usize = 256 << 20;
-/// The bounds of one replica's share of `STORE_CACHE_BYTES`.
+/// The minimum and maximum size of one replica's entry cache, in bytes. Each gets a share of `STORE_CACHE_BYTES`.
 const CACHE_BYTES: std::ops::RangeInclusive<usize> = 64 << 10..=4 << 20;
 
 /// Returns the entry cache size of each replica, in bytes, on a store with this many replicas.
@@ -39,7 +40,7 @@ pub(crate) struct LogStorage {
     cache_bytes_max: usize,
     /// The snapshot that raft-rs may send to peers that need truncated entries.
     offered: Option<Snapshot>,
-    /// The peers for which raft-rs asked for a snapshot when no suitable one was on offer.
+    /// The peers for which raft-rs asked for a snapshot while no suitable one was built.
     wants_snapshot: RefCell<Vec<PeerId>>,
 }
 
@@ -102,7 +103,8 @@ impl LogStorage {
         self.cache_bytes = 0;
     }
 
-    /// Returns whether a snapshot suits peer `to`: the log continues from it, and it lists the peer as a member.
+    /// Returns whether `snapshot` can be sent to peer `to`. The log must still have all entries after the snapshot, and
+    /// the snapshot must list the peer as a member.
     fn does(&self, snapshot: &Snapshot, request_index: u64, to: u64) -> bool {
         let metadata = snapshot.get_metadata();
         let conf = metadata.get_conf_state();
@@ -110,7 +112,8 @@ impl LogStorage {
             && [&conf.voters, &conf.voters_outgoing, &conf.learners].iter().any(|peers| peers.contains(&to))
     }
 
-    /// Makes entries readable, replacing everything from the first one's index on.
+    /// Adds entries to the cache, where raft-rs can read them before they are on disk. They replace any entries from
+    /// the first one's index on.
     pub(crate) fn append(&mut self, entries: &[Entry]) {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return };
         assert!(
@@ -251,7 +254,7 @@ mod tests {
         Append { back: u64, count: u64 },
         /// Evicts cached entries, except the last `back` ones.
         Shrink { back: u64 },
-        /// Truncates the log, except the last `back` entries.
+        /// Truncates the log, keeping only the last `back` entries.
         Cut { back: u64 },
     }
 

@@ -40,7 +40,8 @@ pub(crate) fn voters_to_be(peers: &[Peer]) -> impl Iterator<Item = PeerId> {
     peers.iter().filter(|p| matches!(p.role, PeerRole::Voter | PeerRole::IncomingVoter)).map(|p| p.id)
 }
 
-/// Splits a request into steps, or returns why it is invalid. `leader` is the current leader.
+/// Breaks a requested membership change into steps of one Raft configuration change each. Fails with the reason if the
+/// request is invalid, for example if it demotes or removes the current `leader`.
 pub(crate) fn steps(region: &Region, leader: PeerId, changes: &[PeerChange]) -> Result<VecDeque<Step>, String> {
     let (mut adds, mut joint, mut removals) = (VecDeque::new(), Vec::new(), Vec::new());
     let mut named = BTreeSet::new();
@@ -115,7 +116,7 @@ impl Step {
         self.0.iter().any(|c| matches!(c, PeerChange::Promote(_) | PeerChange::Demote(_)))
     }
 
-    /// Returns the peers that the step promotes.
+    /// Returns the learners that this membership change step promotes to voters.
     pub(crate) fn promoted(&self) -> impl Iterator<Item = PeerId> {
         self.0.iter().filter_map(|c| match c {
             PeerChange::Promote(id) => Some(*id),
@@ -137,7 +138,7 @@ impl Step {
         peers
     }
 
-    /// Converts the step to raft-rs's type.
+    /// Converts this membership change step to raft-rs's `ConfChangeV2`.
     pub(crate) fn conf_change(&self) -> ConfChangeV2 {
         let mut all = ConfChangeV2::default();
         if self.is_joint() {

@@ -8,10 +8,11 @@
 //!              or another change of its epoch (AbandonMerge does only that), which rules the merge out
 //! ```
 //!
-//! The target's log decides the outcome: only one entry can end the epoch that the source was prepared for. The source
-//! may therefore serve again once a replica of the target that was a member then has a newer epoch without having taken
-//! the source over, even if that replica has since been merged into a third region. The source's keys are never served
-//! twice: its leader's lease ends when PrepareMerge is applied, and only then does that leader ask the target.
+//! The target's log decides the outcome, because only one entry can end the epoch that the source was prepared for. If
+//! a target replica that was a member in that epoch has reached a newer one without taking the source over, the merge
+//! can never commit, and the source may serve again. That holds even if the replica has since been merged into a third
+//! region. The source's keys are never served twice: its leader's lease ends when PrepareMerge is applied, and only
+//! then does that leader ask the target.
 //!
 //! The target never fetches the source's log: before CommitMerge is proposed, all the source's peers, which are on the
 //! target's stores, have acknowledged all of it. A target replica holds back CommitMerge and later entries until the
@@ -39,7 +40,7 @@ use crate::{
 
 /// A merge is abandoned after this many election timeouts, because the source serves no requests meanwhile.
 const PATIENCE_ELECTIONS: u32 = 2;
-/// The maximum lag of any peer when a merge starts: about one round trip's worth of entries.
+/// A merge starts only if no peer lags by more than this many log entries, which is about one round trip's worth.
 const LAG_ENTRIES: u64 = 128;
 /// The Raft entry context that identifies a CommitMerge. Other commands have no context.
 const COMMIT_CONTEXT: &[u8] = b"merge";
@@ -47,7 +48,7 @@ const COMMIT_CONTEXT: &[u8] = b"merge";
 /// A region's applied merge state, stored on disk beside its metadata and included in its snapshots.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MergeState {
-    /// Set while the region is a prepared source that waits for its target.
+    /// Set while this region has applied PrepareMerge, and waits for the target region to take it over.
     pub prepared: Option<Box<PreparedMerge>>,
     /// The position of the region's last CommitMerge entry; index 0 if it was never a target.
     pub absorbed: Position,
@@ -94,7 +95,7 @@ pub(super) struct MergeProgress {
     pub(super) record: MergeState,
     /// The ticks since the merge was prepared or the leadership last changed.
     ticks: u32,
-    /// Ticks until the target may be asked again.
+    /// The ticks until the source's leader may again ask the target region to commit or abandon the merge.
     pause: u32,
     /// Whether the target has confirmed that it will never commit the merge.
     never: bool,
@@ -115,11 +116,12 @@ struct DeferredEntries {
 /// The condition that a committed CommitMerge entry waits for before it is applied.
 #[derive(Debug, PartialEq)]
 pub(crate) enum CommitMergeWait {
-    /// Earlier entries are not applied yet.
+    /// The CommitMerge entry waits for earlier entries of the target's log to be applied.
     Closed,
-    /// Nothing: the entry is invalid or will be refused at apply.
+    /// The CommitMerge entry waits for nothing, because it is invalid or will be refused when it is applied.
     Open,
-    /// The source's local replica must have applied the entry at this position, and have this epoch.
+    /// The CommitMerge entry waits until the local replica of this source region has applied the entry at this
+    /// position, and has this epoch.
     Source(RegionId, Position, Epoch),
 }
 
@@ -144,7 +146,7 @@ impl MergeProgress {
     }
 }
 
-/// Returns whether the epoch `now` is newer than `from` in either counter.
+/// Returns whether the epoch `now` is newer than `from` in `conf_ver` or in `version`.
 pub(crate) fn moved_on(now: Epoch, from: Epoch) -> bool {
     now.conf_ver > from.conf_ver || now.version > from.version
 }
@@ -228,7 +230,8 @@ impl Replica {
         self.changes.merging.is_prepared()
     }
 
-    /// Like `is_silenced`, but for reads, which a planted bug still allows.
+    /// Returns whether the region refuses reads because it is being merged away. This equals `is_silenced`, unless a
+    /// test has injected the bug `MergeSourceStillRead`.
     pub(super) fn refuses_reads(&self) -> bool {
         self.is_silenced() && !self.config.has(Planted::MergeSourceStillRead)
     }
@@ -271,7 +274,8 @@ impl Replica {
         }
     }
 
-    /// Proposes PrepareMerge if all peers are active and caught up. A leader that just woke waits for their responses.
+    /// Proposes PrepareMerge if all peers are active and caught up, and otherwise fails the merge. A leader that has
+    /// just left hibernation first waits for its peers' responses.
     fn prepare(&mut self, now: Instant, into: &Region, here: Option<&Region>, out: &mut Outbox) {
         let there = self.check_all_there(now);
         if there.is_err() && self.has_just_woken() {
@@ -282,7 +286,7 @@ impl Replica {
         }
         self.propose_waiting(out);
         let kind = wire::region_change::Kind::PrepareMerge(wire::PrepareMerge { into: Some(into.into()) });
-        // If Raft drops the proposal, it is retried in the next turn.
+        // If Raft drops the PrepareMerge proposal, the next call of `drive_merge` proposes it again.
         if let Ok(position) = self.propose_change(kind, Vec::new()) {
             info!(region = self.region.id.0, into = into.id.0, index = position.index.0, "a merge is proposed");
             self.changes.merge_is_proposed(position);
@@ -314,8 +318,8 @@ impl Replica {
         merging.pause = merging.pause.saturating_sub(1);
     }
 
-    /// Advances a merge on the source's leader: prepares it, asks the target to commit, or rolls back. `target` is the
-    /// metadata of the target's local replica.
+    /// Advances a merge on the source region's leader: proposes PrepareMerge, asks the target region to commit, or
+    /// rolls the merge back. `target` is the metadata of the target's replica on this store.
     pub(crate) fn drive_merge(&mut self, now: Instant, target: Option<&Region>, out: &mut Outbox) {
         if let Some(into) = self.changes.merge_waits().cloned() {
             return self.prepare(now, &into, target, out);
@@ -325,8 +329,8 @@ impl Replica {
         if !self.leads() || !self.node.raft.apply_to_current_term() || self.changes.merging.rollback == Some(term) {
             return;
         }
-        // If the target's epoch has advanced, it has not committed this merge: CommitMerge would have destroyed this
-        // replica in the same write batch.
+        // If the target's epoch has advanced while this source replica still exists, the merge was not committed.
+        // CommitMerge would have destroyed this replica in the same write batch.
         let gone_on = target.is_some_and(|target| moved_on(target.epoch, prepared.into.epoch));
         if gone_on || self.changes.merging.never {
             let kind = wire::region_change::Kind::RollbackMerge(wire::RollbackMerge {});
@@ -389,8 +393,9 @@ impl Replica {
         }
     }
 
-    /// Returns whether CommitMerge may be proposed: the source's local replica matches the request, and no peer of the
-    /// target needs a snapshot. Each peer must have an entry of this term, which no earlier leader can have truncated.
+    /// Returns whether this target's leader may propose CommitMerge. The source's local replica must match the request,
+    /// and no peer of the target may need a snapshot. For that, each peer must have an entry of the current term, which
+    /// no earlier leader can have truncated.
     fn may_absorb(&self, source: &Region, prepared: &PreparedMerge, ask: &wire::MergeAsk) -> bool {
         let told = ask.source_epoch.map(Epoch::from);
         let fits = Some(source.epoch) == told
@@ -458,7 +463,8 @@ impl Replica {
         })
     }
 
-    /// Passes the deferred CommitMerge entry to the applier, with the following entries up to the next CommitMerge.
+    /// Passes the CommitMerge entry that waited for the merge's source to the applier. The entries behind it follow, up
+    /// to the next CommitMerge.
     pub(crate) fn open_gate(&mut self, out: &mut Outbox) {
         let Some(DeferredEntries { mut entries, .. }) = self.changes.merging.held.take() else { return };
         let rest = entries.split_off(1);
@@ -467,7 +473,8 @@ impl Replica {
         out.apply(&self.region, rest);
     }
 
-    /// Returns whether this source replica has applied PrepareMerge at `at`, has this epoch, and installs no snapshot.
+    /// Returns whether this replica of a merge's source is ready to be taken over. It must have applied the
+    /// PrepareMerge entry at `at`, have this `epoch`, and not be installing a snapshot.
     pub(crate) fn can_be_absorbed(&self, at: Position, epoch: Epoch) -> bool {
         self.applied.index >= at.index && self.region.epoch == epoch && !self.snapshots.incoming()
     }
@@ -489,8 +496,8 @@ impl Replica {
         self.changes.merging.record.absorbed
     }
 
-    /// Commits the leader's last CommitMerge if it is in the local log, so that it is applied and not skipped by a
-    /// snapshot.
+    /// Handles the leader's announcement that its last CommitMerge entry is at `absorbed`. If the local log has that
+    /// entry, marks it as committed, so that it is applied and not skipped by a snapshot.
     pub(super) fn told_of_merge(&mut self, absorbed: Position) {
         if absorbed.index > self.applied.index && self.is_initialised() {
             self.commit_through(absorbed);
@@ -513,7 +520,7 @@ impl Replica {
     /// Answers this region's pending requests after it has been merged into `target`.
     pub(crate) fn absorbed_by(&mut self, target: &Region, out: &mut Outbox) {
         let error = self.epoch_mismatch();
-        // Proposals that are not applied by now follow PrepareMerge, and never will be.
+        // Any proposal that is still pending comes after PrepareMerge in the log, so it will never be applied.
         self.proposals.refuse(&error, &mut out.replies);
         self.changes.merge_ends(Ok(vec![target.clone()]), out);
     }

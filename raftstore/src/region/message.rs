@@ -17,11 +17,11 @@ const COUNTER_LIMIT: u64 = 1 << 62;
 
 /// The field number of `eraftpb.Message.entries`, the only repeated sub-message.
 const ENTRIES_FIELD: u64 = 7;
-/// `eraftpb.Message.snapshot`.
+/// The protobuf field number of `eraftpb.Message.snapshot`.
 const SNAPSHOT_FIELD: u64 = 9;
-/// `eraftpb.ConfChangeV2.changes`.
+/// The protobuf field number of `eraftpb.ConfChangeV2.changes`.
 const CHANGES_FIELD: u64 = 2;
-/// `eraftpb.Snapshot.metadata` and, inside, `SnapshotMetadata.conf_state`.
+/// The protobuf field numbers of `eraftpb.Snapshot.metadata` and, nested in it, `SnapshotMetadata.conf_state`.
 const SNAPSHOT_PATH: [u64; 2] = [2, 1];
 
 /// The reason why a message is dropped.
@@ -29,7 +29,7 @@ const SNAPSHOT_PATH: [u64; 2] = [2, 1];
 #[error("{0}")]
 pub(crate) struct DroppedMessage(pub(crate) &'static str);
 
-/// Reads eraftpb.Message from the wire.
+/// Decodes and validates the raft-rs message inside `envelope`.
 pub(crate) fn decode(envelope: &wire::RaftMessage) -> Result<Message, DroppedMessage> {
     refuse_groups(&envelope.message, &|field| match field {
         ENTRIES_FIELD => Some(&[]),
@@ -43,7 +43,8 @@ pub(crate) fn decode(envelope: &wire::RaftMessage) -> Result<Message, DroppedMes
     Ok(message)
 }
 
-/// Returns whether a locally encoded message is an append, without decoding it. The type is always the first field.
+/// Returns whether a message that this store has encoded is a MsgAppend. It checks only the first bytes, since the
+/// local encoder always writes the type first.
 pub(crate) fn is_append(envelope: &wire::RaftMessage) -> bool {
     envelope.message.starts_with(&[1 << 3, MessageType::MsgAppend as u8])
 }
@@ -78,7 +79,8 @@ pub(crate) fn decode_snapshot(envelope: &wire::RaftMessage) -> Result<(Message, 
     Ok((message, content))
 }
 
-/// Rejects protobuf groups. For each field to descend into, `nested` returns the path of sub-messages inside it.
+/// Scans encoded protobuf and rejects the deprecated group wire type, whose nesting could overflow the parser's stack.
+/// `nested` tells which fields are sub-messages to scan too, and the field numbers to follow inside each.
 fn refuse_groups(mut bytes: &[u8], nested: &dyn Fn(u64) -> Option<&'static [u64]>) -> Result<(), DroppedMessage> {
     while bytes.has_remaining() {
         let tag = varint(&mut bytes)?;

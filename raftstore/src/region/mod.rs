@@ -77,12 +77,14 @@ const APPEND_BYTES_AT_MOST: u64 = 256 << 10;
 const APPENDS_IN_FLIGHT: usize = 128;
 /// Bytes of committed entries handed to the applier at once, so that one region does not hold up the others.
 const APPLY_BYTES_AT_ONCE: u64 = 4 << 20;
-/// How long a refused proposer should wait, ms: about one round of log sync and apply.
+/// The backoff suggested to a caller when the region's queue of proposals or reads is full, in ms. It is about the time
+/// of one log sync and apply.
 const BUSY_BACKOFF_MS: u64 = 20;
-/// For how many election timeouts a snapshot is kept after its last use, since a live peer may be silent that long.
+/// How many election timeouts an outgoing snapshot is kept after its last use. A live peer that needs it may be silent
+/// for that long.
 const SNAPSHOT_LINGERS_ELECTIONS: u32 = 3;
 
-/// The live object of one region on one store.
+/// One region's replica on one store: its raft-rs node, and the state around it.
 pub(crate) struct Replica {
     config: Arc<StoreConfig>,
     region: Arc<Region>,
@@ -104,13 +106,13 @@ pub(crate) struct Replica {
 /// The replica's log writes and apply tasks in flight.
 #[derive(Default)]
 struct PendingWrites {
-    /// The number of the last raft-rs `Ready` that waits for a log write.
+    /// The number of the last raft-rs `Ready` whose messages are held back until a log write completes.
     held: u64,
     /// The number of the last raft-rs `Ready` known to be written to the log.
     persisted: u64,
     /// The number of the last raft-rs `Ready` that changed the term or vote.
     voted: u64,
-    /// Entries up to here were handed to the applier.
+    /// The index of the last committed entry that was taken from raft-rs to be applied.
     applying: LogIndex,
 }
 
@@ -143,10 +145,12 @@ impl Replica {
         let truncation = Truncation::new(config.log, storage.truncated(), applied.index);
         let node = RawNode::new(&raft_config, storage, &crate::raft_logger::logger(region.id, peer))?;
         let seed = config.seed ^ region.id.0.rotate_left(32) ^ peer.id.0;
-        // The replica never heard from a leader if its term is still INITIAL's, or 0 before its first snapshot.
+        // A replica has never heard from a leader if its term is still a new region's initial term, or 0 (no snapshot
+        // yet).
         let unled = node.raft.term <= INITIAL.term.0;
         let fresh = unled || config.has(Planted::VoteAfterRestart);
-        // Learners count too: one may have been demoted while it led, with a lease that rests on this voter.
+        // A replica is alone only if there are no learners either. A learner may be a demoted leader, whose lease still
+        // depends on this voter.
         let alone = region.peers.len() == 1;
         // Only a new cluster's initial regions elect a leader early. For a region created by a split, the parent's
         // leader may still hold a lease that covers its keys.
@@ -171,7 +175,8 @@ impl Replica {
         };
         replica.set_election_timeout();
         if alone {
-            // A sole peer need not wait for a timeout. This fails only while a membership change is unapplied.
+            // A region's only peer need not wait for an election timeout. Ignore the error: campaigning fails only
+            // while a membership change is not yet applied.
             let _ = replica.node.campaign();
         }
         Ok(replica)
@@ -227,8 +232,8 @@ impl Replica {
         RegionError::not_leader(self.region.id, leader, self.term())
     }
 
-    /// Advances the replica by one tick; `may_lead` tells whether the store is fit to lead. Returns whether `collect`
-    /// may have work, so that idle followers can be skipped.
+    /// Advances the replica's timers by one tick. `may_lead` is false if the store's disk is full or hangs. Returns
+    /// whether the replica may now have output for `collect`, so that the store can skip idle followers.
     pub(crate) fn tick(&mut self, now: Instant, may_lead: bool, out: &mut Outbox) -> bool {
         self.election.tick();
         if self.snapshots.tick(&mut out.snapshots) {
@@ -249,7 +254,7 @@ impl Replica {
         self.tick_merge();
         let (role, leader_known) = (self.node.raft.state, self.leader().is_some());
         if may_lead && self.election.stands_eagerly(self.term(), role, leader_known) {
-            // Fails only while a membership change is not applied.
+            // Ignore the error: campaigning fails only while a membership change is not yet applied.
             let _ = self.node.campaign();
         }
         self.notice_changes(now, out);
@@ -316,7 +321,8 @@ impl Replica {
                 self.told_of_merge(Position { index, term });
             }
             MessageType::MsgTimeoutNow if !current || message.from != self.node.raft.leader_id => {
-                // The campaign after TimeoutNow bypasses the voters' lease check, so only the leader may trigger it.
+                // Accept TimeoutNow only from the current leader. It starts an election in which voters ignore that
+                // leader's lease.
                 return Err(message::DroppedMessage("only the leader hands over"));
             }
             MessageType::MsgTimeoutNow if !self.may_stand() => {
@@ -338,15 +344,15 @@ impl Replica {
                 out.needed.push(from.store);
             }
             MessageType::MsgRequestVoteResponse if current && message.reject && role == StateRole::Candidate => {
-                // The voter is alive and chose another candidate, so retry after this replica's short campaign offset,
-                // not after a whole election timeout.
+                // A rejected vote shows that the voter is alive and chose another candidate. Count the election timeout
+                // as elapsed, so that this replica retries in its next campaign time slot.
                 let raft = &mut self.node.raft;
                 raft.election_elapsed = raft.election_elapsed.max(self.config.election_ticks as usize);
             }
             _ => {}
         }
         let commit = message.commit;
-        // Stepping fails only for messages from non-members, which can be ignored.
+        // Ignore the error: raft-rs refuses only messages from non-members here.
         self.node.step(message).unwrap_or_default();
         if kind == MessageType::MsgHeartbeat && current && envelope.sleeps {
             self.sleep_if_level(now, commit);
@@ -417,19 +423,19 @@ impl Replica {
     pub(crate) fn campaign(&mut self, now: Instant, out: &mut Outbox) {
         self.wake();
         if !self.election.silent() && self.may_stand() {
-            // Fails only while a membership change is not applied.
+            // Ignore the error: campaigning fails only while a membership change is not yet applied.
             let _ = self.node.campaign();
             self.notice_changes(now, out);
         }
     }
 
-    /// Campaigns at once for a region just split off one that this store leads. It has never had a leader, so pre-vote
-    /// is skipped, as after a leader transfer.
+    /// Starts an election at once in a region that was just split off a region led by this store. The new region has
+    /// never had a leader, so pre-vote is skipped, as it is in a leader transfer.
     pub(crate) fn stand_at_birth(&mut self, now: Instant, out: &mut Outbox) {
         let own = self.peer.id.0;
         let mut message = raft::eraftpb::Message { to: own, from: own, ..Default::default() };
         message.set_msg_type(MessageType::MsgTimeoutNow);
-        // Fails only while a membership change is not applied.
+        // Ignore the error: campaigning fails only while a membership change is not yet applied.
         let _ = self.node.step(message);
         self.notice_changes(now, out);
     }
@@ -468,7 +474,8 @@ impl Replica {
             }
             for refusal in outcome.proposals.iter_mut().filter_map(|p| p.as_mut().err()) {
                 if matches!(refusal.kind, Some(wire::region_error::Kind::EpochMismatch(_))) {
-                    // The applier's error lacks the regions that were split off, so replace it.
+                    // Replace the applier's EpochMismatch error by one that also lists the regions split off this one,
+                    // so that the caller can find its keys.
                     *refusal = self.epoch_mismatch();
                 }
             }
@@ -614,8 +621,9 @@ impl Replica {
         let (snapshots, messages) =
             ready.take_messages().into_iter().partition(|m| m.get_msg_type() == MessageType::MsgSnapshot);
         let mut promises = ready.take_persisted_messages();
-        // A leader sends appends in parallel with its own write, but not before its term is persisted. Otherwise a sole
-        // voter, which elects itself at once, could lead the same term again after a crash, with different entries.
+        // A leader may send appends in parallel with its own log write, but only once its term is persisted. Otherwise
+        // a sole voter, which elects itself at once, could lead the same term again after a crash, with different
+        // entries.
         match self.writes.voted > self.writes.persisted {
             true => promises.splice(..0, messages).for_each(drop),
             false => out.messages.extend(self.envelopes(messages, now)),
@@ -702,7 +710,8 @@ impl Replica {
         out.truncate(self.region.id, at);
     }
 
-    /// Returns the applied index if this replica leads the region in `epoch` under a valid lease.
+    /// Returns the applied index to announce with a resolved timestamp, for follower reads. Returns `None` unless this
+    /// replica leads the region in `epoch` under a valid lease.
     pub(crate) fn resolves(&self, now: Instant, epoch: Epoch) -> Option<LogIndex> {
         let merging = self.refuses_reads() && !self.config.has(Planted::ResolveMerging);
         let until = self.lease.until(&self.region, self.peer.id, self.term(), now);

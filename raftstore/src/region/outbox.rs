@@ -18,7 +18,7 @@ pub(crate) type AddressedMessage = (StoreId, wire::RaftMessage);
 #[derive(Debug, Default)]
 pub(crate) struct MessagesAfterPersist {
     pub(crate) region: RegionId,
-    /// The number of the raft-rs `Ready` that the messages belong to.
+    /// The sequence number of the raft-rs `Ready` that produced the messages.
     pub(crate) number: u64,
     pub(crate) messages: Vec<AddressedMessage>,
 }
@@ -33,13 +33,14 @@ pub(crate) struct Outbox {
     /// The messages that may be sent immediately.
     pub(crate) messages: Vec<AddressedMessage>,
     pub(crate) held: Vec<MessagesAfterPersist>,
-    /// Stores whose acknowledgement of entries was needed for a quorum.
+    /// The stores whose append response was needed to complete a quorum. Appends to them will not be delayed.
     pub(crate) needed: Vec<StoreId>,
     batch: LogBatch,
     /// Whether the batch must be synced.
     pub(crate) sync: bool,
     pub(crate) apply: Vec<ApplyTask>,
-    /// Log creations and deletions, which must precede the same region's other changes in the batch.
+    /// Changes that create or delete a region's log. They must precede the same region's other changes in the log
+    /// batch.
     begun: BTreeMap<RegionId, RegionLog>,
     pub(crate) snapshots: SnapshotOrders,
     /// The regions whose replica was removed while this batch of events was processed.
@@ -52,7 +53,7 @@ pub(crate) struct Outbox {
     pub(crate) gated: Vec<RegionId>,
 }
 
-/// A request to remove a replica.
+/// An order to stop a local replica and destroy its state.
 #[derive(Debug)]
 pub(crate) struct Removal {
     pub(crate) region: RegionId,
@@ -69,8 +70,8 @@ impl Outbox {
         Outbox { snapshots, ..Outbox::default() }
     }
 
-    /// Returns the region's change in the batch. Replicas are collected one at a time, so it is the last one or a new
-    /// one.
+    /// Returns the region's changes in the pending log batch, adding them if needed. Only the batch's last element is
+    /// checked, because replicas add their output one after another.
     fn change(&mut self, region: RegionId) -> &mut RegionLog {
         if self.batch.regions.last().is_none_or(|(last, _)| *last != region) {
             let begun = self.begun.remove(&region).unwrap_or_default();
@@ -90,7 +91,8 @@ impl Outbox {
         change.hard_state = Some(hard_state);
     }
 
-    /// Makes `first` the start of the region's changes in the pending log batch. Call it before `Replica::collect`.
+    /// Queues `first`, which creates or deletes the region's log, ahead of the region's other changes in the pending
+    /// log batch. Call it before `Replica::collect`.
     pub(crate) fn begin_log(&mut self, region: RegionId, first: RegionLog) {
         self.begun.insert(region, first);
     }
@@ -106,7 +108,8 @@ impl Outbox {
         self.change(region).truncated = Some(at);
     }
 
-    /// Holds the messages of a raft-rs `Ready` until the pending log write, or an earlier one in flight, is done.
+    /// Holds back the messages of raft-rs's `Ready` with this `number`, until the log writes issued so far have
+    /// completed.
     pub(crate) fn hold(&mut self, region: RegionId, number: u64, messages: Vec<AddressedMessage>) {
         self.held.push(MessagesAfterPersist { region, number, messages });
     }

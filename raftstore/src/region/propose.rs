@@ -44,8 +44,9 @@ pub(super) struct Proposals {
     waiting: VecDeque<QueuedProposal>,
     /// The entries proposed during the current leadership, in index order.
     in_flight: VecDeque<InFlight>,
-    /// The entries of earlier leaderships, with the ticks until their outcome is reported as unknown. Another leader
-    /// may commit one even if it is gone from this log; only the entry applied at its index settles the outcome.
+    /// The entries that this replica proposed before it lost the leadership, each with the ticks until its outcome is
+    /// reported as unknown. A later leader may still commit such an entry, even if it is gone from this log. Its
+    /// outcome is known only when an entry is applied at its index.
     in_doubt: Vec<(u32, InFlight)>,
     bytes: usize,
     count: usize,
@@ -148,8 +149,8 @@ impl Proposals {
         }
     }
 
-    /// Counts down the entries proposed under an earlier leadership, and reports an unknown outcome for those that time
-    /// out.
+    /// Advances the timeouts of the entries that this replica proposed before it lost the leadership. When one expires,
+    /// its proposers are told that the outcome is unknown.
     pub(super) fn tick(&mut self, replies: &mut Replies) {
         self.in_doubt.iter_mut().for_each(|(ticks, _)| *ticks = ticks.saturating_sub(1));
         for (_, entry) in self.in_doubt.extract_if(.., |(ticks, _)| *ticks == 0).collect::<Vec<_>>() {
@@ -173,7 +174,8 @@ impl Proposals {
                 assert_eq!(entry.tickets.len(), outcome.proposals.len(), "an entry is applied as it was proposed");
                 self.settle(entry, |i| outcome.proposals[i].clone().map_err(ProposeError::from), replies);
             } else {
-                // Another leader's entry is committed at this index: ours never will be.
+                // Another leader's entry was committed at this index, so the entry that this replica proposed never
+                // will be.
                 self.settle(entry, |_| Err(RegionError::stale_command().into()), replies);
             }
         }

@@ -1,4 +1,5 @@
-//! Which followers a leader's next commit needs. `store::deferred_append` batches the appends for the others.
+//! Determines which followers a leader needs for its next commit. `store::deferred_append` delays and batches the
+//! appends for the other followers.
 
 use proto::{Peer, PeerRole, StoreId};
 use raft::{Progress, ProgressState};
@@ -6,7 +7,7 @@ use raft::{Progress, ProgressState};
 use super::{Replica, membership};
 
 impl Replica {
-    /// The other voters with their progress, and how many of them a quorum needs.
+    /// Returns the voters other than this replica with their replication progress, and how many of them a quorum needs.
     fn voters_progress(&self) -> (impl Iterator<Item = (&Peer, &Progress)>, usize) {
         let voters = || self.region.peers.iter().filter(|peer| peer.role == PeerRole::Voter);
         let others = voters().filter(|peer| peer.id != self.peer.id);
@@ -21,8 +22,8 @@ impl Replica {
             && others.filter(|(_, progress)| progress.matched >= index).count() < needed
     }
 
-    /// Returns whether the follower on `store` is spare, so that its appends may be delayed: voters of a lower `rank`
-    /// form a quorum without it. No follower is spare during a region change.
+    /// Returns whether appends to the follower on `store` may be delayed, because the quorum does not need it. That is
+    /// so if the leader and the voters with a lower `rank` form a quorum, and no region change is in progress.
     pub(crate) fn is_spare(&self, store: StoreId, rank: impl Fn(StoreId) -> usize) -> bool {
         let is_steady = self.leads()
             && self.node.raft.lead_transferee.is_none()

@@ -33,7 +33,8 @@ fn answer(replies: &mut Replies, tickets: Vec<RequestId>, result: &Result<(), Re
 }
 
 impl ReadIndexQueue {
-    /// Queues a reader.
+    /// Queues a read for the next ReadIndex request. The queued reads time out `limit_ticks` after the first was
+    /// queued.
     pub(super) fn push(&mut self, ticket: RequestId, limit_ticks: u32) {
         if self.waiting.is_empty() {
             self.waiting_ticks = limit_ticks;
@@ -50,8 +51,8 @@ impl ReadIndexQueue {
         self.waiting.len() + self.rounds.iter().map(|r| r.tickets.len()).sum::<usize>()
     }
 
-    /// Starts one ReadIndex request for all queued reads, and returns its id as the context for raft-rs. Ids are unique
-    /// while the replica runs; requests from before a restart belong to an older term.
+    /// Starts one ReadIndex request for all queued reads. Returns the request's id, encoded as the context for raft-rs.
+    /// Ids may repeat after a restart, which is safe because the earlier requests belong to an older term.
     pub(super) fn start_round(&mut self, limit_ticks: u32) -> Vec<u8> {
         self.last_id += 1;
         let tickets = std::mem::take(&mut self.waiting);

@@ -1,4 +1,5 @@
-//! Resolved timestamps for follower reads: up to which timestamp a replica has every write. A pure state machine.
+//! Resolved timestamps for follower reads: the timestamp R up to which a replica has every write. This module does no
+//! I/O.
 //!
 //! ```text
 //!   leader     `kv` keeps later writes above R ─► under the lease, every write visible at R is applied by index i
@@ -23,13 +24,14 @@ use proto::{Epoch, LogIndex, Timestamp};
 pub struct ResolvedTsMark {
     /// The region's epoch in which the resolved timestamp is valid.
     pub epoch: Epoch,
-    /// The resolved timestamp.
+    /// The resolved timestamp: no write that is visible at it comes after `index` in the log.
     pub ts: Timestamp,
     /// The applied index that a replica needs before it may serve reads at `ts`.
     pub index: LogIndex,
 }
 
-/// A replica's resolved timestamps: the latest whose log index it has applied, and one whose index it has not yet.
+/// The two resolved timestamps that a replica tracks for follower reads: the latest that it can serve, and a newer one
+/// for which it has yet to apply enough of the log.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ResolvedTsState {
     reached: Option<ResolvedTsMark>,
@@ -89,8 +91,8 @@ mod tests {
         known.told(mark(1, 100, 7), LogIndex(7));
         known.told(mark(1, 200, 9), LogIndex(7));
         assert_eq!((readable(&mut known, 8), known.latest()), (Some(100), Some(Timestamp(200))));
-        // A newer resolved timestamp must not replace the pending one, or a replica that always lags would never reach
-        // any.
+        // A newer resolved timestamp (300) must not replace the pending one (200). Otherwise a replica that always lags
+        // would never reach any of them.
         known.told(mark(1, 300, 11), LogIndex(8));
         assert_eq!(readable(&mut known, 9), Some(200));
         // A delayed, older resolved timestamp is ignored.

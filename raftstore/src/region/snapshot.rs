@@ -22,7 +22,8 @@ use crate::{
     snapshot::{InstallTask, KEPT_AT_MOST, SnapshotMeta},
 };
 
-/// The snapshot tasks that replicas have issued, and (`room`) how many more outgoing snapshots the store may keep.
+/// Collects the snapshot tasks that replicas issue during one batch of events. `room` is how many more outgoing
+/// snapshots the store may keep.
 #[derive(Debug)]
 pub(crate) struct SnapshotOrders {
     pub(crate) room: usize,
@@ -39,7 +40,8 @@ impl Default for SnapshotOrders {
 }
 
 impl SnapshotOrders {
-    /// Reserves a slot and issues a task to build a snapshot; `None` if the store keeps the maximum already.
+    /// Issues a task to build an outgoing snapshot, and returns its id. Returns `None` if the store already keeps the
+    /// maximum number of outgoing snapshots.
     fn make(&mut self, region: RegionId) -> Option<SnapshotId> {
         self.room = self.room.checked_sub(1)?;
         self.last_number += 1;
@@ -74,17 +76,18 @@ struct RetainedSnapshot {
 
 /// The stage of a snapshot that this replica is installing.
 enum IncomingSnapshotState {
-    /// Accepted by raft-rs; waiting for pending log writes and apply tasks to finish.
+    /// raft-rs has accepted the snapshot. Its installation waits for the replica's pending log writes and apply tasks.
     Accepted(SnapshotMeta, String, Vec<EndingReplica>),
     /// The snapshot is being written to the state engine in the background.
     Taking(SnapshotMeta, Vec<RegionId>),
     /// Installed in the state engine; raft-rs's `Ready` for the snapshot comes next.
     Taken(SnapshotMeta),
-    /// The raft-rs `Ready` with this number is waiting for its log write.
+    /// The snapshot is installed, and raft-rs's `Ready` for it (with this number) waits for its log write.
     Persisting(u64, Position),
 }
 
-/// A merged-away local replica, already stopped, that is destroyed when the target's snapshot is installed.
+/// The stopped local replica of a region that was merged into another. It is destroyed when a snapshot of that other
+/// region, which includes the merge, is installed.
 #[derive(Clone, Debug)]
 pub(crate) struct EndingReplica {
     pub(crate) region: Arc<Region>,
@@ -97,7 +100,7 @@ pub(super) struct Snapshots {
     linger_ticks: u32,
     kept: Option<RetainedSnapshot>,
     incoming: Option<IncomingSnapshotState>,
-    /// The number of snapshots installed since the start.
+    /// The number of snapshots that this replica has installed since the store started.
     taken: u64,
 }
 
@@ -106,8 +109,9 @@ impl Snapshots {
         Snapshots { region, linger_ticks, kept: None, incoming: None, taken: 0 }
     }
 
-    /// Starts building a snapshot, because raft-rs needs one and the existing one, if any, is unsuitable. The new one
-    /// will include at least `applied`. Returns whether the old one must be withdrawn from raft-rs.
+    /// Starts building an outgoing snapshot, because raft-rs needs one and has no suitable one. It will include at
+    /// least the entries up to `applied`. Returns whether an old snapshot was discarded, which must then be withdrawn
+    /// from raft-rs.
     pub(super) fn wanted(&mut self, applied: LogIndex, orders: &mut SnapshotOrders) -> bool {
         let stale = match &self.kept {
             Some(kept) if !kept.offered || !kept.sending.is_empty() => return false,
@@ -199,7 +203,8 @@ impl Snapshots {
         self.kept.is_none() && self.incoming.is_none()
     }
 
-    /// Returns whether a snapshot is being installed. The replica then steps Raft messages but does nothing else.
+    /// Returns whether a snapshot is being installed. Meanwhile the replica passes incoming messages to raft-rs, but
+    /// does nothing else.
     pub(super) fn incoming(&self) -> bool {
         self.incoming.is_some()
     }
@@ -227,7 +232,8 @@ impl Snapshots {
         self.incoming = Some(IncomingSnapshotState::Accepted(content, folder, Vec::new()));
     }
 
-    /// Registers the merged-away replicas to destroy when the accepted snapshot is installed.
+    /// Registers the local replicas to destroy when the accepted snapshot is installed. Their regions were merged into
+    /// this one.
     pub(super) fn end_with(&mut self, replicas: Vec<EndingReplica>) {
         match &mut self.incoming {
             Some(IncomingSnapshotState::Accepted(.., ending)) => *ending = replicas,
@@ -235,8 +241,8 @@ impl Snapshots {
         }
     }
 
-    /// Takes back the replicas registered by `end_with`, if the installation has not started, to destroy them
-    /// separately.
+    /// Returns the replicas that `end_with` has registered, so that the caller can destroy them without the snapshot.
+    /// Returns none once the installation has started.
     pub(super) fn abandon_ending(&mut self) -> Vec<EndingReplica> {
         match &mut self.incoming {
             Some(IncomingSnapshotState::Accepted(.., ending)) => std::mem::take(ending),
@@ -244,8 +250,8 @@ impl Snapshots {
         }
     }
 
-    /// Returns whether handling raft-rs's `Ready` must wait for a snapshot. If the replica is `still` (no log write or
-    /// apply task is pending), it also issues the task that installs an accepted snapshot.
+    /// Returns whether the replica must put off raft-rs's `Ready` until a snapshot is installed. It also starts
+    /// installing an accepted snapshot if the replica is `still`, that is, has no pending log write or apply task.
     pub(super) fn blocks(
         &mut self,
         still: bool,
@@ -312,7 +318,8 @@ impl Snapshots {
     }
 }
 
-/// The hard state to begin with after a snapshot.
+/// Returns the Raft hard state to store with an installed snapshot: the current term and vote, with the snapshot's
+/// index as the commit index.
 pub(super) fn hard_state(raft: &HardState, position: Position) -> HardState {
     HardState { commit: position.index.0, ..raft.clone() }
 }

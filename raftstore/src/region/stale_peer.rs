@@ -1,4 +1,4 @@
-//! Messages between replicas that see the membership differently.
+//! Handles messages between replicas that disagree on the membership, and lets a removed replica learn of its removal.
 //!
 //! ```text
 //!   the sender is            its message is              result
@@ -31,12 +31,14 @@ use super::{
     outbox::{Outbox, Removal},
 };
 
-/// How many senders that are not yet known as members are remembered: more than one membership change can add.
+/// How many message senders a replica remembers that its own membership does not list yet. This is more peers than one
+/// membership change can add.
 const REMEMBERED: usize = 16;
 /// After this many election timeouts without a leader, a replica asks whether it is still a member.
 const ASKS_AFTER_TIMEOUTS: u32 = 5;
 
-/// The senders not yet known as members (newest last), and the number of ticks without a leader.
+/// The message senders that this replica's membership does not list yet (newest last), and for how many ticks the
+/// replica has had no leader.
 #[derive(Default)]
 pub(super) struct UnknownPeers {
     peers: VecDeque<Peer>,
@@ -112,8 +114,8 @@ impl Replica {
             return true;
         }
         if envelope.asks && self.region.peer(from.id).is_some() {
-            // The sender may be a learner, which never campaigns, so leave hibernation to find out whether there is a
-            // leader.
+            // A member that has had no leader for a long time is asking. It may be a learner, which never campaigns, so
+            // this replica leaves hibernation to find out whether the region has a leader.
             self.wake();
         }
         envelope.asks

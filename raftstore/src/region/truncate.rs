@@ -19,10 +19,11 @@ use crate::{config::LogBounds, log::Position};
 
 /// The factor by which the log may exceed its limits for a live peer that is catching up while writes continue.
 pub(super) const CATCHING_UP_TIMES: u64 = 4;
-/// How many samples of the log's cumulative size are recorded while the log grows by its byte limit.
+/// The log's cumulative size is recorded each time it grows by its byte limit divided by this value. The samples locate
+/// the middle of the log by bytes.
 const MILESTONES: u64 = 64;
 
-/// The cumulative bytes appended to the log, recorded at some indexes.
+/// Tracks the size of a Raft log: the total bytes ever appended, and samples of that total at some log indexes.
 #[derive(Debug, Default)]
 struct Size {
     total: u64,
@@ -83,7 +84,8 @@ impl Truncation {
         }
     }
 
-    /// Returns the middle of the log if it exceeds `times` its limits, and must be truncated there regardless of peers.
+    /// Returns the index at which to truncate an oversized log, even if peers still need its entries. That is the
+    /// middle of the log, once the log exceeds its entry or byte limit multiplied by `times`.
     pub(super) fn excess(&self, last: LogIndex, times: u64) -> Option<LogIndex> {
         let entries = last.0.saturating_sub(self.truncated.0);
         if entries > self.bounds.entries * times {
@@ -97,7 +99,8 @@ impl Truncation {
         self.size.milestones.iter().find(|(_, total)| *total >= middle).map(|(index, _)| *index)
     }
 
-    /// Returns where to truncate now, if enough entries can go. `unsafe_end` overrides that for a planted bug.
+    /// Returns the index up to which the log should be truncated now, or `None` if too few entries could be removed.
+    /// `unsafe_end` overrides the index, for a bug that tests inject.
     pub(super) fn due(&self, last: LogIndex, unsafe_end: Option<LogIndex>) -> Option<LogIndex> {
         let end = match unsafe_end {
             Some(end) => end,

@@ -10,13 +10,13 @@ use crate::clock::Instant;
 /// A replica's Raft role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Takes entries from the leader, or waits for one.
+    /// The replica accepts entries from the leader, or waits for a leader to be elected.
     Follower,
-    /// Runs a pre-vote, to learn whether it could be elected.
+    /// The replica runs a pre-vote, to learn whether it could be elected.
     PreCandidate,
-    /// Requests votes in an election.
+    /// The replica requests votes in an election.
     Candidate,
-    /// Leads the region.
+    /// The replica leads the region.
     Leader,
 }
 
@@ -45,9 +45,10 @@ impl fmt::Display for Role {
 /// A replica's state, as published after each batch of events.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ReplicaView {
-    /// Range, epoch, peers.
+    /// The region's metadata: key range, epoch and peers.
     pub region: Arc<Region>,
-    /// The regions that the last split created, as they were then. Callers with the old range are sent these.
+    /// The regions that this region's last split created, as of that split. They are included in EpochMismatch errors,
+    /// so that callers can update their routes.
     pub split_off: Arc<[Arc<Region>]>,
     /// The region's peer on this store.
     pub peer: Peer,
@@ -57,7 +58,8 @@ pub struct ReplicaView {
     pub term: Term,
     /// The leader, as far as the replica knows.
     pub leader: Option<Peer>,
-    /// Whether the replica leads and has applied an entry of its own term, and so everything committed before.
+    /// Whether the replica is the leader and has applied an entry of its own term. It has then also applied everything
+    /// that earlier leaders committed.
     pub serves: bool,
     /// Whether the region is being merged into a neighbour, and serves no requests until that commits or rolls back.
     pub merging: bool,
@@ -67,7 +69,8 @@ pub struct ReplicaView {
     pub lease_until: Option<Instant>,
     /// Whether the replica hibernates, and so neither ticks nor sends messages.
     pub asleep: bool,
-    /// A counter that grows when a snapshot installation starts and again when it ends, so it is odd during one.
+    /// A counter that is incremented when a snapshot installation starts and again when it ends. It is odd during an
+    /// installation.
     pub restorations: u64,
     /// Whether the replica stepped down as leader because no quorum responded, and knows of no other leader.
     pub lost_quorum: bool,

@@ -16,7 +16,7 @@ use crate::{
     },
 };
 
-/// Format of the contents this version writes and reads.
+/// The format version of the snapshot metadata that this build writes and reads.
 const FORMAT: u32 = 1;
 /// The maximum number of files in one snapshot, which is hundreds of times what a normal region needs.
 const PARTS_AT_MOST: usize = 4096;
@@ -24,11 +24,11 @@ const PARTS_AT_MOST: usize = 4096;
 /// A snapshot's metadata: its log position, the region at that position, and the files that hold its records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotMeta {
-    /// The last applied entry.
+    /// The index and term of the last log entry that the snapshot includes.
     pub position: Position,
-    /// Range, epoch, peers at that entry.
+    /// The region's key range, epoch and peers, as of the snapshot's last log entry.
     pub region: Region,
-    /// The region's merge state at that entry.
+    /// The region's merge state, as of the snapshot's last log entry.
     pub merges: MergeState,
     /// The snapshot's files, in the order of their names.
     pub parts: Vec<Part>,

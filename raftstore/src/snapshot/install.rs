@@ -8,9 +8,9 @@
 //!  purge     delete the folder
 //! ```
 //!
-//! Replicas of regions whose merge into this one the snapshot includes are destroyed in `settle`. Any sooner, and the
-//! old state would lack the source that its log tells it to take over; any later, and two replicas would hold the same
-//! keys.
+//! If the snapshot includes merges into this region, the local replicas of the merged regions are destroyed in
+//! `settle`. If that happened sooner, the old state would lack a source replica that its log tells it to take over. If
+//! it happened later, two replicas would hold the same keys.
 //!
 //! The marker precedes the log reset, because a state older than the log's start cannot catch up from it. The log reset
 //! precedes the new apply state, because the applied index must not be ahead of the log.
@@ -49,10 +49,11 @@ pub struct InstallTask {
     pub merged_away: Vec<MergedSource>,
 }
 
-/// A replica whose region was merged into another one by an entry that a snapshot holds.
+/// A local replica to destroy when a snapshot is installed, because the snapshot includes the merge of that replica's
+/// region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MergedSource {
-    /// The merge's source region.
+    /// The id of the region that was merged away.
     pub region: RegionId,
     /// The source's tombstone, which names the merge's target.
     pub tombstone: Tombstone,
@@ -161,7 +162,8 @@ impl SnapshotInstaller {
         self.task.content.region.id
     }
 
-    /// Runs one step, and returns whether it was the last. An error means that the store must stop.
+    /// Runs the next step of the snapshot installation, and returns whether it was the last. After an error the store
+    /// must stop.
     pub fn step(&mut self) -> Result<bool, InstallError> {
         let region = self.region();
         self.next = match self.next {

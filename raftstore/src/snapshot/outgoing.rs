@@ -48,7 +48,7 @@ impl OutgoingSnapshot {
         &self.message
     }
 
-    /// Reads the next block from disk; `None` after the last one.
+    /// Reads the next chunk of the snapshot's files from disk, to be sent. Returns `None` after the last one.
     pub fn next_block(&mut self) -> Result<Option<wire::SnapshotBlock>, EngineError> {
         let Some(part) = self.made.content.parts.get(self.part) else { return Ok(None) };
         let data = self.made.read(&part_name(self.part), self.offset, BLOCK_BYTES)?;

@@ -22,7 +22,7 @@ use crate::{
 
 const REGION: RegionId = RegionId(1);
 
-/// The tombstone of a neighbour with the range `z..`, whose merge into the region the snapshot includes.
+/// A neighbouring region with the range `z..`. The test snapshot includes its merge into `REGION`.
 const MERGED_AWAY: MergedSource = MergedSource {
     region: RegionId(2),
     tombstone: Tombstone { peer: PeerId(1), epoch: Epoch { conf_ver: 1, version: 1 }, merged: Some((REGION, 2)) },
@@ -199,7 +199,7 @@ impl MonotonicClock for Clock {
     }
 }
 
-/// A store with an old replica of `b..m` and another region at its right.
+/// Opens a store with two replicas: an outdated one of the range `b..m`, and its neighbour `m..z`.
 fn store() -> (StoreCore, StoreHandle, Arc<MemoryEngine>) {
     let (engine, log) = (Arc::new(MemoryEngine::new()), Arc::new(MemoryLog::new()));
     let other = Region { id: RegionId(2), ..region("m", "z", 1) };

@@ -32,7 +32,7 @@ pub enum BootError {
     /// The records contradict each other.
     #[error("region {}: {why}; the data directory is damaged or mixed up", region.0)]
     Damaged {
-        /// The affected region.
+        /// The region whose stored records are inconsistent.
         region: RegionId,
         /// A description of the inconsistency.
         why: String,

@@ -1,14 +1,16 @@
-//! Thrifty replication: a follower that the quorum does not need gets its appends in batches (Moraru et al., EPaxos, 2013, section 6.2).
+//! Thrifty replication: a follower that the quorum does not need gets its appends in batches (Moraru et al., EPaxos,
+//! 2013, section 6.2).
 //!
 //! ```text
 //!   leader           e1   e2   e3   e4   e5
-//!   prompt follower  e1   e2   e3   e4   e5      five frames, five syncs
-//!   spare follower   e1             e2-e4        one frame and one sync for each pause
+//!   prompt follower  e1   e2   e3   e4   e5      five network messages, five log syncs
+//!   spare follower   e1             e2-e4        one network message and one log sync for each pause
 //! ```
 //!
-//! The followers that last completed a quorum are the prompt ones. When one of them stalls, a spare follower answers first and takes its place.
-//! A commit then waits for one pause at most. Appends that are further apart than the pause go to all followers at once.
-//! Every other message leaves at once, and takes the held appends for its store along, in order.
+//! The followers that last completed a quorum are the prompt ones, and the others are spare. If a prompt follower
+//! stalls, a spare one answers first and takes its place. That delays a commit by at most one pause
+//! (`StoreConfig::spare_pause`). Appends that are further apart than the pause go to all followers at once. Any other
+//! kind of message is sent at once, after the delayed appends for the same store.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -45,7 +47,8 @@ impl DeferredAppends {
         }
     }
 
-    /// Returns the store's rank: lower if a quorum needed it more recently.
+    /// Returns the store's position among the followers' stores. 0 is the store whose acknowledgement a quorum needed
+    /// most recently, and a store that was never needed is last.
     pub(super) fn rank(&self, store: StoreId) -> usize {
         self.order.iter().position(|known| *known == store).unwrap_or(usize::MAX)
     }
@@ -58,7 +61,8 @@ impl DeferredAppends {
         lane.pause_ends = lane.pause_ends.filter(|_| may_wait && lane.bytes <= HELD_BYTES_AT_MOST);
     }
 
-    /// Takes the messages that are due, and starts a new `pause` for their stores.
+    /// Returns the queued messages that must be sent now, by store. Further delayable appends to those stores are then
+    /// held for `pause`.
     pub(super) fn take_due(&mut self, now: Instant, pause: Duration) -> BTreeMap<StoreId, Vec<RaftMessage>> {
         let is_due = |lane: &StoreQueue| !lane.held.is_empty() && lane.pause_ends.is_none_or(|end| end <= now);
         let take = |lane: &mut StoreQueue| {

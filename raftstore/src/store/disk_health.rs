@@ -24,15 +24,16 @@ use tracing::{info, warn};
 use super::StoreCore;
 use crate::{clock::Instant, region::membership};
 
-/// Log appends stop when free space is below the disk reserve divided by this. That rest, about 80 MiB, is for flushing
-/// memtables.
+/// Log appends stop when the free disk space falls below `StoreConfig::disk_reserve` divided by this value. The
+/// remaining space is needed to flush the memtables.
 const LAST_PART: u64 = 4;
-/// Hysteresis: a low disk space level ends only when free space exceeds its limit by the reserve divided by this,
-/// because each change of level moves leaders.
+/// The hysteresis of the disk space levels. A store leaves a low level only when its free space exceeds the threshold
+/// by the disk reserve divided by this value, because each change of level moves leaders.
 const RETURN_PART: u64 = 8;
 /// The backoff suggested to a client while the leadership moves to another store.
 const BACKOFF_MS: u64 = 20;
-/// The maximum leader transfers started per tick. A store may have thousands, and each is an election elsewhere.
+/// The maximum number of leader transfers that a store with a full or hanging disk starts per tick. It may lead
+/// thousands of regions, and each transfer causes an election on another store.
 const HANDED_OVER_A_TICK: usize = 100;
 
 /// Returns the disk space level for `free` bytes, with hysteresis relative to the level `before`.
@@ -68,8 +69,9 @@ impl StoreCore {
         }
     }
 
-    /// Returns the error for a proposal that must be refused for lack of disk space: on too many of the region's
-    /// voters, or on this leader, which is about to be replaced.
+    /// Returns an error if a proposal must be refused for lack of disk space. That is `DiskFull` if at least half of
+    /// the region's voters lack space. If only this leader has none left, it is `ServerBusy`, since the leadership is
+    /// about to move.
     pub(super) fn lacks_room(&self, region: RegionId) -> Option<RegionError> {
         if self.room == DiskRoom::Enough && self.beats.all_have_room() {
             return None;
@@ -91,8 +93,8 @@ impl StoreCore {
         if store == self.config.store { self.room } else { self.beats.room(store) }
     }
 
-    /// Returns whether this store has disk space and no log sync has been pending for an election timeout. Where the
-    /// store loop itself syncs, a hanging disk instead silences the store, and the others elect a leader.
+    /// Returns whether this store is fit to lead: it has disk space, and no log sync has been pending for an election
+    /// timeout. In production the store loop syncs the log itself, so a hanging disk stops its heartbeats instead.
     pub(super) fn may_lead(&self, now: Instant) -> bool {
         let waits = self.writes.waiting_since().map_or(Duration::ZERO, |since| now.since(since));
         self.room == DiskRoom::Enough && waits < self.config.election_timeout()
@@ -105,7 +107,7 @@ impl StoreCore {
         }
         let able = |store| self.beats.lives(store) && self.beats.room(store) == DiskRoom::Enough;
         let led = self.replicas.iter_mut().filter(|(_, replica)| replica.leads());
-        // PD's region goes first, because it has the lowest id.
+        // Replicas are visited in order of region id, so PD's region (id 1) is transferred first.
         let given = led.filter_map(|(region, replica)| replica.give_up(now, able).then_some(*region));
         self.dirty.extend(given.take(HANDED_OVER_A_TICK));
     }

@@ -40,7 +40,7 @@ test_each_path! { in "raftstore/testscripts/store" as store => |path: &std::path
     goldenscript::run(&mut Script::default(), path).expect("the script runs");
 } }
 
-// One script per planted bug, which shows that bug's effect on a cluster.
+// One script for each injectable (planted) bug, which shows that bug's effect on a cluster.
 #[cfg(feature = "planted-bugs")]
 test_each_path! { in "raftstore/testscripts/planted" as planted => |path: &std::path::Path| {
     goldenscript::run(&mut Script::default(), path).expect("the script runs");
@@ -79,7 +79,7 @@ struct Node {
     cut_off: bool,
     /// How often the store was started.
     boots: u64,
-    /// The number of steps after which a snapshot installation stalls.
+    /// Makes a snapshot installation on this store stall after this many steps.
     steps_at_most: usize,
 }
 
@@ -555,7 +555,8 @@ impl Script {
         Ok(())
     }
 
-    /// `propose s1 r1 a=1 b=2` makes proposals in one batch of events. With `r0`, each goes to the region of its key.
+    /// `propose s1 r1 a=1 b=2` makes store 1 propose each `key=value` write to region 1, all in one batch of events.
+    /// With the region `r0`, each write goes to the region that holds its key.
     fn propose(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
         let (id, region) = replica(args)?;
         let version = args.take_key("version").map(str::parse).transpose()?;

@@ -37,7 +37,8 @@ use crate::{
     },
 };
 
-/// The maximum number of vote requests buffered for unapplied splits. Further ones are dropped, and sent again later.
+/// The maximum number of buffered vote requests for regions whose split is not applied on this store yet. Further
+/// requests are dropped, and their candidates send them again.
 const WAITING_AT_MOST: usize = 1024;
 
 /// State about replicas that no longer exist on this store, or do not exist yet.
@@ -49,7 +50,8 @@ pub(super) struct AbsentReplicas {
     pub(super) dying: BTreeMap<RegionId, Arc<Region>>,
     /// Merged-away regions whose logs are kept, because the merge is not yet synced in the state engine.
     pub(super) absorbed: Vec<RegionId>,
-    /// Merged-away regions whose merge the running engine sync makes durable.
+    /// The merged-away regions whose logs can be deleted once the running state engine sync has made their merge
+    /// durable.
     pub(super) syncing: Vec<RegionId>,
     /// Vote requests for regions whose split is not applied here yet, by region and sender, with their remaining ticks.
     waiting: BTreeMap<(RegionId, u64), (u32, wire::RaftMessage)>,
@@ -60,7 +62,7 @@ impl AbsentReplicas {
         AbsentReplicas { tombstones, ..AbsentReplicas::default() }
     }
 
-    /// Counts down the buffered vote requests, and drops the expired ones.
+    /// Advances the expiry timers of the buffered vote requests by one tick, and drops the expired requests.
     pub(super) fn tick(&mut self) {
         self.waiting.retain(|_, (ticks, _)| {
             *ticks = ticks.saturating_sub(1);
@@ -105,8 +107,8 @@ impl StoreCore {
         };
         self.dirty.insert(region);
         let (epoch, own) = (envelope.epoch.map(Epoch::from).unwrap_or_default(), replica.peer().id);
-        // A newer message for another peer id means that this store was removed and added again, since ids are never
-        // reused. An uninitialised replica has no epoch, so compare peer ids, which only grow.
+        // A message with a newer epoch for a different peer id means that this store was removed from the region and
+        // added again. An uninitialised replica has no epoch to compare, so compare peer ids instead, which only grow.
         let newer = match replica.is_initialised() {
             true => epoch.conf_ver > replica.region().epoch.conf_ver,
             false => to.is_some_and(|to| to.id > own),
@@ -116,7 +118,8 @@ impl StoreCore {
             return out.removed.push(Removal { region, epoch, reason, merged: None });
         }
         if let Some(gone) = &envelope.gone {
-            // Check that the removal notice is for this peer id, because the store may have rejoined the region since.
+            // Act on a removal notice only if it is for this peer id. The store may have rejoined the region as a new
+            // peer since.
             if let (Ok(gone), true) = (Region::try_from(gone.clone()), to.is_some_and(|to| to.id == own)) {
                 replica.told_of_removal(gone, out);
             }
@@ -136,8 +139,8 @@ impl StoreCore {
         let for_us = to.filter(|to| to.store == self.config.store);
         let (Some(to), Some(from)) = (for_us, envelope.from.and_then(|p| Peer::try_from(p).ok())) else { return };
         let epoch = envelope.epoch.map(Epoch::from).unwrap_or_default();
-        // A message is stale if the region was merged away, or if it is for the destroyed peer or from before its
-        // removal.
+        // Given the tombstone of a destroyed replica, a message is stale in three cases: the region was merged away,
+        // the message is for the destroyed peer, or its epoch predates that peer's removal.
         let late = |buried: &Tombstone| {
             buried.merged.is_some() || to.id == buried.peer || epoch.conf_ver < buried.epoch.conf_ver
         };
@@ -165,9 +168,9 @@ impl StoreCore {
         }
     }
 
-    /// Returns a region, other than those in `but`, that overlaps `range` on this store: a replica, a snapshot being
-    /// installed, or a replica being deleted. Snapshots count because a pre-split parent's and a child's can arrive
-    /// together.
+    /// Returns a region on this store whose keys overlap `range`, ignoring the live regions in `but`. It checks
+    /// replicas, replicas being deleted, and snapshots being installed. Snapshots count because one of a parent from
+    /// before a split can arrive together with one of its child.
     pub(super) fn covered_by(&self, range: &proto::KeyRange, but: &[RegionId]) -> Option<RegionId> {
         let held = self.replicas.values().map(|replica| &**replica.region());
         let arriving = self.replicas.values().filter_map(Replica::arriving);
@@ -262,7 +265,7 @@ impl StoreCore {
     }
 }
 
-/// The log of a region that was just split off.
+/// Returns the initial, empty log state of a region that a split has just created.
 fn first_log() -> LogState {
     LogState { hard_state: first_hard_state(), truncated: INITIAL, last: INITIAL }
 }
@@ -271,7 +274,7 @@ fn first_hard_state() -> HardState {
     HardState { term: INITIAL.term.0, commit: INITIAL.index.0, ..HardState::default() }
 }
 
-/// The first records of a region's log.
+/// Returns the log write that creates a new region's empty log, replacing any earlier log of that region.
 pub(super) fn first_records() -> RegionLog {
     RegionLog { hard_state: Some(first_hard_state()), truncated: Some(INITIAL), removed: true, ..RegionLog::default() }
 }

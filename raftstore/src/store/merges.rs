@@ -151,8 +151,8 @@ impl StoreCore {
         }
     }
 
-    /// Returns whether the target's local replica advanced past epoch `then` and was then merged away itself. If it had
-    /// taken over a source before, that source would have a tombstone here.
+    /// Returns whether this store's replica `own` of a merge's target moved past epoch `then`, and was later merged
+    /// away itself. Had it taken over the source first, the source would have a tombstone on this store.
     fn ended_behind(&self, target: RegionId, own: Peer, then: Epoch) -> bool {
         let ended =
             |buried: &Tombstone| buried.peer == own.id && buried.merged.is_some() && moved_on(buried.epoch, then);
@@ -168,8 +168,8 @@ impl StoreCore {
         if moved_on(replica.region().epoch, epoch) {
             return;
         }
-        // An initialised target with an older version has yet to apply the merge, and needs the source's data until
-        // then.
+        // If the target's replica on this store has not applied the merge yet, it still needs the source's data. In
+        // that case only note that the source is merged away, and keep its replica.
         let target = RegionId(verdict.target_id);
         let merged = (target, verdict.target_version);
         let lacks_it = |target: &Replica| target.is_initialised() && target.region().epoch.version < merged.1;

@@ -70,7 +70,8 @@ pub struct StoreCore {
     replicas: BTreeMap<RegionId, Replica>,
     /// The replicas that may have output to collect after the current batch of events.
     dirty: BTreeSet<RegionId>,
-    /// The replicas that were awake when last checked. A tick skips all others, which may be thousands.
+    /// The replicas that were not hibernating when last checked. A tick skips the hibernating ones, which may be
+    /// thousands.
     awake: BTreeSet<RegionId>,
     absent: AbsentReplicas,
     writes: InFlightWrites,
@@ -79,7 +80,7 @@ pub struct StoreCore {
     snapshots: Snapshots,
     beats: StoreLiveness,
     spares: DeferredAppends,
-    /// The free space on this store's disk.
+    /// The level of free space on this store's disk.
     room: DiskRoom,
     /// The replicas that defer a CommitMerge entry until the merge's source has caught up.
     gated: BTreeSet<RegionId>,
@@ -131,12 +132,14 @@ impl StoreCore {
         self.holds_appends_until().map_or(tick, |due| due.min(tick))
     }
 
-    /// Returns when the delayed appends for followers outside the quorum must be sent; `None` if there are none.
+    /// Returns when the appends that are being delayed for followers outside the quorum are due to be sent; `None` if
+    /// there are none.
     pub fn holds_appends_until(&self) -> Option<Instant> {
         self.spares.next_due()
     }
 
-    /// Processes a batch of events and returns the I/O to perform. `now` must be read beforehand, and never go back.
+    /// Processes a batch of events and returns the I/O to perform. `now` must be read from the clock before the call,
+    /// and must not decrease between calls.
     pub fn turn(&mut self, now: Instant, events: Vec<Event>) -> Effects {
         let (mut out, mut slow_score) = (Outbox::new(self.snapshots.orders(self.beats.full())), None);
         for event in events {
@@ -168,7 +171,7 @@ impl StoreCore {
 
     fn tick(&mut self, now: Instant, out: &mut Outbox) {
         let may_lead = self.may_lead(now);
-        // Replicas that were just woken are in `dirty`.
+        // Add the dirty replicas, because they include every replica that has just left hibernation.
         self.awake.extend(&self.dirty);
         for region in std::mem::take(&mut self.awake) {
             let Some(replica) = self.replicas.get_mut(&region).filter(|r| !r.is_asleep()) else { continue };
@@ -218,7 +221,8 @@ impl StoreCore {
                 Some(replica) => replica.read(ticket, &target, out),
                 None => out.replies.push(no_region_to_read(ticket, target.region)),
             },
-            // Replica states are published before any reply is delivered, so the reply alone is enough.
+            // `Look` needs no work besides the reply, because replica states are always published before replies are
+            // delivered.
             Event::Look(ticket) => out.replies.push((ticket, RequestOutcome::Seen)),
             Event::Admin(request) => self.admin(now, request, out),
             Event::Campaign(region) => {
@@ -361,13 +365,15 @@ impl StoreCore {
             let sequence = self.writes.begin(now, out.held, sync);
             effects.log = Some(LogWrite { sequence, batch, sync });
         } else if !out.held.is_empty() {
-            // These messages wait for a log write that is already in flight.
+            // There is nothing new to write, so the held messages wait for the last log write that is already in
+            // flight.
             self.writes.hold(out.held);
         }
         let (last, first_open) = (self.writes.last(), self.writes.first_open());
         effects.snapshots = self.snapshots.tasks(out.snapshots, last, first_open);
         let replicas = &self.replicas;
-        // Leave out replicas with nothing unsynced, because every listed one is marked dirty when the sync completes.
+        // Track only the replicas with unsynced applied entries. Each tracked replica is marked dirty when the engine
+        // sync completes, which would be wasted work for the others.
         let unsynced = || replicas.iter().filter(|(_, r)| r.wants_engine_sync());
         effects.maintenance =
             self.maintenance.start(now, || unsynced().map(|(id, r)| (*id, r.applied_index())).collect());

@@ -31,7 +31,7 @@ use crate::{
     log::{LogBatch, LogEngine, LogState, Position, RegionLog},
 };
 
-/// Bytes of entries that are applied at once.
+/// The maximum bytes of log entries that an unsafe recovery reads and applies in one batch.
 const APPLY_BYTES: u64 = 8 << 20;
 
 /// The state of one replica on a stopped store.
@@ -39,7 +39,7 @@ const APPLY_BYTES: u64 = 8 << 20;
 pub struct SurvivingReplica {
     /// The region's metadata at the applied index.
     pub region: Region,
-    /// The last applied entry.
+    /// The index and term of the last log entry that the replica has applied.
     pub applied: Position,
     /// The last entry of the log.
     pub last: Position,
@@ -56,7 +56,8 @@ pub struct RecoveryFloor {
     pub conf_ver: u64,
     /// The recovered region's term will be above this.
     pub term: Term,
-    /// The part of its range that the region keeps, and a lower bound for its version then. `None` keeps everything.
+    /// If set, the region is shrunk to this key range, and the number is a lower bound for its new epoch version.
+    /// `None` keeps the whole range.
     pub keeps: Option<(KeyRange, u64)>,
 }
 
@@ -103,8 +104,9 @@ pub fn catch_up(
     apply_all(engine, log, store, &region).map(drop)
 }
 
-/// Durably makes a stopped store's peer the only member of its region; the writes from `also` join the same batch. Safe
-/// to repeat after a crash: it does nothing if the region already has one peer and an epoch above `floor`.
+/// Makes a stopped store's peer the only member of its region, durably. The writes that `also` returns go into the same
+/// batch. It is safe to repeat after a crash: it does nothing if the region already has one peer and an epoch above
+/// `floor`.
 pub fn go_on_alone(
     engine: &Arc<dyn Engine>,
     log: &dyn LogEngine,

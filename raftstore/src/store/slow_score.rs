@@ -1,13 +1,14 @@
-//! The log disk's slow score, which is reported to PD so that it moves leaders off a slow store. Does no I/O itself.
+//! Rates how slow the Raft log's disk is, from 0 to 100. PD uses the score to move leaders off a slow store. This
+//! module does no I/O.
 //!
 //! ```text
 //!   log writes   ▁▁▁▁▁▁▁▁▁▁▁▁████▁███████████▁▁▁▁▁▁▁▁▁▁▁▁▁▁      █ takes a tenth of an election timeout or more
 //!   score        0 ────────────╱╱──╱╱╱╱╱╱╱╱──────────╲           up by 15 a second of them, down by 1 a second without
 //! ```
 //!
-//! The score depends on time and not on the number of writes, so idle and busy disks are judged alike. It rises fast,
-//! because every commit of every region waits. It falls slowly, because the fault may recur and each change moves
-//! leaders.
+//! The score depends on the time spent in slow writes and not on their number, so idle and busy disks are judged alike.
+//! It rises fast, because a slow disk delays the commits of all regions. It falls slowly, because the fault may recur,
+//! and each change of a store's state moves leaders.
 
 use std::time::Duration;
 
@@ -20,8 +21,8 @@ const UP_PER_SECOND: f64 = 15.0;
 const DOWN_PER_SECOND: f64 = 1.0;
 /// The maximum score.
 const WORST: f64 = 100.0;
-/// A write is slow if it takes an election timeout divided by this: 100 ms by default, ten times what a busy spinning
-/// disk needs.
+/// A log write counts as slow if it takes at least the election timeout divided by this value. That is 100 ms by
+/// default, ten times what a busy spinning disk needs.
 const SLOW_PART: u32 = 10;
 /// The most slow-write time counted between two ticks, so that a paused process (a debugger, a suspend) is not mistaken
 /// for a slow disk.
@@ -35,7 +36,7 @@ pub(super) struct SlowScore {
     /// When the last write ended. A write queued behind it counts as starting then.
     ended: Instant,
     looked: Instant,
-    /// The time spent in slow writes since `looked`.
+    /// The time spent in slow log writes since the score was last updated (`looked`).
     slow: Duration,
 }
 

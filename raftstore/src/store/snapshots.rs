@@ -16,13 +16,14 @@ use crate::{
     },
 };
 
-/// The store-wide state of Raft snapshots: the outgoing budget, and work that waits for or on an installation.
+/// The store-wide state of Raft snapshots: how many more outgoing ones may be built, installations that cannot start
+/// yet, and replica removals that wait for an installation.
 #[derive(Debug, Default)]
 pub(super) struct Snapshots {
     room: Option<usize>,
     last_number: u64,
-    /// Snapshot installations, each waiting for the log write with this sequence number. They must not overlap with it,
-    /// because an installation writes the region's log too.
+    /// Snapshot installations that cannot start yet, each with the sequence number of the log write that it waits for.
+    /// An installation writes the region's log too, so it must not run concurrently with an earlier log write.
     waiting: Vec<(u64, SnapshotTask)>,
     /// Removals deferred until the replica's snapshot is installed, since nothing else may write its state meanwhile.
     deferred: Vec<Removal>,
@@ -34,8 +35,8 @@ impl Snapshots {
         self.deferred.push(removal);
     }
 
-    /// Returns the budget of outgoing snapshots for one batch of events. `full` are the stores whose disks are too full
-    /// to receive one.
+    /// Returns an empty collector for the snapshot tasks of one batch of events, with the number of outgoing snapshots
+    /// that may still be built. `full` are the stores whose disks are too full to receive one.
     pub(super) fn orders(&self, full: Arc<BTreeSet<StoreId>>) -> SnapshotOrders {
         let fresh = SnapshotOrders::default();
         SnapshotOrders { room: self.room.unwrap_or(fresh.room), full, last_number: self.last_number, ..fresh }
@@ -55,8 +56,9 @@ impl Snapshots {
 }
 
 impl StoreCore {
-    /// Handles a snapshot whose files have arrived. It is refused if it overlaps another local replica, which has yet
-    /// to apply a split or merge. An overlapping replica that is known to be merged away is destroyed with it instead.
+    /// Handles a snapshot whose files have arrived. The snapshot is refused if its range overlaps another local
+    /// replica, which has yet to apply a split or merge. The exception is a replica known to be merged into the
+    /// snapshot's region: that one is destroyed when the snapshot is installed.
     pub(super) fn snapshot_arrived(&mut self, now: Instant, arrived: ArrivedSnapshot, out: &mut Outbox) {
         let id = RegionId(arrived.message.region_id);
         let content = message::decode_snapshot(&arrived.message).map_err(|refused| refused.to_string());
@@ -85,9 +87,9 @@ impl StoreCore {
         }
     }
 
-    /// Returns the merged-away replicas that a snapshot of `region` replaces, or an error if another replica overlaps
-    /// it. If a merged-away replica has earlier merges of its own to apply, it applies them first: its PrepareMerge
-    /// entry proves that they are committed.
+    /// Returns the local replicas that a snapshot of `region` replaces, because they were merged into that region.
+    /// Fails if any other replica overlaps the snapshot. A merged-away replica is replaced only after it has applied
+    /// its own earlier merges, which its PrepareMerge entry proves to be committed.
     fn make_room(&self, region: &Region) -> Result<Vec<RegionId>, String> {
         let ends = |other: &&Replica| {
             let overlaps = other.id() != region.id && other.region().range.intersect(&region.range).is_some();

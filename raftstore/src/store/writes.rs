@@ -20,7 +20,7 @@ struct InFlightWrite {
 pub(super) struct InFlightWrites {
     open: VecDeque<InFlightWrite>,
     last_sequence: u64,
-    /// The rating of how slow the log's disk is, computed from these writes.
+    /// Rates how slow the log's disk is, from the durations of the synced log writes.
     pub(super) pace: SlowScore,
 }
 
@@ -62,7 +62,7 @@ impl InFlightWrites {
         self.last_sequence
     }
 
-    /// Adds messages that wait for the latest write in flight.
+    /// Holds messages back until the most recent log write in flight has completed.
     pub(super) fn hold(&mut self, held: Vec<MessagesAfterPersist>) {
         self.open.back_mut().expect("something is held back by a write").held.extend(held);
     }

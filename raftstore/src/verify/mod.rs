@@ -1,4 +1,5 @@
-//! Checks that the replicas of a region hold the same data.
+//! Checks that the replicas of a region hold the same data. The leader proposes a *mark*: a log entry at which every
+//! replica hashes its data.
 //!
 //! ```text
 //!  asker ── mark(id) ──► leader ── log ──► every replica: applies the entry with the mark, takes an engine snapshot there

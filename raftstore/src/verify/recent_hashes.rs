@@ -7,8 +7,8 @@ use proto::RegionId;
 
 use super::HashedReplica;
 
-/// The number of trees kept: enough for concurrent comparisons, not one per region. Each takes at most a few hundred
-/// KiB ([`super::tree::NODES_KEPT`]).
+/// The number of recent hash trees that a store keeps. That is enough for the replica comparisons that run
+/// concurrently. Each tree takes at most a few hundred KiB ([`super::tree::NODES_KEPT`]).
 const KEPT_AT_MOST: usize = 32;
 
 /// The hashes of recent replica comparisons. The oldest are evicted first.

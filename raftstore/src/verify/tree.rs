@@ -18,17 +18,19 @@ use bytes::Bytes;
 use proto::{Cf, KeyRange};
 use sha2::{Digest, Sha256};
 
-/// A node starts at each key whose CRC-32 ends in enough zero bits. Each level needs this many more than the one below,
-/// which gives a node 4 children on average.
+/// How many more trailing zero bits each level of the Merkle tree requires than the level below. A node starts at each
+/// key whose CRC-32 has that level's number of trailing zeros, so a node has 4 children on average.
 const STEP_BITS: u32 = 2;
 /// A leaf starts at each key whose CRC-32 ends in this many zero bits, which gives it 16 records on average.
 const LOWEST_BITS: u32 = 4;
-/// The most trailing zero bits that a tree level can require of a key's checksum: the width of a CRC-32.
+/// The upper limit on the trailing zero bits that a Merkle tree level requires of a key's CRC-32, which has only 32
+/// bits.
 const HIGHEST_BITS: u32 = 32;
-/// A level with more nodes is dropped, unless it is the only one.
+/// The maximum number of nodes in one level of a finished Merkle tree. Larger levels are dropped to bound its size, but
+/// the top level is always kept.
 pub const NODES_KEPT: usize = 4096;
 
-/// SHA-256.
+/// A SHA-256 digest.
 pub type Hash = [u8; 32];
 
 /// A tree node, which covers a part of the range.
@@ -149,7 +151,8 @@ fn above(level: &Level) -> Option<Level> {
     Some(Level { bits, nodes })
 }
 
-/// Returns the ranges in which two trees differ: as narrow as both trees allow, sorted, and not adjacent.
+/// Returns the key ranges in which two Merkle trees differ, as narrow as the levels of both trees allow. The ranges are
+/// sorted, and adjacent ones are joined.
 pub fn differences(a: &MerkleTree, b: &MerkleTree) -> Vec<KeyRange> {
     if a.range != b.range {
         return vec![KeyRange::new(a.range.start.clone().min(b.range.start.clone()), later_end(&a.range, &b.range))];
@@ -169,7 +172,8 @@ fn later_end(a: &KeyRange, b: &KeyRange) -> Bytes {
     if a.end.is_empty() || b.end.is_empty() { Bytes::new() } else { a.end.clone().max(b.end.clone()) }
 }
 
-/// Returns the parts of `range`, between boundaries that both levels have, in which the nodes differ.
+/// Compares the nodes `a` and `b` of the same level of two Merkle trees, and returns the parts of `range` in which they
+/// differ. The parts are cut only at node boundaries that both trees have.
 fn within(range: &KeyRange, a: &[Node], b: &[Node]) -> Vec<KeyRange> {
     let (a, b) = (inside(range, a), inside(range, b));
     let starts: BTreeSet<_> = b.iter().map(|n| &n.start).collect();

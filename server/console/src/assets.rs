@@ -1,6 +1,6 @@
 //! The static files of the console. They hold no data of the cluster, so they are served without a login.
 
-/// A static file.
+/// A static file of the web console (HTML, CSS, SVG or JavaScript), compiled into the binary.
 #[derive(Clone, Copy, Debug)]
 pub struct Asset {
     /// The value of the `Content-Type` header.
@@ -31,7 +31,7 @@ const FILES: &[(&str, &str)] = files![
     "stores.js",
 ];
 
-/// The file at the path of a URL, if there is one.
+/// Returns the static file that is served at the URL path `path`, if there is one.
 pub fn find(path: &str) -> Option<Asset> {
     let wanted = if path == "/" { "index.html" } else { path.strip_prefix("/assets/")? };
     let (name, text) = FILES.iter().find(|(name, _)| *name == wanted)?;

@@ -1,4 +1,4 @@
-//! The conditions that an operator should look at.
+//! Finds the problems of a cluster that the web console points out to an administrator.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,13 +7,15 @@ use crate::{
     history::History,
 };
 
-/// A disk with less free space, in percent of its size, is reported.
+/// The console warns about a disk with less free space than this, in percent of its size.
 const DISK_FREE_PERCENT_MIN: u64 = 10;
-/// A disk is reported as slow from this score on. At 100 a write takes an election timeout.
+/// The console warns about a disk whose slowness score is at least this. At the maximum score of 100, a write takes as
+/// long as an election timeout.
 const SLOW_SCORE_MIN: u32 = 50;
-/// A process is reported from this share of its memory limit on, in percent. Nodes refuse large statements at 87.5 %.
+/// The console warns about a process that uses at least this percentage of its memory limit. At 87.5 %, nodes refuse
+/// large statements.
 const MEMORY_PERCENT_MIN: u64 = 80;
-/// A statement that has run for so many seconds and waits for a lock is reported.
+/// The console warns about a statement that waits for a lock and has run for longer than this many seconds.
 pub const LOCK_WAIT_SECONDS: u64 = 5;
 /// A transaction is reported at this age, because it keeps old versions from being deleted.
 pub const TRANSACTION_MINUTES: u64 = 10;
@@ -28,29 +30,30 @@ pub enum Severity {
     Warning,
 }
 
-/// One condition.
+/// A problem of the cluster that the console shows to the administrator.
 #[derive(Debug, Serialize)]
 pub struct Finding {
-    /// How urgent it is.
+    /// How urgent the problem is.
     pub severity: Severity,
-    /// A sentence for people.
+    /// A human-readable sentence that describes the problem.
     pub text: String,
     /// The page of the console that has the details.
     pub page: &'static str,
 }
 
-/// Counts from the SQL views of sessions and jobs.
+/// The numbers of sessions and background jobs that need attention, as counted in the SQL system views.
 #[derive(Debug, Default, Deserialize)]
 pub struct Activity {
-    /// Statements that wait for a lock; see [`LOCK_WAIT_SECONDS`].
+    /// The number of statements that wait for a lock and have run for longer than [`LOCK_WAIT_SECONDS`].
     pub blocked: usize,
     /// Transactions older than [`TRANSACTION_MINUTES`].
     pub old_transactions: usize,
-    /// Background jobs that repeat a failed batch.
+    /// The number of background jobs that are retrying after a failure.
     pub failing_jobs: usize,
 }
 
-/// All findings, the most urgent first. `activity` is the reason if the SQL views could not be read.
+/// Returns all problems of the cluster, the most urgent first. If the SQL views could not be read, `activity` holds the
+/// error, which is reported as a problem too.
 pub fn findings(snapshot: &Snapshot, history: &History, activity: Result<Activity, String>) -> Vec<Finding> {
     let mut all: Vec<_> = snapshot.stores.iter().flat_map(|store| store_findings(store, history)).collect();
     let activity = activity.unwrap_or_else(|reason| {

@@ -36,26 +36,26 @@ const MARGINS: (u32, u32) = (62, 16);
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Unit {
-    /// A plain number.
+    /// A count or a rate, shown without a unit.
     Count,
-    /// Seconds.
+    /// A duration in seconds, shown on a logarithmic axis.
     Seconds,
-    /// Bytes.
+    /// A size in bytes, shown in B, KiB, MiB or GiB.
     Bytes,
-    /// Percent.
+    /// A percentage.
     Percent,
 }
 
 /// A vertical axis.
 enum Axis {
-    /// From 0 on. A value is shown divided by `divisor`, with `suffix` behind it.
+    /// A linear axis that starts at 0. Its labels show a value divided by `divisor`, followed by `suffix`.
     Linear { divisor: f64, suffix: &'static str },
-    /// Powers of ten, for seconds. One slow statement would flatten all other latencies on a linear axis.
+    /// A logarithmic axis, used for durations. On a linear axis, one slow statement would flatten all other latencies.
     Logarithmic,
 }
 
 impl Axis {
-    /// An axis for values from `min` to `max`, and the range of its positions.
+    /// Returns an axis for values from `min` to `max`, together with the range of plot coordinates that it covers.
     fn new(unit: Unit, min: f64, max: f64) -> (Axis, Range<f64>) {
         let scales: &[(f64, &str)] = match unit {
             Unit::Count => &[(1.0, ""), (1e3, "k"), (1e6, "M")],
@@ -92,20 +92,20 @@ fn rounded(value: f64) -> f64 {
     (value * 100.0).round() / 100.0 + 0.0
 }
 
-/// A chart with its data.
+/// A time series chart of the web console, with its data and its rendered SVG image.
 #[derive(Debug, Serialize)]
 pub struct Chart {
-    /// The heading.
+    /// The title shown above the chart.
     pub title: &'static str,
     /// The unit of the values.
     pub unit: Unit,
-    /// The lines.
+    /// The chart's time series, each drawn as one line.
     pub series: Vec<Series>,
     /// The CSS colour of each line.
     pub colors: Vec<String>,
-    /// The picture.
+    /// The chart as an SVG image. It is empty until `render` is called.
     pub svg: String,
-    /// The x coordinates of the first and the last point in the picture.
+    /// The x coordinates of the first and the last data point in the SVG image, in pixels.
     pub plot: (u32, u32),
 }
 
@@ -113,7 +113,7 @@ fn per_second(amount: u64, sample: &Sample) -> f64 {
     amount as f64 * 1_000.0 / sample.interval_ms.max(1) as f64
 }
 
-/// Puts the sum of the stores' series before them.
+/// Prepends a series named "total", the sum of all stores' series, to `series`.
 fn with_total(mut series: Vec<Series>, window: Window) -> Vec<Series> {
     let sum = |point: usize| series.iter().filter_map(|line| line.values[point]).reduce(|a, b| a + b);
     let total = Series { name: "total".to_owned(), store: 0, values: (0..window.points).map(sum).collect() };
@@ -121,7 +121,7 @@ fn with_total(mut series: Vec<Series>, window: Window) -> Vec<Series> {
     series
 }
 
-/// The chart called `name` without its picture, or `None` for an unknown name.
+/// Returns the chart called `name` with its data, but not yet rendered. Returns `None` for an unknown name.
 pub fn chart(name: &str, history: &History, window: Window) -> Option<Chart> {
     let each = |value: fn(&Sample) -> f64| history.by_store(window, value);
     let summed = |value| with_total(each(value), window);
@@ -155,7 +155,7 @@ fn rgb(color: u32) -> RGBColor {
 type DrawResult = Result<(), DrawingAreaErrorKind<std::io::Error>>;
 
 impl Chart {
-    /// Draws the picture, about `width` pixels wide.
+    /// Renders the chart into `self.svg`. `width` is in pixels, and is clamped to `WIDTH_LIMITS`.
     pub fn render(&mut self, window: Window, width: u32) -> Result<(), String> {
         let (width, mut svg) = (width.clamp(WIDTH_LIMITS.0, WIDTH_LIMITS.1), String::new());
         let drawn = self.draw(&SVGBackend::with_string(&mut svg, (width, HEIGHT)).into_drawing_area(), window);

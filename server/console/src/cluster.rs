@@ -8,41 +8,42 @@ use proto::{
 };
 use serde::{Serialize, Serializer};
 
-/// The shortest time between two snapshots for open consoles, in milliseconds.
+/// The minimum time between two refreshes of the cluster snapshot while a browser shows the console, in milliseconds.
 const REFRESH_MS_MIN: u64 = 1_000;
-/// The open consoles of one node make PD list at most so many regions a second.
+/// Limits PD's load while a browser shows the console: one node fetches at most this many regions per second.
 const REFRESH_REGIONS_PER_S: u64 = 2_000;
-/// Without an open console, all nodes together make PD list at most so many regions a second.
+/// Limits PD's load while no browser shows the console: all nodes together fetch at most this many regions per second.
 const BACKGROUND_REGIONS_PER_S: u64 = 500;
-/// The previous snapshot is kept for at most so many milliseconds while a new PD waits for the stores' reports.
+/// A newly elected PD knows the regions only once the stores have reported them. Until then the console shows the
+/// previous cluster snapshot, for at most this many milliseconds.
 const NEW_PD_GRACE_MS: u64 = 20_000;
 
-/// A store.
+/// The status of one store, as the web console shows it.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct StoreView {
     /// The store's id.
     pub id: u64,
-    /// The address of its gRPC port.
+    /// The address of the store's gRPC port.
     pub address: String,
-    /// The address of its SQL port.
+    /// The address of the SQL port of the store's node.
     pub sql_address: String,
-    /// `up`, `disconnected`, `down`, `draining` or `full`.
+    /// The store's state: `up`, `disconnected`, `down`, `draining` or `full`.
     pub state: String,
-    /// Its labels as `key=value`, sorted.
+    /// The store's location labels as `key=value`, sorted.
     pub labels: Vec<String>,
-    /// The number of replicas on it.
+    /// The number of region replicas on the store.
     pub replicas: u64,
-    /// The number of regions that it leads.
+    /// The number of regions that the store leads.
     pub leaders: u64,
-    /// The size of its disk.
+    /// The size of the store's disk, in bytes.
     pub capacity_bytes: u64,
-    /// The free space on its disk.
+    /// The free space on the store's disk, in bytes.
     pub available_bytes: u64,
-    /// The time since its last heartbeat.
+    /// The time since the store's last heartbeat to PD, in milliseconds.
     pub silent_ms: u64,
-    /// The CPU use of its process, in percent of all cores.
+    /// The CPU use of the store's process, in percent of all cores.
     pub cpu_percent: u32,
-    /// How slow its disk is, from 0 to 100.
+    /// How slow the store's disk is, from 0 (healthy) to 100.
     pub slow_score: u32,
 }
 
@@ -78,21 +79,21 @@ impl StoreView {
 pub struct RegionView {
     /// The region's id.
     pub id: u64,
-    /// Its keys.
+    /// The region's key range.
     pub range: KeyRange,
-    /// An index into [`Snapshot::labels`].
+    /// The name under which the region is shown, as an index into [`Snapshot::labels`].
     pub label: usize,
-    /// The store of its leader, or 0.
+    /// The id of the store that leads the region, or 0 if no leader is known.
     pub leader: u64,
-    /// The stores of its voters.
+    /// The ids of the stores that hold the region's voters.
     pub voters: Vec<u64>,
-    /// The stores of its learners.
+    /// The ids of the stores that hold the region's learners.
     pub learners: Vec<u64>,
-    /// Its approximate size.
+    /// The region's approximate size, in bytes.
     pub bytes: u64,
-    /// Read requests a second.
+    /// The region's read requests per second.
     pub reads: u64,
-    /// Write requests a second.
+    /// The region's write requests per second.
     pub writes: u64,
     /// How the region differs from its placement policy.
     pub violations: Vec<String>,
@@ -105,12 +106,12 @@ impl Serialize for RegionView {
     }
 }
 
-/// The names of tables in the order of their keys.
+/// The key range and name of each table, sorted by key. It is used to find the tables that a region holds.
 #[derive(Debug, Default)]
 pub struct TableNames(Vec<(KeyRange, String)>);
 
 impl TableNames {
-    /// Takes the storage id and the name of each table.
+    /// Builds the list from each table's storage id (the table id in its keys) and name.
     pub fn new(tables: impl Iterator<Item = (u32, String)>) -> TableNames {
         let mut tables: Vec<_> = tables.collect();
         tables.sort_unstable();
@@ -126,7 +127,8 @@ impl TableNames {
         inside.map(|(_, name)| name.as_str())
     }
 
-    /// The first table in `range`, or else the kind of data that the range holds.
+    /// Returns the name to show for a region with this key range: that of its first table, or else "PD", "system" or
+    /// "other".
     fn label(&self, range: &KeyRange) -> &str {
         self.within(range).next().unwrap_or_else(|| match &range.start {
             start if start.is_empty() => "PD",
@@ -147,7 +149,7 @@ pub struct Snapshot {
     pub pd_term: u64,
     /// All stores that have not been removed.
     pub stores: Vec<StoreView>,
-    /// The names that regions are shown under.
+    /// The display names of the regions, mostly table names. Each region refers to one by its index.
     pub labels: Vec<Arc<str>>,
     /// All regions, in the order of their keys.
     pub regions: Vec<RegionView>,
@@ -196,7 +198,8 @@ impl Snapshot {
             && (self.regions.len() < previous.regions.len() || self.regions.iter().any(|region| region.leader == 0))
     }
 
-    /// How long open consoles reuse this snapshot, in milliseconds.
+    /// Returns how long this snapshot is served to browsers before it is fetched again, in milliseconds. The time grows
+    /// with the number of regions.
     pub fn refresh_ms(&self) -> u64 {
         REFRESH_MS_MIN.max(self.regions.len() as u64 * 1_000 / REFRESH_REGIONS_PER_S)
     }
@@ -208,7 +211,8 @@ impl Snapshot {
     }
 }
 
-/// Counts from the regions, because a new PD has no report of a store that is down. `stores` are sorted by id.
+/// Counts each store's replicas and leaders from the region list. PD's own counts do not suffice, because a newly
+/// elected PD has no report from a store that is down. `stores` must be sorted by id.
 fn count_replicas(stores: &mut [StoreView], regions: &[RegionView]) {
     for region in regions {
         for id in region.voters.iter().chain(&region.learners) {
@@ -220,7 +224,7 @@ fn count_replicas(stores: &mut [StoreView], regions: &[RegionView]) {
     }
 }
 
-/// Three stores that are up, and a region with one key byte for each of `leaders`.
+/// Builds a snapshot for tests. It has three live stores, and one region for each store id in `leaders`.
 #[cfg(test)]
 pub(crate) fn example(at_ms: u64, leaders: &[u64]) -> Snapshot {
     let store = |id| StoreView { id, state: "up".into(), ..StoreView::default() };

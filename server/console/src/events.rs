@@ -1,6 +1,7 @@
-//! The log of splits, merges, moves, elections and changes of stores.
+//! The web console's event log: region splits, merges and moves, elections, and changes of store state.
 //!
-//! A new PD does not know the operators of the previous one, so each node keeps its own log.
+//! Each node keeps its own log, because a newly elected PD does not know the region changes (operators) of the previous
+//! one.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
@@ -15,21 +16,22 @@ const EVENTS_MAX: usize = 200;
 /// Something that happened to a region or a store.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Event {
-    /// When it began, in milliseconds since 1970.
+    /// When the event began, in milliseconds since 1970.
     pub at_ms: u64,
-    /// The rule that made PD's operator, or `store`, `election` or `pd`.
+    /// The kind of event: `store`, `election` or `pd`. For a PD operator (a region change), it is the name of the
+    /// scheduling rule that created the operator.
     pub kind: String,
-    /// The region concerned, or 0.
+    /// The id of the region that the event concerns, or 0 if there is none.
     pub region: u64,
-    /// What happened.
+    /// A human-readable description of the event.
     pub text: String,
-    /// PD's reason for an operator.
+    /// For a PD operator (a region change), the reason why PD created it. Empty for other events.
     pub reason: String,
-    /// The state of an operator, as in `flaredb.operators`. Empty for other events.
+    /// For a PD operator (a region change), its state as in `flaredb.operators`. Empty for other events.
     pub state: String,
-    /// Why an operator did not succeed.
+    /// For a PD operator (a region change) that did not succeed, the reason. Otherwise empty.
     pub outcome: String,
-    /// PD's term and the operator's id.
+    /// For a PD operator (a region change), PD's Raft term and the operator's id, which together identify it.
     #[serde(skip)]
     operator: Option<(u64, u64)>,
 }
@@ -37,7 +39,7 @@ pub struct Event {
 /// The latest events, and the state that the next snapshot is compared with.
 #[derive(Debug, Default)]
 pub struct EventLog {
-    /// Newest first.
+    /// The logged events, newest first.
     events: VecDeque<Event>,
     pd_store: u64,
     store_states: HashMap<u64, String>,
@@ -81,7 +83,8 @@ impl EventLog {
         }
     }
 
-    /// Logs the changes of leaders that no operator since the previous snapshot explains.
+    /// Logs the leader changes since the previous snapshot as elections. Regions with a recent PD operator are skipped,
+    /// because the operator explains their change.
     fn record_elections(&mut self, snapshot: &Snapshot, operators: &[OperatorStatus]) {
         let since_ms = snapshot.at_ms.saturating_sub(self.previous_ms) + snapshot.refresh_ms();
         let is_recent = |operator: &&OperatorStatus| {
@@ -107,7 +110,7 @@ impl EventLog {
     fn record_operators(&mut self, snapshot: &Snapshot, operators: &[OperatorStatus]) {
         let listed: BTreeSet<_> = operators.iter().map(|operator| (snapshot.pd_term, operator.id)).collect();
         self.events.retain(|event| event.operator.is_none_or(|key| !listed.contains(&key)));
-        // An operator that PD no longer lists has ended in an unknown way.
+        // An operator that was running, and that PD no longer lists, has ended with an unknown result. Clear its state.
         self.events.iter_mut().filter(|event| event.state == "running").for_each(|event| event.state.clear());
         self.events.extend(operators.iter().map(|operator| Event {
             at_ms: snapshot.at_ms.saturating_sub(operator.age_ms),

@@ -1,6 +1,6 @@
-//! The load on ranges of keys over time.
+//! The web console's heat map, which shows the load on key ranges (rows) over time (columns).
 //!
-//! A column records load by key range and not by region, so it stays valid after splits and merges.
+//! The load is recorded by key range and not by region, so that old columns stay valid after splits and merges.
 
 use std::collections::VecDeque;
 
@@ -11,16 +11,16 @@ use crate::{
     cluster::{RegionView, Snapshot},
 };
 
-/// The shortest time between two columns, in milliseconds.
+/// The sampling period of the heat map, in milliseconds. At most one column is recorded per period.
 pub const COLUMN_MS: u64 = 10_000;
-/// The maximum number of columns.
+/// The maximum number of columns (points in time) that the heat map keeps.
 const COLUMNS_MAX: usize = (RETENTION_MS / COLUMN_MS) as usize;
 /// The maximum number of key ranges in a column. Neighbouring regions are summed to stay below it.
 const ROWS_MAX: usize = 128;
-/// Keys are cut to so many bytes, which bounds the memory of a column.
+/// The heat map truncates region boundaries to this many bytes, which bounds its memory.
 const KEY_BYTES_MAX: usize = 128;
 
-/// The load from `start` to the start of the next bucket.
+/// The read and write load of one key range, which reaches from `start` to the start of the next bucket.
 #[derive(Debug)]
 struct Bucket {
     start: Vec<u8>,
@@ -28,38 +28,38 @@ struct Bucket {
     writes: u64,
 }
 
-/// The columns of the last hour, oldest first, with their times.
+/// The load of the last hour, oldest first. Each entry (a column of the map) has a time and the load of each key range.
 #[derive(Debug, Default)]
 pub struct HeatMap(VecDeque<(u64, Vec<Bucket>)>);
 
-/// A row of a [`Grid`]: one region, or several neighbours.
+/// A row of the heat map ([`Grid`]). It stands for one region, or for several adjacent ones.
 #[derive(Debug, Serialize)]
 pub struct Row<'a> {
-    /// The label of the first region.
+    /// The display name of the row's first region.
     pub label: &'a str,
-    /// The id of the first region.
+    /// The id of the row's first region.
     pub region: u64,
-    /// The number of regions.
+    /// The number of regions that the row covers.
     pub regions: usize,
 }
 
-/// A column of a [`Grid`].
+/// A column of the heat map ([`Grid`]): the load of all rows at one time.
 #[derive(Debug, Serialize)]
 pub struct Column {
     /// When the load was measured, in milliseconds since 1970.
     pub at_ms: u64,
-    /// Read requests a second, for each row.
+    /// The read requests per second for each row of the heat map.
     pub reads: Vec<u64>,
-    /// Write requests a second, for each row.
+    /// The write requests per second for each row of the heat map.
     pub writes: Vec<u64>,
 }
 
-/// The heat map with the current regions as its rows.
+/// The heat map as it is displayed: the recorded load over time, mapped onto the current regions.
 #[derive(Debug, Serialize)]
 pub struct Grid<'a> {
-    /// In the order of their keys.
+    /// The rows of the heat map (regions or groups of regions), in key order.
     pub rows: Vec<Row<'a>>,
-    /// Oldest first.
+    /// The columns of the heat map (points in time), oldest first.
     pub columns: Vec<Column>,
 }
 
@@ -73,10 +73,11 @@ fn start_of(group: &[RegionView]) -> &[u8] {
 }
 
 impl HeatMap {
-    /// Adds a column, unless the newest column belongs to the same period of [`COLUMN_MS`].
+    /// Records the load in `snapshot` as a new column. Records nothing if there already is a column for the current
+    /// period of [`COLUMN_MS`].
     pub fn record(&mut self, snapshot: &Snapshot) {
         let now_ms = snapshot.at_ms;
-        // Columns from the future are left over from a clock that was set back.
+        // Drop expired columns, and also those with a future time, which exist after the clock was set back.
         self.0.retain(|(at_ms, _)| (now_ms.saturating_sub(RETENTION_MS)..=now_ms).contains(at_ms));
         if self.0.back().is_some_and(|(at_ms, _)| at_ms / COLUMN_MS == now_ms / COLUMN_MS) {
             return;
@@ -92,7 +93,8 @@ impl HeatMap {
         self.0.push_back((now_ms, groups(snapshot).map(bucket).collect()));
     }
 
-    /// Projects the columns onto the regions of `snapshot`. The load of a range that has been split since is shared evenly by its parts.
+    /// Maps the recorded load onto the current regions in `snapshot`. If a key range was split after its load was
+    /// recorded, its parts share that load evenly.
     pub fn grid<'a>(&self, snapshot: &'a Snapshot) -> Grid<'a> {
         let starts: Vec<_> = groups(snapshot).map(start_of).collect();
         let row = |group: &[RegionView]| Row {

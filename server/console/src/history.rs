@@ -6,7 +6,8 @@ use serde::Serialize;
 
 use crate::{RETENTION_MS, wire::Sample};
 
-/// Nodes take a sample at each multiple of this time on their wall clocks, so that the samples of all nodes line up. In milliseconds.
+/// The interval between metric samples, in milliseconds. Nodes take a sample at each multiple of it on their wall
+/// clocks, so that the samples of all nodes line up.
 pub const SAMPLE_MS: u64 = 5_000;
 /// The maximum number of samples of one store.
 const SAMPLES_MAX: usize = (RETENTION_MS / SAMPLE_MS) as usize;
@@ -41,26 +42,27 @@ fn latency_quantile(samples: &[&Sample], quantile: f64) -> Option<f64> {
     None
 }
 
-/// The points in time of a chart.
+/// The time range of a chart, as a number of evenly spaced data points.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Window {
     /// The time of the last point, in milliseconds since 1970.
     pub end_ms: u64,
-    /// The time between two points.
+    /// The time between two data points, in milliseconds.
     pub step_ms: u64,
     /// The number of points, at least 2.
     pub points: usize,
 }
 
 impl Window {
-    /// A window that ends at `end_ms` or just before it. `length_ms` is limited to the range from a minute to an hour.
+    /// Creates a window that ends at `end_ms`, rounded down to a whole step. `length_ms` is clamped to between a minute
+    /// and an hour.
     pub fn new(end_ms: u64, length_ms: u64) -> Window {
         let length_ms = length_ms.clamp(60_000, RETENTION_MS);
         let step_ms = length_ms.div_ceil(POINTS_MAX * SAMPLE_MS) * SAMPLE_MS;
         Window { end_ms: end_ms / step_ms * step_ms, step_ms, points: (length_ms / step_ms) as usize + 1 }
     }
 
-    /// The samples that belong to each point.
+    /// Groups `samples` by the data point that their time falls into. Samples outside the window are dropped.
     fn distribute<'a>(&self, samples: impl Iterator<Item = &'a Sample>) -> Vec<Vec<&'a Sample>> {
         let mut points = vec![Vec::new(); self.points];
         for sample in samples {
@@ -76,11 +78,11 @@ impl Window {
 /// A line of a chart.
 #[derive(Debug, Serialize)]
 pub struct Series {
-    /// The text in the legend.
+    /// The name of the series, as shown in the chart's legend.
     pub name: String,
     /// The store that was measured, or 0 for the whole cluster.
     pub store: u64,
-    /// A value for each point of the window. `None`: nothing was measured.
+    /// One value for each data point of the chart's time window; `None` where nothing was measured.
     pub values: Vec<Option<f64>>,
 }
 
@@ -89,7 +91,8 @@ pub struct Series {
 pub struct History(BTreeMap<u64, VecDeque<Sample>>);
 
 impl History {
-    /// Adds a sample. It replaces the store's samples from the same time on, which exist after the store's clock was set back.
+    /// Adds a sample of `store`. Any of the store's samples with the same or a later time are dropped first. Such
+    /// samples exist after its clock was set back.
     pub fn push(&mut self, store: u64, mut sample: Sample) {
         sample.latency_counts.truncate(LATENCY_BOUNDS + 1);
         let samples = self.0.entry(store).or_default();
@@ -110,7 +113,7 @@ impl History {
         self.0.get(&store).into_iter().flatten().filter(|sample| sample.at_ms > after_ms).cloned().collect()
     }
 
-    /// The newest sample of a store.
+    /// Returns the newest metric sample of `store`, if there is one.
     pub fn latest(&self, store: u64) -> Option<&Sample> {
         self.0.get(&store)?.back()
     }

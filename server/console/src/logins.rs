@@ -1,14 +1,14 @@
-//! The browsers that are logged in to one node.
+//! The login sessions of one node's web console, with their secrets and expiry.
 
 use std::{collections::HashMap, time::Duration};
 
 use sha2::{Digest, Sha256};
 
-/// The maximum number of logins. A further one replaces a login of the role that has the most.
+/// The maximum number of console logins. At the limit, a new login evicts one of the SQL role that has the most logins.
 const LOGINS_MAX: usize = 1_024;
 /// A login ends after this time without a request.
 const IDLE_MAX: Duration = Duration::from_secs(30 * 60);
-/// A login ends at this age, even if a page keeps polling.
+/// A console login expires at this age, even if the browser keeps sending requests.
 const AGE_MAX: Duration = Duration::from_secs(12 * 3_600);
 
 /// The two random values that a browser presents with each request.
@@ -40,7 +40,8 @@ impl<T> Entry<T> {
     }
 }
 
-/// Logins by their secrets. Every `now` is a reading of one monotonic clock.
+/// The active console logins, looked up by a hash of their secrets. All `now` arguments of the methods must come from
+/// the same monotonic clock.
 pub struct Logins<T>(HashMap<[u8; 32], Entry<T>>);
 
 impl<T> Default for Logins<T> {
@@ -64,7 +65,7 @@ impl<T> Logins<T> {
         self.0.insert(secrets.key(), Entry { role: role.to_owned(), login, created: now, used: now });
     }
 
-    /// The login with these secrets, unless it has expired. The call counts as a use of the login.
+    /// Returns the login with these secrets, unless it has expired, and resets its idle timeout.
     pub fn get(&mut self, secrets: Secrets<'_>, now: Duration) -> Option<&T> {
         let entry = self.0.get_mut(&secrets.key()).filter(|entry| entry.is_valid(now))?;
         entry.used = now;

@@ -30,7 +30,7 @@ pub const RESPONSE_HEADERS: [(&str, &str); 7] = [
     ("cache-control", "no-store"),
 ];
 
-/// The parts of a request that the rules look at.
+/// The parts of an HTTP request that the console's security checks need.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RequestHead<'a> {
     /// Whether the connection uses TLS.
@@ -73,7 +73,8 @@ fn split_port(address: &str) -> (&str, Option<u16>) {
     split.unwrap_or((address, None))
 }
 
-/// Refuses a host name that an attacker's DNS server may have pointed at this node. `advertised` is the node's own `host:port`.
+/// Checks the `Host` header against DNS rebinding: refuses a host name that an attacker's DNS server may have pointed
+/// at this node. `advertised` is the node's own `host:port`.
 ///
 /// With TLS every name is accepted, because the browser has checked it against the node's certificate.
 pub fn check_host(head: &RequestHead<'_>, advertised: &str) -> Result<(), &'static str> {

@@ -1,13 +1,14 @@
-//! The threads for long-running work, which leave the main runtime to Raft, leases, timestamps and short statements.
+//! Runtimes for long-running work. They keep the main runtime free for Raft, leases, timestamps and short statements.
 //!
-//! - [`bulk_runtime`]: the scans, spills and columnar operators of large statements, other nodes' large requests, and
-//!   background jobs.
-//! - [`runtime`]: the same at low priority, for large scans while other sessions are busy (`columnar::engine::Limits::background`).
+//! - [`bulk_runtime`] runs the scans, spills and columnar operators of large statements, other nodes' large requests,
+//!   and background jobs.
+//! - [`runtime`] has a low priority. It runs large scans while other sessions are busy
+//!   (`columnar::engine::Limits::background`).
 //!
-//! At low priority alone, scans would still run in every gap between short statements, which would then find cold
-//! caches and a busy core. So scans also pause between pages, for a multiple of the time that their thread has waited
-//! for a core ([`pause`]). With a free core there is no wait and no pause. `SCHED_IDLE` would starve a thread that
-//! holds a lock.
+//! Low priority alone is not enough: scans would still run in every gap between short statements, which would then find
+//! cold CPU caches and a busy core. So a scan also pauses between batches of rows, for a multiple of the time that its
+//! thread has waited for a core ([`pause`]). With a free core there is no wait and no pause. `SCHED_IDLE` is not used,
+//! because it could starve a thread that holds a lock.
 
 use std::{cell::RefCell, fs::File, os::unix::fs::FileExt, sync::OnceLock, time::Duration};
 
@@ -25,11 +26,13 @@ const PAUSE_PER_RUN: u32 = 15;
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 
 thread_local! {
-    /// The thread's `schedstat` file and pause state; `None` except on background threads.
+    /// This thread's Linux `schedstat` file and its throttling state. It is `None` unless this is a low-priority
+    /// background thread.
     static PACE: RefCell<Option<(File, Throttle)>> = const { RefCell::new(None) };
 }
 
-/// The times of a thread since its start (Linux, `Documentation/scheduler/sched-stats.rst`).
+/// How long a thread has run, and how long it has waited for a core, since its start (Linux,
+/// `Documentation/scheduler/sched-stats.rst`).
 #[derive(Clone, Copy, Default)]
 struct SchedStats {
     ran: Duration,
@@ -53,16 +56,18 @@ pub fn thread_run_delay() -> Duration {
     File::open(SCHEDSTAT).ok().and_then(|file| SchedStats::read(&file)).unwrap_or_default().waited
 }
 
-/// The pause state of one thread. Its pauses are sequential, so many scans together use no more CPU than one.
+/// Throttles the background scans of one thread. Each new pause is added after the previous one, so that many scans
+/// together use no more CPU than one.
 #[derive(Default)]
 struct Throttle {
     counted: SchedStats,
-    /// The end of the last pause, as the time since boot.
+    /// The time at which the thread's latest throttling pause ends, measured since boot.
     resumes: Duration,
 }
 
 impl Throttle {
-    /// Adds the pause for the work since the last call. Returns the time from `now` to its end.
+    /// Extends the throttling pause in proportion to the thread's scheduler times since the last call. Returns how long
+    /// the pause still lasts from `now`.
     fn pause(&mut self, now: Duration, times: SchedStats) -> Duration {
         let before = std::mem::replace(&mut self.counted, times);
         let (ran, waited) = (times.ran.saturating_sub(before.ran), times.waited.saturating_sub(before.waited));
@@ -71,8 +76,8 @@ impl Throttle {
     }
 }
 
-/// Returns how long a scan should pause before its next batch of rows, to leave the CPU to short statements. `None` on
-/// a non-background thread, and for less than a millisecond.
+/// Returns how long a scan should pause before its next batch of rows, to leave the CPU to short statements. Returns
+/// `None` if this is not a background thread, or if the pause would be under a millisecond.
 pub fn pause(now: Instant) -> Option<Duration> {
     let pause = PACE.with_borrow_mut(|known| {
         let (file, pace) = known.as_mut()?;

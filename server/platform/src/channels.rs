@@ -15,7 +15,7 @@ use tonic::{
 
 use crate::{inline::Executor, tls::Tls};
 
-/// On loopback and in a data centre a connection is there in milliseconds; a host that takes longer is down.
+/// The timeout for connecting to a node. Within a data centre that takes milliseconds, so a slower host counts as down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The ping interval of an idle connection. With the timeout, it bounds how long a vanished host goes unnoticed.
@@ -56,7 +56,7 @@ impl Channels {
         Channels { known: Mutex::default(), tls: self.tls.clone(), runtime: self.runtime.clone() }
     }
 
-    /// A connection that is not shared. `limit` bounds each call.
+    /// Returns a new connection to `address` that is not cached or shared. `limit` is the timeout of each call on it.
     pub fn open(&self, address: &str, limit: Option<Duration>) -> Result<Channel, tonic::transport::Error> {
         Ok(self.lazily(address, limit.into_iter().fold(endpoint(address)?, Endpoint::timeout)))
     }
@@ -117,7 +117,7 @@ fn causes(status: &Status) -> impl Iterator<Item = &(dyn Error + 'static)> {
     std::iter::successors(status.source(), |error| (*error).source())
 }
 
-/// Why a call has failed, in one line: the innermost cause alone.
+/// Returns a one-line description of why a gRPC call failed: the innermost cause, or else the status message.
 pub fn reason(status: &Status) -> String {
     causes(status).last().map_or_else(|| status.message().to_owned(), ToString::to_string)
 }

@@ -53,12 +53,12 @@ pub fn thread_cpu_time() -> Duration {
     Duration::new(used.tv_sec as u64, used.tv_nsec as u32)
 }
 
-/// Background tasks of this node on the tokio runtime; dropped with it.
+/// Spawns and tracks a node's background tasks on the tokio runtime. The tasks are dropped with the runtime.
 #[derive(Clone, Debug)]
 pub struct Tasks {
     tracker: TaskTracker,
     runtime: Handle,
-    /// The tasks on the process's bulk threads, which outlive `runtime`.
+    /// The tasks for long-running (bulk) work. They run on process-wide threads, which outlive `runtime`.
     bulk: TaskTracker,
     bulk_ends: CancellationToken,
 }
@@ -73,7 +73,7 @@ impl Default for Tasks {
 }
 
 impl Tasks {
-    /// The runtime of the tasks.
+    /// Returns the tokio runtime that the tasks run on.
     pub fn runtime(&self) -> &Handle {
         &self.runtime
     }
@@ -94,7 +94,7 @@ impl Tasks {
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
-    /// Runs `task` to its end; a panic ends the task alone and is logged with `what`.
+    /// Spawns `task`. If it panics, only that task ends, and the panic is logged under the name `what`.
     pub fn run(&self, what: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         self.tracker.spawn_on(caught(what, task), &self.runtime);
     }
@@ -118,7 +118,7 @@ impl kv::Spawn for Tasks {
     }
 
     fn spawn_bulk(&self, task: BoxFuture<'static, ()>) {
-        // A scan spawns one task per batch of rows, so this is where it is throttled.
+        // Background scans are throttled here, by delaying the task, because a scan spawns one task per batch of rows.
         let task = match crate::background::pause(SystemClock.now()) {
             Some(pause) => kv::Clock::sleep(&SystemClock, pause).then(|()| task).boxed(),
             None => task,

@@ -60,7 +60,7 @@ impl DataDir {
         written.with_context(|| format!("data directory {} is not writable", path.display()))?;
         Ok(DataDir { path: path.to_owned(), _lock: lock })
     }
-    /// The directory itself.
+    /// Returns the path of the data directory.
     pub fn path(&self) -> &Path {
         &self.path
     }

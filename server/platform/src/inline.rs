@@ -1,8 +1,9 @@
-//! The tasks of one HTTP/2 connection, run by the thread that has just given them work.
+//! Runs the tasks of one HTTP/2 connection on the thread that has just given them work ("inline").
 //!
-//! A wake-up from outside of tokio's workers costs two changes of thread, because the woken worker wakes a sibling.
-//! The store loop therefore polls the connection's tasks itself, up to the write to the socket. That write never blocks.
-//! A task on the runtime polls them for every other event: answers, timers, and a socket that has room again.
+//! Waking a task from outside tokio's workers costs two thread switches, because the woken worker wakes another one. So
+//! the store's Raft loop polls the connection's tasks itself, until they have written to the socket. That write never
+//! blocks. For all other events (responses, timers, a socket that is writable again), an ordinary tokio task polls the
+//! connection's tasks.
 
 use std::{
     sync::{
@@ -21,12 +22,14 @@ type Task = BoxFuture<'static, ()>;
 /// The maximum polling rounds in one call. Sending a message needs two: the request body's task, then the connection's.
 const ROUNDS: usize = 4;
 
-/// The waker of all tasks.
+/// The waker that all tasks of the connection share.
 #[derive(Default)]
 struct Signal {
-    /// Cleared only under the lock of the tasks, right before they are polled.
+    /// Whether the tasks have been woken since their last poll. It is cleared only under their lock, right before the
+    /// next poll.
     is_woken: AtomicBool,
-    /// Set while a thread polls the tasks inline or is about to. That thread checks `is_woken` again when it is done.
+    /// Set while a thread polls the tasks directly (in `inline`), or is about to. That thread checks `is_woken` again
+    /// when it is done, so a wake-up need not go to the runtime.
     is_inline: AtomicBool,
     runtime_task: AtomicWaker,
 }
@@ -52,7 +55,8 @@ pub struct InlineTasks {
     runtime: Handle,
 }
 
-/// Adds tasks to an [`InlineTasks`]. It holds only a weak reference, because the tasks themselves own it.
+/// Spawns hyper's tasks into an [`InlineTasks`]. Its reference is weak to avoid a cycle, because the spawned tasks hold
+/// the executor themselves.
 #[derive(Clone)]
 pub struct Executor(Weak<Mutex<Vec<Task>>>, Arc<Signal>);
 
@@ -86,7 +90,7 @@ impl InlineTasks {
         .await
     }
 
-    /// Calls `give_work`, and polls the tasks that it wakes on this thread.
+    /// Calls `give_work`, and then polls the tasks that it has woken directly on the calling thread.
     pub fn inline<T>(&self, give_work: impl FnOnce() -> T) -> T {
         let _runtime = self.runtime.enter();
         self.signal.is_inline.store(true, SeqCst);
@@ -108,7 +112,7 @@ impl InlineTasks {
         self.hand_over();
     }
 
-    /// Wakes the task on the runtime if a wake-up arrived that inline polling has not handled.
+    /// Leaves any wake-up that the calling thread has not handled to the tokio task that polls in `run`.
     fn hand_over(&self) {
         if self.signal.is_woken.load(SeqCst) {
             self.signal.wake_by_ref();

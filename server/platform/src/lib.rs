@@ -7,7 +7,8 @@
 //!                                    stubs, channels     generated gRPC code, and connections to nodes
 //! ```
 //!
-//! This crate does not depend on `sql`, so an edit there does not compile it again. It serves no port: `server` does.
+//! This crate does not depend on the SQL crates, so that editing them does not recompile it. It listens on no port; the
+//! crate `server` does that.
 
 pub mod background;
 pub mod channels;
@@ -16,7 +17,7 @@ pub mod data_dir;
 pub mod inline;
 pub mod tls;
 
-/// The generated stubs; their messages are `proto::wire`'s.
+/// The generated gRPC clients and servers. They use the message types of `proto::wire`.
 #[allow(missing_docs, clippy::all, clippy::too_many_lines)]
 pub mod stubs {
     tonic::include_proto!("flaredb.v1");

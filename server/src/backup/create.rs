@@ -1,4 +1,4 @@
-//! Taking a backup.
+//! Takes a backup: exports the cluster's key ranges at one snapshot, and writes the files and the manifest.
 
 use std::{cell::Cell, collections::BTreeSet, convert::Infallible, time::Duration};
 
@@ -23,15 +23,18 @@ use super::{
 const WORKERS: usize = 2;
 /// While SQL clients are busy, a worker sleeps this many times as long as its last export took.
 const REST_FACTOR: u32 = 9;
-/// The cap on the export time that `REST_FACTOR` multiplies. A longer export was waiting for a lock or an election.
+/// The throttling sleep after an export is based on the export's duration, capped at this. An export that took longer
+/// was not working, but waiting for a lock or an election.
 const WORK_MAX: Duration = Duration::from_millis(400);
 /// The interval between checks of the SQL clients' activity.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// A node's clients count as busy from this many statements between two checks.
+/// A node's SQL clients count as busy, which slows the backup down, if they ran at least this many statements between
+/// two checks.
 const BUSY_STATEMENTS: u64 = 25;
 /// The interval between renewals of the hold that keeps the snapshot readable: a sixth of its lifetime.
 const RENEW_EVERY: Duration = Duration::from_secs(session::backup_hold::TERM.as_secs() / 6);
-/// A node that does not renew the backup snapshot's protection from garbage collection in this time is skipped.
+/// The timeout for asking one node to keep protecting the backup's snapshot from garbage collection. A slower node is
+/// skipped.
 const RENEW_PATIENCE: Duration = Duration::from_secs(3);
 
 struct BackupJob<'a> {
@@ -86,8 +89,8 @@ impl BackupJob<'_> {
         let exports = stream::iter(pieces).map(|piece| self.export(piece)).buffer_unordered(WORKERS);
         let mut files: Vec<FileEntry> = exports.inspect(|_| progress.inc(1)).try_concat().await?;
         files.sort_by(|a, b| a.start.cmp(&b.start));
-        // A successful renewal proves that the snapshot was protected from garbage collection throughout, so no dropped
-        // table has lost its rows meanwhile.
+        // Renew the snapshot's protection from garbage collection once more. Success proves that it never lapsed, so no
+        // dropped table has lost its rows during the export.
         self.nodes.call(None, async |node| service(node).renew_backup(self.hold).await).await?;
         let manifest = Manifest {
             format: FORMAT,
@@ -132,7 +135,8 @@ impl BackupJob<'_> {
     async fn keep_hold(&self) -> Infallible {
         loop {
             for mut node in self.nodes.each() {
-                // Only the last renewal, in `run`, has to succeed.
+                // Ignore failures. Only the final renewal, which `run` makes before it writes the manifest, has to
+                // succeed.
                 let _ = timeout(RENEW_PATIENCE, node.renew_backup(self.hold)).await;
             }
             SystemClock.sleep(RENEW_EVERY).await;

@@ -13,12 +13,12 @@ use proto::wire::BackupFile;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-/// The version of the manifest and of its files.
+/// The version of the backup format, which covers the manifest and the data files.
 pub const FORMAT: u32 = 1;
-/// Zstandard's fastest standard level: a backup shares the processors with clients.
+/// The Zstandard compression level. It is the fastest standard one, because a backup competes with SQL clients for CPU.
 const LEVEL: i32 = 1;
-/// The size limit of a decompressed backup file. Files of rows have about 16 MiB, but the whole catalog is a single
-/// file.
+/// The size limit of a decompressed backup file, in bytes. Files of table rows have only about 16 MiB, but the whole
+/// catalog has to fit into a single file.
 const RUN_BYTES_MAX: u64 = 256 << 20;
 
 /// The description of one complete backup, independent of any other manifest.
@@ -26,25 +26,26 @@ const RUN_BYTES_MAX: u64 = 256 << 20;
 pub struct Manifest {
     /// The format version, [`FORMAT`].
     pub format: u32,
-    /// The snapshot's timestamp.
+    /// The backup's id, which is the timestamp of its snapshot.
     pub id: u64,
     /// The id of the cluster that was backed up.
     pub cluster: u64,
-    /// An id above all ids that PD had allocated at the snapshot.
+    /// An upper bound on the ids that PD had allocated when the backup's snapshot was taken.
     pub next_id: u64,
     /// The file with the system tables.
     pub catalog: FileEntry,
-    /// Rows and index entries, in key order.
+    /// The files with table rows and index entries, in key order.
     pub files: Vec<FileEntry>,
-    /// The cluster version, whose formats the files may hold. Left out for version 1.
+    /// The cluster version at the time of the backup, which says what storage formats the files may use. It is omitted
+    /// for version 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_version: Option<u32>,
 }
 
-/// A file as the manifest lists it.
+/// The manifest's entry for one data file of the backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileEntry {
-    /// Where the file's range starts, at or before its first key.
+    /// The start of the key range that the file covers. It may lie before the file's first key.
     #[serde(with = "hex_text")]
     pub start: Vec<u8>,
     /// The number of keys in the file.
@@ -76,7 +77,7 @@ struct ChecksummedManifest<M> {
 }
 
 impl Manifest {
-    /// The catalog's file, then the others.
+    /// Returns all files of the backup: first the one with the catalog, then those with rows and index entries.
     pub fn all_files(&self) -> impl Iterator<Item = &FileEntry> {
         std::iter::once(&self.catalog).chain(&self.files)
     }

@@ -1,14 +1,15 @@
-//! Backup and restore as the command line drives them. The nodes read and load sorted runs (`session::backup`); this side moves the files.
+//! The client side of backup and restore, as run by the command line. The nodes export and ingest sorted runs of keys
+//! (`session::backup`). This module moves them between the nodes and the backup storage.
 //!
 //! ```text
 //!   nodes ── Export ──► take ──► storage: DIR, s3://, gs://, az:// ──► restore ── RestoreRows ──► nodes of a new cluster
 //! ```
 //!
-//! Only the command's machine needs the storage and its credentials. When a node dies, the command repeats the call on another node.
-//! The manifest is written last, so a backup that was interrupted does not exist.
+//! Only the machine that runs the command needs access to the storage. When a node dies, the command repeats the call
+//! on another node. The manifest is written last, so an interrupted backup is never listed or restored.
 //!
-//! Backups in one location share files. A backup splits its ranges where the last one did, and stores only changed
-//! files.
+//! Backups in one location share files. A backup splits its key ranges where the previous one did, and stores only the
+//! files that have changed.
 
 mod create;
 pub mod format;

@@ -1,4 +1,5 @@
-//! Calls to a cluster's nodes for a long-running command: to the region's leader first, to another node on failure.
+//! Sends the gRPC calls of backup and restore to a cluster's nodes. A call goes to the region's leader first, and is
+//! retried on another node if it fails.
 
 use std::{
     sync::atomic::{AtomicU32, Ordering},
@@ -23,14 +24,14 @@ use tonic::{Code, Response, Status, transport::Channel};
 /// How long a call is retried. That covers elections and restarts, and is shorter than the time for which the backup's
 /// snapshot is protected from garbage collection.
 const PATIENCE: Duration = Duration::from_secs(90);
-/// The pause between two attempts.
+/// The pause before a failed call to a node is retried.
 const PAUSE: Duration = Duration::from_millis(200);
 
 struct Node {
     /// The node's store id, or 0 for the endpoint that the user named.
     store: u64,
     channel: Channel,
-    /// Failed calls since the last success.
+    /// The number of calls to this node that have failed since its last successful one.
     failures: AtomicU32,
 }
 
@@ -46,7 +47,8 @@ pub(super) fn service(channel: Channel) -> BackupClient<Channel> {
 }
 
 impl Nodes {
-    /// Lists `endpoint` and the nodes in its `status` response. It suffices if only `endpoint` is reachable.
+    /// Builds the list of nodes to call: `endpoint`, and the stores in the cluster `status` that it returned. Calls
+    /// succeed even if only `endpoint` is reachable.
     pub fn new(channels: &Channels, endpoint: &str, status: &ClusterStatusResponse) -> anyhow::Result<Nodes> {
         let stores = status
             .stores
@@ -67,12 +69,13 @@ impl Nodes {
         Ok(proto::wire::ClusterVersion::or_first(status.version).active)
     }
 
-    /// The Backup service of every node. The named endpoint's node may come twice.
+    /// Returns a Backup client for every node. The node that the user named as the endpoint may appear twice.
     pub(super) fn each(&self) -> impl Iterator<Item = BackupClient<Channel>> {
         self.all.iter().map(|node| service(node.channel.clone()))
     }
 
-    /// Retries `call` until a node responds or refuses permanently. Among healthy nodes it prefers the store `near`.
+    /// Retries `call` until a node responds or refuses permanently. Each attempt uses the node with the fewest recent
+    /// failures, and on a tie the one with the store id `near`.
     pub(super) async fn call<T>(
         &self,
         near: Option<u64>,

@@ -1,4 +1,4 @@
-//! Reading a backup: to restore it, or only to verify it.
+//! Restores a backup into a cluster, or verifies its files without restoring it.
 
 use anyhow::{Context, ensure};
 use bytes::Bytes;
@@ -16,7 +16,7 @@ use super::{
 
 /// The number of files processed concurrently.
 const WORKERS: usize = 2;
-/// The uncompressed bytes restored into each new region: two thirds of the default split size.
+/// A restore starts a new region after about this many uncompressed bytes: two thirds of the default split size.
 const REGION_BYTES: u64 = 64 << 20;
 /// The maximum number of split keys in one request.
 const BORDERS_AT_ONCE: usize = 64;

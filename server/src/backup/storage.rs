@@ -13,7 +13,7 @@ use platform::clock::on_thread;
 
 use super::format::{FileEntry, Manifest};
 
-/// A directory, or a prefix in a bucket.
+/// The location that backups are stored in: a local directory, or a prefix in a cloud bucket.
 pub struct Storage {
     store: Box<dyn ObjectStore>,
     directory: Option<PathBuf>,
@@ -30,7 +30,8 @@ fn flat(error: object_store::Error) -> anyhow::Error {
 }
 
 impl Storage {
-    /// Opens `DIR`, `s3://…`, `gs://…` or `az://…`, with credentials from the providers' environment variables. `create` makes a missing directory.
+    /// Opens a backup location: `DIR`, `s3://…`, `gs://…` or `az://…`. Credentials come from the cloud provider's usual
+    /// environment variables. With `create`, a missing local directory is created.
     pub fn open(place: &str, create: bool) -> anyhow::Result<Storage> {
         if !place.contains("://") {
             if create {

@@ -11,7 +11,7 @@ use super::Cli;
 pub enum GenerateVerb {
     /// Prints the completion script for a shell.
     Completions {
-        /// The shell.
+        /// The shell to print the completion script for.
         shell: clap_complete::Shell,
     },
     /// Writes a manual page for each command.
@@ -25,7 +25,7 @@ pub enum GenerateVerb {
 pub fn run(verb: GenerateVerb) -> anyhow::Result<()> {
     match verb {
         GenerateVerb::Completions { shell } => {
-            // The generator panics on a failed write, so it writes to memory.
+            // Generate the script in memory, because `clap_complete` would panic on a failed write to standard output.
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "flaredb", &mut script);
             match std::io::stdout().write_all(&script) {

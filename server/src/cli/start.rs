@@ -62,7 +62,7 @@ async fn one_node(settings: NodeSettings) -> anyhow::Result<()> {
         () = ending.asked() => None,
         reason = server.node.must_end() => Some(reason),
     };
-    // Drain in both cases, so that sessions are told why they end.
+    // Drain whether a signal or the node itself caused the shutdown, so that SQL clients learn why their sessions end.
     server.drain().await;
     reason.map_or(Ok(()), |reason| Err(anyhow::anyhow!(reason)))
 }

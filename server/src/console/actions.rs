@@ -1,4 +1,5 @@
-//! The requests that change something: cancelling a statement, and asking PD to drain, split or move.
+//! The console API's requests that make changes: cancelling a statement, and asking PD to drain a store, or to split or
+//! move a region.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,7 +21,7 @@ use super::{
 };
 use crate::process::Server;
 
-/// How long an action waits for PD to accept or refuse it. An election of PD fits in.
+/// How long a console action waits for PD to accept or refuse it. That is long enough for a PD election.
 const PD_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, Deserialize)]
@@ -35,7 +36,8 @@ enum Action {
     TransferLeader { region: u64, to: u64 },
 }
 
-/// `POST /api/action`. It answers when PD has accepted the change; the events show how the change ends.
+/// `POST /api/action`: signals a session, or asks PD to change a store or region. It responds as soon as PD has
+/// accepted the change; the outcome appears later in the event log.
 pub(super) async fn run(State(server): State<Arc<Server>>, viewer: Viewer, body: Body) -> Reply {
     let action: Action = read_json(body).await?;
     let pd = server.node.pd_client();
@@ -59,7 +61,8 @@ pub(super) async fn run(State(server): State<Arc<Server>>, viewer: Viewer, body:
     json(&json!({}))
 }
 
-/// The SQL function decides whether the role may signal the session.
+/// Cancels or terminates the session `pid` by calling the SQL `function` as the viewer's role. That function checks the
+/// role's privileges.
 async fn signal(server: &Server, viewer: &Viewer, function: &str, pid: i32) -> Result<(), ApiError> {
     match queries::value(server, viewer, format!("SELECT {function}({pid})")).await?.as_str() {
         "t" => Ok(()),

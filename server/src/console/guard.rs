@@ -19,16 +19,16 @@ use super::{
     reply::{ApiError, Reply},
 };
 
-/// What the rules need to know of the port that serves the console.
+/// The settings of the console's HTTP port that the security checks need.
 #[derive(Clone, Debug)]
 pub struct Site {
-    /// The node's own `host:port`.
+    /// The node's advertised `host:port`. Requests may name its host in their `Host` header.
     pub advertised: Arc<str>,
     /// Whether plain HTTP is refused.
     pub requires_tls: bool,
 }
 
-/// The headers that the rules look at. A header that is not ASCII counts as empty.
+/// Extracts the request headers that the security checks need. A header that is not ASCII counts as empty.
 pub(super) fn request_head<'a>(headers: &'a HeaderMap, peer: &Peer) -> RequestHead<'a> {
     let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or_default());
     RequestHead {
@@ -50,7 +50,8 @@ fn check(site: &Site, peer: &Peer, request: &Request) -> Result<(), &'static str
     if request.uri().path().starts_with("/api/") { security::check_api_request(&head) } else { Ok(()) }
 }
 
-/// Middleware that refuses foreign requests with status 403, and adds the security headers to every response.
+/// Middleware that refuses a request with status 403 if it fails the security checks, for example because it comes from
+/// another site. It also adds the security headers to every response.
 pub async fn protect(
     State(site): State<Site>,
     Extension(peer): Extension<Peer>,

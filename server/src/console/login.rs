@@ -1,4 +1,5 @@
-//! Logins to the console. They follow the SQL port's login rules, verifiers and throttle, and need `pg_monitor`.
+//! Logins to the web console. They use the same login rules, password verifiers and rate limit for failed attempts as
+//! the SQL port. The role must have `pg_monitor`.
 
 use std::sync::Arc;
 
@@ -28,27 +29,31 @@ use super::{
 };
 use crate::process::Server;
 
-/// A verifier with more iterations matches no password. The node hashes the password itself, and a role can choose its own verifier.
+/// The maximum SCRAM iteration count; a verifier with more matches no password. The node hashes the password itself
+/// here, so a role could otherwise choose a verifier that ties up its CPU.
 const ITERATIONS_MAX: usize = 100_000;
 
-/// A successful login.
+/// A browser's login to the web console: the SQL role, the database and the credential that was required.
 pub(super) struct Login {
     user: String,
     /// The role's oid, which tells it from a later role of the same name.
     role_oid: u32,
     database: String,
-    /// What the login rules demanded. The login ends when they demand something else, as after a change of the password.
+    /// The credential that the login rules required when the user logged in. The login ends if they later require a
+    /// different one, for example after a password change.
     proof: RequiredCredential,
 }
 
-/// The logged-in role of a request. As an extractor it refuses the request unless the login is still valid.
+/// The logged-in SQL role that made a request. As an axum extractor, it refuses the request unless the login is still
+/// valid.
 pub(super) struct Viewer {
     pub gateway: Arc<Gateway>,
     pub identity: Identity,
 }
 
 impl Viewer {
-    /// Whether the role is a superuser, by a catalog that is known to be current.
+    /// Returns whether the role is a superuser. Returns `false` while the node has no catalog lease, because its cached
+    /// roles may then be stale.
     pub fn is_admin(&self) -> bool {
         self.gateway.lease_age().is_some() && self.gateway.is_superuser(&self.identity.user)
     }
@@ -72,7 +77,8 @@ fn role_oid(gateway: &Gateway, user: &str) -> Option<u32> {
 }
 
 impl Login {
-    /// Without a catalog lease the last known roles decide, so that an operator can go on watching a cluster that has lost its quorum.
+    /// Returns whether this login is still allowed. If the node has lost its catalog lease, the cached roles decide, so
+    /// that an administrator can keep watching a cluster that has lost its quorum.
     async fn is_valid(&self, gateway: &Gateway, peer: &Peer) -> Result<bool, SqlError> {
         if !gateway.may_monitor(&self.user) || role_oid(gateway, &self.user) != Some(self.role_oid) {
             return Ok(false);
@@ -169,7 +175,7 @@ async fn check_password(
     (password, verifier): (String, Verifier),
 ) -> Result<(), ApiError> {
     let permit = server.console.password_checks.clone().acquire_owned().await.map_err(ApiError::unavailable)?;
-    // The thread holds the permit, because it goes on when the client hangs up.
+    // Move the semaphore permit into the hashing thread, because that thread keeps running if the client disconnects.
     let (is_right, _) = on_thread(move || (matches_verifier(&password, &verifier), permit)).await;
     let wait = server.sql_listener.throttle().lock().attempt(SystemClock.now(), peer.address.ip(), user, is_right);
     let too_many = || ApiError::new(StatusCode::TOO_MANY_REQUESTS, "too many failed logins, try again later");
@@ -190,7 +196,7 @@ fn matches_verifier(password: &str, verifier: &Verifier) -> bool {
     Sha256::digest(stored_key) == Sha256::digest(&verifier.stored_key)
 }
 
-/// `POST /api/logout`.
+/// `POST /api/logout`: ends the login and deletes the session cookie.
 pub(super) async fn log_out(
     State(server): State<Arc<Server>>,
     Extension(peer): Extension<Peer>,

@@ -1,4 +1,5 @@
-//! The web console's HTTP API, and the background tasks that record its history. The crate `web_console` has the pages and the rules.
+//! The web console's HTTP API, and the background tasks that record its history. The static pages and the security
+//! rules are in the crate `web_console`.
 //!
 //! ```text
 //!   request ── guard ── login ─┬─ views, charts   what PD and the nodes report; needs pg_monitor
@@ -51,7 +52,8 @@ pub struct Peer {
 pub struct Console {
     logins: Mutex<Logins<Arc<Login>>>,
     history: Mutex<History>,
-    /// The sample time up to which the other nodes have been asked. Locked while they are asked.
+    /// The time up to which the other nodes' metric samples have been fetched, in milliseconds since 1970. The mutex is
+    /// held during a fetch, so that only one runs at a time.
     collected_ms: tokio::sync::Mutex<u64>,
     snapshots: tokio::sync::Mutex<Snapshots>,
     channels: Arc<Channels>,
@@ -60,7 +62,7 @@ pub struct Console {
 }
 
 impl Console {
-    /// A console without logins or history. It reaches other nodes through `channels`.
+    /// Creates the console's state, with no logins and no history yet. `channels` are the connections to other nodes.
     pub fn new(channels: Arc<Channels>) -> Console {
         Console {
             logins: Mutex::default(),

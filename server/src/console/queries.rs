@@ -1,4 +1,4 @@
-//! The parts of the API that read SQL views: sessions, locks, statements, plans and jobs.
+//! The console API's handlers that read SQL system views: sessions, locks, statements, plans and jobs.
 
 use std::sync::Arc;
 
@@ -13,21 +13,24 @@ use super::{
 };
 use crate::process::Server;
 
-/// The maximum number of rows of a list.
+/// The maximum number of rows that the console fetches for one list, such as that of sessions.
 const ROWS_MAX: usize = 500;
-/// `flaredb.statements` keeps 1,024 bytes of a text and cuts between characters, so a text of this length may be incomplete.
+/// A recorded statement text of at least this many bytes may have been truncated. `flaredb.statements` keeps at most
+/// 1,024 bytes of a text, and cuts at a character boundary.
 const CUT_TEXT_BYTES: usize = 1_021;
 /// The first words of the statements that have a plan.
 const PLANNED_COMMANDS: [&str; 8] = ["select", "insert", "update", "delete", "merge", "with", "values", "table"];
 
-/// Sessions that wait for a lock come first, then those in a transaction, so that the row limit cuts off idle sessions.
+/// The query for the list of sessions. Those that wait for a lock come first, then those in a transaction, so that the
+/// row limit only cuts off idle sessions.
 const SESSIONS: &str = "\
     SELECT pid, usename, datname, application_name, client_addr, state, wait_event_type, wait_event, left(query, 1024) AS query, \
       extract(epoch FROM now() - xact_start) AS transaction_seconds, extract(epoch FROM now() - query_start) AS statement_seconds \
     FROM pg_stat_activity WHERE pid <> pg_backend_pid() \
     ORDER BY wait_event_type IS DISTINCT FROM 'Lock', xact_start NULLS LAST, pid";
 
-/// `flaredb.locks` names blockers by their transactions. The holder of a weak table lock has no row there, only in `flaredb.transactions`.
+/// The query for lock waits, with the process ids of the blockers. `flaredb.locks` identifies a blocker by its
+/// transaction. The holder of a weak table lock has no row in that view, so `flaredb.transactions` is searched too.
 const LOCK_WAITS: &str = "\
     WITH locks AS MATERIALIZED (SELECT * FROM flaredb.locks), \
       owners AS MATERIALIZED (SELECT transaction, pid FROM locks UNION SELECT transaction, pid FROM flaredb.transactions) \
@@ -35,7 +38,7 @@ const LOCK_WAITS: &str = "\
       ARRAY(SELECT o.pid FROM owners o WHERE o.pid <> w.pid AND o.transaction = ANY (string_to_array(w.waits_for, ', '))) AS blocked_by \
     FROM locks w WHERE NOT granted";
 
-/// A query id is sent as text, because JavaScript's numbers have only 53 bits.
+/// The query for statement statistics. It returns `query_id` as text, because JavaScript's numbers have only 53 bits.
 const STATEMENTS: &str = "\
     SELECT query_id::text, role_oid::int8, database_oid::int8, pg_get_userbyid(role_oid) AS role, datname, query, calls, rows, \
       total_ms, mean_ms, max_ms \
@@ -46,7 +49,8 @@ const JOBS: &str = "\
       extract(epoch FROM started) * 1000 AS started_ms, extract(epoch FROM coalesce(finished, now()) - started) AS seconds \
     FROM flaredb.jobs ORDER BY finished DESC NULLS FIRST";
 
-/// The row estimate of the table serves as the total of a command, except for COPY FROM.
+/// The query for the progress of long commands (index builds, table rewrites, COPY). The expected total is the table's
+/// estimated row count; COPY FROM has no total.
 const COMMANDS: &str = "\
     SELECT pid, p.datname, command, relname, done, CASE WHEN command <> 'COPY FROM' AND reltuples > 0 THEN reltuples END AS total \
     FROM (SELECT pid, datname, command, relid, tuples_done AS done FROM pg_stat_progress_create_index \
@@ -68,17 +72,17 @@ async fn lists(server: &Server, viewer: &Viewer, queries: &[(&str, &str)]) -> Re
     value(server, viewer, format!("SELECT json_build_object({members})")).await.map(json_text)
 }
 
-/// `GET /api/sessions`.
+/// `GET /api/sessions`: returns the SQL sessions and their lock waits.
 pub(super) async fn sessions(State(server): State<Arc<Server>>, viewer: Viewer) -> Reply {
     lists(&server, &viewer, &[("sessions", SESSIONS), ("waits", LOCK_WAITS)]).await
 }
 
-/// `GET /api/statements`.
+/// `GET /api/statements`: returns the statement statistics, sorted by total time.
 pub(super) async fn statements(State(server): State<Arc<Server>>, viewer: Viewer) -> Reply {
     lists(&server, &viewer, &[("statements", STATEMENTS)]).await
 }
 
-/// `GET /api/jobs`.
+/// `GET /api/jobs`: returns the background jobs, and the progress of long SQL commands.
 pub(super) async fn jobs(State(server): State<Arc<Server>>, viewer: Viewer) -> Reply {
     lists(&server, &viewer, &[("jobs", JOBS), ("commands", COMMANDS)]).await
 }
@@ -96,7 +100,7 @@ pub(super) async fn activity(server: &Server, viewer: &Viewer) -> Result<Activit
     serde_json::from_str(&value(server, viewer, query).await?).map_err(ApiError::unavailable)
 }
 
-/// A row of `flaredb.statements`. The browser never sends a statement's text.
+/// Identifies a row of `flaredb.statements`. The browser asks for a plan with this key, and never sends SQL text.
 #[derive(Deserialize)]
 struct StatementKey {
     role_oid: u32,
@@ -112,10 +116,11 @@ struct Statement {
     search_path: String,
 }
 
-/// `POST /api/plan`: the generic plan of a recorded statement.
+/// `POST /api/plan`: returns the generic plan of a statement from `flaredb.statements`.
 ///
-/// The planner evaluates immutable functions, and the statement's author may have written them. So the plan is made in a session of the
-/// author's role and never of the viewer's. A plan can contain what those functions return, so only that role and superusers get it.
+/// Planning evaluates immutable functions, which the statement's author may have written. So the plan is made under the
+/// author's role, never under the viewer's. A plan can contain the results of those functions, so only the author's
+/// role and superusers may see it.
 pub(super) async fn plan(State(server): State<Arc<Server>>, viewer: Viewer, body: Body) -> Reply {
     let StatementKey { role_oid, database_oid, query_id } = read_json(body).await?;
     let query_id: i64 = query_id.parse().map_err(ApiError::bad_request)?;
@@ -132,7 +137,7 @@ pub(super) async fn plan(State(server): State<Arc<Server>>, viewer: Viewer, body
     }
     check_plannable(&query).map_err(ApiError::bad_request)?;
     let author = Identity { user: role, database, address: viewer.identity.address };
-    // Status 401 would log the viewer out, although it is the author who may not log in.
+    // Report all errors as status 400. A 401, caused by an author who may not log in, would log the viewer out.
     let lines = sql::run(&server, &viewer.gateway, &author, Work::Plan { statement: query, search_path }).await;
     json(&serde_json::json!({ "plan": lines.map_err(|error| ApiError::bad_request(error.message))? }))
 }

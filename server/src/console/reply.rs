@@ -21,12 +21,12 @@ pub type Reply = Result<Response, ApiError>;
 pub struct ApiError {
     /// The HTTP status.
     pub status: StatusCode,
-    /// The reason, for people.
+    /// The human-readable error message.
     pub message: String,
 }
 
 impl ApiError {
-    /// An error with any status.
+    /// Creates an error with the given HTTP status.
     pub fn new(status: StatusCode, message: impl Display) -> ApiError {
         ApiError { status, message: message.to_string() }
     }

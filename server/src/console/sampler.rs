@@ -1,6 +1,7 @@
-//! Measures this node for the charts, and collects the samples of the other nodes.
+//! Samples this node's metrics for the console's charts, and collects the samples of the other nodes.
 //!
-//! Every node collects also while no console is open, so that the charts keep the history of a node that has died.
+//! Every node collects even while no browser shows the console, so that the charts still have the history of a node
+//! that has died.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -19,21 +20,22 @@ use web_console::{
 
 use crate::{memory, pgwire::Phase, process::Server};
 
-/// A sample is asked for so long after its time, when its node has taken it. In milliseconds.
+/// Other nodes are asked for a sample only this many milliseconds after it was due, so that they have had time to take
+/// it.
 const SAMPLE_DELAY_MS: u64 = 500;
-/// The time between two collections while no console is open.
+/// The interval for fetching the other nodes' metric samples while no browser shows the console.
 const COLLECT_PAUSE: Duration = Duration::from_secs(15);
 /// A node that does not answer in this time is asked for the same samples again later.
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The number of nodes that are asked at once.
 const CONCURRENT_CALLS: usize = 32;
 
-/// The counters of a node at one time.
+/// A reading of this node's cumulative counters. A chart sample is the difference between two readings.
 struct Totals {
     at: Instant,
     statements: u64,
     errors: u64,
-    /// The statements in each bucket, and then those above the last bound.
+    /// The number of statements in each latency bucket. The last entry counts those above the highest bound.
     latency_counts: Vec<u64>,
     cpu: Duration,
     written_bytes: u64,
@@ -58,7 +60,7 @@ impl Totals {
         }
     }
 
-    /// A sample with the growth of the counters since `before`.
+    /// Returns a chart sample that holds the increase of each counter since the reading `before`.
     fn since(&self, before: &Totals) -> Sample {
         let growth = |(now, before): (&u64, &u64)| u32::try_from(now.saturating_sub(*before)).unwrap_or(u32::MAX);
         Sample {
@@ -113,7 +115,8 @@ pub(super) async fn collect_regularly(server: Arc<Server>) {
     }
 }
 
-/// Asks the other nodes for their new samples, at most once for each sample time. Returns the time of the newest complete samples.
+/// Fetches the other nodes' new metric samples, at most once per sampling interval. Returns the time of the newest
+/// samples that were due, in milliseconds since 1970.
 pub(super) async fn collect(server: &Server) -> u64 {
     let mut collected_ms = server.console.collected_ms.lock().await;
     let due_ms = SystemClock.wall_ms().saturating_sub(SAMPLE_DELAY_MS) / SAMPLE_MS * SAMPLE_MS;
@@ -128,7 +131,8 @@ pub(super) async fn collect(server: &Server) -> u64 {
     due_ms
 }
 
-/// A node that does not answer has a gap in the charts; the console reports the node itself elsewhere.
+/// Fetches one node's new metric samples. A failure only leaves a gap in the charts, since the console reports
+/// unreachable nodes separately.
 async fn collect_from(server: &Server, store: u64, address: Arc<str>) -> Option<()> {
     let console = &server.console;
     let after_ms = console.history.lock().latest(store).map_or(0, |sample| sample.at_ms);

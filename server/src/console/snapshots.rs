@@ -20,10 +20,12 @@ use crate::{pgwire::Phase, process::Server};
 
 /// The number of regions in one request to PD.
 const PAGE_REGIONS: u32 = 1_000;
-/// How long one request to PD may take. After that the console shows the previous snapshot, and says so.
+/// The timeout of one request to PD. After a timeout, the console shows the previous cluster snapshot together with the
+/// error.
 const PD_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The latest snapshot, and what has been recorded from the earlier ones.
+/// The latest snapshot of the cluster's stores and regions, with the event log and heat map built from all snapshots so
+/// far.
 #[derive(Default)]
 pub(super) struct Snapshots {
     pub latest: Arc<Snapshot>,
@@ -34,9 +36,10 @@ pub(super) struct Snapshots {
     attempted: Option<Instant>,
 }
 
-/// The snapshots, after a refresh if the latest one is due for it.
+/// Locks and returns the cluster snapshot state. First fetches a new snapshot from PD if the latest one is too old.
 pub(super) async fn current(server: &Server) -> MutexGuard<'_, Snapshots> {
-    // Without the margin, a page that polls at the refresh interval would get a new snapshot only every second time.
+    // Refresh 10 % early. Otherwise a page that polls at exactly the refresh interval would get a new snapshot only
+    // every second time.
     refreshed(server, |snapshot| snapshot.refresh_ms() * 9 / 10).await
 }
 

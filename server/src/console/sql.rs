@@ -10,14 +10,15 @@ use tokio::{sync::oneshot, time::timeout};
 use super::reply::ApiError;
 use crate::process::Server;
 
-/// A request waits so long for its session and its result.
+/// The time limit for a console request to get a SQL session and the result of its query.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// The maximum size of a result, in bytes. The console's queries limit their rows and texts to stay below it.
 const RESULT_BYTES_MAX: usize = 8 << 20;
 
-/// The name of the prepared EXPLAIN.
+/// The name of the prepared statement that the console uses for EXPLAIN.
 const PREPARED_NAME: &str = "explained";
-/// The maximum number of parameters whose type is guessed.
+/// When a recorded statement fails to prepare, at most this many of its parameters are tried as integers (see
+/// `prepare`).
 const GUESSED_PARAMETERS_MAX: usize = 16;
 /// `pg_type.oid` of `integer`.
 const INTEGER_OID: u32 = 23;
@@ -32,7 +33,7 @@ const SETTINGS: [(&str, &str); 6] = [
     ("statement_timeout", "10s"),
 ];
 
-/// Whose session is opened.
+/// The role, database and client address with which the console opens a SQL session.
 #[derive(Clone, Debug)]
 pub(super) struct Identity {
     pub user: String,
@@ -40,21 +41,23 @@ pub(super) struct Identity {
     pub address: SocketAddr,
 }
 
-/// What a session is opened for.
+/// The work that the console does in a short SQL session.
 pub(super) enum Work {
-    /// Nothing but the checks of a new session.
+    /// Only opens the session, to check that the role may connect.
     Connect,
-    /// A query of the console's own with one column. Its names resolve in `pg_catalog`, so that no user's function takes their place.
+    /// Runs one of the console's own single-column queries. The search path is `pg_catalog`, so that a user's function
+    /// cannot shadow a built-in one.
     Query(String),
-    /// The generic plan of a statement whose text is not trusted.
+    /// Gets the generic plan of a recorded statement with EXPLAIN. The statement's text is untrusted.
     Plan {
         statement: String,
-        /// The search path with which the statement ran. With another one its names could mean another user's functions.
+        /// The search path that the statement originally ran with. With a different one, its names could resolve to
+        /// another user's functions.
         search_path: String,
     },
 }
 
-/// Returns the values of the result's only column.
+/// Does `work` in a new SQL session for `identity`, and returns the values of the result's only column.
 pub(super) async fn run(
     server: &Server,
     gateway: &Arc<Gateway>,
@@ -74,7 +77,7 @@ pub(super) async fn run(
     let answer = async {
         let permit = server.console.sql_sessions.clone().acquire_owned().await.map_err(ApiError::unavailable)?;
         let (gateway, (sender, result)) = (gateway.clone(), oneshot::channel());
-        // A task of its own closes the session in good order, even when the browser hangs up.
+        // Run the session in its own task, so that it is closed properly even if the browser disconnects.
         server.tasks.run("console SQL", async move {
             let result = SessionThread::default().run(in_session(gateway, startup, work).boxed()).await;
             drop((permit, sender.send(result)));
@@ -123,8 +126,9 @@ async fn read_values(session: &mut Session) -> SqlResult<Vec<String>> {
     Ok(values)
 }
 
-/// The text goes through Parse, which refuses a second statement, and stands behind a closed list of options, so it cannot add ANALYZE.
-/// The transaction is read-only, and is rolled back when the session closes.
+/// Returns the EXPLAIN output of an untrusted statement, without executing it. Parse refuses a second statement, and
+/// the text follows the closed list of EXPLAIN options, so it cannot add ANALYZE. The transaction is read-only, and is
+/// rolled back when the session closes.
 async fn explain(session: &mut Session, statement: &str) -> SqlResult<Vec<String>> {
     prepare(session, &format!("EXPLAIN (ANALYZE false) {statement}")).await?;
     fetch(session, "BEGIN READ ONLY").await?;
@@ -135,13 +139,14 @@ async fn explain(session: &mut Session, statement: &str) -> SqlResult<Vec<String
     if parameters == 0 {
         return Ok(lines);
     }
-    // These lines name the keys and regions that the NULL arguments lead to, which says nothing about the statement.
+    // All parameters were bound to NULL, so the plan's lines about keys and regions are meaningless. Remove them.
     lines.retain(|line| !["No keys", "Point: ", "Region "].iter().any(|start| line.trim_start().starts_with(start)));
     Ok(lines)
 }
 
-/// A recorded text has lost the types of its constants, which became its last parameters. In `a + CASE … THEN $1 ELSE $2 END` they cannot be
-/// inferred. So after a failure, more and more of the last parameters are declared as integers. Fails with the first error.
+/// Prepares a statement from `flaredb.statements`. Its constants were replaced by untyped parameters, whose types
+/// cannot always be inferred, as in `a + CASE … THEN $1 ELSE $2 END`. So after a failure, this retries with more and
+/// more of the last parameters declared as integers. If all tries fail, returns the first error.
 async fn prepare(session: &mut Session, text: &str) -> SqlResult<()> {
     let Err(error) = session.parse(PREPARED_NAME, text, &[]).boxed().await else { return Ok(()) };
     let number = |rest: &str| rest.split(|c: char| !c.is_ascii_digit()).next()?.parse::<u8>().ok();

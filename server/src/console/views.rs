@@ -1,4 +1,5 @@
-//! The parts of the API that show what PD and the nodes report: the map, the heat map, the charts and the findings.
+//! The console API's handlers for data from PD and the nodes: stores and regions, the heat map, the charts, and
+//! warnings.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -35,14 +36,15 @@ const REGION_TABLES_MAX: usize = 20;
 
 #[derive(Serialize)]
 struct ClusterReply<'a> {
-    /// `None` when the page has this snapshot already.
+    /// The cluster snapshot, or `None` if the browser already has the latest one.
     snapshot: Option<&'a Snapshot>,
     events: Option<&'a VecDeque<Event>>,
     error: Option<&'a str>,
     refresh_ms: u64,
 }
 
-/// `GET /api/cluster?known=AT_MS`.
+/// `GET /api/cluster?known=AT_MS`: returns the stores, regions and events. They are omitted if `known` is the time of
+/// the latest snapshot.
 pub(super) async fn cluster(State(server): State<Arc<Server>>, _: Viewer, uri: Uri) -> Reply {
     let state = snapshots::current(&server).await;
     let is_new = parameter(&uri, "known") != Some(state.latest.at_ms);
@@ -69,7 +71,7 @@ pub(super) async fn region(State(server): State<Arc<Server>>, viewer: Viewer, ur
     }))
 }
 
-/// A border as `flaredb.regions` shows it, or in hexadecimal outside of tables.
+/// Formats a region boundary as `flaredb.regions` shows it, or in hexadecimal if the key belongs to no table.
 fn border(catalog: &CatalogSnapshot, key: &[u8]) -> String {
     let prefix = |storage_id| keyspace::table_prefix(keyspace::SQL_KEYSPACE, storage_id);
     match catalog.tables().find(|table| key.starts_with(&prefix(table.storage_id))) {
@@ -79,13 +81,13 @@ fn border(catalog: &CatalogSnapshot, key: &[u8]) -> String {
     }
 }
 
-/// `GET /api/heat_map`.
+/// `GET /api/heat_map`: returns the load on each region over the last hour.
 pub(super) async fn heat_map(State(server): State<Arc<Server>>, _: Viewer) -> Reply {
     let state = snapshots::current(&server).await;
     json(&state.heat_map.grid(&state.latest))
 }
 
-/// `GET /api/charts?names=NAME,NAME&window_ms=N&width=PIXELS`.
+/// `GET /api/charts?names=NAME,NAME&window_ms=N&width=PIXELS`: returns the named charts, rendered as SVG.
 pub(super) async fn charts(State(server): State<Arc<Server>>, _: Viewer, uri: Uri) -> Reply {
     let window = Window::new(sampler::collect(&server).await, parameter(&uri, "window_ms").unwrap_or(RETENTION_MS));
     let names: String = parameter(&uri, "names").unwrap_or_default();
@@ -99,7 +101,7 @@ pub(super) async fn charts(State(server): State<Arc<Server>>, _: Viewer, uri: Ur
     json(&json!({ "window": window, "charts": charts }))
 }
 
-/// `GET /api/attention`.
+/// `GET /api/attention`: returns the cluster's current problems, the most urgent first.
 pub(super) async fn attention(State(server): State<Arc<Server>>, viewer: Viewer) -> Reply {
     let activity = match viewer.gateway.lease_age() {
         Some(_) => queries::activity(&server, &viewer).await.map_err(|error| error.message),

@@ -1,4 +1,5 @@
-//! Encodes the server's (backend) messages, through the crate `pgwire`. It only appends to a buffer, and never fails.
+//! Encodes the server's (backend) protocol messages with the crate `pgwire`. Encoding only appends to a buffer, and
+//! never fails.
 //!
 //! DataRow and CopyData are encoded directly into the output buffer, with the length filled in afterwards, because
 //! `pgwire`'s types for them would cost an allocation and a copy per row.
@@ -48,7 +49,7 @@ impl Backend<'_> {
             TransactionStatus::Failed => response::TransactionStatus::Error,
         }));
     }
-    /// Appends ErrorResponse or NoticeResponse, without empty fields.
+    /// Appends an ErrorResponse or NoticeResponse message to the output. Fields that are not set are omitted.
     pub fn report(&mut self, report: &Report) {
         let position = report.position.map(|p| p.to_string());
         let (inner, inner_position) = report.inner.clone().unzip();

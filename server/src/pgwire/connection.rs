@@ -38,7 +38,7 @@ use super::{
 };
 use crate::telemetry;
 
-/// A client and its session.
+/// The message loop of one SQL connection: the client's socket, its session, and the protocol state.
 pub struct Connection<'a, S> {
     wire: &'a mut MessageStream<S>,
     session: Session,
@@ -52,9 +52,9 @@ pub struct Connection<'a, S> {
 
 /// The ways in which handling a message can fail.
 enum MessageError {
-    /// The message failed. The session continues unless the error is FATAL.
+    /// Handling the message raised a SQL error. The session continues unless the error is FATAL.
     Statement(SqlError),
-    /// The connection is broken.
+    /// The socket failed, or the client sent something that ends the connection.
     Wire(WireError),
     /// The client disconnected or sent Terminate.
     Left,
@@ -157,8 +157,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         let outside_transaction = self.session.status() == TransactionStatus::Idle;
         let cancel = self.session.cancel_token();
         let over = |phase: &Phase| *phase == Phase::Closing || (*phase == Phase::Draining && outside_transaction);
-        // A session on a dedicated thread may never yield while it waits for its client, so the `select!` below may
-        // never see the shutdown.
+        // Check for a shutdown before waiting. On a dedicated thread, the read blocks without yielding, so the
+        // `select!` below might never notice the shutdown.
         if session::thread::is_dedicated() && over(&self.phase.borrow()) {
             return Err(MessageError::Statement(SqlError::terminated()));
         }
@@ -299,7 +299,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         self.steps(&[]).await
     }
 
-    /// Records a Query or Execute message that has ended with `done` in the metrics, the log and its trace. Returns `done`.
+    /// Records a finished Query or Execute message in the metrics, the log and its trace span. `done` is the message's
+    /// result, which is returned unchanged.
     fn observe(
         &self,
         portal: Option<&str>,

@@ -38,7 +38,8 @@ use pgwire::messages::{
 /// all, and a value has to fit in a Raft entry anyway.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
-/// PostgreSQL's limit, length field included, for messages that carry a name at most.
+/// The maximum size of a short message such as Describe or Sync, including its length field. PostgreSQL has the same
+/// limit.
 const SHORT_MESSAGE_BYTES_MAX: usize = 10_000;
 
 /// The valid lengths of a startup packet: from just length and code up to PostgreSQL's limit before authentication.
@@ -53,7 +54,8 @@ const HEADER_BYTES: usize = 5;
 /// The types of messages that carry statements or data, and may be long.
 const LONG_KINDS: &[u8] = b"QPBdF";
 
-/// The types of all other messages after startup, which must be short.
+/// The type bytes of the messages that carry neither statements nor data. They are limited to
+/// `SHORT_MESSAGE_BYTES_MAX`.
 const SHORT_KINDS: &[u8] = b"DECHScfpX";
 
 /// The newest version of the protocol that FlareDB speaks.
@@ -72,18 +74,18 @@ pub enum BadFrame {
     /// A length that is invalid for the message type.
     #[error("invalid message length {0}")]
     Length(i32),
-    /// Above [`MESSAGE_BYTES_MAX`].
+    /// The message is longer than [`MESSAGE_BYTES_MAX`].
     #[error("message of {0} bytes is longer than the limit of {MESSAGE_BYTES_MAX}")]
     TooLong(usize),
 }
 
-/// A body that does not fit its type, or text that is not UTF-8: an ERROR of this message alone.
+/// An invalid message body. Only this message fails, with an ERROR, and the session continues.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub enum MalformedMessage {
     /// The body's length or structure does not match its fields.
     #[error("invalid message format: {0}")]
     Body(&'static str),
-    /// Text must be UTF-8; these are the bytes that are not.
+    /// A string in the message is not valid UTF-8. The value shows the offending bytes.
     #[error("invalid byte sequence for encoding \"UTF8\": {0}")]
     NotUtf8(String),
     /// A FunctionCall message (`F`), which FlareDB does not support.
@@ -103,7 +105,7 @@ pub enum BadStartup {
     /// The parameter list is not terminated correctly.
     #[error("invalid startup packet layout: expected terminator as last byte")]
     Layout,
-    /// Text must be UTF-8.
+    /// A string in the startup packet is not valid UTF-8.
     #[error("{0}")]
     Text(String),
 }
@@ -139,7 +141,8 @@ impl Frame {
         b"PBDECH".contains(&self.kind())
     }
 
-    /// Reads the body. Parameters and COPY's data are views into the read buffer; names and SQL text are copied.
+    /// Validates and decodes the message. Parameters and COPY data remain slices of the read buffer; names and SQL text
+    /// are copied.
     pub fn decode(mut self) -> Result<PgWireFrontendMessage, MalformedMessage> {
         let body = Body(&self.0[HEADER_BYTES..]);
         if self.kind() == MESSAGE_TYPE_BYTE_QUERY {
@@ -166,7 +169,8 @@ pub fn announced(buffer: &[u8]) -> usize {
     buffer.get(1..HEADER_BYTES).map_or(0, |l| u32::from_be_bytes(l.try_into().expect("four bytes")) as usize + 1)
 }
 
-/// Whether `buffer` begins with an Execute of this portal, perhaps behind one Describe. `None` while that is not known.
+/// Returns whether the next message in `buffer` is an Execute of `portal`, skipping at most one Describe. Returns
+/// `None` if more input is needed to tell.
 pub fn begins_with_execute(buffer: &[u8], portal: &str) -> Option<bool> {
     let mut rest = buffer;
     if *rest.first()? == b'D' {
@@ -281,7 +285,7 @@ impl<'a> Body<'a> {
         let text = self.string()?;
         self.end().map(|()| text)
     }
-    /// Skips a list: `count (2) ‖ count × size bytes`.
+    /// Skips a list that consists of a 16-bit count and that many items of `size` bytes each.
     fn list(&mut self, size: usize) -> Result<(), MalformedMessage> {
         let count = self.int16()?;
         self.take(count * size).map(drop)

@@ -39,13 +39,14 @@ use super::{
 };
 use crate::preauth_limit::{PreauthListener, PreauthPermit};
 
-/// Unauthenticated connections allowed beyond the session limit, for CancelRequests and for clients that get an error.
+/// How many unauthenticated connections are allowed beyond the session limit. They let a client send a CancelRequest,
+/// or receive an error, while all sessions are taken.
 const EXTRA_PREAUTH_CONNECTIONS: usize = 256;
 
 /// The ALPN name of PostgreSQL's protocol.
 const PROTOCOL: &[u8] = b"postgresql";
 
-/// The longest that a client which does not read its last message can delay the shutdown.
+/// How long shutdown waits for a client to read its final error message.
 const CLOSING_GRACE: Duration = Duration::from_secs(5);
 
 /// The interval between readiness probes, which check that admission control would let a statement start.
@@ -78,24 +79,24 @@ pub struct ListenerConfig {
     pub tls: Option<Arc<Tls>>,
     /// Sessions without TLS are refused.
     pub tls_required: bool,
-    /// Bytes for the long messages of all sessions together.
+    /// The memory that all sessions together may use for reading large protocol messages, in bytes.
     pub message_bytes: usize,
 }
 
 /// The shutdown phase of the process, as sessions see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// Normal operation.
+    /// The port accepts new connections and serves its sessions.
     Serving,
     /// Sessions end as soon as they are outside a transaction.
     Draining,
-    /// All sessions end now.
+    /// All remaining sessions are terminated, even those in a transaction.
     Closing,
 }
 
 /// The SQL port, with the state that all its connections share.
 pub struct SqlListener {
-    /// The node's gateway, set once the node has joined its cluster.
+    /// The node's SQL layer (the gateway), which creates sessions. It is set once the node has joined its cluster.
     pub gateway: OnceLock<Arc<Gateway>>,
     config: ListenerConfig,
     budget: MessageBudget,
@@ -104,18 +105,18 @@ pub struct SqlListener {
     phase: watch::Sender<Phase>,
     tasks: Tasks,
     counters: Counters,
-    /// When a readiness probe last got an admission control slot and a thread.
+    /// When a readiness probe last succeeded, that is, was admitted to run like a statement.
     probed_at: Mutex<Instant>,
 }
 
 /// The SQL port's counters since the process started.
 #[derive(Debug)]
 pub struct Counters {
-    /// Connections accepted.
+    /// The number of connections accepted.
     pub connections: AtomicU64,
-    /// Query and Execute messages.
+    /// The number of statements, counted as Query and Execute messages.
     pub statements: AtomicU64,
-    /// Messages that failed.
+    /// The number of client messages that ended in an error.
     pub errors: AtomicU64,
     /// Statements that failed with a serialization failure or a deadlock, which the client has to retry.
     pub conflicts: AtomicU64,
@@ -158,7 +159,7 @@ impl SqlListener {
         })
     }
 
-    /// Accepts until draining starts.
+    /// Accepts SQL connections on `listener` until the node starts to drain.
     pub async fn serve(self: Arc<Self>, listener: TcpListener) {
         let mut phase = self.phase.subscribe();
         let mut preauth = PreauthListener::new(listener, self.config.max_connections + EXTRA_PREAUTH_CONNECTIONS);
@@ -171,7 +172,8 @@ impl SqlListener {
         }
     }
 
-    /// Checks once a second, for the readiness endpoint, whether a statement could start. Ends when draining starts.
+    /// Checks once a second whether a statement could start, and records the time of success for `/readyz`. Runs until
+    /// the node starts to drain.
     pub async fn probe(self: Arc<Self>) {
         while self.phase() == Phase::Serving {
             if SessionThread::new(&ADMISSION).probe().await.is_ok() {
@@ -225,11 +227,11 @@ impl SqlListener {
     pub fn config(&self) -> &ListenerConfig {
         &self.config
     }
-    /// The port's counters since the process started.
+    /// Returns the SQL port's connection and statement counters, which count from the start of the process.
     pub fn counters(&self) -> &Counters {
         &self.counters
     }
-    /// The failed logins, which the SQL port and the console count together.
+    /// Returns the rate limiter for failed logins, which the SQL port and the web console share.
     pub fn throttle(&self) -> &Mutex<Throttle> {
         &self.throttle
     }

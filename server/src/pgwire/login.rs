@@ -38,10 +38,10 @@ use super::{
 };
 use crate::preauth_limit::PreauthPermit;
 
-/// What is known about a connecting client.
+/// The facts about a client's connection that authentication needs.
 #[derive(Debug)]
 pub struct Caller {
-    /// The client's address, and its registration as an unauthenticated connection.
+    /// The connection's slot in the limit on unauthenticated connections. It also holds the client's address.
     pub permit: PreauthPermit,
     /// The common name of the client's verified certificate.
     pub certificate: Option<String>,

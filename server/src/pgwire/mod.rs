@@ -11,7 +11,7 @@
 //!
 //! The crate `pgwire` encodes and decodes messages. It accepts much that PostgreSQL refuses, so [`guard`] checks first.
 //!
-//! The meaning of statements, the encoding of values (`session::types`) and the users are handled elsewhere.
+//! Executing statements, encoding values (`session::types`) and managing roles are left to the SQL crates.
 
 pub mod backend;
 mod connection;

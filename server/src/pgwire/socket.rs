@@ -1,7 +1,8 @@
-//! A client's socket, which the session's own thread reads without the runtime.
+//! A SQL client's socket, which can switch between asynchronous reads through tokio and blocking reads.
 //!
-//! A message for a session on its own thread would first wake a runtime worker, which would then wake the thread. So
-//! the thread deregisters the socket from the runtime and blocks on it, as long as the client responds promptly.
+//! Some sessions run on a dedicated thread. With asynchronous reads, each message would wake a tokio worker, which
+//! would then wake that thread. So the thread deregisters the socket from tokio and blocks on it, as long as the client
+//! responds promptly.
 
 use std::{
     io::{self, ErrorKind, Read},
@@ -21,15 +22,17 @@ use tokio::{
 
 /// The timeout of a blocking read, which is also the most that it delays a notification or termination.
 const BLOCKING_TIMEOUT: Duration = Duration::from_millis(10);
-/// The sizes of a blocking read: short normally, long after a full read, because the buffer is zeroed each time.
+/// The buffer sizes for a blocking read. The buffer is zeroed for every read, so the long size is used only after a
+/// read has filled its buffer.
 const SHORT_READ_BYTES: usize = 1 << 10;
 const LONG_READ_BYTES: usize = 64 << 10;
 
-/// A client's socket. It is either `registered` with the runtime or `blocking`, or neither after a failed switch.
+/// A SQL client's socket. It is either `registered` with tokio or in `blocking` mode. Both fields are `None` after a
+/// switch between the modes has failed.
 pub struct Socket {
     registered: Option<TcpStream>,
     blocking: Option<std::net::TcpStream>,
-    /// Whether a blocking read has timed out and nothing has arrived since.
+    /// Whether the client is idle: a blocking read has timed out, and nothing has arrived since.
     is_silent: bool,
     /// The size of the next blocking read.
     read_bytes: usize,

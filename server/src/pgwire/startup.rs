@@ -99,7 +99,7 @@ pub async fn hello<S: AsyncRead + AsyncWrite + Unpin>(
 
 /// Sends NegotiateProtocolVersion if the client asked for a newer version or for protocol extensions.
 fn negotiate<S: AsyncRead + AsyncWrite + Unpin>(hello: &Startup, wire: &mut MessageStream<S>) {
-    // Protocol extensions, none of which FlareDB has.
+    // Parameters named `_pq_.*` request protocol extensions. FlareDB supports none, so all are reported as unknown.
     let unknown: Vec<String> = hello.parameters.keys().filter(|name| name.starts_with("_pq_.")).cloned().collect();
     let (asked, (_, newest)) = (hello.protocol_number_minor, NEWEST.version_number());
     if asked > newest || !unknown.is_empty() {

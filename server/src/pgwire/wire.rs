@@ -32,12 +32,12 @@ const LONG_MESSAGE_BYTES: usize = 256 << 10;
 /// A buffer that has grown beyond this is freed once it is empty.
 const KEEP_BYTES: usize = 1 << 20;
 
-/// How much the long messages of all sessions may take while they are read.
+/// The memory budget that all sessions share for reading large protocol messages.
 #[derive(Clone, Debug)]
 pub struct MessageBudget(Arc<Semaphore>);
 
 impl MessageBudget {
-    /// A budget of `bytes`.
+    /// Creates a budget that allows `bytes` bytes of large messages at a time.
     pub fn new(bytes: usize) -> Self {
         Self(Arc::new(Semaphore::new(bytes >> 10)))
     }
@@ -58,12 +58,12 @@ pub enum WireError {
     /// The client sent an invalid startup packet.
     #[error(transparent)]
     Startup(#[from] BadStartup),
-    /// [`MessageBudget`] is used up.
+    /// A large message cannot be read, because the memory for such messages ([`MessageBudget`]) is used up.
     #[error("out of memory: too many long messages at once, this one has {0} bytes")]
     Crowded(usize),
 }
 
-/// A socket and its buffers.
+/// A SQL client's socket with its read and write buffers, which sends and receives whole protocol messages.
 pub struct MessageStream<S> {
     stream: S,
     input: BytesMut,
@@ -85,7 +85,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
         self.stream
     }
 
-    /// The next startup packet; `None` when the client left.
+    /// Reads the next startup packet. Returns `None` if the client has disconnected.
     pub async fn opening(&mut self) -> Result<Option<PgWireFrontendMessage>, WireError> {
         loop {
             if let Some(opening) = guard::opening(&mut self.input)? {
@@ -123,7 +123,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
         }
     }
 
-    /// The type of the next message, taken from its first byte; `None` when the client left. Safe to cancel.
+    /// Returns the type byte of the next message without consuming it; `None` if the client has disconnected.
+    /// Cancel-safe.
     pub async fn peek(&mut self) -> Result<Option<u8>, WireError> {
         loop {
             if let Some(kind) = self.input.first() {
@@ -172,7 +173,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
         }
     }
 
-    /// Sends everything written so far. After a cancel, the next call sends the rest.
+    /// Sends all buffered output. Cancel-safe: if the future is dropped, the next call sends the rest.
     pub async fn flush(&mut self) -> io::Result<()> {
         self.flush_due = false;
         if !self.output.is_empty() {

@@ -32,16 +32,17 @@ use tonic::{Status, transport::Channel};
 
 use super::{call_streams::Answers, client::call_error};
 
-/// A larger request is bulk work, and has a stream of its own.
+/// The maximum size of a kv request that is batched with others, in bytes. A larger one gets its own gRPC stream.
 const SHORT_REQUEST_BYTES: usize = 16 << 10;
 /// The maximum number of requests in a batch.
 const BATCH_REQUESTS: usize = 64;
 /// A response batch is closed once it reaches this size.
 const BATCH_BYTES: usize = 256 << 10;
-/// The maximum number of streams to one node. One thread serves each stream, so there is one per two cores.
+/// The upper limit on batch streams to one node. Below it, there is one stream per two cores, because each stream is
+/// served by a single thread.
 const MAX_STREAMS: usize = 8;
 
-/// Returns whether a request may be batched, because it delays the others in its stream only briefly.
+/// Returns whether a request is small and quick enough to share a stream with others, without delaying them much.
 pub fn is_short(request: &KvRequest) -> bool {
     let is_bulk = match &request.body {
         Some(Body::Scan(scan)) => scan.is_bulk || !scan.pushdown.is_empty() || scan.changed_after != 0,
@@ -53,23 +54,23 @@ pub fn is_short(request: &KvRequest) -> bool {
     !is_bulk && request.encoded_len() <= SHORT_REQUEST_BYTES
 }
 
-/// The calling side: the streams to all other nodes.
+/// The client side of batched kv calls. It holds the gRPC streams to all other nodes.
 pub struct BatchCalls {
     channels: Arc<Channels>,
     tasks: Tasks,
     lanes: usize,
-    /// The streams to each address: up to `lanes` of them, opened on first use.
+    /// The batch streams to each node, by address. A node has up to `lanes` streams, each opened on first use.
     streams: RwLock<HashMap<String, Vec<Option<Arc<BatchStream>>>>>,
 }
 
-/// One stream on a connection of its own.
+/// A gRPC stream for batched kv calls, with its own connection.
 struct BatchStream {
     calls: Arc<StreamCalls>,
     /// Makes the stream send its queued requests.
     flush: Arc<dyn Fn() + Send + Sync>,
 }
 
-/// The calls of one stream.
+/// The queued and unanswered kv calls of one batch stream.
 #[derive(Default)]
 struct StreamCalls {
     state: Mutex<CallState>,
@@ -84,7 +85,7 @@ struct CallState {
     is_closed: bool,
 }
 
-/// Cancels its call when it is dropped before the answer.
+/// A guard for a kv call in flight. Dropping it before the response has arrived cancels the call.
 struct PendingCall<'a> {
     calls: &'a StreamCalls,
     id: u64,
@@ -167,7 +168,7 @@ impl BatchCalls {
         let flush = move || match tokio::task::try_id() {
             // On the runtime a plain wake-up is cheap, since the stream's task runs next on the same worker.
             Some(_) => woken.sender.wake(),
-            // On a session's own thread, poll the connection inline to avoid waking a worker.
+            // Outside tokio, on a session's dedicated thread, poll the connection right here to avoid waking a worker.
             None => connection.inline(|| woken.sender.wake()),
         };
         Ok(Arc::new(BatchStream { calls, flush: Arc::new(flush) }))
@@ -175,7 +176,8 @@ impl BatchCalls {
 }
 
 impl StreamCalls {
-    /// Sends requests and hands out responses until the stream fails.
+    /// Opens the gRPC stream, sends the queued requests, and passes each response to its caller, until the stream
+    /// fails.
     async fn exchange(self: &Arc<Self>, channel: Channel) -> Result<std::convert::Infallible, Status> {
         let (client, own) = (KvClient::new(channel), self.clone());
         let mut client = client.max_decoding_message_size(MESSAGE_BYTES_MAX);
@@ -260,7 +262,8 @@ fn response_batch(first: (u64, KvResponse), more: &mut mpsc::UnboundedReceiver<(
     let (mut batch, mut bytes, mut next) = (KvResponseBatch::default(), 0, Some(first));
     while let Some((id, mut response)) = next {
         let length = response.encoded_len();
-        // Too long a message would end the stream, and with it the calls of other sessions.
+        // Replace an oversized response by an error. Sending it would break the stream, and so fail other sessions'
+        // calls.
         if length > MESSAGE_BYTES_MAX - 2 * BATCH_BYTES {
             let error = RegionError { kind: None, message: format!("an answer of {length} bytes is too long") };
             response = KvResponse { region_error: Some(error), ..KvResponse::default() };

@@ -20,9 +20,9 @@ const IDLE_STREAMS: usize = 128;
 /// A stream is closed after a message larger than this, because its buffers would keep that size.
 const KEPT_MESSAGE_BYTES: usize = 64 << 10;
 
-/// The requests of a new stream.
+/// The channel from which a newly opened gRPC stream takes the requests that it sends.
 pub type Requests<Q> = mpsc::UnboundedReceiver<Q>;
-/// The answers of a stream, on the answering side.
+/// The stream of responses that the server side of a call stream returns.
 pub type Answers<A> = BoxStream<'static, Result<A, Status>>;
 
 struct CallStream<Q, A> {
@@ -30,7 +30,7 @@ struct CallStream<Q, A> {
     answers: Streaming<A>,
 }
 
-/// The idle streams of one method, by address.
+/// A pool of idle gRPC streams for one RPC method, by node address. Each call borrows a stream or opens a new one.
 pub struct CallStreams<Q, A>(Mutex<HashMap<String, Vec<CallStream<Q, A>>>>);
 
 impl<Q, A> Default for CallStreams<Q, A> {
@@ -85,7 +85,7 @@ impl<Q: Message, A: Message> CallStreams<Q, A> {
     }
 }
 
-/// The server side of a stream, which answers each request before it reads the next.
+/// Serves a gRPC stream of calls: passes each request to `answer`, and responds before reading the next request.
 pub fn answers<T, Q, A, F>(by: &Arc<T>, requests: Streaming<Q>, answer: fn(Arc<T>, Q) -> F) -> Response<Answers<A>>
 where
     T: Send + Sync + 'static,
@@ -118,7 +118,7 @@ mod tests {
         },
     };
 
-    /// A server that reports the events of its streams. It never answers a request with a header.
+    /// A test server that reports what happens to its streams. It leaves any request that has a header unanswered.
     struct ReportingService(Arc<UnboundedSender<&'static str>>);
 
     struct DropReporter(Arc<UnboundedSender<&'static str>>);

@@ -28,7 +28,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The extra wait after a call's deadline, so that the callee's more informative timeout error can arrive.
 const ANSWER_GRACE: Duration = Duration::from_millis(200);
 
-/// Calls over [`Channels`].
+/// Makes a node's kv and PD calls to other nodes over gRPC, using the connections of [`Channels`].
 pub struct GrpcRpc {
     channels: Arc<Channels>,
     short_kv: BatchCalls,
@@ -62,12 +62,12 @@ impl GrpcRpc {
     }
 }
 
-/// Returns the connection to `address`. Its error satisfies [`was_never_sent`].
+/// Returns the connection to `address`. A failure is reported as a connect error, so [`was_never_sent`] is true for it.
 fn stream_channel(channels: &Channels, address: &str) -> Result<Channel, Status> {
     channels.to(&address.into()).map_err(|error| Status::from_error(Box::new(tonic::ConnectError(error.into()))))
 }
 
-/// Classifies a failed call: its request was certainly never sent, or it may have been.
+/// Converts the status of a failed call: to `Unreachable` if the request was certainly never sent, otherwise to `Lost`.
 pub(super) fn call_error(address: &str, status: &Status) -> CallError {
     let reason = format!("{address}: {}", reason(status));
     if was_never_sent(status) { CallError::Unreachable(reason) } else { CallError::Lost(reason) }

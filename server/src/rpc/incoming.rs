@@ -28,7 +28,8 @@ use crate::preauth_limit::{
     PreauthListener, PreauthPermit, {self},
 };
 
-/// The connection limit per certificate role, so that clients cannot crowd out nodes. Nodes need several to each other.
+/// The maximum number of gRPC connections for each certificate role (client, admin, node). The limits are separate so
+/// that clients cannot crowd out nodes, which need several connections to each other.
 const CONNECTIONS: usize = 2048;
 /// The maximum number of handshakes in progress.
 const PREAUTH_CONNECTIONS: usize = 512;
@@ -56,7 +57,8 @@ impl Interceptor for RequireRole {
     }
 }
 
-/// The admitted connections of a port. Without TLS every caller counts as a node.
+/// Accepts connections on the gRPC port, and yields those that pass authentication. Without TLS, every caller gets the
+/// rights of a node.
 pub fn admitted(
     listener: TcpListener,
     tls: Option<Arc<Tls>>,
@@ -78,8 +80,8 @@ pub fn admitted(
             Some(Ok(AuthenticatedConnection { socket, caller: Arc::new(caller), _slot }))
         }
     });
-    // Run more handshakes than `PREAUTH_CONNECTIONS`, or a new connection could never be accepted to evict a stalled
-    // one.
+    // Allow more concurrent handshakes than `PREAUTH_CONNECTIONS`. Otherwise accepting would stop at the limit, and no
+    // new connection could evict a stalled one.
     handshakes.buffer_unordered(2 * PREAUTH_CONNECTIONS).filter_map(std::future::ready)
 }
 

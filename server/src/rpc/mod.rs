@@ -1,4 +1,4 @@
-//! gRPC between nodes and for tools, which implements `node`'s driver traits over HTTP/2.
+//! The gRPC clients and services, for traffic between nodes and from tools. They implement `node`'s network traits.
 //!
 //! ```text
 //!   kv::Client ── Rpc ─────┐                                   ┌─ Kv service ──── kv::Service
@@ -7,8 +7,9 @@
 //!   raftstore ─ Transport ─┘   (lazy, it reconnects)           └─ Raft service ── raftstore
 //! ```
 //!
-//! Calls to the services Kv and Pd travel on streams that stay open (`call_streams`); short kv calls share one (`batch_calls`).
-//! Batches of Raft messages have a connection of their own, which the store loop writes to itself (`platform::inline`).
+//! Calls to the Kv and Pd services use long-lived streams (`call_streams`). Short kv calls are batched on shared
+//! streams (`batch_calls`). Raft messages have their own connection, to which the store's Raft loop writes directly
+//! (`platform::inline`).
 //!
 //! A node's calls to itself bypass this module and are not serialised. Retries and routing are up to the caller: a call
 //! returns either a response or an error that says whether the request may have been sent.

@@ -26,7 +26,8 @@ use tonic::{Request, Response, Status, async_trait, metadata::MetadataMap};
 use self::Privilege::{Select, Update};
 use super::services::Services;
 
-/// Calls fail with DEADLINE_EXCEEDED this long before their deadline, at which the transport would report CANCELLED.
+/// A call fails with DEADLINE_EXCEEDED this long before its deadline. At the deadline itself, the gRPC transport would
+/// fail it with the less helpful CANCELLED.
 const BEFORE_THE_TRANSPORT: Duration = Duration::from_millis(20);
 
 /// The default and maximum timeout of a call. It is longer than the kv client's own retries.
@@ -44,8 +45,8 @@ impl Services {
     /// Returns the privileges of a request's caller on a namespace. Certificates of admins and nodes have all of them.
     fn privileges<T>(&self, request: &Request<T>, namespace: &str) -> Result<NamespaceGrant, Status> {
         let caller = request.extensions().get::<Arc<Subject>>().ok_or_else(|| Status::internal("an unknown caller"))?;
-        // Until the cluster version allows namespace grants, none can exist, and nodes of the earlier release check
-        // none.
+        // Until the cluster version enables namespace grants, every caller has all privileges. No grants can exist yet,
+        // and nodes of the previous release do not check them.
         if caller.role >= CertificateRole::Admin || !self.node.version().current().allows(Feature::NamespaceGrants) {
             return Ok(NamespaceGrant { select: true, update: true, ..NamespaceGrant::default() });
         }
@@ -54,7 +55,7 @@ impl Services {
 
     /// Fails with PERMISSION_DENIED unless the caller has all of `needed` on the namespace.
     fn authorize<T>(&self, request: &Request<T>, namespace: &str, needed: &[Privilege]) -> Result<(), Status> {
-        // The node must know its cluster, and so the cluster version.
+        // Fail if the node has not joined its cluster yet, because the privileges depend on the cluster version.
         self.public_kv()?;
         let held = self.privileges(request, namespace)?;
         for (privilege, is_held, name) in [(Select, held.select, "SELECT"), (Update, held.update, "UPDATE")] {

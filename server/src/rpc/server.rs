@@ -25,8 +25,8 @@ use super::{
 /// The limit on concurrent calls per connection, which a node's sessions share. Beyond it, callers wait.
 const STREAMS_PER_CONNECTION: u32 = 10_000;
 
-/// A connection is closed when this many of its calls are cancelled before they are accepted. With h2's default of 20,
-/// the timeouts of a busy node's sessions would fail all its other calls.
+/// The number of calls that a peer may cancel before they are accepted; beyond it, h2 closes the connection. With h2's
+/// default of 20, a few timeouts on a busy node would fail all other calls on that connection.
 const CANCELLED_STREAMS: usize = 1_000;
 
 /// The message limit of the cluster bootstrap and admin services, which send only addresses and short region lists.
@@ -38,7 +38,7 @@ const PUBLIC_MESSAGE_BYTES: usize = kv::space::BATCH_BYTES_MAX + (1 << 20);
 /// The HTTP/2 ping interval, by which a vanished peer is noticed and its streams are dropped.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Serves until `stopping` turns true, then lets calls under way end.
+/// Serves the gRPC port until `stopping` turns true, and then lets the calls in progress finish.
 pub async fn serve(
     services: Services,
     listener: TcpListener,

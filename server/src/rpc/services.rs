@@ -46,7 +46,7 @@ const REGIONS_PAGE: u32 = 1000;
 pub struct Services {
     /// The node that handles the calls.
     pub node: Arc<Node>,
-    /// The SQL port, which holds the gateway once SQL is served.
+    /// The SQL port. The services reach the node's SQL layer (the gateway) through it, once SQL is served.
     pub sql_listener: Arc<SqlListener>,
     /// The web console, which holds the metric samples for its charts.
     pub console: Arc<crate::console::Console>,

@@ -26,13 +26,13 @@ use tonic::Streaming;
 /// The number of blocks read ahead, so that one is sent while the next is read.
 const BLOCKS_AHEAD: usize = 2;
 
-/// A snapshot transfer's timeout is this plus `TRANSFER_TIMES` its rate-limited duration. A slower transfer would block
-/// one of the few that a store may run at once.
+/// The fixed part of a snapshot transfer's timeout, to which `TRANSFER_TIMES` the expected duration is added. A timeout
+/// is needed because a store may run only a few transfers at once.
 const TRANSFER_AT_LEAST: Duration = Duration::from_secs(30);
-/// See [`TRANSFER_AT_LEAST`].
+/// A snapshot transfer may take this many times its duration at the rate limit, plus [`TRANSFER_AT_LEAST`].
 const TRANSFER_TIMES: u32 = 4;
 
-/// The receiver gives up if the sender is silent for this long.
+/// The receiver of a Raft snapshot gives up if the sender is silent for this long.
 const SILENCE: Duration = Duration::from_secs(20);
 
 /// Runs file I/O on a blocking thread, off the threads that serve connections.
@@ -60,7 +60,7 @@ pub(super) async fn send(channels: Arc<Channels>, address: String, head: Snapsho
     };
     let (fed, answer) = futures::join!(feed(head, snapshot, sender, &ended), limited);
     let outcome = answer.unwrap_or_else(|_| Err(format!("not done after {limit:?}")));
-    // If `feed` failed, it dropped the snapshot, which has already reported the failure.
+    // Report the outcome to the store. If `feed` failed, dropping the snapshot has already reported the failure.
     if let Ok(snapshot) = fed {
         snapshot.finish(outcome);
     }
@@ -88,7 +88,7 @@ async fn feed(
     Ok(snapshot)
 }
 
-/// Receives a snapshot from its stream, or returns why it failed. `begin` accepts or refuses it by its head.
+/// Receives a Raft snapshot from a gRPC stream. `begin` gets the snapshot's header, and may refuse the transfer.
 pub(super) async fn receive(
     mut chunks: Streaming<SnapshotChunk>,
     begin: impl FnOnce(SnapshotHead) -> Result<SnapshotReceiver, String>,
@@ -193,7 +193,7 @@ mod tests {
         Store { _core, handle, engine, desk, driver }
     }
 
-    /// Builds a snapshot of a few blocks at `index`, ready to send from store 1 to store 2.
+    /// Builds a small Raft snapshot at log index `index`, ready to be sent from store 1 to store 2.
     fn outgoing(from: &Store, number: u64, index: u64) -> OutgoingSnapshot {
         let value = vec![7; 1 << 20];
         from.engine.write(WriteBatch { ops: vec![WriteOp::Put(Cf::Data, "k".into(), value.into())] }).unwrap();

@@ -1,4 +1,5 @@
-//! Outgoing Raft traffic: one stream to each other node, which carries all regions' messages and always reconnects.
+//! Outgoing Raft traffic. There is one gRPC stream to each other node, which carries the messages of all regions in
+//! batches (frames), and reconnects when it breaks.
 //!
 //! ```text
 //!   store loop ── send(address, frame) ─▶ bounded queue ─▶ stream task ─▶ Raft.Stream
@@ -45,8 +46,8 @@ const QUEUE_FRAMES: usize = 4096;
 /// is far below the gRPC limit.
 const FRAME_BYTES: usize = 1 << 20;
 
-/// A larger batch of Raft messages is sent by the runtime, not inline: the store loop would spend too long copying and
-/// encrypting it.
+/// The store's Raft loop writes batches of messages up to this size to the socket itself. It leaves larger ones to
+/// tokio, because copying and encrypting them would take it too long.
 const INLINE_BYTES: usize = 64 << 10;
 
 /// The pause between attempts to open a stream. It is short, because an election may be waiting.
@@ -55,7 +56,7 @@ const RECONNECT_AFTER: Duration = Duration::from_millis(100);
 /// A stream that has lasted this long counts as connected, since a failed connect or a silent host fails sooner.
 const ESTABLISHED_AFTER: Duration = Duration::from_secs(6);
 
-/// The sender's end of one stream.
+/// The sending end of the Raft stream to one node: the queue of message batches, and the tasks of the connection.
 struct Queue {
     frames: mpsc::Sender<RaftFrame>,
     connection: Arc<InlineTasks>,
@@ -70,7 +71,7 @@ pub struct RaftStreams {
 }
 
 impl RaftStreams {
-    /// Creates the sender, whose streams will run in `tasks`.
+    /// Creates an empty set of Raft streams. Streams that are opened later run in `tasks`.
     pub fn new(channels: Arc<Channels>, tasks: Tasks) -> Self {
         Self { channels, tasks, queues: Mutex::default(), dropped: AtomicU64::new(0) }
     }
@@ -126,7 +127,8 @@ struct PeerStream {
 impl PeerStream {
     /// Keeps a stream open until the sender is dropped. `channel` is `None` if the address is malformed.
     async fn run(&self, channel: Option<Channel>) {
-        // `logged` is `None` while the peer is reachable, and otherwise whether a TLS failure has been logged.
+        // `logged` avoids repeated warnings. It is `None` while the peer is reachable. During an outage it says whether
+        // a TLS failure has been logged.
         let (address, mut logged) = (&*self.address, None);
         while !self.waiting.lock().is_closed() {
             let mut stream = std::pin::pin!(self.connect_and_send(channel.clone()));
@@ -149,7 +151,7 @@ impl PeerStream {
         }
     }
 
-    /// Sends until the stream ends, and returns why it did.
+    /// Opens the Raft stream and sends the queued messages until the stream ends. Returns the reason why it ended.
     async fn connect_and_send(&self, channel: Option<Channel>) -> Status {
         let Some(channel) = channel else {
             return Status::invalid_argument("the address is not HOST:PORT");

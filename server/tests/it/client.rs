@@ -78,7 +78,7 @@ impl Port {
         Client::over(self.connect().await)
     }
 
-    /// A bare connection.
+    /// Opens a plain TCP connection to the SQL port, without sending anything.
     pub async fn connect(&self) -> TcpStream {
         TcpStream::connect(self.address).await.expect("the port is open")
     }
@@ -190,7 +190,7 @@ impl Client {
         Some(Message { kind: char::from(kind), body })
     }
 
-    /// One byte that is not a message.
+    /// Reads a single byte outside the message framing, such as the answer to SSLRequest.
     pub async fn byte(&mut self) -> u8 {
         timeout(PATIENCE, self.stream.read_u8()).await.expect("in time").expect("a byte")
     }
@@ -212,7 +212,7 @@ impl Client {
         self.until('Z').await
     }
 
-    /// All messages until the server closes the connection.
+    /// Reads all messages until the server closes the connection.
     pub async fn until_closed(&mut self) -> Vec<Message> {
         let mut messages = Vec::new();
         while let Some(message) = self.message().await {

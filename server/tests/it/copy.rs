@@ -1,4 +1,4 @@
-//! COPY FROM STDIN and TO STDOUT.
+//! Protocol tests of COPY FROM STDIN and COPY TO STDOUT.
 
 use crate::client::{Port, frame, kinds, query, sync};
 

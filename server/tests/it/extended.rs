@@ -1,4 +1,4 @@
-//! The extended protocol.
+//! Tests of the extended query protocol.
 
 use crate::client::{Port, bind, close, describe, execute, flush, kinds, parse, sync};
 

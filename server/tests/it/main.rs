@@ -1,4 +1,4 @@
-//! The SQL port byte by byte, over a kv layer in this process.
+//! Tests of the SQL port at the level of raw protocol messages, against a database that runs inside the test process.
 
 mod bad_input;
 mod client;

@@ -1,4 +1,4 @@
-//! A panic in a statement is an error of that statement.
+//! Tests that a panic during a statement only fails that statement, and does not take down the server.
 
 use std::{sync::Arc, time::Duration};
 

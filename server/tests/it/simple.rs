@@ -1,4 +1,4 @@
-//! The simple protocol.
+//! Tests of the simple query protocol.
 
 use crate::client::{Port, kinds};
 

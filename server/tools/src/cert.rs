@@ -51,7 +51,7 @@ enum CertCommand {
     Client {
         /// The SQL role that the certificate authenticates.
         name: String,
-        /// The certificate also allows ctl, backup and restore.
+        /// Makes an administrator's certificate, which also allows ctl, backup and restore.
         #[arg(long)]
         admin: bool,
     },

@@ -1,6 +1,6 @@
-//! `flaredb debug bundle`: one archive with what a maintainer needs to understand a cluster's trouble.
+//! `flaredb debug bundle`: collects the information that a maintainer needs to diagnose a cluster into one archive.
 //!
-//! The archive holds no secrets, keys, rows or statements. Of a region's borders it has only the ids of table and index.
+//! The archive holds no secrets, keys, rows or statements. Region boundaries are reduced to their table and index ids.
 
 use std::{collections::BTreeMap, fs::File, path::PathBuf, time::Duration};
 
@@ -24,7 +24,8 @@ use crate::{
     remote::{EndpointOptions, said},
 };
 
-/// A call that takes longer is reported in `errors.txt`. It is longer than a node's own search for PD.
+/// The timeout of one call to a node; a call that exceeds it is reported in `errors.txt`. It is longer than the time
+/// that a node spends looking for PD.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Flags and verbs of `flaredb debug`.
@@ -90,7 +91,8 @@ pub async fn run(options: DebugOptions) -> anyhow::Result<String> {
 }
 
 impl Bundle {
-    /// Adds what PD knows. Returns a folder name and the address of each store that has not been removed.
+    /// Adds PD's lists of stores, regions and operators to the bundle. Returns a folder name and an address for each
+    /// store that has not been removed.
     async fn add_cluster(&mut self, client: &mut AdminClient<Channel>) -> anyhow::Result<Vec<(String, String)>> {
         let status = client.cluster_status(ClusterStatusRequest {}).await.map_err(said)?.into_inner();
         let regions = ctl::region::scan(client, KeyRange::default()).await?;

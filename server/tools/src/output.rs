@@ -9,7 +9,7 @@ pub enum Output {
     /// Aligned columns with a header line.
     #[default]
     Table,
-    /// An array of objects, or one object.
+    /// JSON: an array with one object per row, or a single object for a single item.
     Json,
 }
 

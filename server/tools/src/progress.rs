@@ -13,7 +13,7 @@ pub fn bar(activity: &str, total: usize, unit: &str) -> ProgressBar {
     show(ProgressBar::new(total as u64), &format!("{activity} {{bar:30}} {{pos}}/{{len}} {unit}, {{elapsed}} {{msg}}"))
 }
 
-/// Shows that work of unknown size goes on. It is erased when it is dropped.
+/// Shows a spinner for work of unknown size. The spinner is erased when the returned value is dropped.
 pub fn spinner(activity: &str) -> ProgressBar {
     show(ProgressBar::new_spinner(), &format!("{{spinner}} {activity}, {{elapsed}} {{msg}}"))
 }

@@ -36,7 +36,7 @@ pub struct EndpointOptions {
     cert_name: Option<String>,
 }
 
-/// A call has failed below gRPC: no connection, or another protocol.
+/// The error of a call that got no gRPC response, because the connection failed or the port speaks another protocol.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct NoAnswer(String);

@@ -1,4 +1,4 @@
-//! Access control lists (PostgreSQL manual, 5.7). PURE.
+//! Access control lists (PostgreSQL manual, 5.7). Pure logic, without I/O.
 //!
 //! Invariants: a list has at most one item for each grantee and grantor, no item is empty, and each grant option comes
 //! with its privilege.
@@ -37,7 +37,7 @@ pub const CONNECT: Privileges = 1 << 11;
 /// The privileges that can be granted on a column.
 pub const OF_COLUMNS: Privileges = INSERT | SELECT | UPDATE | REFERENCES;
 
-/// Names and letters of the privileges, in the order of their bits.
+/// The SQL names of the privileges, in the order of their bits.
 const NAMES: [&str; 12] = [
     "INSERT",
     "SELECT",
@@ -74,13 +74,13 @@ pub fn name(privileges: Privileges) -> &'static str {
 /// One ACL entry: the privileges that a grantor has granted to a grantee.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct AclItem {
-    /// A role's oid, or [`PUBLIC`].
+    /// The oid of the role that holds the privileges, or [`PUBLIC`].
     #[prost(uint32, tag = "1")]
     pub grantee: u32,
-    /// A role's oid.
+    /// The oid of the role that granted the privileges.
     #[prost(uint32, tag = "2")]
     pub grantor: u32,
-    /// The privileges.
+    /// The granted privileges, one bit each.
     #[prost(uint32, tag = "3")]
     pub privileges: u32,
     /// The privileges that the grantee may grant to others.
@@ -108,9 +108,9 @@ impl AclItem {
 /// The combined privileges and grant options of a set of roles.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HeldPrivileges {
-    /// The privileges.
+    /// The privileges that at least one of the roles holds.
     pub privileges: Privileges,
-    /// The grant options.
+    /// The privileges that at least one of the roles may grant to others (WITH GRANT OPTION).
     pub options: Privileges,
 }
 
@@ -125,7 +125,7 @@ pub struct Grantors<'a> {
 /// An access control list. The items are in the order in which they were granted.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Acl {
-    /// The items.
+    /// The entries of the list, at most one for each pair of grantee and grantor.
     #[prost(message, repeated, tag = "1")]
     pub items: Vec<AclItem>,
 }
@@ -169,7 +169,8 @@ impl Acl {
         }
     }
 
-    /// Applies a GRANT. 0LP01 for a grant option to PUBLIC, or for one that the grantor has only from the grantee.
+    /// Applies a GRANT. Fails with 0LP01 if it gives a grant option to PUBLIC, or back to the role from which the
+    /// grantor got that option.
     pub fn grant(&mut self, new: AclItem, grantors: &Grantors<'_>) -> SqlResult<()> {
         let invalid = |message| Err(SqlError::new(SqlState::INVALID_GRANT_OPERATION, message));
         if new.options != 0 && new.grantee == PUBLIC {
@@ -235,7 +236,8 @@ mod tests {
     const OWNER: u32 = 1;
 
     proptest! {
-        /// Whatever is granted and revoked, every item's grantor has the grant option.
+        /// After any sequence of GRANTs and REVOKEs, each ACL item's grantor still has the grant option for its
+        /// privileges.
         #[test]
         fn no_privilege_outlives_its_grant_option(steps in prop::collection::vec((1..5_u32, 2..5_u32, 1..4_u32, any::<[bool; 2]>()), 0..40)) {
             let grantors = Grantors { owner: OWNER, inherited: &|role| vec![role] };

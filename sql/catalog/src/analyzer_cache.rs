@@ -18,11 +18,12 @@ use crate::{Object, Sequence, Table, error::SqlResult};
 
 /// The capacity of the main cache. One entry takes about 100 KiB.
 const MAX_KEPT: NonZeroUsize = NonZeroUsize::new(1024).expect("not zero");
-/// The capacity of the cache for entries that list all relations. It is small, because such entries grow with the
-/// catalog and every catalog change makes them stale.
+/// The capacity, in entries, of the separate cache for analyser catalogs that list all relations of the database. It is
+/// small, because such entries are large and every catalog change makes them stale.
 const MAX_WIDE: NonZeroUsize = NonZeroUsize::new(32).expect("not zero");
 
-/// The cache key: all inputs of an `AnalyzerCatalog`. Shared descriptors are compared by pointer first.
+/// The cache key: all descriptors and options from which an `AnalyzerCatalog` is built. Descriptors are compared by
+/// pointer first, and by value only if the pointers differ.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Sources {
     /// Each table, and whether its full definition is needed rather than only its columns.
@@ -48,7 +49,7 @@ impl Hash for Sources {
 
 /// A cache entry: an analyser catalog, and the system table rows that were derived from it.
 pub struct CachedAnalyzerCatalog {
-    /// The analyser catalog.
+    /// The catalog in which the SQL analyser resolves names.
     pub names: Arc<AnalyzerCatalog>,
     rows: Mutex<BTreeMap<String, Arc<pg::Rows>>>,
 }
@@ -69,7 +70,7 @@ type Cache = LazyLock<Mutex<LruCache<Sources, Arc<CachedAnalyzerCatalog>>>>;
 static KEPT: Cache = LazyLock::new(|| Mutex::new(LruCache::new(MAX_KEPT)));
 static WIDE: Cache = LazyLock::new(|| Mutex::new(LruCache::new(MAX_WIDE)));
 
-/// Returns the cache entry for `sources`, calling `make` on a miss.
+/// Returns the cached analyser catalog that was built from `sources`. On a miss, calls `make` and caches the result.
 pub(super) fn of(
     sources: Sources,
     make: impl FnOnce() -> SqlResult<AnalyzerCatalog>,

@@ -69,7 +69,8 @@ struct RequestedObjects<'a> {
     dynamic: bool,
 }
 
-/// Returns the analyser catalog for a statement.
+/// Builds the catalog in which the SQL analyser resolves the names of `sql`. It holds only the objects that the
+/// statement may reference.
 pub fn of(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
     let mut wanted = RequestedObjects::new(sql, snapshot);
     wanted.follow();
@@ -96,7 +97,7 @@ pub fn for_routines(
 ) -> SqlResult<Arc<AnalyzerCatalog>> {
     let mut wanted = RequestedObjects { texts: texts.to_vec(), ..RequestedObjects::new("", snapshot) };
     callers.object_ids().into_iter().for_each(|id| wanted.by_id(id));
-    // Arguments and the rows of triggers may have the row types of the caller's tables.
+    // Add the tables in `callers` too, because function arguments and a trigger's OLD and NEW may have their row types.
     callers.tables().filter_map(|oid| snapshot.by_id(pg::oids::id_of(oid)?)).for_each(|table| wanted.one(table));
     wanted.follow();
     wanted.names()
@@ -127,11 +128,11 @@ pub fn about(id: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatal
     group(vec![id], snapshot).map(|group| Arc::clone(&group.kept.names))
 }
 
-/// A batch of objects, or of tables reduced to their columns, with one analyser catalog that contains them.
+/// A batch of catalog objects or tables that share one analyser catalog. Of a table, only the columns are included.
 pub struct Group {
-    /// The ids of the members.
+    /// The ids of the objects or tables in the group.
     pub ids: Vec<u32>,
-    /// The analyser catalog, which also contains the members' dependencies.
+    /// The analyser catalog that contains the group's members and everything that they depend on.
     pub kept: Arc<CachedAnalyzerCatalog>,
 }
 
@@ -139,10 +140,10 @@ pub struct Group {
 /// catalog grows at least quadratically with its size.
 const GROUP_IDS: u32 = 32;
 
-/// Splits ascending object or table ids into groups by id range, so that a new object changes only one group. Operators
-/// stay together, because they reference each other.
+/// Splits ascending object or table ids into groups by id range, and builds an analyser catalog for each group. So a
+/// new object invalidates only one cached group. All operators belong to one group, because they reference each other.
 ///
-/// Fails if an object cannot be built. Skipping it would let a dump succeed without it.
+/// Fails if an object cannot be built. Skipping the object would let pg_dump succeed with an incomplete dump.
 pub fn groups(ids: impl Iterator<Item = u32>, snapshot: &CatalogSnapshot) -> SqlResult<Vec<Group>> {
     let place = |id: u32| match snapshot.object(id) {
         Some(object) if object.kind == ObjectKind::Operator => 0,
@@ -166,7 +167,7 @@ fn group(ids: Vec<u32>, snapshot: &CatalogSnapshot) -> SqlResult<Group> {
     for id in &ids {
         wanted.by_id(*id);
         snapshot.by_id(*id).into_iter().for_each(|table| wanted.one(table));
-        // `pg_type` names the input and output functions of an extension's type.
+        // Add the input and output functions of an extension's type, because its `pg_type` row refers to them.
         if let Some(base) =
             snapshot.object(*id).filter(|base| base.kind == ObjectKind::Type && base.extension.is_some())
         {
@@ -226,7 +227,8 @@ pub fn for_definition(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<An
     wanted.names()
 }
 
-/// Returns the analyser catalog for DDL that changes objects: those that it names, and all their dependents.
+/// Returns the analyser catalog for a DDL statement that changes existing objects. It contains the objects that the
+/// statement names, and all objects that depend on them.
 pub fn for_change(statement: &pg::ParsedStatement, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
     let (text, mut wanted) = (statement.text(), RequestedObjects::defining(statement.text(), snapshot));
     let words = words(text);
@@ -267,7 +269,7 @@ fn closure<I: Iterator<Item = u32>>(first: impl IntoIterator<Item = u32>, step: 
     reached
 }
 
-/// Returns the analyser catalog for the expressions of a table.
+/// Returns an analyser catalog with a table and all that its expressions, such as defaults and checks, reference.
 pub fn of_table(table: &TableDescriptor, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
     let mut wanted = RequestedObjects { runs: false, ..RequestedObjects::new("", snapshot) };
     snapshot.by_id(table.id).into_iter().for_each(|table| wanted.table(table));
@@ -311,7 +313,8 @@ impl<'a> RequestedObjects<'a> {
         self.follow();
     }
 
-    /// Adds a table, its descendants (for their rows) and its partitioned ancestors (for their triggers).
+    /// Adds a table. Also adds its descendants, whose rows a scan includes, and its partitioned ancestors, whose
+    /// triggers fire for it.
     fn table(&mut self, table: &'a Table) {
         if !self.named.insert(table.id) {
             return;
@@ -387,7 +390,8 @@ impl<'a> RequestedObjects<'a> {
         pg::aliases::ids(text).into_iter().for_each(|id| self.named_by_alias(id));
         self.writes |= ["insert", "update", "delete", "merge"].iter().any(|word| words.contains(*word));
         self.speaks |= words.iter().any(|word| word.ends_with("regclass") || spoken_kind(word).is_some());
-        // `pg_relation_size` and similar functions take a `regclass` argument without an explicit cast.
+        // `pg_relation_size` and similar functions take a `regclass` argument without an explicit cast, so a text that
+        // calls them may refer to any relation.
         self.speaks |= words.iter().any(|word| word.starts_with("pg_") && word.ends_with("_size"));
         self.speaks |= words.iter().any(|word| word.starts_with("pg_partition_"));
         if words.contains(cluster::FLAREDB) {
@@ -508,7 +512,7 @@ impl<'a> RequestedObjects<'a> {
                 view.columns().iter().map(|(name, pg_type)| (*name, pg_type.oid())).collect();
             making.names.add_view(schema, name, &columns)?;
         }
-        // Each object added between tables costs a copy of the analyser catalog, so add the column types first.
+        // Add types before tables: adding an object between two tables makes the builder copy the analyser catalog.
         let is_plain_type = |object: &&&Object| object.kind == ObjectKind::Type && object.tables.is_empty();
         self.objects.values().filter(is_plain_type).try_for_each(|object| making.object(object))?;
         self.tables.values().try_for_each(|table| making.table(table))?;
@@ -567,7 +571,8 @@ impl AnalyzerCatalogBuilder<'_> {
             true => add(&mut self.names, table, self.wanted.snapshot)?,
             false => add_rows(&mut self.names, table)?,
         }
-        // Checks and indexes are needed only if they may depend on a function.
+        // Add the table's CHECK constraints and indexes only for DDL, and only if they may call a user-defined
+        // function.
         if self.wanted.constraints && !table.family.callable.is_empty() {
             for check in &table.checks {
                 self.names.add_constraint(

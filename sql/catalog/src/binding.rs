@@ -1,5 +1,6 @@
-//! Applies [`pg::binding`] to the SQL stored in descriptors: at creation, after a rename, and when upgrading records
-//! that older FlareDB versions stored unbound. PURE.
+//! Binds the SQL stored in descriptors: rewrites it so that its names always refer to the same objects, whatever the
+//! search path ([`pg::binding`]). This happens at creation, after a rename, and when records of older FlareDB versions
+//! are upgraded. Pure logic, without I/O.
 
 use std::sync::Arc;
 
@@ -55,8 +56,9 @@ impl TableDescriptor {
 }
 
 impl ObjectDescriptor {
-    /// Returns true if the names in this object's statements get bound (pinned to the objects that they resolve to). An
-    /// extension's statements do not: its script is analysed with the extension's schema as the search path.
+    /// Returns true if the names in this object's statements get bound, that is, pinned to the objects that they
+    /// resolve to. False for an extension's objects, whose script is analysed with the extension's schema as the search
+    /// path.
     pub fn is_bindable(&self) -> bool {
         use ObjectKind::{Condition, Function, Operator, Query, Rule, Trigger, Type, View};
         self.extension.is_none()
@@ -69,8 +71,9 @@ impl ObjectDescriptor {
         if self.is_bound { &[] } else { &self.path }
     }
 
-    /// Binds the names in the object's statements, and in the additional statement `further`. They are resolved in the
-    /// catalog `names[0]`, and written as they are spelled in `names[1]`, which differs after a rename.
+    /// Rewrites the object's statements, and the additional statement `further`, so that their names no longer depend
+    /// on the search path. Names are resolved in the catalog `names[0]`, and written as they are spelled in `names[1]`.
+    /// The two catalogs differ after a rename.
     pub fn bind(
         &self,
         further: Option<(&str, &SessionSnapshot)>,
@@ -79,7 +82,8 @@ impl ObjectDescriptor {
         self.bind_with(RenameMode::References, further, names)
     }
 
-    /// Like [`Self::bind`], with a `mode` that selects how renames are applied to queries.
+    /// Like [`Self::bind`]. After a rename, `mode` selects whether a query uses the new names, or keeps the old names
+    /// through aliases.
     pub fn bind_with(
         &self,
         mode: RenameMode,
@@ -91,7 +95,8 @@ impl ObjectDescriptor {
         Ok(old.bind_object(self.id, &Vec::from_iter(statements), new, mode)?)
     }
 
-    /// Returns a copy of this descriptor with the statements of `bound`, and the same version number.
+    /// Returns a copy of this descriptor that holds the rewritten statements in `bound`, whose names no longer depend
+    /// on the search path. The version number stays the same.
     pub fn with_bound(&self, bound: &BoundObject) -> ObjectDescriptor {
         let remade = self.remade(bound.object.clone(), bound.statements.clone());
         ObjectDescriptor { is_bound: true, version: self.version, ..Arc::unwrap_or_clone(remade) }
@@ -109,7 +114,8 @@ impl CatalogSnapshot {
         Ok(names.bind_text(Some(table.id), text, facts, &names)?)
     }
 
-    /// Binds the object's stored statements again, and fails with 0A000 if their meaning differs from that of `bound`.
+    /// Verifies that rewriting the names in the definition of object `id` has preserved its meaning. Analyses the
+    /// stored statements again, and fails with 0A000 if the result differs from `bound`.
     pub fn check_bound(&self, id: u32, bound: &BoundObject) -> SqlResult<()> {
         let Some(object) = self.object(id) else { return Ok(()) };
         let again = analyzer_catalog::about(id, self).and_then(|names| object.bind(None, [&names, &names]));
@@ -121,8 +127,8 @@ impl CatalogSnapshot {
         }
     }
 
-    /// Converts a bound text for display: replaces each alias schema with the object's real schema, or omits it if that
-    /// schema is on the search path.
+    /// Converts a stored definition for display. Stored SQL pins each function to a synthetic schema such as
+    /// `pg_object_17`. This replaces it with the real schema, or with nothing if the real schema is on the search path.
     pub fn without_aliases(&self, text: &str) -> String {
         pg::aliases::remove(text, |id| {
             let hidden = self.object(id).filter(|own| self.searched().schemas().all(|schema| schema != own.schema));
@@ -137,8 +143,8 @@ impl CatalogSnapshot {
             || self.objects().any(|own| !own.is_bound && own.is_bindable())
     }
 
-    /// Returns the changes that bind this database's unbound definitions, resolving names as the older FlareDB versions
-    /// that stored them would.
+    /// Returns the catalog changes that upgrade the definitions stored by older FlareDB versions, whose names still
+    /// depend on the search path. Each name is pinned to the object that the older version would have resolved it to.
     ///
     /// `now` supplies the time for `'now'`. A definition that cannot be analysed is logged and left unchanged.
     pub fn upgrade(&self, now: &SessionSnapshot) -> CatalogChanges {
@@ -176,8 +182,8 @@ impl CatalogSnapshot {
         changes
     }
 
-    /// Binds a table's expressions with the search order of older versions: `public` and the table's schema, then one
-    /// more schema at a time.
+    /// Resolves and pins the names in the expressions of a table stored by an older FlareDB version. The search path is
+    /// `public` and the table's schema, extended by one more schema at a time until the expression can be analysed.
     fn upgraded_table(&self, old: &TableDescriptor, now: &SessionSnapshot) -> TableDescriptor {
         let others = self.of_kind(ObjectKind::Schema).map(|schema| schema.name.clone());
         let schemas = Vec::from_iter([PUBLIC_SCHEMA.to_owned(), old.schema.clone()].into_iter().chain(others));
@@ -195,8 +201,8 @@ impl CatalogSnapshot {
         table
     }
 
-    /// Returns the catalog change that binds the names of one object stored by an older version. The change is checked
-    /// on its own, so that one bad object cannot fail the whole upgrade.
+    /// Returns the catalog change that resolves and pins the names in one object stored by an older FlareDB version.
+    /// The change is validated separately, so that one bad object cannot fail the whole upgrade.
     fn upgraded_object(&self, old: &ObjectDescriptor, now: &SessionSnapshot) -> SqlResult<CatalogChanges> {
         let (names, facts) =
             (analyzer_catalog::about(old.id, self)?, SessionSnapshot { schemas: old.path.clone(), ..now.clone() });

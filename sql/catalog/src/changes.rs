@@ -1,4 +1,5 @@
-//! The catalog changes of a DDL transaction, and their conflict check against the newest catalog. PURE.
+//! The catalog changes of a DDL transaction, and their conflict check against the newest catalog. Pure logic, without
+//! I/O.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -108,8 +109,8 @@ impl CatalogChanges {
         catalog
     }
 
-    /// Checks the changes against the newest catalog: 40001 if another transaction changed something that they depend
-    /// on, 42P07 if a relation name has been taken.
+    /// Checks the changes against the newest catalog. Fails with 40001 if another transaction has changed an object
+    /// that they depend on, and with 42P07 if a relation name has been taken.
     pub(super) fn check(&self, newest: &CatalogSnapshot) -> SqlResult<()> {
         self.check_versions(newest)?;
         let merged = self.applied_to(newest);

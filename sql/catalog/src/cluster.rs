@@ -12,33 +12,33 @@ pub const FLAREDB: &str = "flaredb";
 /// A system view about the cluster or its sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum View {
-    /// One row per region.
+    /// `flaredb.regions`: one row per region.
     Regions,
-    /// One row per replica.
+    /// `flaredb.region_peers`: one row per replica of a region.
     RegionPeers,
-    /// One row per placement policy in force.
+    /// `flaredb.placement`: one row per replica placement policy in force.
     Placement,
-    /// One row per store.
+    /// `flaredb.stores`: one row per storage node.
     Stores,
     /// One row per scheduling operation, such as a replica move, of the placement driver (PD).
     Operators,
-    /// Row locks.
+    /// `flaredb.locks`: the row locks in the cluster.
     Locks,
-    /// Open transactions.
+    /// `flaredb.transactions`: the open transactions.
     Transactions,
-    /// Statistics of statements.
+    /// `flaredb.statements`: statistics about executed statements.
     Statements,
-    /// Background work of all nodes.
+    /// `flaredb.jobs`: the background jobs of all nodes.
     Jobs,
     /// Privileges on the namespaces of the public KV service.
     NamespaceGrants,
-    /// `pg_locks`
+    /// `pg_locks`: the locks that sessions hold or wait for.
     PgLocks,
-    /// `pg_stat_activity`
+    /// `pg_stat_activity`: the sessions of all nodes.
     PgStatActivity,
-    /// `pg_stat_progress_copy`
+    /// `pg_stat_progress_copy`: the progress of running COPY statements.
     CopyProgress,
-    /// `pg_stat_progress_create_index`
+    /// `pg_stat_progress_create_index`: the progress of running index builds.
     IndexProgress,
     /// `pg_stat_progress_cluster`: tables that are being rewritten.
     RewriteProgress,

@@ -1,4 +1,5 @@
-//! Databases. All share one catalog, in which stored schema names are prefixed with the database id. PURE.
+//! Databases. All share one catalog, in which stored schema names are prefixed with the database id. Pure logic,
+//! without I/O.
 //!
 //! ```text
 //!                     database `postgres`     database with id 4711
@@ -21,16 +22,16 @@ use crate::{
 /// Separates the database id from the schema name in a stored schema name.
 const SEPARATOR: char = '\0';
 
-/// A database.
+/// A database of the cluster, with the properties that `pg_database` shows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Database {
     /// The database id.
     pub id: u32,
-    /// Its name.
+    /// The database's name.
     pub name: String,
-    /// `datistemplate`
+    /// Whether the database is a template (`pg_database.datistemplate`).
     pub is_template: bool,
-    /// `datallowconn`
+    /// Whether clients may connect to the database (`pg_database.datallowconn`).
     pub connects: bool,
 }
 
@@ -47,7 +48,8 @@ impl Database {
     }
 }
 
-/// Returns the stored form of a schema or channel name: prefixed with the database id, except in `postgres`.
+/// Returns the stored form of a schema name or NOTIFY channel name. It is prefixed with the database id, except in the
+/// database `postgres`.
 pub fn stored(database: u32, schema: &str) -> String {
     match database == FIRST || schema.contains(SEPARATOR) {
         true => schema.to_owned(),
@@ -85,7 +87,7 @@ fn object(object: &Object, schema: &str) -> Object {
 }
 
 impl CatalogSnapshot {
-    /// Looks up a database by name. 3D000 if it does not exist.
+    /// Looks up a database by name. Fails with 3D000 if it does not exist.
     pub fn database(&self, name: &str) -> SqlResult<Database> {
         let missing = || SqlError::new(SqlState::INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist"));
         self.databases().find(|known| known.name == *name).ok_or_else(missing)

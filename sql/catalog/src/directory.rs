@@ -1,4 +1,5 @@
-//! An in-memory index that finds descriptors by name, by kind and by dependency, without scanning all of them. PURE.
+//! An in-memory index that finds descriptors by name, by kind and by dependency, without scanning all of them. Pure
+//! logic, without I/O.
 //!
 //! A name is indexed by the hash of its first word, so the words of an SQL text find every name that the text can
 //! contain, quoted or not. Lookups return candidates, whose names the caller must compare.
@@ -22,7 +23,8 @@ pub(super) enum DirectoryKey {
 }
 
 impl DirectoryKey {
-    /// Returns the key for a name: the hash of its first word, which is empty for an operator.
+    /// Returns the lookup key for an object name: the hash of the name's first word. An operator's name has no word, so
+    /// the empty string is hashed.
     pub(super) fn name(name: &str) -> Self {
         let mut hasher = DefaultHasher::new();
         hasher.write(name.split(|letter| !is_word_letter(letter)).next().unwrap_or_default().as_bytes());

@@ -1,4 +1,5 @@
-//! `Entity`: one type for every catalog object or part of one. An [`Address`] identifies it, as in PostgreSQL. PURE.
+//! `Entity`: one type for every catalog object or part of one. An [`Address`] identifies it, as in PostgreSQL. Pure
+//! logic, without I/O.
 //!
 //! COMMENT, [dependencies](crate::dependency), DROP and their messages work only with addresses.
 
@@ -25,21 +26,21 @@ pub enum Entity<'a> {
     Schema(&'a str),
     /// A table or a materialized view.
     Table(&'a Table),
-    /// The type of a table's rows, or its array.
+    /// The composite type of a table's rows, or the array type of that type.
     RowType(&'a Table),
-    /// The column at a position.
+    /// The table's column at this position.
     Column(&'a Table, usize),
-    /// The default, or the generation expression, of the column at a position.
+    /// The default or the generation expression of the table's column at this position.
     Default(&'a Table, usize),
-    /// An index, by name.
+    /// The table's index with this name.
     Index(&'a Table, &'a str),
-    /// A constraint, by name.
+    /// The table's constraint with this name.
     Constraint(&'a Table, &'a str),
-    /// A policy.
+    /// A row security policy of the table.
     Policy(&'a Table, &'a Policy),
-    /// A sequence.
+    /// A sequence (CREATE SEQUENCE).
     Sequence(&'a Sequence),
-    /// Any other object, or a part of one.
+    /// Any other object, such as a view, type or function, or a part of one.
     Object(&'a Object),
 }
 
@@ -122,7 +123,7 @@ impl CatalogSnapshot {
             .collect()
     }
 
-    /// The addresses of the table, the sequence or the object with an id.
+    /// Returns the object addresses (class and oid, as in `pg_depend`) of the table, sequence or object with this id.
     pub fn addresses(&self, id: u32) -> SqlResult<Vec<Address>> {
         Ok(match self.object(id).map(|object| object.kind) {
             None => vec![Address::relation(oids::of(id))],

@@ -1,4 +1,4 @@
-//! The framing of every catalog record: a version byte, then a Protobuf message. PURE.
+//! The framing of every catalog record: a version byte, then a Protobuf message. Pure logic, without I/O.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
@@ -19,7 +19,7 @@ pub(super) fn corrupt(why: impl Into<String>) -> SqlError {
     SqlError::new(SqlState::DATA_CORRUPTED, format!("a descriptor does not decode: {}", why.into()))
 }
 
-/// Decodes a record. XX001 for another format version or for corrupt bytes.
+/// Decodes a stored catalog record. Fails with XX001 if it is corrupt or has another format version.
 pub fn record_of<R: Message + Default>(bytes: &[u8]) -> SqlResult<R> {
     let (version, body) = bytes.split_first().ok_or_else(|| corrupt("it is empty"))?;
     if *version != VERSION {

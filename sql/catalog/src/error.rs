@@ -20,171 +20,171 @@ macro_rules! sqlstates {
 }
 
 sqlstates! {
-    /// successful_completion, for notices.
+    /// successful_completion: the code of notices that report no problem.
     SUCCESS = "00000";
-    /// warning, for notices.
+    /// warning: the generic code of warnings.
     WARNING = "01000";
-    /// connection_failure.
+    /// connection_failure: a connection has failed.
     CONNECTION_FAILURE = "08006";
-    /// protocol_violation.
+    /// protocol_violation: a message breaks the wire protocol.
     PROTOCOL_VIOLATION = "08P01";
     /// feature_not_supported: the message names the feature.
     FEATURE_NOT_SUPPORTED = "0A000";
-    /// cardinality_violation.
+    /// cardinality_violation: more rows than allowed, as from a scalar subquery.
     CARDINALITY_VIOLATION = "21000";
-    /// string_data_right_truncation.
+    /// string_data_right_truncation: a string is too long for its type.
     STRING_DATA_RIGHT_TRUNCATION = "22001";
-    /// numeric_value_out_of_range.
+    /// numeric_value_out_of_range: a number does not fit its type.
     NUMERIC_VALUE_OUT_OF_RANGE = "22003";
-    /// null_value_not_allowed.
+    /// null_value_not_allowed: a NULL where a value is required.
     NULL_VALUE_NOT_ALLOWED = "22004";
-    /// invalid_datetime_format.
+    /// invalid_datetime_format: a date or time cannot be parsed.
     INVALID_DATETIME_FORMAT = "22007";
-    /// datetime_field_overflow.
+    /// datetime_field_overflow: a date or time, or one of its fields, is out of range.
     DATETIME_FIELD_OVERFLOW = "22008";
-    /// division_by_zero.
+    /// division_by_zero: the divisor of a division or modulo is zero.
     DIVISION_BY_ZERO = "22012";
     /// character_not_in_repertoire: bytes that are not UTF-8.
     CHARACTER_NOT_IN_REPERTOIRE = "22021";
-    /// invalid_parameter_value.
+    /// invalid_parameter_value: an argument, option or setting has an invalid value.
     INVALID_PARAMETER_VALUE = "22023";
-    /// untranslatable_character.
+    /// untranslatable_character: a character has no equivalent in the target encoding.
     UNTRANSLATABLE_CHARACTER = "22P05";
-    /// sequence_generator_limit_exceeded.
+    /// sequence_generator_limit_exceeded: a sequence without CYCLE has reached its limit.
     SEQUENCE_GENERATOR_LIMIT_EXCEEDED = "2200H";
-    /// invalid_text_representation.
+    /// invalid_text_representation: a text is not valid input for its type.
     INVALID_TEXT_REPRESENTATION = "22P02";
-    /// invalid_binary_representation.
+    /// invalid_binary_representation: bytes are not valid binary input for their type.
     INVALID_BINARY_REPRESENTATION = "22P03";
-    /// bad_copy_file_format.
+    /// bad_copy_file_format: the input of COPY FROM is malformed.
     BAD_COPY_FILE_FORMAT = "22P04";
-    /// not_null_violation.
+    /// not_null_violation: a row has a NULL in a NOT NULL column.
     NOT_NULL_VIOLATION = "23502";
-    /// check_violation.
+    /// check_violation: a row fails a CHECK or partition constraint.
     CHECK_VIOLATION = "23514";
-    /// foreign_key_violation.
+    /// foreign_key_violation: a referenced row is missing, or a removed row is still referenced.
     FOREIGN_KEY_VIOLATION = "23503";
-    /// unique_violation.
+    /// unique_violation: a row duplicates a primary key or a unique value.
     UNIQUE_VIOLATION = "23505";
-    /// invalid_cursor_state.
+    /// invalid_cursor_state: the cursor's current state does not allow the operation.
     INVALID_CURSOR_STATE = "24000";
-    /// active_sql_transaction.
+    /// active_sql_transaction: the command is not allowed in a transaction that is in progress.
     ACTIVE_SQL_TRANSACTION = "25001";
-    /// read_only_sql_transaction.
+    /// read_only_sql_transaction: a write in a read-only transaction.
     READ_ONLY_SQL_TRANSACTION = "25006";
-    /// no_active_sql_transaction.
+    /// no_active_sql_transaction: the command needs a transaction block.
     NO_ACTIVE_SQL_TRANSACTION = "25P01";
-    /// in_failed_sql_transaction.
+    /// in_failed_sql_transaction: the transaction has failed, and must be rolled back first.
     IN_FAILED_SQL_TRANSACTION = "25P02";
-    /// invalid_sql_statement_name.
+    /// invalid_sql_statement_name: no such prepared statement.
     INVALID_SQL_STATEMENT_NAME = "26000";
-    /// invalid_authorization_specification.
+    /// invalid_authorization_specification: the login is not permitted.
     INVALID_AUTHORIZATION_SPECIFICATION = "28000";
-    /// invalid_password.
+    /// invalid_password: password authentication has failed.
     INVALID_PASSWORD = "28P01";
-    /// invalid_cursor_name.
+    /// invalid_cursor_name: no such cursor or portal.
     INVALID_CURSOR_NAME = "34000";
     /// invalid_catalog_name: no such database.
     INVALID_CATALOG_NAME = "3D000";
-    /// dependent_objects_still_exist.
+    /// dependent_objects_still_exist: other objects depend on the one that is being dropped.
     DEPENDENT_OBJECTS_STILL_EXIST = "2BP01";
-    /// invalid_schema_name.
+    /// invalid_schema_name: no such schema.
     INVALID_SCHEMA_NAME = "3F000";
-    /// serialization_failure: repeat the transaction.
+    /// serialization_failure: the client should retry the transaction.
     SERIALIZATION_FAILURE = "40001";
     /// deadlock_detected: this transaction was chosen as the victim.
     DEADLOCK_DETECTED = "40P01";
     /// statement_completion_unknown: the response to the commit was lost, so the commit may have happened.
     STATEMENT_COMPLETION_UNKNOWN = "40003";
-    /// syntax_error.
+    /// syntax_error: the statement is not valid SQL.
     SYNTAX_ERROR = "42601";
-    /// invalid_grant_operation.
+    /// invalid_grant_operation: a GRANT or REVOKE is not valid, such as a grant option for PUBLIC.
     INVALID_GRANT_OPERATION = "0LP01";
-    /// insufficient_privilege.
+    /// insufficient_privilege: the user lacks a privilege, or does not own the object.
     INSUFFICIENT_PRIVILEGE = "42501";
-    /// invalid_name.
+    /// invalid_name: the syntax of an object's name is invalid.
     INVALID_NAME = "42602";
     /// generated_always: an explicit value for a GENERATED ALWAYS column.
     GENERATED_ALWAYS = "428C9";
-    /// undefined_column.
+    /// undefined_column: no such column.
     UNDEFINED_COLUMN = "42703";
-    /// undefined_table.
+    /// undefined_table: no such table or other relation.
     UNDEFINED_TABLE = "42P01";
-    /// undefined_parameter.
+    /// undefined_parameter: no such statement parameter, as in `$3`.
     UNDEFINED_PARAMETER = "42P02";
-    /// undefined_function, also used for operators.
+    /// undefined_function: no such function or operator.
     UNDEFINED_FUNCTION = "42883";
-    /// undefined_object: types, settings.
+    /// undefined_object: no such object, for example a type or a setting.
     UNDEFINED_OBJECT = "42704";
-    /// duplicate_object: a constraint.
+    /// duplicate_object: an object with this name, such as a constraint, already exists.
     DUPLICATE_OBJECT = "42710";
-    /// duplicate_column.
+    /// duplicate_column: a column name is used twice.
     DUPLICATE_COLUMN = "42701";
-    /// duplicate_prepared_statement.
+    /// duplicate_prepared_statement: a prepared statement with this name already exists.
     DUPLICATE_PREPARED_STATEMENT = "42P05";
-    /// duplicate_cursor.
+    /// duplicate_cursor: a cursor with this name already exists.
     DUPLICATE_CURSOR = "42P03";
-    /// duplicate_schema.
+    /// duplicate_schema: a schema with this name already exists.
     DUPLICATE_SCHEMA = "42P06";
-    /// duplicate_database.
+    /// duplicate_database: a database with this name already exists.
     DUPLICATE_DATABASE = "42P04";
-    /// duplicate_table.
+    /// duplicate_table: a table or other relation with this name already exists.
     DUPLICATE_TABLE = "42P07";
-    /// invalid_table_definition.
+    /// invalid_table_definition: the table cannot be defined this way, for example with two primary keys.
     INVALID_TABLE_DEFINITION = "42P16";
     /// invalid_foreign_key: the referenced columns are not unique.
     INVALID_FOREIGN_KEY = "42830";
-    /// invalid_column_reference.
+    /// invalid_column_reference: a column reference is not valid in this place.
     INVALID_COLUMN_REFERENCE = "42P10";
-    /// wrong_object_type.
+    /// wrong_object_type: the command does not apply to this kind of object.
     WRONG_OBJECT_TYPE = "42809";
-    /// indeterminate_datatype.
+    /// indeterminate_datatype: the type of a parameter or expression cannot be inferred.
     INDETERMINATE_DATATYPE = "42P18";
-    /// datatype_mismatch.
+    /// datatype_mismatch: an expression does not have the required type.
     DATATYPE_MISMATCH = "42804";
-    /// cannot_coerce.
+    /// cannot_coerce: there is no cast between the two types.
     CANNOT_COERCE = "42846";
-    /// grouping_error.
+    /// grouping_error: a misuse of GROUP BY or of an aggregate.
     GROUPING_ERROR = "42803";
-    /// ambiguous_column.
+    /// ambiguous_column: a name matches more than one column.
     AMBIGUOUS_COLUMN = "42702";
-    /// reserved_name.
+    /// reserved_name: the name is reserved for the system, such as one that starts with `pg_`.
     RESERVED_NAME = "42939";
-    /// disk_full.
+    /// disk_full: there is no disk space left.
     DISK_FULL = "53100";
-    /// out_of_memory.
+    /// out_of_memory: a memory limit would be exceeded.
     OUT_OF_MEMORY = "53200";
-    /// too_many_connections.
+    /// too_many_connections: a connection limit has been reached.
     TOO_MANY_CONNECTIONS = "53300";
     /// configuration_limit_exceeded: a limit specific to FlareDB.
     CONFIGURATION_LIMIT_EXCEEDED = "53400";
-    /// program_limit_exceeded.
+    /// program_limit_exceeded: a fixed limit, such as the size of a key or row, is exceeded.
     PROGRAM_LIMIT_EXCEEDED = "54000";
-    /// statement_too_complex.
+    /// statement_too_complex: the statement is nested too deeply.
     STATEMENT_TOO_COMPLEX = "54001";
-    /// too_many_columns.
+    /// too_many_columns: a table or key has more columns than allowed.
     TOO_MANY_COLUMNS = "54011";
-    /// object_not_in_prerequisite_state.
+    /// object_not_in_prerequisite_state: the object's current state does not allow the operation.
     OBJECT_NOT_IN_PREREQUISITE_STATE = "55000";
-    /// object_in_use.
+    /// object_in_use: the object cannot be changed or dropped while it is in use.
     OBJECT_IN_USE = "55006";
-    /// cant_change_runtime_param.
+    /// cant_change_runtime_param: the setting cannot be changed, or not now.
     CANT_CHANGE_RUNTIME_PARAM = "55P02";
-    /// lock_not_available.
+    /// lock_not_available: a lock request has failed under NOWAIT or `lock_timeout`.
     LOCK_NOT_AVAILABLE = "55P03";
     /// query_canceled, by request or by statement_timeout.
     QUERY_CANCELED = "57014";
-    /// admin_shutdown.
+    /// admin_shutdown: the server has terminated the session.
     ADMIN_SHUTDOWN = "57P01";
-    /// cannot_connect_now.
+    /// cannot_connect_now: the node, or a part of the cluster, is not available at the moment.
     CANNOT_CONNECT_NOW = "57P03";
-    /// io_error.
+    /// io_error: an input or output operation has failed.
     IO_ERROR = "58030";
     /// snapshot_too_old: the row versions that the snapshot needs may have been garbage-collected.
     SNAPSHOT_TOO_OLD = "72000";
-    /// internal_error.
+    /// internal_error: an unexpected condition, which usually indicates a bug.
     INTERNAL_ERROR = "XX000";
-    /// data_corrupted.
+    /// data_corrupted: stored data cannot be decoded or is inconsistent.
     DATA_CORRUPTED = "XX001";
 }
 
@@ -249,15 +249,15 @@ impl Severity {
 /// Names of the objects a report is about: the fields `s`, `t`, `c`, `n`, `d` of an ErrorResponse.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ErrorObject {
-    /// Schema.
+    /// The name of the schema that the error concerns (field `s`).
     pub schema: Option<String>,
-    /// Table.
+    /// The name of the table that the error concerns (field `t`).
     pub table: Option<String>,
-    /// Column.
+    /// The name of the column that the error concerns (field `c`).
     pub column: Option<String>,
-    /// Data type.
+    /// The name of the data type that the error concerns (field `d`).
     pub data_type: Option<String>,
-    /// Constraint.
+    /// The name of the constraint that the error concerns (field `n`).
     pub constraint: Option<String>,
 }
 
@@ -268,7 +268,7 @@ pub struct SqlError(Box<Report>);
 /// The fields of a [`SqlError`], which boxes them to keep `Result` values small.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// The severity.
+    /// How serious the report is, such as ERROR or NOTICE.
     pub severity: Severity,
     /// The error code.
     pub sqlstate: SqlState,
@@ -332,7 +332,7 @@ impl SqlError {
 pub type SqlResult<T> = Result<T, SqlError>;
 
 impl SqlError {
-    /// An error.
+    /// Creates a report of severity ERROR with this code and message.
     pub fn new(sqlstate: SqlState, message: impl Into<String>) -> Self {
         SqlError(Box::new(Report {
             severity: Severity::Error,
@@ -351,7 +351,7 @@ impl SqlError {
         self.0.severity = severity;
         self
     }
-    /// A warning or notice.
+    /// Creates a report with the given severity, for a warning or notice.
     pub fn notice(severity: Severity, sqlstate: SqlState, message: impl Into<String>) -> Self {
         let mut notice = Self::new(sqlstate, message);
         notice.0.severity = severity;
@@ -365,7 +365,8 @@ impl SqlError {
     pub fn unsupported(feature: impl fmt::Display) -> Self {
         Self::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{feature} is not supported yet"))
     }
-    /// Moves a "syntax error at end of input" to the semicolon, for a statement `text` that was followed by one.
+    /// Rewords a "syntax error at end of input" to point at the semicolon, as PostgreSQL would. For a statement `text`
+    /// whose terminating semicolon was cut off before parsing.
     pub fn before_semicolon(mut self, text: &str) -> Self {
         if self.message == "syntax error at end of input" {
             self.0.message = "syntax error at or near \";\"".to_owned();
@@ -463,27 +464,27 @@ impl SqlError {
         self.0.message = message.into();
         self
     }
-    /// Adds the detail.
+    /// Sets the error's DETAIL message.
     pub fn with_detail(mut self, detail: impl Into<String>) -> Self {
         self.0.detail = Some(detail.into());
         self
     }
-    /// Removes the detail.
+    /// Removes the error's DETAIL message.
     pub fn without_detail(mut self) -> Self {
         self.0.detail = None;
         self
     }
-    /// Adds the hint.
+    /// Sets the error's HINT message.
     pub fn with_hint(mut self, hint: impl Into<String>) -> Self {
         self.0.hint = Some(hint.into());
         self
     }
-    /// Sets the 1-based character position.
+    /// Sets the error's position in the statement text, in characters from 1.
     pub fn with_position(mut self, position: u32) -> Self {
         self.0.position = Some(position);
         self
     }
-    /// Advances the position, if there is one, by `characters`.
+    /// Moves the error's position in the statement text, if it has one, forward by `characters`.
     pub fn shifted(mut self, characters: u32) -> Self {
         self.0.position = self.0.position.map(|position| position.saturating_add(characters));
         self
@@ -498,18 +499,18 @@ impl SqlError {
         self.0.place.get_or_insert_with(|| place.into());
         self
     }
-    /// Adds schema and table.
+    /// Sets the names of the schema and the table that the error concerns.
     pub fn with_table(mut self, schema: &str, table: &str) -> Self {
         self.0.object.schema = Some(schema.to_owned());
         self.0.object.table = Some(table.to_owned());
         self
     }
-    /// Adds the column.
+    /// Sets the name of the column that the error concerns.
     pub fn with_column(mut self, column: &str) -> Self {
         self.0.object.column = Some(column.to_owned());
         self
     }
-    /// Adds the constraint.
+    /// Sets the name of the constraint that the error concerns.
     pub fn with_constraint(mut self, constraint: &str) -> Self {
         self.0.object.constraint = Some(constraint.to_owned());
         self

@@ -1,4 +1,4 @@
-//! Helpers for the expressions that descriptors store as SQL text. PURE.
+//! Helpers for the expressions that descriptors store as SQL text. Pure logic, without I/O.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,7 @@ impl TableDescriptor {
 pub struct KeyClauses {
     /// The operator class, if one was specified.
     pub class: Option<RelationName>,
-    /// DESC.
+    /// Whether the key is sorted in descending order (DESC).
     pub descending: bool,
     /// NULLS FIRST, either explicit or implied by DESC.
     pub nulls_first: bool,

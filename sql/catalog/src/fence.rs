@@ -3,17 +3,18 @@
 //! ```text
 //!   session     enter(tables, modes) ─ reads, writes ─ begin_commit ─ end
 //!                   │                                     │
-//!   gateway     another session locks a table: set a barrier, and acknowledge once no fence has a conflicting use
-//!               the catalog lease expires, or a table changes regardless: doom the fences that use tables, and
+//!   gateway     another session locks a table: block new uses, and acknowledge once no fence has a conflicting use
+//!               the catalog lease expires, or a table changes regardless: abort the transactions that use tables, and
 //!               wait for commits in flight
 //! ```
 //!
 //! A session that changes a table locks it first ([`crate::table_locks`]), so the transactions that used the table have
-//! normally ended. A transaction is doomed if its gateway was presumed dead, or if it writes while CREATE INDEX
-//! CONCURRENTLY starts. It then fails with 40001 at its next statement, its next page of rows, or its commit.
+//! normally ended. A transaction is doomed (forced to abort) if its gateway, the SQL node that runs it, was presumed
+//! dead, or if it writes while CREATE INDEX CONCURRENTLY starts. It then fails with 40001 at its next statement, its
+//! next batch of rows, or its commit.
 //!
-//! The gateway installs a barrier or a new catalog before it inspects the fences. So a session either sees the change
-//! when it enters, or is seen by the gateway.
+//! The gateway records a table lock or installs a new catalog before it inspects the fences. So either a session sees
+//! the change in `enter`, or the gateway sees that session's use of the table.
 
 use std::sync::{
     Arc,
@@ -55,7 +56,7 @@ struct State {
     bound: Option<Timestamp>,
 }
 
-/// The result of `SchemaFence::enter`.
+/// Whether a transaction may use the tables that it passed to `SchemaFence::enter`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FenceOutcome {
     /// The transaction may use the tables.
@@ -78,9 +79,9 @@ impl SchemaFence {
         let (state, doomed, transaction) = (Mutex::default(), AtomicBool::default(), AtomicU64::default());
         SchemaFence { session, barriers, state, doomed, transaction, ended: Notify::new() }
     }
-    /// Registers that the transaction uses `tables`, as planned against catalog version `planned`. `current` returns
-    /// the current version, and is called under the fence's mutex. `past` marks a historical read, which ignores table
-    /// locks.
+    /// Registers that the transaction uses `tables`, for a statement that was planned against catalog version
+    /// `planned`. `current` returns the current catalog version, and is called with this fence's mutex held. `past` is
+    /// true for a historical read, which ignores table locks.
     pub fn enter(
         &self,
         tables: &[(u32, Mode)],
@@ -100,7 +101,8 @@ impl SchemaFence {
             let stopped =
                 new.iter().find(|(table, mode)| self.barriers.stop(*table, *mode, state.held(*table), self.session));
             if let Some((table, mode)) = stopped {
-                // Wake any session that began to wait for these table uses while they were briefly registered.
+                // The new uses were registered for a moment, and are withdrawn again. Wake any session that has begun
+                // to wait for them.
                 self.barriers.use_less();
                 return FenceOutcome::Blocked(*table, *mode);
             }
@@ -128,7 +130,8 @@ impl SchemaFence {
     pub fn place(&self) -> usize {
         self.state.lock().uses.len()
     }
-    /// Releases the table uses that were registered after the marker `place`.
+    /// Rolls back to a savepoint: releases the table locks that were registered since `SchemaFence::place` returned
+    /// `place`.
     pub fn end_since(&self, place: usize) {
         self.state.lock().uses.truncate(place);
         self.barriers.use_less();
@@ -165,9 +168,9 @@ impl SchemaFence {
         drop(state);
         self.barriers.use_less();
     }
-    /// Dooms the transaction (forces it to abort) if a schema change in `changed` breaks its use of a table on which it
-    /// holds no strong lock. If the transaction is already committing, returns `true` instead, and the caller must wait
-    /// for the commit.
+    /// Forces the transaction to abort if a schema change in `changed` invalidates its use of a table. Tables that it
+    /// has locked in SHARE UPDATE EXCLUSIVE mode or above are exempt. If the transaction is already committing, returns
+    /// `true` instead, and the caller must wait for the commit.
     pub fn doom(&self, changed: &[(u32, Change)]) -> bool {
         let state = self.state.lock();
         let is_broken = |(id, change): &(u32, Change)| {
@@ -193,12 +196,13 @@ impl SchemaFence {
             self.doomed.store(true, Ordering::Release);
         }
     }
-    /// Returns the upper bound for the commit timestamp: `end`, the end of the current catalog lease, or the end of an
-    /// earlier lease that expired during the commit.
+    /// Returns the upper bound for the commit timestamp. Normally that is `end`, the end of the current catalog lease.
+    /// If an earlier lease expired during the commit, it is the end of that lease.
     pub fn bound(&self, end: Timestamp) -> Timestamp {
         self.state.lock().bound.unwrap_or(end)
     }
-    /// Returns the transaction's use of `table` if it conflicts with a lock in `modes` by the other session `session`.
+    /// Returns this transaction's lock on `table` if it conflicts with the `modes` that another session, `session`,
+    /// requests.
     pub fn against(&self, table: u32, modes: Modes, session: SessionId) -> Option<TableUse> {
         if session == self.session {
             return None;

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use crate::{error::SqlResult, store};
 
-/// A gateway reserves 1/8 as many ids as it has used consecutively, so that few ids are wasted.
+/// A SQL node reserves ids in advance: the number that it has used in a row, divided by this. So few ids are wasted.
 const AHEAD_DIVISOR: u32 = 8;
 const MAX_AHEAD: u32 = 256;
 

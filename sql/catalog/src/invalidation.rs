@@ -1,4 +1,5 @@
-//! Decides which catalog changes invalidate a prepared statement (PostgreSQL manual, PREPARE, "Notes"). PURE.
+//! Decides which catalog changes invalidate a prepared statement (PostgreSQL manual, PREPARE, "Notes"). Pure logic,
+//! without I/O.
 
 use std::collections::BTreeSet;
 
@@ -32,8 +33,8 @@ impl CatalogSnapshot {
             || used.iter().any(|oid| self.has_changed(earlier, *oid))
     }
 
-    /// Like `invalidates`, but ignores the changes that renaming an enum label causes: rewritten tables and definition
-    /// texts.
+    /// Like `invalidates`, but a relation or function counts as changed only if its name, columns, indexes or number of
+    /// checks differ. This ignores the table rewrites and new definition texts that renaming an enum label causes.
     pub fn invalidates_beside_labels(&self, earlier: &CatalogSnapshot, mut used: BTreeSet<u32>) -> bool {
         used.retain(|oid| {
             let [before, now] = [earlier, self].map(|catalog| {
@@ -69,8 +70,9 @@ impl CatalogSnapshot {
         before != now
     }
 
-    /// Returns this catalog without the objects that could shadow one in `used`: those with the same name that have
-    /// appeared on the search path since `earlier`. Returns `None` if there are no such objects.
+    /// Returns a copy of this catalog without the objects that could shadow a relation or function in `used`. These are
+    /// the objects of the same name that have appeared on the search path since the catalog `earlier`. Returns `None`
+    /// if there are none.
     pub fn without_later_namesakes(&self, earlier: &CatalogSnapshot, used: &BTreeSet<u32>) -> Option<CatalogSnapshot> {
         let mut without = None;
         for (_, name, is_function) in used.iter().filter_map(|oid| self.name_of_id(descriptor_id(*oid)?)) {

@@ -35,7 +35,8 @@ use crate::{
 
 /// How long PD may hold a renewal request while it waits for a new catalog version. Well below the lease duration.
 const RENEW_WAIT: Duration = Duration::from_secs(1);
-/// The upper bound for a lease's local duration: the 8 s that PD grants, plus the wait before it responds.
+/// The longest time for which this node treats a catalog lease as valid: the 8 s that the placement driver (PD) grants,
+/// plus the time for which PD may hold the renewal request.
 const LONGEST: Duration = Duration::from_secs(8).saturating_add(RENEW_WAIT);
 /// The pause after a failed renewal, for example during the election of PD's leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -59,17 +60,19 @@ struct ExpiredLeases {
     end: Timestamp,
 }
 
-/// A PD timestamp and an earlier instant of the local clock. Together they give a lower bound for a lease's duration.
+/// A timestamp from the placement driver (PD), and the local time just before it was requested. The pair converts a
+/// lease's end to local time without overestimating the lease.
 #[derive(Clone, Copy)]
 struct PdTime {
     asked: kv::Instant,
     now: Timestamp,
 }
 
-/// The maximum age of a [`PdTime`] that a renewal reuses. The lease is shortened by that age.
+/// The maximum age of a [`PdTime`] that a lease renewal reuses instead of requesting a new timestamp. Reuse shortens
+/// the lease by that age.
 const RECENT: Duration = Duration::from_millis(50);
 
-/// One version of the catalog.
+/// One version of the catalog, both for the whole cluster and split by database.
 #[derive(Default)]
 struct Catalogs {
     all: Arc<CatalogSnapshot>,
@@ -78,7 +81,8 @@ struct Catalogs {
 }
 
 impl Catalogs {
-    /// Returns the catalogs after `update`. `all` is the cluster-wide catalog with the update already applied.
+    /// Returns the next version of the cluster-wide and per-database catalogs, with `update` applied. `all` is the
+    /// cluster-wide catalog that already includes the update.
     fn next(&self, all: CatalogSnapshot, update: &Update) -> Self {
         let own = |database: u32| {
             let own = match self.apart.get(&database).filter(|_| !update.is_whole) {
@@ -108,7 +112,7 @@ pub struct LeasedCatalog {
 }
 
 impl LeasedCatalog {
-    /// Loads the catalog and takes the first lease for the gateway of this id.
+    /// Loads the catalog and takes the first catalog lease. `gateway` is the id of this SQL node.
     pub async fn open(
         client: Client,
         pd: Arc<dyn Pd>,
@@ -130,7 +134,8 @@ impl LeasedCatalog {
             lapsed: Mutex::default(),
             plant,
         };
-        // Register with PD at version 0 before loading the catalog, so that no change is missed.
+        // Register with the placement driver (PD) before loading the catalog, so that no catalog change is missed.
+        // Version 0 means that nothing is loaded yet.
         let acknowledged = catalog.renew(0, Duration::ZERO, None).await?.published_version;
         catalog.read_locks().await?;
         tracing::info!(gateway, acknowledged, version = catalog.current().version, "catalog loaded");
@@ -156,8 +161,8 @@ impl LeasedCatalog {
     /// lease. A renewal raises the bound, unless the lease expired first.
     pub fn bound(self: &Arc<Self>, fence: &Arc<SchemaFence>) -> CommitBound {
         let (catalog, fence) = (Arc::clone(self), Arc::clone(fence));
-        // Read the lease's end before the fence's bound. After an expiry, the new lease is stored only once the fences
-        // have recorded the old end, so this order cannot miss the expiry.
+        // The order of these two reads matters. After an expiry, the old lease's end is recorded in each fence before
+        // the new lease is stored. So reading the lease first, and the fence second, cannot miss an expiry.
         CommitBound::new(move || {
             let end = catalog.lease.load().end;
             fence.bound(end)
@@ -215,11 +220,12 @@ impl LeasedCatalog {
         self.clock.now().since(self.lease.load().renewed)
     }
 
-    /// Returns how many leases have expired before their renewal. Each expiry ends the sessions' session-level locks.
+    /// Returns how many of this node's catalog leases have expired before their renewal. With each expiry, the node's
+    /// sessions lose their session-level locks.
     pub fn lapses(&self) -> u64 {
         self.lapsed.lock().count
     }
-    /// Runs forever, and calls `lost` whenever a lease expires.
+    /// Calls `lost` each time this node's catalog lease expires before its renewal. Never returns.
     pub async fn watch(&self, lost: impl Fn()) {
         let mut seen = self.lapses();
         loop {
@@ -262,7 +268,7 @@ impl LeasedCatalog {
         }
         Ok(())
     }
-    /// Waits until this gateway works with `version` or a newer one.
+    /// Waits until this node has installed catalog version `version` or a newer one.
     pub async fn reached(&self, version: u64) {
         let mut watching = self.version.subscribe();
         // An error means that the gateway has shut down, so there is nothing to wait for.
@@ -283,7 +289,8 @@ impl LeasedCatalog {
         }
     }
 
-    /// Renews the lease and loads any newly published version. Returns the PD time obtained with that version.
+    /// Renews the catalog lease, and loads the new catalog version if one was published. If it loads one, returns the
+    /// timestamp that came with it, which the next renewal can reuse.
     async fn follow(&self, time: Option<PdTime>) -> SqlResult<Option<PdTime>> {
         let (acknowledged, asked) = (self.current_version(), self.clock.now());
         let lease = self.renew(acknowledged, RENEW_WAIT, time).await?;
@@ -302,8 +309,8 @@ impl LeasedCatalog {
         Ok(PdTime { asked: self.clock.now(), now: self.pd.timestamp().await? })
     }
 
-    /// Tells PD that this gateway uses catalog version `acknowledged`, and takes a new lease. A recent `time` saves
-    /// requesting a timestamp.
+    /// Tells the placement driver (PD) that this node uses catalog version `acknowledged`, and takes a new lease. If
+    /// `time` is recent, it is used instead of requesting a new timestamp.
     async fn renew(&self, acknowledged: u64, wait: Duration, time: Option<PdTime>) -> SqlResult<CatalogLeaseResponse> {
         let PdTime { asked, now } = match time.filter(|time| self.clock.now().since(time.asked) < RECENT) {
             Some(time) => time,
@@ -327,15 +334,16 @@ impl LeasedCatalog {
         Ok(granted)
     }
 
-    /// Loads and installs the newest catalog. Returns a PD time after that catalog's commit.
+    /// Loads and installs the newest catalog. Returns the timestamp of the read, which is later than that catalog's
+    /// commit.
     async fn refresh(&self) -> SqlResult<PdTime> {
         let (asked, txn) = (self.clock.now(), self.client.begin().await?);
         self.advance(&Update::read(&txn, self.current_version()).await?, txn.start_ts()).await;
         Ok(PdTime { asked, now: txn.start_ts() })
     }
 
-    /// Installs an update that was committed before `at`. Once it returns, no transaction of this gateway that used an
-    /// outdated table definition can commit.
+    /// Installs a catalog update that was committed before `at`. When this function returns, no transaction on this
+    /// node that used an outdated table definition can still commit.
     async fn advance(&self, update: &Update, at: Timestamp) {
         let old = self.current.load_full();
         if update.version <= old.all.version {

@@ -1,9 +1,10 @@
-//! The catalog: the definitions of all SQL objects, stored in system tables and cached by each gateway under a lease.
+//! The catalog: the definitions of all SQL objects. It is stored in system tables, and each gateway (a node that serves
+//! SQL) caches it under a lease from the placement driver (PD).
 //!
 //! ```text
 //!   DDL transaction ── rows of the system tables (store.rs) ── commit ── PD: publish the new version
 //!                                                                          │
-//!   every gateway:  lease.rs reads journal.rs, dooms transactions that lost their locks (fence.rs), acknowledges
+//!   every gateway:  lease.rs reads journal.rs, aborts transactions that lost their locks (fence.rs), acknowledges
 //!                                                                          │
 //!   the DDL is done when every live gateway has acknowledged, or its lease has run out
 //! ```

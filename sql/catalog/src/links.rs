@@ -1,4 +1,5 @@
-//! Navigation between the tables of a snapshot, along partitioning, inheritance and foreign keys. PURE.
+//! Navigation between the tables of a snapshot, along partitioning, inheritance and foreign keys. Pure logic, without
+//! I/O.
 
 use crate::{
     CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
@@ -141,7 +142,7 @@ impl CatalogSnapshot {
     }
 
     /// Maps a foreign key to the columns and the unique index of `holder`, which is the referenced table or one of its
-    /// partitions. 42830 if `holder` has no such index.
+    /// partitions. Fails with 42830 if `holder` has no such index.
     pub fn key_within(&self, key: &ForeignKeyDescriptor, holder: &TableDescriptor) -> SqlResult<ForeignKeyDescriptor> {
         let Some(parent) = self.by_id(key.parent).filter(|parent| parent.id != holder.id) else {
             return Ok(key.clone());
@@ -152,8 +153,8 @@ impl CatalogSnapshot {
         Ok(ForeignKeyDescriptor { referenced, index, ..key.clone() })
     }
 
-    /// Returns the leaf tables that store the rows referenced by a foreign key, each with the key
-    /// [mapped](Self::key_within) to it.
+    /// Returns the tables that store the rows which a foreign key references: the referenced table, or its leaf
+    /// partitions. Each comes with the foreign key [mapped](Self::key_within) to that table's columns and index.
     pub fn holders(&self, key: &ForeignKeyDescriptor) -> SqlResult<Vec<(&Table, ForeignKeyDescriptor)>> {
         let holders =
             self.referenced_partitions(key.parent).into_iter().filter(|table| table.family.partitioned_by.is_none());

@@ -1,4 +1,4 @@
-//! Relation names, identifier quoting, and the names of the built-in schemas. PURE.
+//! Relation names, identifier quoting, and the names of the built-in schemas. Pure logic, without I/O.
 
 pub use pg::{ddl::RelationName, quoted};
 

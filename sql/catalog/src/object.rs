@@ -1,4 +1,5 @@
-//! Objects that are neither tables nor sequences: schemas, views, types, functions, operators, triggers. PURE.
+//! Objects that are neither tables nor sequences: schemas, views, types, functions, operators, triggers. Pure logic,
+//! without I/O.
 //!
 //! A descriptor stores the SQL statements that define its object. The crate `pg` rebuilds the object from them on
 //! demand.
@@ -24,9 +25,9 @@ pub struct ObjectDescriptor {
     pub kind: ObjectKind,
     /// The schema. For a trigger it is the table's schema, and for a schema its own name.
     pub schema: String,
-    /// Its name.
+    /// The object's name, without its schema.
     pub name: String,
-    /// Counts changes of this descriptor, from 1.
+    /// The descriptor's version: 1 at creation, and incremented by each change.
     pub version: u64,
     /// The statements that define the object: the CREATE, followed by later statements such as ALTER or COMMENT.
     pub statements: Vec<String>,
@@ -40,8 +41,8 @@ pub struct ObjectDescriptor {
     pub objects: Vec<u32>,
     /// The names of objects created along with this one, such as a range's multirange or an operator's commutator.
     pub others: Vec<String>,
-    /// The id of the table that a rule or trigger belongs to, or of a stored query's materialized view. `None` if the
-    /// rule or trigger belongs to a view.
+    /// For a rule or trigger on a table, the id of that table; `None` if it is on a view. For the stored query of a
+    /// materialized view, the id of the materialized view.
     pub rule_of: Option<u32>,
     /// The id of the extension that created the object.
     pub extension: Option<u32>,
@@ -178,7 +179,7 @@ pub fn encode(object: &ObjectDescriptor) -> Bytes {
     })
 }
 
-/// Decodes a stored descriptor. XX001 for corrupt bytes or another format version.
+/// Decodes a stored object descriptor. Fails with XX001 if it is corrupt or has another format version.
 pub fn decode(bytes: &[u8]) -> SqlResult<Object> {
     let record: ObjectRecord = record_of(bytes)?;
     let kind = KINDS.get(record.kind as usize).copied();

@@ -12,29 +12,29 @@ use crate::{
     types::PgType,
 };
 
-/// The schema `pg_catalog`.
+/// The oid of the schema `pg_catalog`.
 pub const PG_CATALOG_NAMESPACE: u32 = 11;
-/// The schema `public`.
+/// The oid of the schema `public`.
 pub const PUBLIC_NAMESPACE: u32 = 2200;
-/// The schema `information_schema`.
+/// The oid of the schema `information_schema`.
 pub const INFORMATION_NAMESPACE: u32 = pg::oids::INFORMATION_SCHEMA;
-/// The schema `pg_toast`.
+/// The oid of the schema `pg_toast`.
 pub const TOAST_NAMESPACE: u32 = 99;
-/// The bootstrap superuser.
+/// The oid of the bootstrap superuser.
 pub const OWNER: u32 = 10;
-/// The access method of tables.
+/// The oid of `heap`, the access method that is reported for tables.
 pub const HEAP: u32 = 2;
-/// The access method of indexes.
+/// The oid of `btree`, the default access method of indexes.
 pub const BTREE: u32 = 403;
-/// The default collation.
+/// The oid of the default collation.
 pub const DEFAULT_COLLATION: u32 = 100;
-/// The "C" collation.
+/// The oid of the "C" collation.
 pub const C_COLLATION: u32 = 950;
-/// The "POSIX" collation.
+/// The oid of the "POSIX" collation.
 pub const POSIX_COLLATION: u32 = 951;
-/// The database `postgres`.
+/// The oid of the database `postgres`.
 pub const DATABASE: u32 = 5;
-/// pg_default, the tablespace of everything.
+/// The oid of `pg_default`, the tablespace that is reported for all user data.
 pub const TABLESPACE: u32 = 1663;
 /// pg_global, PostgreSQL's tablespace for shared catalogs.
 pub const GLOBAL_TABLESPACE: u32 = 1664;
@@ -97,12 +97,14 @@ pub fn rule(view: u32) -> u32 {
 
 /// The first oid for column defaults, above all other oid ranges. Each table gets [`COLUMN_ROOM`] of them.
 const FIRST_DEFAULT: u32 = 3_300_000_000;
-/// The number of default oids reserved per table. It exceeds the limit of 1,600 columns.
+/// The number of oids reserved for the column defaults of one table. It exceeds the limit of 1,600 columns.
 const COLUMN_ROOM: u32 = 2048;
-/// The modulus for table ids in the oids of column defaults: tables whose ids differ by a multiple of it share oids.
+/// The number of tables whose column defaults can have distinct oids. Table ids are taken modulo this number, so tables
+/// whose ids differ by a multiple of it share these oids.
 const DEFAULT_TABLES: u32 = 400_000;
 
-/// Returns the oid of a view column's default. It cannot clash with a table's, because both share one id counter.
+/// Returns the oid of a view column's default. Views and tables take their ids from one counter, so the formula for
+/// tables works for views too.
 pub fn default_of_view(view: u32, number: i16) -> u32 {
     FIRST_DEFAULT + view % DEFAULT_TABLES * COLUMN_ROOM + u32::from(number.unsigned_abs())
 }
@@ -139,7 +141,7 @@ pub fn access_method(name: &str) -> u32 {
     known.into_iter().find(|(_, known)| name.eq_ignore_ascii_case(known)).map_or(BTREE, |(oid, _)| oid)
 }
 
-/// The oid of a schema by name.
+/// Returns the oid of `pg_catalog`, `public` or `information_schema`. Fails with 3F000 for any other name.
 pub fn namespace(name: &str) -> SqlResult<u32> {
     match name {
         "pg_catalog" => Ok(PG_CATALOG_NAMESPACE),
@@ -184,7 +186,7 @@ pub fn namespace_name(oid: u32) -> Option<&'static str> {
     }
 }
 
-/// Resolves a relation name to its oid, like `'schema.name'::regclass`. 42P01 if it does not exist.
+/// Resolves a relation name to its oid, like `'schema.name'::regclass`. Fails with 42P01 if it does not exist.
 pub fn relation(snapshot: &CatalogSnapshot, text: &str) -> SqlResult<u32> {
     let parts = split_name(text);
     let (schema, name) = match parts.as_slice() {

@@ -1,4 +1,5 @@
-//! Placement parameters of tables and of the cluster, and the rules for PD that follow from them. PURE.
+//! Placement parameters of tables and of the cluster, and the rules for PD that follow from them. Pure logic, without
+//! I/O.
 //!
 //! A table inherits each parameter that it does not set from its partitioned ancestors, and finally from the cluster.
 //! The rules are derived only from the catalog, so they commit and roll back with their DDL, and follow a table to a
@@ -19,13 +20,14 @@ use crate::{
     error::{SqlError, SqlResult, SqlState},
 };
 
-/// The names of the parameters. A name's position is the `part` of the table's [`AnnotationKind::Placement`]
-/// annotation.
+/// The names of the replica placement parameters. A table stores each one in an [`AnnotationKind::Placement`]
+/// annotation, under the name's position in this array.
 pub const PARAMETERS: [&str; 3] = ["replicas", "constraints", "leader_preference"];
 /// The number of replicas per region if no policy sets one.
 pub const DEFAULT_REPLICAS: u32 = 3;
 
-/// Sets one parameter of a policy, and returns the value's canonical text. 22023 for an invalid name or value.
+/// Sets one parameter of a policy, and returns the value's canonical text. Fails with 22023 for an invalid name or
+/// value.
 pub fn assign(policy: &mut PlacementPolicy, name: &str, value: &str) -> SqlResult<String> {
     let invalid = |detail: &str| {
         let message = format!("invalid value for parameter \"{name}\": \"{value}\"");
@@ -47,7 +49,7 @@ pub fn assign(policy: &mut PlacementPolicy, name: &str, value: &str) -> SqlResul
     }
 }
 
-/// The canonical text of a parameter's value. 22023 for an invalid name or value.
+/// Returns the canonical text of a placement parameter's value. Fails with 22023 for an invalid name or value.
 pub fn canonical(name: &str, value: &str) -> SqlResult<String> {
     assign(&mut PlacementPolicy::default(), name, value)
 }
@@ -63,7 +65,8 @@ impl TableDescriptor {
         self.placement_parameters().next().is_some()
     }
 
-    /// Sets or resets a placement parameter. Returns `false` if `name` is not one. 22023 for an invalid value.
+    /// Sets a placement parameter of the table, or resets it if `value` is `None`. Returns `false` if `name` is not a
+    /// placement parameter. Fails with 22023 for an invalid value.
     pub fn set_placement(&mut self, name: &str, value: Option<&str>) -> SqlResult<bool> {
         let Some((part, _)) = (0..).zip(PARAMETERS).find(|(_, known)| *known == name) else { return Ok(false) };
         self.annotate(AnnotationKind::Placement, part, value.map(|value| canonical(name, value)).transpose()?);
@@ -77,7 +80,8 @@ impl CatalogSnapshot {
         !self.roles().placement.is_empty() || self.tables().any(|table| table.has_placement())
     }
 
-    /// Returns the cluster's default placement policy. 22023 for a stored value unknown to this FlareDB version.
+    /// Returns the cluster's default placement policy. Fails with 22023 for a stored value unknown to this FlareDB
+    /// version.
     pub fn default_policy(&self) -> SqlResult<PlacementPolicy> {
         let mut policy = PlacementPolicy::default();
         self.roles().placement.iter().try_for_each(|(name, value)| assign(&mut policy, name, value).map(drop))?;
@@ -85,7 +89,8 @@ impl CatalogSnapshot {
     }
 
     /// Returns a table's placement policy, with unset parameters taken from the cluster's `default`. `None` if neither
-    /// the table nor a partitioned ancestor sets a parameter. 22023 for a stored value unknown to this FlareDB version.
+    /// the table nor a partitioned ancestor sets a parameter. Fails with 22023 for a stored value unknown to this
+    /// FlareDB version.
     pub fn policy_of(&self, table: u32, default: &PlacementPolicy) -> SqlResult<Option<PlacementPolicy>> {
         let setters = Vec::from_iter(self.upwards(table).filter(|table| table.has_placement()));
         if setters.is_empty() {
@@ -98,8 +103,8 @@ impl CatalogSnapshot {
         Ok(Some(policy))
     }
 
-    /// Returns the placement rules for PD. The first rule covers PD's keys and the system tables. 22023 for a stored
-    /// value that this version does not know.
+    /// Returns the replica placement rules to send to the placement driver (PD). The first rule covers PD's own keys
+    /// and the system tables. Fails with 22023 for a stored value that this FlareDB version does not know.
     pub fn placement_rules(&self) -> SqlResult<wire::PlacementRules> {
         let default = self.default_policy()?;
         let mut ranges = BTreeMap::<PlacementPolicy, Vec<wire::KeyRange>>::new();
@@ -123,8 +128,8 @@ impl CatalogSnapshot {
     }
 }
 
-/// Returns the policy for PD's keys and the system tables: the cluster's policy with the highest replica count of any
-/// table, because no table can be read without them.
+/// Returns the placement policy for the system tables and the keys of the placement driver (PD). It is the cluster's
+/// policy, raised to the highest replica count of any table, because no table can be read without this data.
 pub fn system_policy<'a>(
     default: &PlacementPolicy,
     tables: impl Iterator<Item = &'a PlacementPolicy>,

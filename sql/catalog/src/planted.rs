@@ -1,45 +1,53 @@
-//! Deliberate bugs that prove that the simulator detects them. Without the feature `planted-bugs`, every check for one
-//! is a constant `false`.
+//! Bugs that tests inject on purpose, to verify that the simulator detects them. Without the Cargo feature
+//! `planted-bugs`, every check for such a bug is a constant `false`.
 
 /// A deliberate bug that breaks one correctness rule of the gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {
-    /// Commits are not bounded by the catalog lease, so a gateway with an expired lease can commit against an outdated
-    /// schema.
+    /// Injected bug: commit timestamps may exceed the catalog lease, so a node with an expired lease can commit against
+    /// an outdated schema.
     CommitPastLease,
-    /// A new catalog version, or a new catalog lease after an expiry, does not abort the transactions that depend on
-    /// the old one.
+    /// Injected bug: a new catalog version, or the expiry of the catalog lease, does not abort the transactions that
+    /// depend on the old catalog.
     KeepDoomed,
-    /// A single statement with an unknown commit outcome is retried like a conflict, so it may be applied twice.
+    /// Injected bug: a single statement with an unknown commit outcome is retried like a conflict, so it may be applied
+    /// twice.
     RepeatUnknown,
-    /// An UPDATE writes no entries of the new row into the secondary indexes.
+    /// Injected bug: an UPDATE writes no secondary index entries for the new row.
     ForgetEntry,
-    /// An UPDATE leaves the entries of the old row in the secondary indexes.
+    /// Injected bug: an UPDATE leaves the old row's entries in the secondary indexes.
     KeepOldEntry,
-    /// Deleting a referenced key relies on its row lock until commit, although a leader change may have lost that lock.
+    /// Injected bug: the deletion of a referenced row commits even if a leader change has lost its row lock.
     UnguardedParent,
-    /// The first waiter for an advisory lock gets it without checking the replicated record of holders. That is unsafe,
-    /// because a leader change loses the in-memory wait queue.
+    /// Injected bug: the first waiter for an advisory lock gets it without checking the replicated record of holders.
+    /// That is unsafe, because a leader change loses the in-memory wait queue.
     TrustQueue,
-    /// A session keeps its advisory locks after its gateway's lease has expired and other nodes presume it dead.
+    /// Injected bug: a session keeps its advisory locks after its node's lease has expired and other nodes presume the
+    /// node dead.
     KeepLostLocks,
-    /// A gateway acknowledges another session's table lock while its own transactions still use the table.
+    /// Injected bug: a node acknowledges another session's table lock while its own transactions still use the table.
     AcknowledgeInUse,
-    /// The check of a deferrable unique value does not lock it, so two concurrent checks can miss each other's row.
+    /// Injected bug: the check of a deferrable unique constraint does not lock the value, so two concurrent checks can
+    /// miss each other's row.
     LookAlone,
-    /// CREATE INDEX CONCURRENTLY does not wait for transactions that wrote the table before they knew the index.
+    /// Injected bug: CREATE INDEX CONCURRENTLY does not wait for transactions that wrote to the table before the new
+    /// index was visible to them.
     IgnoreWriters,
-    /// A foreign key check does not lock the parent row, which may then be deleted before the child commits.
+    /// Injected bug: a foreign key check does not lock the parent row, which may then be deleted before the child
+    /// commits.
     SkipParentLock,
-    /// CREATE TRIGGER does not wait for the writers of its table. Their rows commit later, and never fire the trigger.
+    /// Injected bug: CREATE TRIGGER does not wait for the table's writers. Their rows commit later, without having
+    /// fired the trigger.
     TriggerWithoutLock,
-    /// ALTER COLUMN TYPE misses the rows that were committed while it waited for its lock.
+    /// Injected bug: ALTER COLUMN TYPE misses the rows that were committed while it waited for its lock.
     SkipLastCatchUp,
-    /// After waiting for a row lock, a statement continues with the row version of its snapshot instead of the newest.
+    /// Injected bug: after waiting for a row lock, a statement continues with the row version of its snapshot instead
+    /// of the newest one.
     SkipRecheck,
-    /// A row whose primary key another transaction has updated is treated as deleted, instead of being followed.
+    /// Injected bug: if another transaction has updated a row's primary key, the row is treated as deleted instead of
+    /// being followed to its new key.
     LoseMovedRow,
-    /// An UPDATE modifies a row twice if a join returns it twice.
+    /// Injected bug: an UPDATE modifies a row twice if a join returns the row twice.
     UpdateTwice,
 }
 

@@ -1,4 +1,4 @@
-//! `Protection`: the owner, ACLs and row security policies of an object of any kind. PURE.
+//! `Protection`: the owner, ACLs and row security policies of an object of any kind. Pure logic, without I/O.
 //!
 //! An object without a stored record is owned by `postgres` and has the default privileges.
 
@@ -8,7 +8,8 @@ use prost::Message;
 
 use crate::acl::Acl;
 
-/// The id of an object's database, or [`SHARED`], and the object's oid.
+/// The key of an object's owner and privileges: (database id, object oid). The database id is [`SHARED`] if the object
+/// is itself a database.
 pub type ProtectionKey = (u32, u32);
 /// The owner, ACL and policy records of the objects of all databases.
 pub type Protections = BTreeMap<ProtectionKey, Arc<Protection>>;
@@ -66,25 +67,25 @@ pub struct Policy {
     /// The `polcmd` character; see [`pg::authority::Policy::command`].
     #[prost(uint32, tag = "3")]
     pub command: u32,
-    /// PERMISSIVE; otherwise RESTRICTIVE.
+    /// True for a PERMISSIVE policy, false for a RESTRICTIVE one.
     #[prost(bool, tag = "4")]
     pub permissive: bool,
     /// The oids of the roles that the policy applies to, or only PUBLIC.
     #[prost(uint32, repeated, tag = "5")]
     pub roles: Vec<u32>,
-    /// The object id of the USING condition.
+    /// The id of the catalog object that stores the policy's USING condition.
     #[prost(uint32, optional, tag = "6")]
     pub using: Option<u32>,
-    /// The object id of the WITH CHECK condition.
+    /// The id of the catalog object that stores the policy's WITH CHECK condition.
     #[prost(uint32, optional, tag = "7")]
     pub check: Option<u32>,
-    /// COMMENT ON POLICY.
+    /// The text set by COMMENT ON POLICY.
     #[prost(string, optional, tag = "8")]
     pub comment: Option<String>,
 }
 
 impl Policy {
-    /// The object ids of the conditions.
+    /// Returns the ids of the catalog objects that store the USING and WITH CHECK conditions.
     pub fn conditions(&self) -> impl Iterator<Item = u32> + use<> {
         self.using.into_iter().chain(self.check)
     }
@@ -109,6 +110,6 @@ pub struct DefaultAcl {
 pub struct ProtectionChange {
     /// The record that the transaction read. The commit fails with 40001 if the stored record differs by then.
     pub before: Option<Arc<Protection>>,
-    /// The new record.
+    /// The record that the transaction writes, or `None` to delete it.
     pub after: Option<Arc<Protection>>,
 }

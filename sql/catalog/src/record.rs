@@ -1,4 +1,4 @@
-//! The stored encoding of table and sequence descriptors. PURE.
+//! The stored encoding of table and sequence descriptors. Pure logic, without I/O.
 //!
 //! Each is a Protobuf message prefixed with a version byte, so that fields can be added.
 
@@ -421,7 +421,7 @@ pub fn encode_sequence(sequence: &SequenceDescriptor) -> Bytes {
     })
 }
 
-/// Decodes a stored sequence descriptor. XX001 for corrupt bytes or another format version.
+/// Decodes a stored sequence descriptor. Fails with XX001 if the bytes are corrupt or have another format version.
 pub fn decode_sequence(bytes: &[u8]) -> SqlResult<Sequence> {
     let record: SequenceRecord = record_of(bytes)?;
     let pg_type = PgType::from_oid(record.type_oid).filter(|pg_type| pg_type.is_integer());
@@ -449,7 +449,8 @@ pub fn decode_sequence(bytes: &[u8]) -> SqlResult<Sequence> {
     }))
 }
 
-/// Decodes a table descriptor written by [`encode`]. XX001 for corrupt bytes or another format version.
+/// Decodes a table descriptor written by [`encode`]. Fails with XX001 if the bytes are corrupt or have another format
+/// version.
 pub fn decode(bytes: &[u8]) -> SqlResult<Table> {
     let record: TableRecord = record_of(bytes)?;
     let mut family = TableRelationships::from(record.family.unwrap_or_default());

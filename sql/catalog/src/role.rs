@@ -1,4 +1,4 @@
-//! Roles and their credentials. PURE.
+//! Roles and their credentials. Pure logic, without I/O.
 //!
 //! All roles are stored in one record: there are few, every login reads them, and their invariants span all of them
 //! (names are unique, and a superuser can still log in). Unlike views, roles are not stored as SQL statements that `pg`
@@ -25,15 +25,15 @@ pub const POSTGRES_OID: u32 = 10;
 pub const LAST_SYSTEM_OID: u32 = 16_383;
 /// `pg_database_owner`: its one member is the owner of the session's database.
 pub const DATABASE_OWNER: u32 = 6171;
-/// `pg_read_all_data`.
+/// The oid of the predefined role `pg_read_all_data`.
 pub const READ_ALL_DATA: u32 = 6181;
-/// `pg_write_all_data`.
+/// The oid of the predefined role `pg_write_all_data`.
 pub const WRITE_ALL_DATA: u32 = 6182;
-/// `pg_read_all_stats`, which `pg_monitor` is a member of.
+/// The oid of the predefined role `pg_read_all_stats`, of which `pg_monitor` is a member.
 pub const READ_ALL_STATS: u32 = 3375;
-/// `pg_signal_backend`.
+/// The oid of the predefined role `pg_signal_backend`.
 pub const SIGNAL_BACKEND: u32 = 4200;
-/// `pg_monitor`.
+/// The oid of the predefined role `pg_monitor`.
 pub const MONITOR: u32 = 3373;
 const READ_ALL_SETTINGS: u32 = 3374;
 const STAT_SCAN_TABLES: u32 = 3377;
@@ -74,7 +74,7 @@ pub struct Membership {
     pub admin: bool,
 }
 
-/// The value that a setting has in new sessions.
+/// A setting's default for new sessions, from ALTER ROLE … SET or ALTER DATABASE … SET.
 #[derive(Clone, PartialEq, Message)]
 pub struct SettingDefault {
     /// The oid of the role that logs in; `None`: any role.
@@ -86,7 +86,7 @@ pub struct SettingDefault {
     /// The setting's name, in lower case.
     #[prost(string, tag = "3")]
     pub name: String,
-    /// The value.
+    /// The setting's value, as text.
     #[prost(string, tag = "4")]
     pub value: String,
 }
@@ -108,35 +108,35 @@ pub struct NamespaceGrant {
     pub update: bool,
 }
 
-/// A role.
+/// A role (a user or a group), with the attributes that `pg_authid` shows.
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
 pub struct Role {
     /// `pg_authid.oid`. Never reused.
     #[prost(uint32, tag = "1")]
     pub oid: u32,
-    /// Its name.
+    /// The role's name, unique in the cluster.
     #[prost(string, tag = "2")]
     pub name: String,
-    /// SUPERUSER.
+    /// SUPERUSER: the role bypasses all privilege checks.
     #[prost(bool, tag = "3")]
     pub superuser: bool,
-    /// INHERIT.
+    /// INHERIT: the role has the privileges of the roles that it is a member of, without SET ROLE.
     #[prost(bool, tag = "4")]
     pub inherit: bool,
-    /// CREATEROLE.
+    /// CREATEROLE: the role may create, alter and drop other roles.
     #[prost(bool, tag = "5")]
     pub create_role: bool,
-    /// CREATEDB.
+    /// CREATEDB: the role may create databases.
     #[prost(bool, tag = "6")]
     pub create_db: bool,
-    /// LOGIN.
+    /// LOGIN: clients may connect as this role.
     #[prost(bool, tag = "7")]
     pub can_login: bool,
-    /// REPLICATION.
+    /// Whether the role has PostgreSQL's REPLICATION attribute.
     #[prost(bool, tag = "8")]
     pub replication: bool,
-    /// BYPASSRLS.
+    /// BYPASSRLS: row security policies do not apply to the role.
     #[prost(bool, tag = "9")]
     pub bypass_rls: bool,
     /// The maximum number of sessions, or −1 for no limit. It does not apply to superusers.
@@ -148,7 +148,7 @@ pub struct Role {
     /// VALID UNTIL: when the password expires, in microseconds since 1970 UTC; `i64::MAX` for infinity.
     #[prost(sint64, optional, tag = "12")]
     pub valid_until_us: Option<i64>,
-    /// COMMENT ON ROLE.
+    /// The text set by COMMENT ON ROLE.
     #[prost(string, optional, tag = "13")]
     pub comment: Option<String>,
 }
@@ -160,12 +160,13 @@ impl fmt::Debug for Role {
     }
 }
 
-/// All roles.
+/// The single catalog record that holds all roles, their memberships, and other cluster-wide settings.
 #[derive(Clone, PartialEq)]
 pub struct Roles {
     /// The version of this record, incremented by each change. A new cluster starts at 0.
     pub version: u64,
-    /// A secret shared by the nodes of the cluster. Empty until the first change of a role.
+    /// A random secret shared by all nodes, from which mock password verifiers for unknown users are derived. Empty
+    /// until the first change of a role.
     pub secret: Bytes,
     /// The highest oid that has been assigned to a role.
     pub last_oid: u32,
@@ -173,13 +174,13 @@ pub struct Roles {
     pub all: Vec<Role>,
     /// The role memberships, in the order in which they were granted.
     pub memberships: Vec<Membership>,
-    /// ALTER ROLE … SET and ALTER DATABASE … SET.
+    /// The session defaults set by ALTER ROLE … SET and ALTER DATABASE … SET.
     pub defaults: Vec<SettingDefault>,
-    /// The text of the login rules; `None`: the default rules.
+    /// The client authentication rules, in the format of `pg_hba.conf`. `None` selects the default rules.
     pub login_rules: Option<String>,
     /// The connection limit per node, by database id.
     pub database_limits: BTreeMap<u32, i32>,
-    /// COMMENT ON DATABASE, by database id.
+    /// The texts set by COMMENT ON DATABASE, by database id.
     pub database_comments: BTreeMap<u32, String>,
     /// The cluster's [placement parameters](crate::placement), by name.
     pub placement: BTreeMap<String, String>,
@@ -230,7 +231,7 @@ impl fmt::Debug for Roles {
 }
 
 impl Roles {
-    /// A role by name.
+    /// Looks up a role by name.
     pub fn named(&self, name: &str) -> Option<&Role> {
         self.iter().find(|role| role.name == name)
     }
@@ -238,7 +239,7 @@ impl Roles {
     pub fn iter(&self) -> impl Iterator<Item = &Role> {
         self.all.iter().chain(&*PREDEFINED)
     }
-    /// A role by oid.
+    /// Looks up a role by oid.
     pub fn by_oid(&self, oid: u32) -> Option<&Role> {
         self.iter().find(|role| role.oid == oid)
     }
@@ -262,7 +263,7 @@ impl Roles {
     pub fn may_create_databases(&self, oid: u32) -> bool {
         self.by_oid(oid).is_some_and(|role| role.create_db || role.superuser)
     }
-    /// All memberships, those of `pg_monitor` first.
+    /// Returns all role memberships: first the built-in ones of `pg_monitor`, then the stored ones.
     pub fn all_memberships(&self) -> impl Iterator<Item = Membership> {
         let of_monitor = |role| Membership { role, member: MONITOR, grantor: POSTGRES_OID, admin: false };
         [READ_ALL_SETTINGS, READ_ALL_STATS, STAT_SCAN_TABLES]
@@ -396,7 +397,7 @@ pub fn encode(roles: &Roles) -> Bytes {
     })
 }
 
-/// Decodes the stored roles. XX001 for corrupt bytes or another format version.
+/// Decodes the stored roles. Fails with XX001 if the bytes are corrupt or have another format version.
 pub fn decode(bytes: &[u8]) -> SqlResult<Roles> {
     let RolesRecord {
         version,

@@ -1,10 +1,12 @@
-//! The three-way merge of the record of all roles, for concurrent transactions that change different parts of it. PURE.
+//! The three-way merge of the record of all roles, for concurrent transactions that change different parts of it. Pure
+//! logic, without I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Roles;
 
-/// `ours` and `theirs` both descend from `base`. Returns the successor of `theirs` with our changes.
+/// Merges two concurrent changes of the roles record, `ours` and `theirs`, which both started from `base`. Returns the
+/// next version of `theirs`, with the changes of `ours` applied.
 ///
 /// Returns `None` if both sides changed the same entry differently, or if the merged result breaks an invariant that
 /// each side satisfies on its own.
@@ -22,8 +24,8 @@ pub(crate) fn merge(base: &Roles, ours: &Roles, theirs: &Roles) -> Option<Roles>
         login_rules: merge_values(sides.map(|side| side.login_rules.clone()))?,
         database_limits: merge_maps(sides.map(|side| &side.database_limits))?,
         database_comments: merge_maps(sides.map(|side| &side.database_comments))?,
-        // Merge the placement parameters as one value, not one by one: each side has validated only its own
-        // combination.
+        // Merge all placement parameters as one value. Merging them one by one could yield a combination that neither
+        // transaction has validated.
         placement: merge_values(sides.map(|side| side.placement.clone()))?,
         system_settings: merge_maps(sides.map(|side| &side.system_settings))?,
         namespace_grants: merge_lists(sides.map(|side| side.namespace_grants.as_slice()), |grant| {
@@ -34,7 +36,7 @@ pub(crate) fn merge(base: &Roles, ours: &Roles, theirs: &Roles) -> Option<Roles>
     (is_consistent(&merged) && (admits_superuser(&merged) || !admits_superuser(theirs))).then_some(merged)
 }
 
-/// Names are unique, entries refer to roles that exist, and memberships have no cycle.
+/// Returns true if role names are unique, all entries refer to roles that exist, and memberships have no cycle.
 fn is_consistent(roles: &Roles) -> bool {
     let oids = BTreeSet::from_iter(roles.iter().map(|role| role.oid));
     let members = roles.memberships.iter().flat_map(|entry| [entry.role, entry.member]);
@@ -58,7 +60,8 @@ fn merge_maps<K: Ord + Clone, V: PartialEq + Clone>(sides: [&BTreeMap<K, V>; 3])
     Some(merged)
 }
 
-/// Merges lists by key. Keeps the order of `theirs`, and appends the new entries of `ours`.
+/// Merges the lists `[base, ours, theirs]` by key, or returns `None` on a conflict. The result has the order of
+/// `theirs`, followed by the new entries of `ours`.
 fn merge_lists<K: Ord + Clone, V: PartialEq + Clone>(sides: [&[V]; 3], key: impl Fn(&V) -> K) -> Option<Vec<V>> {
     let maps: [BTreeMap<K, &V>; 3] = sides.map(|side| side.iter().map(|entry| (key(entry), entry)).collect());
     let mut merged = merge_maps(maps.each_ref())?;

@@ -1,4 +1,4 @@
-//! Sequence descriptors, and the arithmetic that advances a sequence. PURE.
+//! Sequence descriptors, and the arithmetic that advances a sequence. Pure logic, without I/O.
 //!
 //! ```text
 //!   descriptor   limits, increment, cache …    changed by DDL, and published like a table descriptor
@@ -31,17 +31,17 @@ pub struct SequenceDescriptor {
     pub id: u32,
     /// The id under which the current value is stored. RESTART assigns a new one.
     pub value_id: u32,
-    /// Schema.
+    /// The name of the sequence's schema.
     pub schema: String,
-    /// Name.
+    /// The sequence's name, without its schema.
     pub name: String,
-    /// Counts changes of this descriptor, from 1.
+    /// The descriptor's version: 1 at creation, and incremented by each change.
     pub version: u64,
-    /// smallint, integer or bigint.
+    /// The sequence's data type: smallint, integer or bigint.
     pub pg_type: PgType,
-    /// Parameters.
+    /// The sequence's start, increment, limits, cache size and CYCLE flag.
     pub options: Options,
-    /// The value that the sequence starts from while nothing is stored under `value_id` yet.
+    /// The value that the first `nextval` returns. It applies only while no state is stored under `value_id`.
     pub first: i64,
     /// The owning column (OWNED BY), with which the sequence is dropped.
     pub owner: Option<Owner>,
@@ -54,11 +54,11 @@ pub struct SequenceDescriptor {
 pub struct Options {
     /// START WITH, which is also the default for RESTART.
     pub start: i64,
-    /// Added for the next value; not 0.
+    /// INCREMENT BY: the step from one value to the next. Never 0.
     pub increment: i64,
-    /// Least value.
+    /// MINVALUE: the smallest value that the sequence may return.
     pub min: i64,
-    /// Greatest value.
+    /// MAXVALUE: the largest value that the sequence may return.
     pub max: i64,
     /// CACHE: the minimum number of values that a node reserves at a time; at least 1.
     pub cache: i64,
@@ -90,7 +90,7 @@ pub struct Block {
 }
 
 impl Block {
-    /// The values.
+    /// Iterates over the block's sequence values, in order.
     pub fn values(self) -> impl Iterator<Item = i64> {
         (0..self.count).map(move |at| self.at(at))
     }
@@ -106,8 +106,8 @@ impl SequenceDescriptor {
         Value { last: self.first, called: false }
     }
 
-    /// Returns up to `wanted` values after `value` (fewer if the limit comes first), and the new state. 2200H if a
-    /// sequence without CYCLE has reached its limit.
+    /// Returns up to `wanted` values after `value` (fewer if the limit comes first), and the new state. Fails with
+    /// 2200H if a sequence without CYCLE has reached its limit.
     pub fn advance(&self, value: Value, wanted: u64) -> SqlResult<(Block, Value)> {
         let Options { increment, min, max, .. } = self.options;
         let first = if value.called { self.behind(value.last)? } else { value.last };
@@ -135,7 +135,7 @@ impl SequenceDescriptor {
         }
     }
 
-    /// Checks a value for `setval`. 22003 if it is out of bounds.
+    /// Checks a value for `setval`. Fails with 22003 if it is out of bounds.
     pub fn check(&self, value: i64) -> SqlResult<()> {
         let Options { min, max, .. } = self.options;
         if (min..=max).contains(&value) {

@@ -1,8 +1,8 @@
-//! An ordered map whose copies share their entries. A copy costs O(1), a change O(log n). PURE.
+//! An ordered map whose copies share their entries. A copy costs O(1), a change O(log n). Pure logic, without I/O.
 
 use std::borrow::Borrow;
 
-/// The chunk size of the tree: the most entries that a change copies per chunk.
+/// The maximum number of entries in one node (chunk) of the tree. A change copies each node that it touches.
 const CHUNK: usize = 32;
 
 /// A wrapper around the map of the crate `immutable-chunkmap`. Keys and values should be cheap to clone.
@@ -40,8 +40,8 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         (&self.0).into_iter().map(|(_, value)| value)
     }
 
-    /// Returns the keys in ascending order. `SharedMap` has no range method, because that of `immutable-chunkmap` walks
-    /// all smaller keys (`findings/chunkmap_range.sh`).
+    /// Returns the keys in ascending order. `SharedMap` offers no range lookup, because `range` in `immutable-chunkmap`
+    /// walks all keys below the range (see `findings/chunkmap_range.sh`).
     pub fn keys(&self) -> impl Iterator<Item = &K> {
         (&self.0).into_iter().map(|(key, _)| key)
     }

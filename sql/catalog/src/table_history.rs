@@ -1,4 +1,5 @@
-//! Tracks when a table changed, to decide which snapshots can read it with its current descriptor. PURE.
+//! Tracks when a table changed, to decide which snapshots can read it with its current descriptor. Pure logic, without
+//! I/O.
 
 use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
@@ -9,16 +10,17 @@ use crate::descriptor::{Table, TableDescriptor};
 /// The timestamps at which a gateway learned of the changes to one table.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TableHistory {
-    /// The last change of its storage, columns, indexes or inheritance.
+    /// When the table's storage, columns, indexes or inheritance last changed.
     pub(crate) changed_at: Timestamp,
-    /// The last change of its storage or its key.
+    /// When the table's storage id or its key columns last changed.
     pub(crate) replaced_at: Timestamp,
     /// By index id: the first timestamp at which the index is known to be complete.
     pub(crate) indexed_at: BTreeMap<u32, Timestamp>,
 }
 
 impl TableHistory {
-    /// Records that `new` has replaced `old` at `ts`.
+    /// Records that the table descriptor `new` replaced `old` at `ts`: notes a changed storage or key, and the indexes
+    /// that became readable.
     pub(crate) fn record(&mut self, old: &TableDescriptor, new: &TableDescriptor, ts: Timestamp) {
         let key = |table: &TableDescriptor| Vec::from_iter(table.key.iter().map(|at| table.columns[*at].id));
         if old.storage_id != new.storage_id || key(old) != key(new) {
@@ -29,7 +31,7 @@ impl TableHistory {
         self.indexed_at.extend(added.map(|(id, _)| (id, ts)));
     }
 
-    /// Whether an index may lack entries at `ts`.
+    /// Returns true if the index was completed after `ts`, so that a read at `ts` may miss entries.
     pub(crate) fn is_index_newer(&self, index: u32, ts: Timestamp) -> bool {
         self.indexed_at.get(&index).is_some_and(|complete_at| *complete_at > ts)
     }

@@ -1,4 +1,4 @@
-//! Finds the tables that depend on an object. PURE.
+//! Finds the tables that depend on an object. Pure logic, without I/O.
 
 use pg::{
     ObjectKind,

@@ -25,8 +25,8 @@ pub fn learn_committed(catalog: &CatalogSnapshot) {
     }
 }
 
-/// Loads the types of a possibly uncommitted catalog. If it belongs to the current session's database, the session sees
-/// them until its transaction ends.
+/// Loads the user-defined types of a catalog that may have uncommitted changes. If the catalog is that of the current
+/// session's database, the session sees these types until its transaction ends.
 pub fn learn(catalog: &CatalogSnapshot) {
     let database = of_database(catalog.searched().database);
     let session = SESSION.try_with(Arc::clone).ok().filter(|session| Arc::ptr_eq(&session.database, &database));
@@ -38,8 +38,8 @@ pub fn learn(catalog: &CatalogSnapshot) {
 }
 
 impl DatabaseTypes {
-    /// Finds or builds the set of types that matches `catalog`, and makes it the latest. `own` is the session's
-    /// uncommitted set, which may be reused.
+    /// Finds or builds the set of user-defined types that matches `catalog`, and records it as the database's most
+    /// recently loaded set. `own` is the session's uncommitted set, which is reused if it matches.
     fn learn(&self, catalog: &CatalogSnapshot, own: Option<Arc<Version>>) -> Arc<Version> {
         let latest = self.latest.load_full();
         let mut candidates = [self.committed.load_full(), own, latest.clone()].into_iter().flatten();
@@ -92,7 +92,7 @@ impl Entry {
     fn new(object: &Object, set: &TypeSet) -> Self {
         let mut entry = Entry { rows: Vec::new(), is_domain: false };
         for (found, sql_name) in set.rows(object.id) {
-            // The crate `pg` builds the text type of an extension as a domain.
+            // The crate `pg` models an extension's text-like type as a domain. Do not count that as a real domain.
             entry.is_domain |= found.kind == b'd' && object.extension.is_none();
             entry.rows.push(Box::leak(Box::new(TypeRow {
                 pg_type: PgType::Other(found.oid),

@@ -57,7 +57,8 @@ impl Default for Limits {
 /// Runs query blocks through DataFusion.
 #[derive(Clone, Debug)]
 pub struct Engine {
-    /// DataFusion's runtime, or the error if the spill directory is unusable. All blocks then use their row plans.
+    /// DataFusion's runtime environment, or the error from creating it, such as an unusable spill directory. After an
+    /// error every query falls back to the row executor.
     environment: SqlResult<Arc<RuntimeEnv>>,
     foreground: Handle,
     background: Option<Handle>,
@@ -113,8 +114,8 @@ type TypedPlan = (Arc<OptimizedPlan>, Vec<ColumnType>);
 struct BlockPlan {
     engine: Engine,
     block: ColumnarBlock,
-    /// The most recent plan that depends on no session setting, with its serialised arguments. A run with equal
-    /// arguments reuses it.
+    /// A cache of the latest logical plan, with the serialised arguments that it was made for. A run with the same
+    /// arguments reuses it. Plans that depend on session settings are not cached.
     last: Mutex<Option<(Vec<u8>, TypedPlan)>>,
 }
 

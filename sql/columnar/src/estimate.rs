@@ -36,7 +36,7 @@ const UNKNOWN_SHARE: f64 = 1.0 / 3.0;
 const UNKNOWN_DISTINCT: f64 = 200.0;
 /// The default row count of VALUES, functions and tables without statistics. PostgreSQL uses the same for a function.
 const UNKNOWN_ROWS: f64 = 1000.0;
-/// The row count from which a scan counts as large: it takes milliseconds even from column blocks.
+/// The row count from which a scan counts as large. Such a scan takes milliseconds even if its data is cached.
 const MANY_ROWS: f64 = 100_000.0;
 
 /// Whether a node is a scan that reads many rows, by the table's statistics.
@@ -205,8 +205,8 @@ impl Estimate {
             (product, most) = (product * distinct, most.max(distinct));
             smallest_table = smallest_table.min(ours.table_rows).min(theirs.table_rows);
         }
-        // A join on several columns is usually one foreign key, which has at most as many values as its parent has
-        // rows.
+        // Several join columns usually form one foreign key, and so are not independent. Assume no more distinct
+        // combinations than the referenced table has rows.
         (self.rows * right.rows / f64::min(product, smallest_table.max(most))).max(1.0)
     }
 

@@ -12,7 +12,7 @@ pub fn external(error: SqlError) -> DataFusionError {
     DataFusionError::External(Box::new(error))
 }
 
-/// Converts a DataFusion error, using its first cause that maps to a SQLSTATE; XX000 if there is none.
+/// Converts a DataFusion error, using its first cause that maps to a SQLSTATE. Without one it is an internal error.
 pub fn from_datafusion(error: impl Into<DataFusionError>) -> SqlError {
     let error = error.into();
     let mut causes = std::iter::successors(Some(&error as &(dyn Error + 'static)), |cause| (*cause).source());
@@ -35,7 +35,7 @@ fn translate(cause: &(dyn Error + 'static)) -> Option<SqlError> {
     }
 }
 
-/// 0A000 for a value that Arrow's decimals cannot hold. PostgreSQL has no such limit.
+/// Returns the error (0A000) for a numeric that is too wide for Arrow's decimals. PostgreSQL has no such limit.
 pub fn too_wide() -> SqlError {
     SqlError::unsupported("a numeric of more than 38 digits, over columns,")
 }

@@ -1,4 +1,4 @@
-//! DataFusion's memory, taken from the pool that the executor's operators use too.
+//! A DataFusion memory pool that takes its memory from the node-wide pool, which the row executor uses too.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use datafusion::{
 };
 use table::spill::SpillSpace;
 
-/// The DataFusion memory pool of one run.
+/// The DataFusion memory pool of one query execution. Its reservations also count against the node-wide `space`.
 #[derive(Debug)]
 pub struct SharedPool {
     /// Divides the run's memory fairly among its operators.

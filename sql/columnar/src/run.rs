@@ -31,7 +31,7 @@ use crate::{
 /// without filling the disk. The planner has then badly underestimated the result.
 const MAX_SPOOL_BYTES: u64 = 1 << 30;
 
-/// A physical plan with all that it needs to run once.
+/// One execution of a DataFusion physical plan, with its task context, its threads and the buffer for its result.
 pub struct PlanRun {
     logical: Arc<OptimizedPlan>,
     physical: Arc<dyn ExecutionPlan>,

@@ -1,4 +1,4 @@
-//! DataFusion's settings and rules. They depend on no statement, so a process has them once.
+//! DataFusion's configuration and optimizer rules. They do not depend on the statement, so they are built once.
 
 use std::sync::{Arc, LazyLock};
 
@@ -15,24 +15,25 @@ use datafusion::{
     prelude::SessionConfig,
 };
 
-/// Partitions of a scan over several regions. More than the cores of a small node, since a partition mostly waits for stores.
+/// The number of partitions that a range scan is split into to run in parallel. It may exceed the number of cores,
+/// because a partition mostly waits for the stores.
 pub const TARGET_PARTITIONS: usize = 4;
-/// Rows of a batch between operators.
+/// The number of rows in each Arrow batch that DataFusion's operators pass on.
 const BATCH_ROWS: usize = 4096;
 
 /// Optimizer rules that are disabled because they never apply to the binder's plans. Each would walk every plan, the
 /// logical ones up to three times.
 const IDLE_RULES: [&str; 10] = [
-    // The binder makes neither set comparisons nor accesses to fields of structs.
+    // The binder never produces the expressions that these rules rewrite: set comparisons and struct field accesses.
     "rewrite_set_comparison",
     "extract_leaf_expressions",
     "push_down_leaf_projections",
-    // These rules are disabled by their settings.
+    // DataFusion's configuration options turn these rules off anyway.
     "filter_null_join_keys",
     "unions_to_filter",
     "HashJoinBuffering",
     "FilterPushdown(Post)",
-    // A region scan has no exact statistics, and takes neither an order nor a physical filter from above.
+    // These rules need support that `RegionScan` lacks: physical filter pushdown, exact statistics, sort pushdown.
     "FilterPushdown",
     "aggregate_statistics",
     "PushdownSort",
@@ -42,8 +43,8 @@ const IDLE_RULES: [&str; 10] = [
 pub struct PlannerStates {
     /// The default state. It has no analyzer rules, because the binder has resolved all types.
     pub state: SessionState,
-    /// The state for plans whose joins already have their smaller input on the left. It builds one hash table for all
-    /// partitions, so the larger input is not repartitioned.
+    /// The state for plans whose joins `join_order` has already ordered. Each join builds one hash table that all
+    /// partitions share, so its larger input need not be repartitioned.
     pub ordered: SessionState,
     series: Arc<TableFunction>,
 }
@@ -57,11 +58,12 @@ impl PlannerStates {
         let (mut logical, mut physical) = (Optimizer::new().rules, PhysicalOptimizer::new().rules);
         logical.retain(|rule| !IDLE_RULES.contains(&rule.name()));
         physical.retain(|rule| !IDLE_RULES.contains(&rule.name()));
-        // This rule is in the list twice. Drop its second run, which only finds projections above limits.
+        // DataFusion lists `ProjectionPushdown` twice. Drop the second run, which only moves projections past limits.
         if let Some(second) = physical.iter().rposition(|rule| rule.name() == "ProjectionPushdown") {
             physical.remove(second);
         }
-        // No default functions and file formats: the binder names what it needs, and the rest stays out of the binary.
+        // Register no default functions or file formats, so that they are not linked into the binary. The binder refers
+        // to the functions that it needs directly.
         let state = SessionStateBuilder::new()
             .with_config(config)
             // DataFusion's optimizer looks up `count` and `sum` by name, so they must be registered.
@@ -82,7 +84,7 @@ impl PlannerStates {
     }
 }
 
-/// DataFusion's settings for PostgreSQL's behaviour.
+/// Returns the DataFusion configuration that the columnar engine plans and runs with.
 pub fn options() -> ConfigOptions {
     let mut options = ConfigOptions::new();
     options.execution.target_partitions = TARGET_PARTITIONS;
@@ -90,7 +92,7 @@ pub fn options() -> ConfigOptions {
     options.execution.time_zone = Some("+00:00".parse().expect("an offset"));
     // `OptimizedPlan::new` decides whether further passes are worthwhile.
     options.optimizer.max_passes = 1;
-    // A region scan takes no filter that changes while the plan runs.
+    // `RegionScan` does not support dynamic filters, which change while the plan runs.
     options.optimizer.enable_dynamic_filter_pushdown = false;
     // Scans are already partitioned by region, and repartitioning the rows of a point lookup costs more than it gains.
     options.optimizer.enable_round_robin_repartition = false;
@@ -104,7 +106,7 @@ pub fn config() -> Arc<ConfigOptions> {
     Arc::clone(STATES.state.config_options())
 }
 
-/// `generate_series` in FROM.
+/// Returns a table provider for a call of `generate_series` in FROM with these arguments.
 pub fn series(arguments: &[Expr]) -> Result<Arc<dyn TableProvider>> {
     STATES.series.create_table_provider_with_args(TableFunctionArgs::new(arguments, &STATES.state))
 }

@@ -1,4 +1,4 @@
-//! What the executor needs from the session that runs it.
+//! The traits through which the executor calls back into its session: to wait, check for cancellation and take locks.
 
 use std::{future::Future, pin::Pin, time::Duration};
 
@@ -10,7 +10,7 @@ use table::{
 
 use crate::trigger::TriggerQueue;
 
-/// The session, as a running statement sees it. Called only on the session's thread.
+/// The session's services for a running statement. They are called only on the session's thread.
 pub trait Backend: WriteBackend {
     /// Polls a future to its end, and parks the thread while it is pending. Fails as [`Backend::check_interrupts`] does.
     fn block_on(&self, future: Pin<&mut (dyn Future<Output = ()> + '_)>) -> SqlResult<()>;
@@ -21,8 +21,8 @@ pub trait Backend: WriteBackend {
     fn has_busy_neighbours(&self) -> bool;
     /// Monotonic time, for EXPLAIN ANALYZE.
     fn elapsed(&self) -> Duration;
-    /// Returns all rows of the system table that `scan` reads, as of `txn`; 0A000 for a table that FlareDB does not
-    /// fill.
+    /// Returns all rows of the system table that `scan` reads, as of `txn`. Fails with 0A000 for a system table whose
+    /// contents FlareDB does not implement.
     fn system_table(
         &self,
         scan: &planner::plan::SystemScan,
@@ -32,17 +32,17 @@ pub trait Backend: WriteBackend {
 
 /// The part of the session that writes and row locks need.
 pub trait WriteBackend {
-    /// Locks tables, given by id, until the transaction ends. Returns the constraint state with the catalog as of the
-    /// lock.
+    /// Locks the tables with these ids until the transaction ends. Returns the state needed to enforce constraints,
+    /// which includes a catalog snapshot that is current as of the lock.
     fn lock_tables(&self, tables: &[(u32, Mode)]) -> SqlResult<ConstraintState>;
-    /// The session's settings, with the time of its transaction.
+    /// Returns the session's settings for the input and output of values, such as its time zone.
     fn settings(&self) -> FormatSettings;
-    /// The key for a new row of a table without a primary key.
+    /// Allocates the hidden row id that serves as the key of a new row in a table without a primary key.
     fn next_row_id(&self) -> SqlResult<i64>;
     /// Runs a foreign key's referential action. Its trigger events are added to `queue` and do not fire yet.
     fn run_action(&self, statement: foreign::Statement, queue: &mut Option<Box<TriggerQueue>>) -> SqlResult<()>;
-    /// Begins a bulk load, if the table and statement allow one. `may_stage` means that the transaction commits
-    /// directly after this statement.
+    /// Begins a bulk load into `table`; `None` if the table or the statement does not allow one. The caller sets
+    /// `may_stage` if the transaction commits right after this statement.
     fn begin_load(&self, table: &Table, may_stage: bool) -> SqlResult<Option<BulkWriter>>;
     /// Finishes the load, and makes its rows part of the transaction.
     fn end_load(&self, writer: BulkWriter) -> SqlResult<()>;

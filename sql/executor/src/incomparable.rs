@@ -15,38 +15,39 @@ use planner::plan::SortKey;
 
 use crate::{execution::Execution, hash_table::KeySet};
 
-/// The maximum number of keys remembered while all records have the same field types, which is the usual case. A record
-/// with other types is compared with these keys and with all later ones.
+/// The maximum number of sort keys kept while all records have the same field types, which is the usual case. If a
+/// record with other field types appears, it is checked against the kept keys and all later ones.
 const MAX_SIMILAR_KEYS: usize = 1024;
 
 type Key<'a> = (&'a SortOrder, &'a Value);
 type OwnedKey = Vec<(SortOrder, Value)>;
 
-/// The record-valued keys that a sorting or grouping operator has seen, as far as the checks need them.
+/// Tracks the sort or group keys that contain records, to detect two keys that PostgreSQL would fail to compare.
 #[derive(Default)]
 pub(crate) struct IncomparableKeys(Option<Box<RowKeys>>);
 
 struct RowKeys {
-    /// The keys that have a field without an order, each encoded up to that field.
+    /// For each key with a field whose type has no order: the key's encoding up to that field. A repeat is an error.
     unordered: KeySet,
     shapes: RowShapes,
-    /// The first keys seen, each with the number of the sort it belongs to. `None` once two records have had different
-    /// field types.
+    /// The first keys seen, each with the id of its sort, as long as all records have the same field types. `None` once
+    /// the types have differed.
     similar: Option<Vec<(usize, OwnedKey)>>,
-    /// Once `similar` is `None`: the prefix of each key before each of its fields, followed by that field's type.
+    /// Used once field types have differed. For each record field of each key, holds the key's encoding up to that
+    /// field, followed by the field's type OID.
     typed_prefixes: KeySet,
     field_types: BTreeSet<u32>,
 }
 
 impl IncomparableKeys {
-    /// Adds the key of the current row; see [`IncomparableKeys::check`].
+    /// Checks the current row's sort key against the earlier ones, and remembers it; see [`IncomparableKeys::check`].
     #[inline]
     pub fn check_current(&mut self, keys: &[SortKey], execution: &Execution) -> SqlResult<()> {
         self.check(0, keys.iter().map(|key| (&key.order, execution.get(key.column))), execution)
     }
 
-    /// Adds a key of sort number `sort`. Fails with 42883 or 42804 if comparing it with an earlier key would reach an
-    /// incomparable field.
+    /// Remembers `key` for the sort with the id `sort`. Fails with 42883 or 42804 if comparing it with an earlier key
+    /// of that sort would reach an incomparable field.
     #[inline]
     pub fn check<'a>(
         &mut self,

@@ -12,11 +12,11 @@ use table::{
 
 /// A map from locators (`ctid`s) to row keys. The keys can spill to disk; the locators stay in memory.
 pub(crate) struct LocatorKeys {
-    /// Each locator with the index of its key in `keys`.
+    /// Pairs of a `ctid` and the index of its row key in `keys`. One `ctid` may have several keys.
     numbers: BTreeSet<(Locator, usize)>,
     /// The row keys without their table prefix, because a locator does not depend on the partition.
     keys: RecordStore,
-    /// By storage id: how often the whole table was searched for unknown locators.
+    /// For each table (by storage id), how many full scans were made to find `ctid`s that are not in this map.
     pub searches: BTreeMap<u32, u32>,
 }
 
@@ -25,7 +25,7 @@ impl LocatorKeys {
         LocatorKeys { numbers: BTreeSet::new(), keys: RecordStore::new(space), searches: BTreeMap::new() }
     }
 
-    /// Remembers a row's key.
+    /// Records that the row with the `ctid` `locator` has the storage key `key`.
     pub fn insert(&mut self, locator: Locator, key: &[u8]) -> SqlResult<()> {
         let (prefix, values) = key.split_at_checked(PREFIX_LEN).unwrap_or_default();
         if !self.get(locator, prefix)?.iter().any(|known| known == key) {
@@ -35,7 +35,7 @@ impl LocatorKeys {
         Ok(())
     }
 
-    /// The known keys with this locator, in the table whose keys begin with `prefix`.
+    /// Returns the row keys recorded for the `ctid` `locator`, each prepended with the table's key prefix `prefix`.
     pub fn get(&mut self, locator: Locator, prefix: &[u8]) -> SqlResult<Vec<Vec<u8>>> {
         let numbers = self.numbers.range((locator, 0)..=(locator, usize::MAX));
         numbers.map(|(_, number)| Ok([prefix, self.keys.get(*number)?.unwrap_or_default()].concat())).collect()

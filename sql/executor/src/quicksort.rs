@@ -1,6 +1,6 @@
 //! The quicksort of Bentley and McIlroy ("Engineering a Sort Function", 1993), with PostgreSQL's test for sorted input.
 //!
-//! It is not stable, and quadratic at worst. Its use is that it leaves equal items in the order that PostgreSQL does.
+//! It is not stable, and quadratic at worst. It exists only to return equal items in the same order as PostgreSQL.
 
 use std::cmp::Ordering;
 

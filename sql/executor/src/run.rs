@@ -13,7 +13,8 @@ use crate::{
     operator,
 };
 
-/// A plan with the states of its operators. A suspended portal is an executor that nobody calls.
+/// One execution of a plan: the plan and the state of its operators. It does work only when a row is requested, so a
+/// suspended portal simply keeps its executor.
 pub struct Executor {
     plan: Arc<Plan>,
     root: Input,
@@ -49,7 +50,8 @@ impl Executor {
         self.root.next(&self.plan.root, &mut execution)
     }
 
-    /// For EXPLAIN: records the operators of each columnar node that has not run in the instrumentation. Reads no rows.
+    /// For EXPLAIN: asks the columnar engine for the operator tree of each columnar node that has not run, and stores
+    /// it in the node's instrumentation. Reads no rows.
     pub fn describe_columnar_leaves(&mut self, backend: &dyn Backend, runtime: &Runtime<'_>) -> SqlResult<()> {
         let mut execution = Execution { plan: &self.plan, backend, runtime, state: &mut self.state };
         for node in self.plan.nodes() {
@@ -63,7 +65,7 @@ impl Executor {
         Ok(())
     }
 
-    /// The columns of the current row.
+    /// Returns the column values of the row that `next_row` last produced.
     pub fn row(&self) -> impl ExactSizeIterator<Item = &Value> {
         self.plan.output.iter().map(|column| &self.state.registers[column.index()])
     }

@@ -1,7 +1,7 @@
 //! A stable external merge sort of byte records by byte keys (Knuth, TAOCP volume 3, 5.4).
 //!
-//! Records collect in one buffer. When the pool refuses more memory, the buffer is sorted and written as a run. Runs are merged
-//! as they are read. With a bound, records that cannot be among the first are dropped early.
+//! Records collect in one buffer. When the memory pool refuses to grow it, the buffer is sorted and written to disk as
+//! a run. Runs are merged as they are read. A top-N sort drops records early that cannot be among the first N.
 
 use std::{
     cmp::{Ordering, Reverse},
@@ -16,7 +16,7 @@ const MERGE_ORDER: usize = 32;
 /// A top-N sort collects at least this many records beyond N before it discards any.
 const BOUND_SLACK: usize = 64;
 
-/// The maximum number of records for [`Sorter::order_ties_as_postgres`], whose sort is slower.
+/// The largest input that [`Sorter::order_ties_as_postgres`] sorts with PostgreSQL's slower quicksort.
 const QUICKSORT_RECORDS: usize = 256;
 
 /// A record in the buffer.

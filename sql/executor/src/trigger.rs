@@ -1,13 +1,13 @@
-//! When triggers fire (PostgreSQL manual, 39.1). The crate `pg` runs their functions.
+//! Queues and fires triggers in PostgreSQL's order (manual, 39.1). The crate `pg` runs the trigger functions.
 //!
 //! ```text
 //!   BEFORE STATEMENT ─► BEFORE ROW, write the row ─► … ─► AFTER ROW and constraints ─► AFTER STATEMENT      COMMIT
 //!                       or INSTEAD OF, for a view         └─ a deferred constraint or constraint trigger ─────┘
 //! ```
 //!
-//! The parts of a WITH statement and its foreign key actions share one queue. For each relation and operation, they
-//! fire the statement triggers once and fill the same transition tables. That "round" ends when a trigger reads the
-//! tables.
+//! A statement shares one queue with its data-modifying WITH queries and its foreign key actions. Their writes with the
+//! same relation and operation form a "round": it fires the statement triggers once, and fills one pair of transition
+//! tables. A round ends when a trigger reads those tables.
 
 use std::{any::Any, collections::BTreeMap, sync::Arc};
 
@@ -34,10 +34,10 @@ pub struct TriggerQueue {
     pub(crate) events: EventQueue,
     /// The triggers that have queued events, indexed by [`TriggerEvent::slot`].
     slots: Vec<Slot>,
-    /// Positions in `slots`, by the trigger's id, relation, operation and round.
+    /// For looking up a trigger in `slots`: its index, keyed by trigger id, relation, operation and index in `rounds`.
     slot_numbers: BTreeMap<(u32, u32, i16, Option<usize>), u32>,
     rounds: Vec<StatementTriggerScope>,
-    /// The indexes in `rounds` of the statement trigger scopes that still accept rows, by relation and operation.
+    /// By relation and operation: the index in `rounds` of the group of writes whose transition tables still take rows.
     open_rounds: BTreeMap<(u32, i16), usize>,
 }
 
@@ -81,7 +81,8 @@ impl TriggerQueue {
         round.and_then(|round| self.rounds[*round].tables[side].as_ref()).map_or(Ok(()), |table| table.lock().push(row))
     }
 
-    /// Queues a call of an AFTER trigger whose condition holds for `rows`. On success, `rows` is left unchanged.
+    /// Queues a call of an AFTER trigger with the OLD and NEW `rows`. The caller has already tested its WHEN condition.
+    /// `rows` is mutable only to avoid a copy, and is unchanged on success.
     pub(crate) fn push(&mut self, trigger: &Trigger, operation: Operation, rows: &mut TriggerRows) -> SqlResult<()> {
         let relation = trigger.relation();
         let round = self.open_rounds.get(&(relation, operation as i16)).copied();

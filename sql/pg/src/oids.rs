@@ -14,7 +14,8 @@ use rupg_catalog::FIRST_NORMAL_OID;
 pub(crate) const PG_CATALOG: u32 = 11;
 /// `pg_namespace.oid` of `public`.
 pub(crate) const PUBLIC: u32 = 2200;
-/// `pg_authid.oid` of the nominal owner of all objects in the analyser catalog. Privileges are checked elsewhere.
+/// The `pg_authid.oid` recorded as the owner of every object in the analyser's catalog. It is only a placeholder: real
+/// owners and privileges are checked elsewhere.
 pub const OWNER: u32 = 10;
 /// `pg_namespace.oid` of `information_schema`.
 pub const INFORMATION_SCHEMA: u32 = 13_207;
@@ -34,8 +35,8 @@ pub(crate) const OWN_FUNCTIONS: u32 = 3_000_000_000;
 
 /// The first oid of the table with id 0. Each table has a range of [`TABLE_OIDS`] oids.
 const FIRST_TABLE: u32 = 1_000_000;
-/// The number of oids per table: for the relation, its row type, that type's array, and the objects that rupg creates
-/// for columns (default expressions and a TOAST table).
+/// The number of oids per table: for the relation, its row type, that type's array, and the objects that the rupg
+/// library creates for columns (default expressions and a TOAST table).
 const TABLE_OIDS: u32 = 64;
 /// The number of table ids for which oids are reserved.
 const MAX_TABLES: u32 = 24_000_000;
@@ -45,7 +46,7 @@ pub fn oid_of(id: u32) -> u32 {
     FIRST_TABLE + id.min(MAX_TABLES) * TABLE_OIDS
 }
 
-/// `pg_class.reltype`: the type of the rows of a user's table or view.
+/// Returns the oid of the row type (`pg_class.reltype`) of the user-defined table or view with this oid.
 pub fn row_type(relation: u32) -> u32 {
     relation + 2
 }
@@ -61,7 +62,7 @@ pub fn oid_beside(id: u32, number: u32) -> u32 {
     oid_of(id) + TABLE_OIDS - 8 + number
 }
 
-/// The inverse of `oid_of`.
+/// Returns the id of the table, index, sequence or constraint with exactly this oid. This is the inverse of `oid_of`.
 pub fn id_of(oid: u32) -> Option<u32> {
     table_of(oid).filter(|id| oid_of(*id) == oid)
 }
@@ -86,7 +87,7 @@ pub fn oid_of_relation(id: u32) -> u32 {
     of_object(id).start
 }
 
-/// The oids of an object.
+/// Returns the range of oids reserved for the schema object (view, type, function …) with this id.
 pub(crate) fn of_object(id: u32) -> Range<u32> {
     let first = FIRST_OBJECT + id.min(MAX_OBJECTS) * OBJECT_OIDS;
     first..first + OBJECT_OIDS
@@ -98,22 +99,24 @@ pub fn object_of(oid: u32) -> Option<u32> {
     (id < MAX_OBJECTS).then_some(id)
 }
 
-/// The first of the oids under which statements read PostgreSQL's system relations; above all other oids. Each relation
-/// has oids for itself, its row type, that type's array and, for a view, its rule.
+/// The first internal oid of PostgreSQL's system relations, above all other oids. Analysed statements refer to those
+/// relations by internal oids. Each relation has four: for itself, its row type, that type's array, and a view's rule.
 const FIRST_SYSTEM: u32 = 3_100_000_000;
 const SYSTEM_OIDS: u32 = 4;
 
-/// Returns the internal oid of the system relation with the number `place`. The numbers are: rupg's relations at their
-/// `pg_class.oid`, then FlareDB's views, then the relations redefined as in PostgreSQL 15 (from [`OWN`] on).
+/// Returns the internal oid of the system relation numbered `place`. A relation built into the rupg library is numbered
+/// by its `pg_class.oid`. FlareDB's own views come next, and from [`OWN`] on the relations that FlareDB redefines to
+/// match PostgreSQL 15.
 pub(crate) fn system(place: u32) -> u32 {
     FIRST_SYSTEM + place * SYSTEM_OIDS
 }
 
-/// The number, as passed to `system`, of the first system relation that FlareDB redefines as in PostgreSQL 15
-/// ([`crate::catalog::relations`]).
+/// The lowest `place` argument of `system` that denotes a system relation which FlareDB redefines to match PostgreSQL
+/// 15 (see [`crate::catalog::relations`]).
 pub(crate) const OWN: u32 = 2 * FIRST_NORMAL_OID;
 
-/// The reverse of [`system`]; `None` for the oid of anything else.
+/// Returns the number of the system relation with this internal oid, or `None` for any other oid. This is the inverse
+/// of [`system`].
 pub(crate) fn system_place(oid: u32) -> Option<u32> {
     oid.checked_sub(FIRST_SYSTEM).map(|beyond| beyond / SYSTEM_OIDS)
 }

@@ -1,5 +1,5 @@
-//! The context in which expressions and rupg run: [`SessionSnapshot`], [`AnalyzerCatalog`] and a [`Host`], on the
-//! statement's thread.
+//! The context in which expressions and the rupg library run: [`SessionSnapshot`], [`AnalyzerCatalog`] and a [`Host`],
+//! on the statement's thread.
 
 use std::{
     any::Any,
@@ -53,7 +53,8 @@ pub struct Runtime<'a> {
     paths: RefCell<Vec<Option<Vec<String>>>>,
     /// The scope of a function's body. `None` outside of functions.
     scope: Option<&'a CallScope>,
-    /// Analysis has read a literal whose value may depend on the clock, the time zone or `DateStyle`.
+    /// Set when analysis parses a literal whose value may depend on the clock, the time zone or `DateStyle`, such as
+    /// `'now'::timestamp`.
     pub(crate) has_read_time: Cell<bool>,
     _retention: Option<RetainTypesGuard>,
 }
@@ -102,7 +103,7 @@ fn may_contain_time(oid: u32) -> bool {
 
 /// The catalog that a runtime resolves names in.
 enum NameSource<'a> {
-    /// Only user-defined types, for handling values outside a statement.
+    /// A catalog of user-defined types only, used to convert values outside a statement. `None` for built-in types.
     Types(Option<Arc<AnalyzerCatalog>>),
     Lent(&'a AnalyzerCatalog),
     /// A shared catalog, for running statements.
@@ -110,7 +111,7 @@ enum NameSource<'a> {
 }
 
 impl<'a> Runtime<'a> {
-    /// Creates a runtime for handling values of one type.
+    /// Creates a runtime for parsing and formatting values of the type `oid`, outside a statement.
     pub(crate) fn about(facts: &'a SessionSnapshot, oid: u32) -> Self {
         types::use_learned_for(oid);
         Runtime::for_user(facts, NameSource::Types(types::names_of(oid)))
@@ -141,20 +142,20 @@ impl<'a> Runtime<'a> {
         }
     }
 
-    /// Creates a runtime for analysis.
+    /// Creates a runtime for analysing a statement, which resolves its names in the catalog `names`.
     pub(crate) fn naming(facts: &'a SessionSnapshot, names: &'a AnalyzerCatalog) -> Self {
         types::use_names(names);
         overrides::register();
         Runtime::for_user(facts, NameSource::Lent(names))
     }
 
-    /// Creates a runtime for formatting values between the rows of a running statement.
+    /// Creates a runtime for formatting the result values of a running statement, whose catalog is `names`.
     pub(crate) fn for_output(facts: &'a SessionSnapshot, names: &'a AnalyzerCatalog) -> Self {
         thread_types::include(names.types());
         Runtime::for_user(facts, NameSource::Lent(names))
     }
 
-    /// Creates a runtime for execution.
+    /// Creates a runtime for executing a statement that was analysed with the catalog `names`.
     pub(crate) fn running(facts: &'a SessionSnapshot, names: &Arc<AnalyzerCatalog>, host: &'a dyn Host) -> Self {
         thread_types::include(names.types());
         overrides::register();
@@ -170,7 +171,7 @@ impl<'a> Runtime<'a> {
         Runtime { functions: Some(functions), ..self }
     }
 
-    /// Creates a runtime for the body of a function that an expression of this runtime calls.
+    /// Creates the runtime for the body of a user-defined function. `self` is the caller's runtime.
     pub(crate) fn for_body(&self, names: &Arc<AnalyzerCatalog>, scope: &'a CallScope, routines: Rc<dyn Any>) -> Self {
         thread_types::include(names.types());
         Runtime {
@@ -184,8 +185,8 @@ impl<'a> Runtime<'a> {
         }
     }
 
-    /// Registers the statement's types and functions with rupg again, after other work on this thread. Cheap if they
-    /// are still registered.
+    /// Registers the statement's types and functions in the rupg library's thread-local registry, from which other work
+    /// on this thread may have removed them. Cheap if they are still registered.
     #[inline]
     pub fn activate(&self) {
         if let NameSource::Shared(names) = &self.names {
@@ -202,11 +203,12 @@ impl<'a> Runtime<'a> {
         }
     }
 
-    /// Returns the shared catalog. 0A000 if this runtime cannot run statements.
+    /// Returns the catalog as an `Arc`, which calls of user-defined functions need. Fails with 0A000 if this runtime
+    /// only borrows its catalog or has none.
     pub(crate) fn shared_names(&self) -> Result<&Arc<AnalyzerCatalog>> {
         match &self.names {
-            // A runtime for values outside a statement also qualifies: a domain's check may call functions that read no
-            // table.
+            // A runtime that only converts values can call functions too, because a domain's CHECK constraint may call
+            // functions that read no table.
             NameSource::Shared(names) | NameSource::Types(Some(names)) => Ok(names),
             _ => Err(no_functions()),
         }
@@ -232,7 +234,7 @@ impl<'a> Runtime<'a> {
         self.call_scope().tables.iter().find(|table| table.name == name).map(|table| Arc::clone(&table.rows))
     }
 
-    /// The output function, for a value that is not NULL.
+    /// Returns the text form of a non-NULL value, using the output function of the type `oid`.
     pub fn output(&self, oid: u32, value: &Value) -> Result<String> {
         let (mut text, (oid, value)) = (Vec::new(), lsn_output::printable(oid, value));
         rupg_func::output(oid, &value, self, &mut text)?;
@@ -424,7 +426,7 @@ impl rupg_analyze::Env for Runtime<'_> {
     fn check_function_bodies(&self) -> bool {
         self.facts.check_bodies
     }
-    /// Converts a SET clause of CREATE FUNCTION. 0A000 for `role` and `session_authorization`.
+    /// Converts a SET clause of CREATE FUNCTION. Fails with 0A000 for `role` and `session_authorization`.
     fn function_setting(&self, set: &rupg_sql::nodes::VariableSetStmt) -> Result<(String, Option<String>)> {
         let Assignment { name, value } = Assignment::of(set)?;
         let name = name.unwrap_or_default();

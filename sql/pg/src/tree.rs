@@ -24,7 +24,7 @@ pub use crate::parse::walk::visit as visit_queries;
 /// A function's volatility: when it is guaranteed to return the same value for the same arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Volatility {
-    /// The result is always the same.
+    /// The result is always the same for the same arguments.
     Immutable,
     /// The result is the same within one statement.
     Stable,
@@ -37,15 +37,15 @@ pub enum Volatility {
 pub struct Function {
     /// `pg_proc.prosrc`: the name of the C implementation, which identifies the function's semantics.
     pub body: &'static str,
-    /// `pg_proc.proname`
+    /// The function's SQL name (`pg_proc.proname`).
     pub name: &'static str,
-    /// `pg_proc.provolatile`
+    /// Whether the function is immutable, stable or volatile (`pg_proc.provolatile`).
     pub volatility: Volatility,
     /// The function needs the session or is user-defined, so it can run only with a [`crate::Host`].
     pub asks: bool,
-    /// `pg_proc.proisstrict`
+    /// True if the function returns NULL whenever an argument is NULL (`pg_proc.proisstrict`).
     pub strict: bool,
-    /// `pg_proc.proleakproof`
+    /// True if the function reveals nothing about its arguments except through its result (`pg_proc.proleakproof`).
     pub leakproof: bool,
     /// `pg_proc.procost`, in units of one simple operator.
     pub cost: f64,
@@ -109,8 +109,8 @@ pub fn behaviour(expr: &Expr) -> (Volatility, bool) {
 }
 
 impl Statement {
-    /// Registers the statement's functions on this thread, so that [`function`] finds them. Any input or output of a
-    /// value may unregister them.
+    /// Registers the statement's user-defined functions on this thread again, so that [`function`] finds them. Parsing
+    /// or formatting any value may have replaced the thread's registrations.
     pub fn recall_functions(&self) {
         crate::catalog::types::use_names(&self.names);
     }
@@ -252,7 +252,8 @@ pub(crate) fn has_subquery(expr: &Expr) -> bool {
     expr.find(0, &mut |expr, _| matches!(expr.kind, ExprKind::SubLink(_)).then_some(())).is_some()
 }
 
-/// Builds a dummy write of `table` that has no rows and has `query` as its RETURNING clause.
+/// Wraps `query` as the RETURNING clause of a dummy DELETE on `table` that never runs. This lets the query read rows
+/// that the caller supplies.
 pub(crate) fn over_given(query: Query, table: u32) -> Query {
     let write = Write {
         kind: WriteKind::Delete,
@@ -276,7 +277,8 @@ pub(crate) fn over_given(query: Query, table: u32) -> Query {
     Query { write: Some(write), ..Query::default() }
 }
 
-/// Builds a WITH query. `write` is its number among the data-modifying statements that run before the main statement.
+/// Builds a materialised WITH query. For a data-modifying one, `write` is its index among the writes that run before
+/// the main statement.
 pub(crate) fn with_query(name: &str, query: Query, write: Option<usize>) -> Cte {
     Cte {
         name: name.to_owned(),
@@ -297,11 +299,11 @@ pub(crate) fn with_query(name: &str, query: Query, write: Option<usize>) -> Cte 
 pub struct SecurityGate;
 
 impl SecurityGate {
-    /// The gate's relation name. It contains a NUL, so no statement can refer to it.
+    /// The name of the dummy relation. It contains a NUL, so no statement can refer to it.
     const NAME: &str = "\0policies";
 
-    /// If a FROM item is the dummy relation that marks row security conditions, returns it with its position in
-    /// `relations`.
+    /// If the FROM item is the dummy relation whose join condition holds a table's row security policies, returns its
+    /// index in `relations`.
     pub fn of(item: &FromItem, relations: &[Relation]) -> Option<(usize, SecurityGate)> {
         let FromItem::Relation(at) = item else { return None };
         (relations[*at].name == SecurityGate::NAME).then_some((*at, SecurityGate))

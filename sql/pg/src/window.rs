@@ -22,17 +22,17 @@ pub struct WindowCall(LazyProgram<WindowFunction>);
 
 /// A compiled window function call.
 pub enum WindowFunction {
-    /// `row_number()`.
+    /// A call of the window function `row_number()`.
     RowNumber,
-    /// `rank()`.
+    /// A call of the window function `rank()`.
     Rank,
-    /// `dense_rank()`.
+    /// A call of the window function `dense_rank()`.
     DenseRank,
-    /// `percent_rank()`.
+    /// A call of the window function `percent_rank()`.
     PercentRank,
-    /// `cume_dist()`.
+    /// A call of the window function `cume_dist()`.
     CumeDist,
-    /// `ntile(buckets)`.
+    /// A call of the window function `ntile(buckets)`.
     Ntile(Scalar),
     /// `lead` and `lag`.
     Shift {
@@ -42,16 +42,16 @@ pub enum WindowFunction {
         value: Scalar,
         /// The offset in rows; 1 if absent.
         offset: Option<Scalar>,
-        /// The result if there is no such row.
+        /// The default result, used if the offset points outside the partition.
         default: Option<Scalar>,
     },
-    /// `nth_value(value, n)`, and without n `first_value(value)`.
+    /// `nth_value(value, n)`, or `first_value(value)` if the second field is `None`.
     NthValue(Scalar, Option<Scalar>),
-    /// `last_value(value)`.
+    /// A call of the window function `last_value(value)`.
     LastValue(Scalar),
     /// An aggregate over the frame.
     Aggregate {
-        /// The aggregate.
+        /// The aggregate function to compute over the rows of the window frame.
         function: Box<AggregateFunction>,
         /// Rows that leave the frame can be removed from the accumulator.
         is_moving: bool,
@@ -64,12 +64,12 @@ impl WindowCall {
         WindowCall(LazyProgram::new(expr))
     }
 
-    /// The call.
+    /// Returns the expression of the window function call.
     pub fn expr(&self) -> &Expr {
         self.0.expr()
     }
 
-    /// Returns the compiled call. It is compiled once, so `frame` must be the same each time. 0A000 for an
+    /// Returns the compiled call. It is compiled once, so `frame` must be the same each time. Fails with 0A000 for an
     /// unimplemented function.
     #[inline]
     pub fn function(&self, frame: &WindowFrame, runtime: &Runtime<'_>) -> Result<&WindowFunction> {
@@ -138,11 +138,12 @@ pub enum FrameEdge {
     Rows(i64),
     /// An offset in peer groups; negative for preceding groups.
     Groups(i64),
-    /// A distance between values of the sort key.
+    /// A RANGE offset: a distance from the current row's value of the sort key.
     Range(Box<RangeEdge>),
 }
 
-/// `RANGE offset PRECEDING` or `FOLLOWING` (manual, 67.3, `in_range`).
+/// A window frame bound of the form `RANGE offset PRECEDING` or `FOLLOWING`. It is tested with the sort key's
+/// `in_range` support function (PostgreSQL manual, 67.3).
 pub struct RangeEdge {
     in_range: Function,
     offset: Value,
@@ -153,8 +154,8 @@ pub struct RangeEdge {
 }
 
 impl RangeEdge {
-    /// Returns whether a row with the sort key `key` comes before this edge of the window frame. The end edge lies
-    /// after the frame's last row. 22013 for a negative offset.
+    /// Returns whether a row with the sort key `key` sorts before this edge of the window frame. `current` is the
+    /// current row's sort key. A frame's end edge lies just after its last row. Fails with 22013 for a negative offset.
     pub fn follows(&self, key: &Value, current: &Value, runtime: &Runtime<'_>) -> Result<bool> {
         match (key.is_null(), current.is_null()) {
             (true, true) => Ok(self.is_end),
@@ -180,7 +181,7 @@ impl WindowFrame {
         }
     }
 
-    /// The clause.
+    /// Returns the analysed frame clause (`ROWS`, `RANGE` or `GROUPS` with its bounds).
     pub fn frame(&self) -> &Frame {
         &self.frame
     }
@@ -190,7 +191,8 @@ impl WindowFrame {
         self.offsets.iter().flatten().map(Scalar::expr)
     }
 
-    /// Evaluates the start and the end of the window frame. 22004 for a NULL offset, 22013 for a negative count.
+    /// Evaluates the offsets of the window frame, and returns its start and its end. Fails with 22004 for a NULL
+    /// offset, and with 22013 for a negative ROWS or GROUPS offset.
     pub fn edges(&self, environment: &mut dyn Environment) -> Result<[FrameEdge; 2]> {
         Ok([self.edge(false, environment)?, self.edge(true, environment)?])
     }

@@ -1,4 +1,4 @@
-//! Small operations on expressions over registers, for the planning of query blocks.
+//! Helpers that the planner uses to build, split, search and rewrite expressions.
 
 use std::collections::BTreeSet;
 
@@ -15,10 +15,10 @@ use crate::predicate;
 /// double the expression at each level.
 const MAX_COPIED_NODES: usize = 500;
 
-/// A set of registers.
+/// A set of registers (the executor's value slots, one per column).
 pub(crate) type Columns = BTreeSet<ColumnId>;
 
-/// Registers with their expressions. An expression may read the registers before it.
+/// Computed columns: each is a register and the expression assigned to it. An expression may read earlier registers.
 pub(crate) type Assignments = Vec<(ColumnId, Expr)>;
 
 pub(crate) fn boolean(value: bool) -> Expr {

@@ -1,4 +1,5 @@
-//! Conditions in the form `subject TEST value`, which indexes, partition bounds and statistics understand.
+//! Recognises conditions that test one expression (the subject) against a value, such as `a < 5` or `a IN (1, 2)`.
+//! Index matching, partition pruning and selectivity estimation work on this form.
 
 use pg::{
     Value, oid,
@@ -14,34 +15,34 @@ static FALSE: Expr = Expr { kind: ExprKind::Const(Value::Bool(false)), ty: oid::
 pub(crate) struct Predicate<'a> {
     /// The tested expression. It reads the relation's row, whereas the test's values do not.
     pub subject: &'a Expr,
-    /// The [`order_class`] in which the subject is tested.
+    /// The type whose sort order the test uses: the [`order_class`], such as `int8` for all integer types.
     pub class: u32,
     pub test: Test<'a>,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) enum Test<'a> {
-    /// A comparison with a value of the subject's order class.
+    /// A comparison such as `subject < value`, where both types share one sort order.
     Compare(Strategy, &'a Expr),
-    /// A comparison with a value of another order class, such as a date with a timestamp.
+    /// A comparison between types with different sort orders, such as a date with a timestamp.
     CompareAcross(Strategy, &'a Expr),
-    /// Equal to one of these values.
+    /// The subject equals one of these values: `subject IN (…)`.
     OneOf(Vec<&'a Expr>),
-    /// Equal to an element of this array.
+    /// The subject equals an element of this array: `subject = ANY (array)`.
     ElementOf(&'a Expr),
     IsNull(bool),
     /// Any other built-in operator, by its name, with its right operand.
     Operator(&'static str, &'a Expr),
 }
 
-/// The language of a pattern.
+/// The syntax of a text pattern whose fixed prefix can bound an index scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PatternKind {
-    /// LIKE.
+    /// A LIKE pattern.
     Like,
-    /// `~`.
+    /// A POSIX regular expression, as used by the `~` operator.
     Regex,
-    /// `^@` and `starts_with`.
+    /// A literal prefix, as used by the `^@` operator and `starts_with`.
     StartsWith,
 }
 
@@ -73,8 +74,8 @@ impl PatternKind {
                 };
                 let is_literal = |letter: &char| letter.is_alphanumeric() || " _-/:@,".contains(*letter);
                 let mut prefix = String::from_iter(rest.chars().take_while(is_literal));
-                // Drop the last character if a quantifier may apply to it. A `(` may open a comment before a
-                // quantifier.
+                // In `^abc?` the quantifier makes the `c` optional, so drop that character from the prefix. Do the same
+                // before `(`, which may open a regex comment that is followed by a quantifier.
                 if rest[prefix.len()..].starts_with(['*', '?', '{', '(']) {
                     prefix.pop();
                 }
@@ -147,7 +148,7 @@ impl<'a> Predicate<'a> {
         first.map(|(subject, class)| Predicate { subject, class, test: Test::OneOf(values) })
     }
 
-    /// Returns whether the predicate tests `expr`, using the order of that expression's own type.
+    /// Returns whether the predicate's subject is `expr`, compared by the sort order of `expr`'s own type.
     pub fn is_about(&self, expr: &Expr) -> bool {
         is_same(self.subject, expr) && self.class == order_class(expr.ty)
     }
@@ -178,7 +179,7 @@ pub(crate) fn operands(operator: BoolOp, expr: &Expr) -> Vec<&Expr> {
     }
 }
 
-/// The reverse of [`operands`], for one part or more.
+/// Joins one or more `parts` with AND or OR, undoing [`operands`]. A single part is returned unchanged.
 pub(crate) fn combine(operator: BoolOp, parts: Vec<Expr>) -> Expr {
     match <[Expr; 1]>::try_from(parts) {
         Ok([only]) => only,
@@ -186,7 +187,8 @@ pub(crate) fn combine(operator: BoolOp, parts: Vec<Expr>) -> Expr {
     }
 }
 
-/// Converts a [`Test::CompareAcross`] to inclusive bounds of the type `class`.
+/// Converts a comparison between different date/time types ([`Test::CompareAcross`]) to inclusive bounds of the
+/// subject's type `class`.
 pub(crate) fn datetime_bounds(strategy: Strategy, value: &Expr, class: u32) -> impl Iterator<Item = (Strategy, Expr)> {
     let lower = strategy.is_lower_bound().then_some(Strategy::GreaterOrEqual);
     let sides = lower.into_iter().chain(strategy.is_upper_bound().then_some(Strategy::LessOrEqual));

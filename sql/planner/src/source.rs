@@ -1,4 +1,4 @@
-//! What the planning of writes and row locks needs from the planning of queries.
+//! The interface through which the `modify` module has the source rows and clauses of a write statement planned.
 
 use std::collections::BTreeMap;
 
@@ -12,15 +12,15 @@ use crate::{
     state::PlannerState,
 };
 
-/// Plans the query parts of a write statement. The statement's WITH queries are already in scope, so the `write` and
-/// `ctes` fields of the given queries are ignored.
+/// Plans the queries inside a write statement, such as its source rows. The `write` and `ctes` fields of the given
+/// queries are ignored: the caller handles the write, and the WITH queries are already in scope.
 pub(crate) trait QueryPlanner<'a> {
     fn state(&mut self) -> &mut PlannerState<'a>;
 
     /// Plans a whole query, such as the rows of INSERT, with one register for each non-junk target.
     fn plan_rows(&mut self, query: &Query) -> SqlResult<Branch>;
 
-    /// Plans FROM and WHERE of a write whose table is the relation `target` of `query`.
+    /// Plans the FROM and WHERE of an UPDATE, DELETE or MERGE. `target` is the index of the written table in `query`.
     fn plan_source(&mut self, query: &Query, target: usize) -> SqlResult<WriteSource>;
 
     /// Binds a clause, such as RETURNING, that reads given rows. `rows` has the columns of each relation by attribute
@@ -30,16 +30,18 @@ pub(crate) trait QueryPlanner<'a> {
 
 /// The plan of the rows that UPDATE, DELETE or MERGE processes.
 pub(crate) struct WriteSource {
-    /// The plan of FROM and WHERE. It does not compute the targets.
+    /// The plan of FROM and WHERE. The expressions in `targets` are not part of it.
     pub node: Node,
-    /// The query's targets over the registers of `node`. The analyser's row version id is replaced by the row's key.
+    /// The query's target expressions, which read the registers of `node`. The target that identifies the old row
+    /// yields that row's storage key.
     pub targets: Vec<Expr>,
-    /// The written table, with a register for each visible column and for each other [`crate::plan::ScanColumn`].
+    /// The written table. It has a register for each visible column, and for the row's `ctid`, `tableoid`, key and
+    /// value.
     pub table: TableRelation,
     pub recheck: Vec<RecheckStep>,
 }
 
-/// The folded expressions of a clause.
+/// The condition and the expressions of a clause such as RETURNING or DO UPDATE, with constants folded.
 pub(crate) struct Clause {
     pub filter: Option<Expr>,
     pub targets: Vec<Expr>,

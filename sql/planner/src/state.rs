@@ -103,13 +103,13 @@ impl<'a> PlannerState<'a> {
         eval::column(column, self.columns[column.index()].type_oid, -1)
     }
 
-    /// The stored table with this oid in the statement.
+    /// Returns the stored table that the analysed statement refers to by `oid`; `None` for any other relation.
     pub fn find_table(&self, oid: u32) -> Option<Table> {
         let (schema, name) = self.names().relation(oid)?;
         self.request.catalog.table(schema, name).cloned()
     }
 
-    /// Like `find_table`, for a scan: only the indexes that the snapshot can read are marked public.
+    /// Like `find_table`, for planning a scan: indexes that were built after the transaction's snapshot are hidden.
     pub fn readable_table(&self, oid: u32) -> Option<Table> {
         Some(self.request.catalog.readable_at(&self.find_table(oid)?, self.request.read_ts).into_owned())
     }

@@ -2,8 +2,7 @@
 //! across all nodes.
 //!
 //! ```text
-//!   session ── its activity ──► Backend ◄── Backends of this gateway ◄── kv's gateway requests ◄── gateways of all
-//! nodes
+//!   session ── its activity ──► Backend ◄── this gateway's Backends ◄── requests from the gateways of all nodes
 //! ```
 //!
 //! A session's process id has the store id in its upper bits and a counter in its lower bits. It is unique in the
@@ -40,7 +39,8 @@ use crate::{
     sequence::Sequences,
 };
 
-/// The target of the log lines that SQL settings turn on. They may hold statements and values.
+/// The `tracing` target of the log lines that settings such as `log_statement` turn on. These lines may contain
+/// statement texts and user data.
 pub const SQL_LOG: &str = "sql_log";
 
 /// Bytes of a statement's text that other sessions can see: PostgreSQL's `track_activity_query_size`.
@@ -54,7 +54,7 @@ const NUMBER_BITS: u32 = 21;
 /// Mask for the store id in the upper bits of a process id. The sign bit stays clear.
 const STORE_MASK: u64 = (1 << (31 - NUMBER_BITS)) - 1;
 
-/// The sessions of one gateway.
+/// The registry of the sessions on one gateway (the SQL layer of a node), by process id.
 #[derive(Debug, Default)]
 pub(crate) struct Backends {
     next: AtomicU32,
@@ -68,9 +68,9 @@ pub struct Backend {
     pub pid: u32,
     /// The name of the role that has logged in.
     pub user: String,
-    /// The oid of that role.
+    /// The oid of the role that has logged in.
     pub role: u32,
-    /// The database.
+    /// The database that the session is connected to.
     pub database: Database,
     /// The source of the session's sequence values.
     pub(crate) sequences: Arc<Sequences>,
@@ -122,21 +122,21 @@ struct TransactionActivity {
     read_only: bool,
     /// Start timestamps of the transactions that this DEFERRABLE transaction waits for to get a safe snapshot.
     blockers: Vec<u64>,
-    /// See `SessionStatus::xid`.
+    /// The transaction id that SQL functions such as `pg_current_xact_id()` show; 0 until one is assigned.
     xid: u64,
-    /// The start of the statement in which the transaction began to read or lock.
+    /// The start time of the statement in which the transaction first read or locked, in microseconds since 1970.
     first_statement_us: u64,
-    /// The first result of `pg_current_snapshot()`, at the levels that keep one snapshot.
+    /// The first result of `pg_current_snapshot()`, cached under REPEATABLE READ and SERIALIZABLE.
     xid_snapshot: Option<String>,
 }
 
-/// What is known of `pg_current_snapshot()` in a transaction that keeps one snapshot.
+/// Whether the result of `pg_current_snapshot()` is available in a REPEATABLE READ or SERIALIZABLE transaction.
 pub(crate) enum XidSnapshot {
-    /// An earlier call has returned this text.
+    /// An earlier call of `pg_current_snapshot()` in the transaction has returned this text.
     Known(String),
-    /// The running statement is the one that takes the snapshot.
+    /// The running statement takes the transaction's snapshot, so the result can be computed now.
     FirstStatement,
-    /// An earlier statement took the snapshot, and did not call the function.
+    /// An earlier statement took the snapshot without calling `pg_current_snapshot()`, so the result is unknown.
     Missed,
 }
 
@@ -214,7 +214,8 @@ impl Backends {
         self.all.lock().values().for_each(|backend| backend.cancel.terminate(SqlError::terminated()));
     }
 
-    /// Terminates the sessions that hold advisory locks. Called when the gateway's lease has lapsed.
+    /// Terminates the sessions that hold advisory locks. Called when the gateway's catalog lease has expired, because
+    /// other sessions may then take those locks.
     pub(crate) fn end_holders(&self) {
         let all = self.all.lock();
         let holders = all.values().filter(|backend| backend.advisory.holds_any());
@@ -272,7 +273,7 @@ impl Backend {
         self.inbox.1.notify_one();
     }
 
-    /// Completes when there are notifications.
+    /// Waits until a NOTIFY message is queued for the client.
     pub async fn told(&self) {
         while self.inbox.0.lock().waiting.is_empty() {
             self.inbox.1.notified().await;
@@ -310,7 +311,7 @@ impl Backend {
         activity.go_to(SessionState::Active, now_us);
     }
 
-    /// Whether the last statement began at that time or later, in microseconds since 1970.
+    /// Returns whether the session's last statement began at or after `time_us` (microseconds since 1970).
     pub(crate) fn has_begun_since(&self, time_us: u64) -> bool {
         self.activity.lock().query_started_us >= time_us
     }
@@ -381,12 +382,12 @@ impl Backend {
         self.activity.lock().transaction.as_ref().map_or(0, |open| open.xid)
     }
 
-    /// Publishes the id of the open transaction to the snapshots of other sessions.
+    /// Records the open transaction's id, so that `pg_current_snapshot()` in other sessions lists it as running.
     pub(crate) fn set_xid(&self, xid: u64) {
         self.activity.lock().transaction.iter_mut().for_each(|open| open.xid = xid);
     }
 
-    /// Returns what is known of the open transaction's `pg_current_snapshot()`.
+    /// Returns the open transaction's cached `pg_current_snapshot()`, or else whether it can still be computed.
     pub(crate) fn xid_snapshot(&self) -> XidSnapshot {
         let activity = self.activity.lock();
         let Some(open) = &activity.transaction else { return XidSnapshot::FirstStatement };

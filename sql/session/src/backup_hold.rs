@@ -4,7 +4,8 @@
 //!   system table 14     id u64 BE → the timestamp of the last renewal, u64 BE
 //! ```
 //!
-//! A hold ends only with the deletion of its record, which conflicts with a renewal. So a renewal proves that no rows were deleted since the hold was taken.
+//! A hold ends only when its record is deleted, and that deletion conflicts with a concurrent renewal. So a successful
+//! renewal proves that no dropped table was deleted since the hold was taken.
 
 use std::time::Duration;
 
@@ -51,7 +52,8 @@ pub(crate) async fn release(client: &Client, id: u64) -> SqlResult<()> {
     Ok(commit(&txn).await.map(drop)?)
 }
 
-/// Returns whether a running backup forbids deleting dropped tables and indexes. Removes expired holds.
+/// Returns whether a running backup forbids deleting dropped tables and indexes. If none does, deletes the records of
+/// backups that were not renewed in time.
 pub(crate) async fn any(client: &Client) -> SqlResult<bool> {
     let txn = client.begin().await?;
     let mut scan = txn.scan(ScanOptions { range: index_range(SQL_KEYSPACE, BACKUP_HOLDS, 0), ..Default::default() });

@@ -35,8 +35,8 @@ pub(crate) struct StatementGuard {
 }
 
 impl StatementGuard {
-    /// Runs `work` to completion, or drops it and fails with 57014, 57P01 or 53200. A large statement may first wait
-    /// for memory.
+    /// Runs `work` unless it is interrupted. Fails with 57014 on a cancel or timeout, 57P01 on termination, and 53200
+    /// at the memory limit. A statement that uses much memory may first have to wait for more.
     pub(crate) fn run<T, F>(&self, work: F) -> impl Future<Output = SqlResult<T>> + use<T, F>
     where
         F: Future<Output = SqlResult<T>>,
@@ -79,10 +79,11 @@ impl StatementGuard {
         }
     }
 
-    /// Blocks the session's thread until a future has ended, or fails as [`StatementGuard::run`] does.
+    /// Blocks the session's thread until `work` completes. Fails if the statement is interrupted, as
+    /// [`StatementGuard::run`] does.
     pub(crate) fn block_on<T>(&self, work: impl Future<Output = T>) -> SqlResult<T> {
         let mut work = pin!(work);
-        // Most reads of a local leader are ready at once, and need no timer.
+        // Set up the timeout lazily: most reads from a leader on this node complete at once and need no timer.
         let mut interrupted = pin!(async { self.run_after(None, std::future::pending()).await });
         thread::block_on(std::future::poll_fn(|context| {
             self.cancel.check()?;
@@ -93,8 +94,8 @@ impl StatementGuard {
         }))?
     }
 
-    /// Checks for interrupts like [`StatementGuard::run`], for code on the session's thread that is about to allocate
-    /// `more` bytes. Under contention it blocks until admission control grants CPU time or memory.
+    /// Fails if the statement is interrupted, like [`StatementGuard::run`]. Called by synchronous code that is about to
+    /// allocate `more` bytes. Under load it blocks until admission control grants CPU time or memory.
     pub(crate) fn check(&self, more: usize) -> SqlResult<()> {
         self.cancel.check()?;
         if thread::is_abandoned() {
@@ -118,7 +119,7 @@ impl StatementGuard {
         thread::block_on(self.run_after(Some(wait), std::future::ready(Ok(()))))?
     }
 
-    /// Completes when the statement is allowed to keep growing, starting with `more` bytes.
+    /// Waits until the statement's request for `more` additional bytes of memory is granted.
     fn await_memory(&self, more: usize) -> MemoryWait {
         let StatementGuard { cancel, clock, .. } = self.clone();
         Box::pin(async move {
@@ -196,17 +197,17 @@ impl CancelToken {
     pub(crate) fn check(&self) -> SqlResult<()> {
         if self.is_requested() { Err(self.error()) } else { Ok(()) }
     }
-    /// The error with which the session has to end, if there is one.
+    /// Fails with the termination error if the session has been asked to terminate.
     pub fn check_terminated(&self) -> SqlResult<()> {
         self.0.terminated.get().cloned().map_or(Ok(()), Err)
     }
 
-    /// Completes with the error when a cancel is requested.
+    /// Waits until the running statement is cancelled, and returns the error for the client.
     pub(crate) async fn cancelled(&self) -> SqlError {
         self.wait_for(|| self.is_requested()).await;
         self.error()
     }
-    /// Completes with the error when the session has to end.
+    /// Waits until the session is asked to terminate, and returns the error for the client.
     pub async fn terminated(&self) -> SqlError {
         self.wait_for(|| self.0.terminated.get().is_some()).await;
         self.error()

@@ -20,7 +20,7 @@ pub struct GatewayConfig {
     pub columnar: Option<Arc<dyn ColumnarEngine>>,
     /// Memory and files for sorts, hash tables, cursors and trigger queues.
     pub spill: SpillSpace,
-    /// Threads of low priority, for automatic ANALYZE.
+    /// The runtime with low-priority threads on which automatic ANALYZE runs.
     pub background: Option<tokio::runtime::Handle>,
 }
 

@@ -18,7 +18,7 @@ use crate::{scalar::Env, sequence::Sequences};
 
 /// The context in which a key plan (a statement compiled to direct key accesses) runs.
 pub struct ExecutionState<'a> {
-    /// The statement's access to rows, which also buffers its writes.
+    /// Reads table rows for the statement. Its KV transaction also buffers the statement's writes.
     pub reader: Reader,
     /// The parameter values.
     pub params: &'a [Datum],

@@ -9,16 +9,16 @@ pub struct Field {
     pub name: String,
     /// The oid of the source table if this is a plain table column; 0 otherwise.
     pub table_oid: u32,
-    /// The column's number in that table, from 1; 0 otherwise.
+    /// The column's number in its source table, from 1; 0 if it is not a plain table column.
     pub column_id: i16,
-    /// Type and modifier.
+    /// The column's data type and type modifier.
     pub column_type: ColumnType,
     /// The format that the portal requests; text if no portal is bound yet.
     pub format: Format,
 }
 
 impl Field {
-    /// A column that belongs to no table.
+    /// Describes a computed result column, which comes from no table.
     pub fn computed(name: impl Into<String>, column_type: impl Into<ColumnType>) -> Self {
         Field { name: name.into(), table_oid: 0, column_id: 0, column_type: column_type.into(), format: Format::Text }
     }

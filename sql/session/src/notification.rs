@@ -1,4 +1,4 @@
-//! Keys and records of notifications, and a transaction's pending LISTEN and NOTIFY actions. PURE.
+//! Keys and records of notifications, and a transaction's pending LISTEN and NOTIFY actions. Pure logic, without I/O.
 //!
 //! ```text
 //!   newest       := sequence u64 BE                                                of the last notification
@@ -16,7 +16,7 @@ use proto::{
 
 /// The system table of notifications.
 const TABLE: u32 = 9;
-/// The index id of the counter row, which every transaction with notifications writes.
+/// The index id of the row that holds the newest notification's number. Every transaction with a NOTIFY updates it.
 const NEWEST: u32 = 0;
 /// The index id of the notifications, keyed by their number.
 const SENT: u32 = 1;
@@ -25,7 +25,7 @@ const VERSION: u8 = 1;
 const MAX_CHANNEL: usize = 63;
 /// Maximum bytes of a payload, as in PostgreSQL.
 const MAX_PAYLOAD: usize = 7999;
-/// Maximum number of notifications per transaction. They are written as part of it.
+/// Maximum number of notifications per transaction. They are all written by that transaction's commit.
 const MAX_PENDING: usize = 10_000;
 
 /// A notification, as delivered to listeners.
@@ -91,11 +91,11 @@ pub fn decode(mut record: Bytes) -> Option<Notification> {
 /// A change to a session's channels that takes effect at COMMIT.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// LISTEN
+    /// LISTEN on this channel.
     Listen(String),
-    /// UNLISTEN
+    /// UNLISTEN of this channel.
     Unlisten(String),
-    /// UNLISTEN *
+    /// `UNLISTEN *`: stop listening on all channels.
     UnlistenAll,
 }
 

@@ -8,12 +8,13 @@
 //! values if that is more, so concurrent sessions share a commit. Without CACHE a node keeps no values: they are issued
 //! in request order across all nodes, and `setval` takes effect at once. Cached values are lost when the node stops.
 //!
-//! A busy sequence commits some values in advance, which the leader of its key issues from memory ([`kv::Tickets`]).
-//! This preserves the order.
+//! For a heavily used sequence, some values are committed in advance, and the Raft leader of the sequence's key hands
+//! them out from memory ([`kv::Tickets`]). They are still issued in request order.
 //!
 //! A statement that calls `nextval` many times reserves ahead, and returns the unused values at its end.
 //!
-//! `nextval` and `setval` lock the sequence in ROW EXCLUSIVE mode until their transaction ends. That is a weak table lock, so it costs no message.
+//! `nextval` and `setval` lock the sequence in ROW EXCLUSIVE mode until their transaction ends. The gateway grants that
+//! mode locally, without a message to another node.
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
@@ -52,9 +53,11 @@ const AHEAD: std::ops::Range<u64> = 32..1024;
 /// The number of values that a busy sequence commits in advance, like PostgreSQL's `SEQ_LOG_VALS`. They are skipped
 /// when the region's leader changes.
 const SPARE_VALUES: u64 = 32;
-/// A sequence counts as busy while this node's leaky-bucket count of its reservations is at least this high.
+/// A sequence counts as busy, and commits values in advance, while this node's count of its recent reservations is at
+/// least this high. The count decays over time, like a leaky bucket.
 const BUSY_RESERVATIONS: u64 = 128;
-/// The leaky-bucket count of a sequence's reservations drops by one for each such interval between two of them.
+/// The decay rate of the count of a sequence's recent reservations: it drops by one for each full interval of this
+/// length that passes between two reservations.
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A leaky bucket that measures how often this node reserves values of a sequence.
@@ -152,7 +155,7 @@ impl Pools {
 pub struct Sequences {
     pools: Arc<Pools>,
     seen: Mutex<SessionValues>,
-    /// The running statement belongs to a read-only transaction.
+    /// Whether the running statement is in a read-only transaction.
     read_only: AtomicBool,
     lock_owner: Mutex<Option<LockOwner>>,
     lock_timeout: Mutex<Option<Duration>>,
@@ -237,7 +240,7 @@ impl Sequences {
         }
     }
 
-    /// Sets the access mode for the statements from now on.
+    /// Records whether the transaction is read-only, in which case `nextval` and `setval` fail for permanent sequences.
     pub fn set_read_only(&self, read_only: bool) {
         self.read_only.store(read_only, Ordering::Relaxed);
     }
@@ -298,8 +301,8 @@ impl Sequences {
         }
     }
 
-    /// Returns a sequence's current state, regardless of the snapshot of `txn`. Only AS OF SYSTEM TIME reads an older
-    /// state.
+    /// Returns a sequence's latest state, ignoring the snapshot of `txn` because sequences are not transactional. Only
+    /// an AS OF SYSTEM TIME transaction reads the state at its snapshot.
     pub async fn value(&self, txn: &kv::Txn, sequence: &Sequence) -> SqlResult<catalog::sequence::Value> {
         if txn.is_historical() {
             return store::sequence_value(txn, sequence).await;
@@ -314,19 +317,19 @@ impl Sequences {
         self.seen.lock().ahead.clear();
     }
 
-    /// currval; 55000 before the session's first nextval.
+    /// Implements `currval`. Fails with 55000 if the session has not called `nextval` on this sequence yet.
     pub fn current(&self, sequence: &Sequence) -> SqlResult<i64> {
         self.seen.lock().values.get(&sequence.id).copied().ok_or_else(|| {
             not_yet(format!("currval of sequence \"{}\" is not yet defined in this session", sequence.name))
         })
     }
 
-    /// lastval; 55000 before the session's first nextval of any sequence.
+    /// Implements `lastval`. Fails with 55000 if the session has not called `nextval` on any sequence yet.
     pub fn last(&self) -> SqlResult<i64> {
         self.seen.lock().last.ok_or_else(|| not_yet("lastval is not yet defined in this session".to_owned()))
     }
 
-    /// setval; 22003 for a value beyond the sequence's limits.
+    /// Implements `setval`. Fails with 22003 for a value outside of the sequence's limits.
     pub async fn set(&self, sequence: &Sequence, value: i64, called: bool) -> SqlResult<i64> {
         self.check_writable(sequence, "setval()")?;
         let sequence = &self.lock(sequence, Mode::RowExclusive).await?;

@@ -1,6 +1,7 @@
 //! Statistics of statements, for `flaredb.statements` and `pg_stat_statements` (PostgreSQL manual, F.32).
 //!
-//! Statements are the same when their texts differ only in constants. Gateways count while some database has the extension.
+//! Statements that differ only in their constants are counted together. Statistics are collected only while some
+//! database has the extension `pg_stat_statements`.
 
 use std::{
     collections::BTreeMap,
@@ -17,7 +18,7 @@ use proto::wire::{StatementStatus, StatementsRequest, gateway_request::Body};
 
 use crate::statement::normalise;
 
-/// The extension that turns the counting on.
+/// Statement statistics are collected only while some database has this extension.
 const EXTENSION: &str = "pg_stat_statements";
 /// Maximum number of statements that a gateway tracks; the least recently run is evicted. With their texts they must
 /// fit into one RPC message.
@@ -25,7 +26,7 @@ const MAX_STATEMENTS: NonZeroUsize = NonZeroUsize::new(2000).expect("not zero");
 /// Maximum bytes of a statement's text that are kept.
 const MAX_TEXT_BYTES: usize = 1024;
 
-/// The oids of a role and a database, and a query id.
+/// The key of a statement's statistics: (role oid, database oid, query id).
 type Key = (u32, u32, i64);
 
 /// The statement statistics of one gateway.
@@ -94,7 +95,7 @@ impl Statements {
     }
 }
 
-/// The statements of all gateways that answer.
+/// Fetches the statement statistics of all gateways that answer, and merges those of the same statement.
 pub async fn fetch(client: &kv::Client) -> SqlResult<Vec<StatementStatus>> {
     let answers = client.ask_gateways(Body::Statements(StatementsRequest::default())).await?;
     let mut all = BTreeMap::<Key, StatementStatus>::new();
@@ -105,8 +106,8 @@ pub async fn fetch(client: &kv::Client) -> SqlResult<Vec<StatementStatus>> {
     Ok(all.into_values().collect())
 }
 
-/// Merges the runs of `more` into `known`. Mean and variance follow Chan, Golub and LeVeque (1979), which is
-/// numerically stable.
+/// Adds the statistics `more` to `known`. Mean and variance are combined by the numerically stable formula of Chan,
+/// Golub and LeVeque (1979).
 fn merge(known: &mut StatementStatus, more: &StatementStatus) {
     let (before, added, distance) = (known.calls as f64, more.calls as f64, more.mean_ms - known.mean_ms);
     known.squares += more.squares + distance * distance * before * added / (before + added);

@@ -1,8 +1,9 @@
 //! Dead rows: row versions that a transaction's snapshot must still see, but that a read by key no longer returns.
 //!
-//! A read returns only one value for a key. So it misses a row of the snapshot if another transaction freed the row's
-//! key or one of its unique values and this transaction then reused it, or if the table was copied without the row
-//! ([`crate::old_snapshot`]). Scans add such rows under marked keys. Locking or writing one fails with 40001.
+//! A read returns only one value for a key. So it misses a row of the snapshot in two cases: another transaction freed
+//! the row's key or one of its unique values and this transaction reused it, or the table was copied without the row
+//! ([`crate::old_snapshot`]). Scans add such rows under keys with a marker prefix. Locking or writing such a row fails
+//! with 40001.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -16,19 +17,20 @@ use crate::{reader::Reader, write::Target};
 /// no longer returns). Decoders skip it.
 const DEAD_KEYSPACE: [u8; 4] = [0xff; 4];
 
-/// Returns the specially prefixed key under which scans return a row that only the snapshot still sees.
+/// Returns the key under which scans return a dead row: one that is deleted, but still visible to the transaction's
+/// snapshot. The row key's keyspace prefix is replaced by a marker.
 pub fn dead_key(key: &[u8]) -> Bytes {
     [&DEAD_KEYSPACE, key.get(DEAD_KEYSPACE.len()..).unwrap_or_default()].concat().into()
 }
 
-/// Whether a key is a [`dead_key`].
+/// Whether `key` has the marker that [`dead_key`] gives to a deleted row which the snapshot still sees.
 pub fn is_dead(key: &[u8]) -> bool {
     key.starts_with(&DEAD_KEYSPACE)
 }
 
 /// A row that scans must return in addition to the rows that they read.
 pub struct ExtraRow {
-    /// The row's key, without the dead row marker.
+    /// The row's real key, without the marker prefix that `dead_key` adds.
     pub key: Bytes,
     /// The row's stored value.
     pub value: Bytes,
@@ -46,7 +48,7 @@ pub struct RowCorrections {
 }
 
 impl RowCorrections {
-    /// Loads the corrections for the statement that reads `table` through `reader`.
+    /// Determines which rows the scans of `table` through `reader` must add or skip in order to match the snapshot.
     pub async fn load(reader: &Reader, table: &Table) -> SqlResult<Self> {
         let (txn, mut this) = (reader.txn(table.storage_id), RowCorrections::default());
         if let Some(snapshot) = reader.old_snapshot(table.storage_id) {

@@ -16,7 +16,8 @@ const MAX_TABLES: NonZeroUsize = NonZeroUsize::new(1024).expect("not zero");
 struct Entry<T> {
     /// Keeps the descriptor's address, which is the cache key, from being reused.
     _descriptor: Weak<TableDescriptor>,
-    /// [`pg::types::generation`] before the compilation.
+    /// The [`pg::types::generation`] from just before `value` was compiled. It changes with the user-defined types,
+    /// which makes the entry stale.
     generation: u64,
     value: Arc<T>,
 }

@@ -1,8 +1,8 @@
 //! Compiles the expressions that descriptors store as text: defaults, checks, generated columns, and index keys and
-//! predicates. PURE.
+//! predicates. Pure logic, without I/O.
 //!
-//! Each expression is analysed on its own. It reads a row through registers, numbered by the positions of the table's
-//! columns.
+//! Each expression is analysed on its own. It reads its row from an array of values (registers), indexed by the
+//! position of the column in the table.
 
 use std::{
     collections::BTreeMap,
@@ -25,10 +25,11 @@ use pg::{
     tree::{self, Expr, ExprKind, Volatility},
 };
 
-/// The name of a dummy table. Analysing an INSERT into it yields the assignment cast of an expression.
+/// The name of a dummy table. To get an expression with its assignment cast, an INSERT of the expression into this
+/// table is analysed.
 const ASSIGNED: &str = "assigned to";
 
-/// The id of the dummy table. No user table has this id.
+/// The id of the dummy table `ASSIGNED`. No user table has this id.
 const ASSIGNED_ID: u32 = 499_999_999;
 
 /// `pg_attribute.attnum` of `tableoid`.
@@ -38,7 +39,7 @@ const TABLE_OID: i16 = -6;
 pub static DEFAULT_SETTINGS: LazyLock<FormatSettings> = LazyLock::new(FormatSettings::default);
 static DEFAULT_FACTS: LazyLock<SessionSnapshot> = LazyLock::new(SessionSnapshot::default);
 
-/// Computes the expressions whose values may depend on a session.
+/// Evaluates stored expressions, such as defaults and checks, whose values may depend on session state.
 pub trait Evaluator {
     /// Evaluates an expression over the row in `registers`.
     fn evaluate(&self, expression: &Expression, registers: &[Value]) -> SqlResult<Value>;
@@ -47,8 +48,8 @@ pub trait Evaluator {
 /// An evaluator that can be held across an `await`.
 pub type SharedEvaluator<'a> = &'a (dyn Evaluator + Sync);
 
-/// Evaluates with the user, the time and the formats of the settings. A function that needs the session fails with
-/// 0A000.
+/// Evaluates expressions with only the user, the time and the formats in the settings. A function that needs a real
+/// session fails with 0A000.
 impl Evaluator for FormatSettings {
     fn evaluate(&self, expression: &Expression, registers: &[Value]) -> SqlResult<Value> {
         let mut facts = values::facts(self, self.now_us);
@@ -71,14 +72,15 @@ impl<E: Evaluator + ?Sized> Evaluator for &E {
     }
 }
 
-/// An analysed expression over one row of a table, or over none.
+/// A compiled SQL expression. It reads the columns of one table row, or no columns at all, as a default does.
 pub struct Expression {
     scalar: Scalar,
     names: Arc<AnalyzerCatalog>,
     /// The columns that the expression reads, by ascending position.
     reads: Vec<(usize, ColumnType)>,
     gives: ColumnType,
-    /// The search path for the bodies of the called functions, used when no session evaluates the expression.
+    /// The search path for resolving names in the bodies of called functions, when the expression is evaluated outside
+    /// a session.
     body_path: Vec<String>,
     volatility: Volatility,
     calls_users: bool,
@@ -211,8 +213,8 @@ impl Expression {
         Self::new(select(text, table), &table.family.callable, Some(table), Some(column))
     }
 
-    /// Returns the expression simplified by a function of [`pg::fold`]. If folding fails, returns it unchanged, so that
-    /// the error is raised at evaluation.
+    /// Returns the expression after constant folding with `fold`, a function of [`pg::fold`]. If folding fails, returns
+    /// the original expression, so that the error is raised at evaluation instead.
     pub(crate) fn folded(&self, fold: impl Fn(Expr, Option<&[Value]>, &Runtime<'_>) -> pg::Result<Expr>) -> Expr {
         let (expr, facts) =
             (self.scalar.expr(), SessionSnapshot { schemas: self.body_path.clone(), ..SessionSnapshot::default() });
@@ -272,7 +274,8 @@ impl Expression {
     }
 }
 
-/// Returns the expression of the single value that a statement selects or inserts, in terms of its table's columns.
+/// Extracts the expression from a statement that selects or inserts a single value. For INSERT … SELECT, the selected
+/// expression is inlined, so that the result refers to the source table's columns.
 fn only_value(statement: &Statement) -> SqlResult<Expr> {
     let first = |query: &tree::Query| query.targets.first().map(|target| target.expr.clone());
     let query = statement.query();
@@ -326,7 +329,7 @@ fn bind_column(
 }
 
 fn is_immutable(expr: &Expr) -> bool {
-    // The text forms of these types depend on no setting.
+    // The types whose text form does not depend on any session setting.
     const FIXED: [u32; 10] = [
         oid::TEXT,
         oid::VARCHAR,

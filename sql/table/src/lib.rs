@@ -2,7 +2,7 @@
 //! files.
 //!
 //! ```text
-//!   the executor, key plans, COPY, DDL ─┬─► read ───────────────┬─► codec ─► kv, through a reader::Reader
+//!   the executor, fast path, COPY, DDL ─┬─► read ───────────────┬─► codec ─► kv, through a reader::Reader
 //!                                       └─► write ─► constraint ┘
 //! ```
 //!

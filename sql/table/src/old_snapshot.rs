@@ -1,8 +1,8 @@
-//! Reads a table at a snapshot that is older than the table's storage (PostgreSQL manual, 13.6).
+//! Reads a table that was created, truncated or rewritten after the transaction's snapshot (PostgreSQL manual, 13.6).
 //!
-//! A new storage is filled before its descriptor is committed, so the timestamps of its rows are meaningless for
-//! visibility. The table is read at a substitute timestamp instead. For each cause of a new storage, the rows that the
-//! snapshot sees and the timestamp are:
+//! Such a table has a new storage (key range), which was filled before its descriptor was committed. So the timestamps
+//! of its rows say nothing about visibility, and the table is read at a substitute timestamp instead. The table below
+//! lists each cause of a new storage, the rows that the old snapshot sees, and the substitute timestamp:
 //!
 //! ```text
 //!   CREATE, TRUNCATE, a rewrite      no rows              a time before the first row
@@ -33,26 +33,29 @@ use proto::{KeyRange, Timestamp};
 
 use crate::codec::TableCodec;
 
-/// Number of hash buckets for comparing a table's rows before and after a rewrite, 4 MiB in total. Each changed row
-/// brings the other rows of its bucket into memory.
+/// Number of hash buckets for comparing a table's rows before and after a rewrite. The buckets take 4 MiB in total. All
+/// rows of a bucket that differs are loaded into memory, so more buckets mean fewer loaded rows.
 const BUCKETS: usize = 1 << 19;
 /// Maximum total size of the rows held in memory while comparing a table before and after a rewrite.
 const MAX_DIFFERENCE_BYTES: usize = 32 << 20;
-/// Estimated memory overhead of each such row, in bytes.
+/// Estimated memory overhead, in bytes, of each row that is held while comparing a table before and after a rewrite.
 const ROW_OVERHEAD: usize = 128;
 
 /// How a transaction reads a table that was created, truncated or rewritten after its snapshot.
 pub struct OldSnapshot {
-    /// The timestamp at which the table is read instead of the snapshot's, and the rows to skip there.
+    /// The timestamp at which to read the table instead of the snapshot's timestamp, and the keys of the newer rows
+    /// that such a read must skip.
     pub substitute: Arc<SubstituteSnapshot>,
     /// Keys and values of the rows that the snapshot sees but that the rewritten table lacks.
     pub dead_rows: Vec<(Bytes, Bytes)>,
 }
 
 impl OldSnapshot {
-    /// Determines how `txn` must read `table`. Returns `None` if its own snapshot gives the right rows. Fails with
-    /// [`unreadable`] if the snapshot's rows are gone or do not fit the table, if too many rows have changed, or for an
-    /// AS OF SYSTEM TIME read.
+    /// Determines how `txn` must read `table`, which may have been rewritten since the transaction's snapshot. Returns
+    /// `None` if an ordinary read at the snapshot gives the right rows.
+    ///
+    /// Fails with [`unreadable`] (40001) if the snapshot's rows are gone or do not fit the table, if too many rows have
+    /// changed, or for an AS OF SYSTEM TIME read.
     pub async fn of(txn: &Txn, table: &TableDescriptor) -> SqlResult<Option<Self>> {
         let (client, ts) = (txn.client(), txn.read_ts().await?);
         let at = |ts| OldSnapshot {
@@ -79,7 +82,7 @@ pub fn unreadable() -> SqlError {
     SqlError::serialization("A table was changed since the transaction began.")
 }
 
-/// Finds a timestamp at or before `ts` at which a storage is empty, going back in doubling steps.
+/// Finds a timestamp at or before `ts` at which no key exists under `storage_id`. Goes back in time in doubling steps.
 async fn empty_at(client: &Client, storage_id: u32, mut ts: Timestamp) -> SqlResult<Timestamp> {
     let mut step_ms = 16;
     loop {
@@ -103,20 +106,22 @@ async fn has_keys(txn: &Txn, range: KeyRange) -> Result<bool, kv::Error> {
     Ok(false)
 }
 
-/// A row's key and value, encoded for the current table. The key is empty if it is a row id, which a copy does not
-/// preserve.
+/// A row's key and value, re-encoded for the table's current descriptor. The key is empty if it is a hidden row id,
+/// because copying a table does not preserve row ids.
 type Content = (Bytes, Bytes);
 
 /// A table before or after a rewrite, as one side of the comparison of its rows.
 struct Side<'a> {
     txn: &'a Txn,
-    /// A descriptor with this side's storage and key, and with all columns of `table`.
+    /// The descriptor for decoding the stored rows. It has the storage id and key of this version of the table, and all
+    /// columns of `table`.
     stored: &'a TableDescriptor,
     table: &'a TableDescriptor,
 }
 
 impl Side<'_> {
-    /// Calls `visit` with each row's stored key, its content, and the content's hash.
+    /// Scans this version of the table. Calls `visit` with each row's stored key, the row re-encoded for the current
+    /// descriptor, and the hash of that encoding.
     async fn scan(&self, mut visit: impl FnMut(&[u8], Content, u64) -> SqlResult<()>) -> SqlResult<()> {
         let Side { txn, stored, table } = *self;
         let (from, to) = (TableCodec::new(stored), TableCodec::new(table));
@@ -141,7 +146,8 @@ impl Side<'_> {
     }
 }
 
-/// Returns `old` extended by the columns that were since added to `table` or widened.
+/// Returns a copy of the descriptor `old` that also has the columns since added to `table`, and the current column
+/// types. Fails with 40001 if the old rows cannot be decoded with those types.
 fn with_columns_of(old: &TableDescriptor, table: &TableDescriptor) -> SqlResult<TableDescriptor> {
     let mut stored = old.clone();
     for (_, column) in table.visible() {

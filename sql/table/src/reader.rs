@@ -9,8 +9,9 @@ use crate::{
     old_snapshot::OldSnapshot,
 };
 
-/// The tables that only this transaction sees yet and that running statements write or check, by storage id, each with
-/// the separate KV transaction that holds those writes.
+/// The unpublished tables that running statements are writing or checking. A table is unpublished if this transaction
+/// has created or rebuilt it, so that no other transaction sees it yet. Each entry is a storage id and the separate KV
+/// transaction that holds the writes to it.
 ///
 /// Such a KV transaction commits only when its statement ends, so the statement's triggers and functions must read and
 /// write through it.
@@ -18,7 +19,7 @@ use crate::{
 pub struct OpenFills(Vec<(u32, kv::Txn)>);
 
 impl OpenFills {
-    /// The storage ids and their transactions.
+    /// Returns each table's storage id, with the KV transaction that holds the writes to it.
     pub fn tables(&self) -> &[(u32, kv::Txn)] {
         &self.0
     }
@@ -39,7 +40,7 @@ impl std::fmt::Debug for OpenFills {
     }
 }
 
-/// The transactions a statement reads through, by the storage id of the table. Cheap to clone.
+/// Selects the KV transaction through which a statement reads each table, by the table's storage id. Cheap to clone.
 ///
 /// A table that this transaction has created, truncated or rebuilt is unpublished: it is filled outside the
 /// transaction's write buffer, under a storage id that no other transaction knows yet. It is read at a later snapshot
@@ -49,17 +50,18 @@ pub struct Reader {
     main: kv::Txn,
     unpublished: Option<(Arc<[u32]>, kv::Txn)>,
     enclosing: OpenFills,
-    /// The tables rewritten after the snapshot of `main`: storage id, how to read it, and a handle of that transaction.
+    /// The tables that were rewritten after the snapshot of `main`. Each entry has the storage id, the corrections for
+    /// reading it, and the transaction handle to read it through.
     old_snapshots: Vec<(u32, Arc<OldSnapshot>, kv::Txn)>,
     counters: Arc<Counters>,
 }
 
 impl Reader {
-    /// Reads everything through `main`.
+    /// Creates a reader that reads all tables through the transaction `main`.
     pub fn new(main: kv::Txn, counters: Arc<Counters>) -> Self {
         Reader { main, unpublished: None, enclosing: OpenFills::default(), old_snapshots: Vec::new(), counters }
     }
-    /// Adds to one of the gateway's counters.
+    /// Adds `count` to this node's statistics counter for the object `oid`.
     pub fn count(&self, counter: Counter, oid: u32, count: usize) {
         self.counters.add(counter, oid, count as u64);
     }
@@ -67,7 +69,7 @@ impl Reader {
     pub fn wrote(&self, counter: Counter, table: &TableDescriptor, rows: usize) {
         self.count(counter, oids::of(table.id), rows);
     }
-    /// Returns a copy of this reader that counts its requests in `trips`.
+    /// Returns a copy of this reader that counts its round trips to the stores in `trips`.
     pub fn counting(&self, trips: &kv::RoundTrips) -> Self {
         self.map(|txn| txn.counting(trips))
     }
@@ -76,7 +78,8 @@ impl Reader {
         self.unpublished = Some((storage_ids, txn));
         self
     }
-    /// Makes a nested statement read not yet committed tables through the enclosing statements' KV transactions.
+    /// Prepares the reader of a nested statement, such as one in a trigger. It reads the new tables that the enclosing
+    /// statements are filling through those statements' KV transactions.
     pub fn within(self, enclosing: &OpenFills) -> Self {
         Reader { enclosing: enclosing.clone(), ..self }
     }

@@ -76,7 +76,7 @@ impl Instance {
     }
 }
 
-/// Whole nodes, with real sockets and files, on a runtime of this process.
+/// A FlareDB cluster whose nodes run inside the test process, with real sockets and files.
 pub struct EmbeddedCluster {
     servers: Vec<Arc<Server>>,
     runtime: Option<Runtime>,

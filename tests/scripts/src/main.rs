@@ -2,7 +2,7 @@
 //!
 //! A test is named `ENGINE::SUITE::FILE`, such as `flaredb::slt::pg_keys`, and starts with an empty server of its own.
 //! PostgreSQL is the reference: with `UPDATE_GOLDENFILES=1` its tests write their answers into the files.
-//! FlareDB must differ from the files that `tests/known_failures.txt` lists, so that the list cannot go stale.
+//! A script that is listed in `tests/known_failures.txt` must fail on FlareDB, so that the list cannot go stale.
 
 mod engine;
 mod psql;

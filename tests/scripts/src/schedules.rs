@@ -72,7 +72,7 @@ pub async fn run(instance: &Instance, file: &Path) -> Vec<String> {
     differences
 }
 
-/// The prefixes of answer lines that apply to only one engine.
+/// The prefixes that mark an expected answer in a schedule file as applying to only FlareDB or only PostgreSQL.
 const ENGINES: [&str; 2] = ["flaredb: ", "postgresql: "];
 
 /// One block of a schedule file: either prose, or a step with its expected answers.

@@ -1,4 +1,5 @@
-//! The sqllogictest files of `tests/slt`. With `UPDATE_GOLDENFILES=1` a new statement needs no more than `query T` above it.
+//! Runs the sqllogictest files of `tests/slt`. To add a query, write `query T` above it and run with
+//! `UPDATE_GOLDENFILES=1`, which fills in the result.
 
 use std::{path::Path, time::Duration};
 

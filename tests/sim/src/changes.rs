@@ -29,14 +29,15 @@ use crate::{
     runtime::{Owner, World},
 };
 
-/// The maximum pause between two changes.
+/// The maximum pause between two random region changes.
 const PAUSE_MAX: Duration = Duration::from_millis(800);
 /// How long the harness waits for a change. It may still take effect later.
 const PATIENCE: Duration = Duration::from_secs(3);
 /// After starting a leadership transfer, the old leader may be cut off from incoming messages within this time: about
 /// when the new leader requests votes.
 const DEAF_WITHIN_MAX: Duration = Duration::from_millis(4);
-/// How long a leader that is cut off during a leadership transfer receives no messages: about one lease.
+/// During a leadership transfer, the harness may drop all messages to the old leader for this long: about one leader
+/// lease.
 const DEAF_FOR: Duration = Duration::from_millis(300);
 /// No region is split once there are this many: enough for many boundaries, few enough for quick elections.
 const REGIONS_AT_MOST: usize = 16;
@@ -52,7 +53,7 @@ pub trait Stores: Send + Sync + 'static {
     fn nodes(&self) -> usize;
     /// Returns a node's store; `None` if the node is down.
     fn store(&self, node: usize) -> Option<StoreHandle>;
-    /// Returns a node's state engine.
+    /// Returns the storage engine that holds a node's applied state.
     fn engine(&self, node: usize) -> MemoryEngine;
     /// Returns the simulated network.
     fn network(&self) -> &Network;
@@ -210,7 +211,8 @@ impl RegionChanger {
         self.note("memberships", async move { store.change_peers(&target, changes).await.map(drop) }).await;
     }
 
-    /// If one of three voters is down, returns a change that would cost the region its quorum.
+    /// Returns a deliberately unsafe membership change, if one of the region's three voters is down: the demotion of a
+    /// live voter, which would cost the region its quorum.
     fn spite(&self, led: &LedRegion) -> Option<PeerChange> {
         let voters: Vec<_> = led.region.peers.iter().filter(|p| p.role == PeerRole::Voter).collect();
         let down = |p: &&&Peer| self.stores.store(node_of(p.store)).is_none();
@@ -230,8 +232,8 @@ impl RegionChanger {
         self.note("hand-overs", async move { store.transfer_leader(&target, to).await }).await;
     }
 
-    /// Drops all messages to `node` for a while, after the delay `within`. A leader that is transferring its leadership
-    /// then misses the outcome.
+    /// Waits for `within`, and then drops all messages to `node` for `DEAF_FOR`. A leader that is transferring its
+    /// leadership then does not learn whether the transfer succeeded.
     async fn deafen(self, node: usize, within: Duration) {
         self.world.sleep(Owner::Harness, within).await;
         let others: Vec<_> = (0..self.stores.nodes()).filter(|other| *other != node).collect();

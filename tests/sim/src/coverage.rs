@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeMap, fmt};
 
-/// Counters by name.
+/// How often each named event, such as a kind of fault, has happened in one or more simulation runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Coverage(BTreeMap<&'static str, u64>);
 
 impl Coverage {
-    /// Adds to a counter.
+    /// Adds `by` to the counter of the event `what`.
     pub fn add(&mut self, what: &'static str, by: u64) {
         *self.0.entry(what).or_default() += by;
     }
@@ -19,7 +19,7 @@ impl Coverage {
     pub fn get(&self, what: &str) -> u64 {
         self.0.get(what).copied().unwrap_or_default()
     }
-    /// Returns those of `wanted` that never happened.
+    /// Returns the events in `wanted` that have never happened.
     pub fn missing(&self, wanted: &[&'static str]) -> Vec<&'static str> {
         wanted.iter().copied().filter(|what| self.get(what) == 0).collect()
     }

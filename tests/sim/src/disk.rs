@@ -34,7 +34,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Creates a healthy disk. `name` selects its own random stream.
+    /// Creates a healthy simulated disk. Its random choices come from the simulation's random stream called `name`.
     pub fn new(world: World, name: &str) -> Disk {
         let (slow_until, stalled_until) = (Duration::ZERO, Duration::ZERO);
         let state = State { rng: world.rng(name), slow_until, stalled_until, free: DISK_BYTES, failing: None };

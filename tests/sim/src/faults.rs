@@ -29,7 +29,8 @@ pub trait FaultTarget: Send + Sync + 'static {
     fn leads(&self, node: NodeIndex) -> bool;
     /// Returns whether the node leads PD's region.
     fn leads_pd(&self, node: NodeIndex) -> bool;
-    /// Returns the regions that the node leads although another voter could take over at once, with their terms.
+    /// Returns the regions, with their Raft terms, that the node leads and in which another voter is ready to take
+    /// over.
     fn leads_beside_heirs(&self, node: NodeIndex) -> BTreeSet<(RegionId, Term)>;
     /// Returns a receiver for the store that wins the next election, in any region.
     fn next_election(&self) -> oneshot::Receiver<StoreId>;
@@ -43,14 +44,14 @@ pub trait FaultTarget: Send + Sync + 'static {
     fn jump_clock(&self, node: NodeIndex, by_ms: i64);
 }
 
-/// Kinds of faults.
+/// The kinds of faults that the simulator can inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// One node dies and comes back.
     Crash,
     /// All nodes die at once and come back.
     CrashAll,
-    /// Two nodes crash at once, so whatever only they acknowledged must be on their disks.
+    /// Two nodes crash at once. Writes that only these two acknowledged survive only if they were synced to disk.
     CrashMajority,
     /// One node is cut off from all others, both ways.
     Isolate,
@@ -58,8 +59,8 @@ pub enum Fault {
     OneWay,
     /// Two nodes are cut off from each other. A third, which reaches both, may restart repeatedly.
     Bridge,
-    /// A leader is cut off. Its successor and the other voters crash right after the election, and the old leader
-    /// returns.
+    /// A leader is cut off from the network. Right after the next election, the new leader and the other voters crash,
+    /// and the old leader is reconnected.
     Coup,
     /// A node is cut off until it needs a snapshot, and then crashes while applying that snapshot.
     Relapse,
@@ -69,22 +70,22 @@ pub enum Fault {
     RoughLinks,
     /// A node is paused, and later continues without noticing.
     Pause,
-    /// Syncs take many times longer.
+    /// A node's disk takes many times longer than usual to sync.
     SlowDisk,
-    /// Syncs hang for a while.
+    /// A node's disk completes no sync for a while.
     StalledDisk,
     /// A disk fills up until its free space is below the store's reserve. The store must hand over its leaderships
     /// without an election timeout.
     FullDisk,
     /// A log write fails, and the store crashes.
     FailedLog,
-    /// The wall clock jumps.
+    /// A node's wall clock jumps forwards or backwards by up to five seconds.
     ClockJump,
     /// All wall clocks go back by the fault's duration, so that PD's timestamps advance only in their logical part.
     StandingClock,
     /// For longer than a gateway's catalog lease, a node is isolated, or can send but not receive, or is paused.
     Exile,
-    /// Like `Exile`, but long enough for other nodes to see its leases expire and act on that.
+    /// Like `Exile` (a node is isolated or paused), but long enough for the other nodes to act on its expired leases.
     LongExile,
     /// A node is paused or isolated for so long that schema changes stop waiting for its gateway, and complete before
     /// it returns.
@@ -125,7 +126,7 @@ pub const DELAYS: &[Fault] = &[
 /// Faults that make a disk unwritable. The cluster must keep serving without it.
 pub const DEAD_DISKS: &[Fault] = &[Fault::FullDisk, Fault::FullDisk, Fault::FailedLog];
 
-/// Mostly nodes that are presumed dead and then resume, plus a few other faults.
+/// A fault mix that mostly pauses or isolates a node until it is presumed dead, and then lets it resume.
 #[cfg(feature = "sql")]
 pub const ABSENCES: &[Fault] = &[
     Fault::Absence,
@@ -167,23 +168,25 @@ const BLINK_MIN: Duration = Duration::from_millis(10);
 const BLINK_MAX: Duration = Duration::from_millis(250);
 /// The maximum number of restarts of the middle node in `Fault::Bridge`.
 const RESTARTS_MAX: u32 = 8;
-/// The minimum isolation in `Fault::Relapse`: long enough for the other nodes to truncate their logs past the node.
+/// The minimum time for which `Fault::Relapse` isolates a node. That is long enough for the others to truncate the Raft
+/// log entries that it misses, so that it needs a snapshot.
 const AWAY_MIN: Duration = Duration::from_millis(1800);
 /// How long `Fault::Relapse` waits for a snapshot to start.
 const SNAPSHOT_WAIT: Duration = Duration::from_millis(2000);
 /// Roughly the time that applying a snapshot takes. The crash comes at a random point within it.
 const SNAPSHOT_STEPS_MAX: Duration = Duration::from_millis(8);
-/// How long `Fault::HeirDies` waits for a merge.
+/// How long `Fault::HeirDies`, which crashes a node right after a region merge, waits for such a merge.
 const MERGE_WAIT: Duration = Duration::from_millis(4000);
 /// The maximum delay between a region merge and the crash: about one log write and sync. The merged-away region's Raft
 /// log may be deleted by then, while the state engine is not synced yet.
 const HEIR_LIVES_MAX: Duration = Duration::from_millis(60);
 /// How long `Fault::Coup` waits for an election.
 const ELECTION_WAIT: Duration = Duration::from_millis(3000);
-/// The free bytes of a full disk: below the store's reserve, or too few to append anything.
+/// The two amounts of free space that a full disk may be given, in bytes. The first is below the store's reserve; the
+/// second is too small for any log append.
 const FREE_BYTES: [u64; 2] = [300 << 20, 10 << 20];
-/// How long a store with a full disk may keep leading regions that others could lead. This allows for a disk that was
-/// stalled, and for splits or merges in progress.
+/// The time within which a store with a full disk must transfer its leaderships to other voters. It allows for a disk
+/// that was stalled, and for splits or merges in progress.
 const HAND_OVER_MAX: Duration = Duration::from_secs(4);
 /// The delay before a second check, so that a leadership transfer in progress does not count as a failure.
 const LOOK_AGAIN: Duration = Duration::from_millis(1200);
@@ -199,7 +202,7 @@ pub async fn torment(
     until: Duration,
 ) {
     let mut rng = world.rng("faults");
-    // Each seed uses its own random subset of the kinds, so that some seeds repeat a few kinds many times.
+    // Each seed uses its own random subset of the fault kinds, so that some seeds repeat a few faults many times.
     kinds.shuffle(&mut rng);
     kinds.truncate(rng.random_range(2..=kinds.len()));
     let mut nemesis = Nemesis { world: world.clone(), network, victim, rng };
@@ -336,8 +339,8 @@ impl Nemesis {
         }
     }
 
-    /// Injects `Fault::Absence`. It mostly spares PD's node, because a new PD takes longer to be sure that a gateway is
-    /// gone.
+    /// Injects `Fault::Absence`: pauses or isolates a node until its SQL gateway counts as gone. PD's node is mostly
+    /// spared, because a newly elected PD takes longer to declare a gateway gone.
     async fn absence(&mut self, any: NodeIndex) {
         self.world.count("absences", 1);
         let lasts = self.rng.random_range(ABSENCE_MIN..ABSENCE_MAX);
@@ -376,8 +379,8 @@ impl Nemesis {
             let (up, down) =
                 (self.rng.random_range(BLINK_MIN..BLINK_MAX * 2), self.rng.random_range(BLINK_MIN..BLINK_MAX / 3));
             self.wait(up).await;
-            // Cut the middle node off from one end for a moment after its restart, so that the other end may reach it
-            // first.
+            // The middle node is the only one that reaches both others. After its restart, briefly cut it off from one
+            // of them, so that the other one may reach it first.
             let mute = ends[self.rng.random_range(0..ends.len())];
             let muted = self.rng.random_range(BLINK_MIN..BLINK_MAX);
             self.network.cut(mute, middle);

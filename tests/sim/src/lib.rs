@@ -12,12 +12,12 @@
 //!   faults       crash, torn write, slow and stalled disk, partition, loss, delay, duplication, pause, clock jump
 //! ```
 //!
-//! A run is a function of its seed and of the code. It prints what it covered; a failure prints seed and
-//! commit, and `./dev sim --seed N` replays it with its trace. Every seed runs twice in the tests and must
-//! give one trace hash.
+//! A run depends only on its seed and on the code. It prints the faults and events that it covered. A failure prints
+//! the seed and the git commit, and `./dev sim --seed N` replays it with a trace. The tests run seeds twice, and both
+//! runs must give the same trace hash.
 //!
-//! **Planted bugs** (feature `planted-bugs`) show that the checkers and the faults are effective. Each bug breaks one
-//! invariant, and must be found within a stated number of seeds.
+//! **Planted bugs** (feature `planted-bugs`) are bugs that are injected on purpose, to show that the checkers and the
+//! faults are effective. Each breaks one invariant, and must be found within a stated number of seeds.
 //!
 //! The simulator has no sockets, no RocksDB and no raft-engine. Those are covered by the contract suites that they
 //! share with the in-memory engines (`raftstore`), and by a few clusters of real processes (`tests`).

@@ -39,7 +39,7 @@ pub struct Machines {
 pub struct Machine {
     /// The node's index.
     pub node: NodeIndex,
-    /// The node's current incarnation.
+    /// Identifies this boot (incarnation) of the node, so that its tasks and events end when it crashes.
     pub owner: Owner,
     /// The node's clock.
     pub clock: NodeClock,
@@ -52,7 +52,7 @@ pub struct Machine {
 }
 
 impl Machines {
-    /// Machines with empty disks.
+    /// Creates `nodes` simulated machines, each with an empty disk and a random clock drift.
     pub fn new(world: World, nodes: usize) -> Machines {
         let mut rng = world.rng("machines");
         let durable_state =
@@ -129,7 +129,7 @@ pub fn store_of(node: NodeIndex) -> StoreId {
     StoreId(node as u64 + 1)
 }
 
-/// The node of a store id.
+/// Returns the index of the node that runs a store: the store id minus 1.
 pub fn node_of(store: StoreId) -> NodeIndex {
     store.0 as usize - 1
 }

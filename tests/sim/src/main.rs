@@ -98,7 +98,7 @@ fn parse(arguments: impl Iterator<Item = String>) -> Result<Arguments, String> {
     Ok(parsed)
 }
 
-/// A bug by name, e.g. `Store(ForgetVote)`.
+/// Parses the name of a bug to inject, such as `Store(ForgetVote)`. The error lists the bugs of this build.
 fn bug(name: &str) -> Result<Bug, String> {
     let found = BUGS.iter().find(|bug| format!("{bug:?}").eq_ignore_ascii_case(name));
     found.copied().ok_or(format!("no bug {name} in this build; there are {BUGS:?}"))

@@ -8,18 +8,19 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::runtime::{NodeIndex, World};
 
-/// How links behave; faults change it for a while.
+/// The delay, loss and duplication of messages on the simulated network. Faults worsen them temporarily.
 #[derive(Clone, Copy, Debug)]
 pub struct LinkQuality {
     /// The minimum delay of a message.
     pub delay_min: Duration,
     /// The maximum delay of a message, apart from spikes.
     pub delay_max: Duration,
-    /// Of a thousand messages, how many are lost.
+    /// The share of messages that are lost, in thousandths.
     pub lost_per_mille: u32,
-    /// Of a thousand one-way messages, how many arrive twice.
+    /// The share of one-way messages that arrive twice, in thousandths.
     pub doubled_per_mille: u32,
-    /// Of a thousand messages, how many take ten times `delay_max` (and are overtaken).
+    /// The share of messages that are delayed by an extra ten times `delay_max`, in thousandths. Later messages
+    /// overtake them.
     pub spiked_per_mille: u32,
 }
 
@@ -61,7 +62,7 @@ struct Links {
     cut: BTreeSet<(NodeIndex, NodeIndex)>,
 }
 
-/// All links. Cheap to clone.
+/// The simulated network between all nodes. Clones share the same network.
 #[derive(Clone)]
 pub struct Network {
     world: World,
@@ -135,7 +136,7 @@ impl Network {
     {
         let caller = self.world.owner(from).ok_or(CallFailure::Unreachable)?;
         if self.world.owner(to).is_none() {
-            // Connection refused, after a round trip.
+            // The callee is down, so simulate "connection refused", which takes one round trip.
             let round_trip = self.links.lock().quality.delay_max;
             self.world.sleep(caller, round_trip).await;
             return Err(CallFailure::Unreachable);
@@ -183,7 +184,7 @@ impl Network {
         }
     }
 
-    /// How long this message takes; `None`: it never arrives.
+    /// Draws the delay of a message from `from` to `to`. Returns `None` if the link is cut or the message is lost.
     fn transit(&self, from: NodeIndex, to: NodeIndex) -> Option<Duration> {
         let mut links = self.links.lock();
         let Links { rng, quality, cut } = &mut *links;
@@ -211,8 +212,8 @@ impl Network {
         detail: u64,
         deliver: impl FnOnce() + Send + 'static,
     ) {
-        // Deliver to the node's current incarnation. A restarted node can so receive messages from before its restart,
-        // as over UDP or a fresh connection, and has to cope.
+        // Deliver the message even if the node has restarted since it was sent. That can happen with UDP or a fresh
+        // connection too, and a node has to cope with it.
         if let Some(owner) = self.world.owner(to) {
             self.world.schedule(owner, delay, label, detail, deliver);
         }

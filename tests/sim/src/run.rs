@@ -45,16 +45,16 @@ use crate::{
     },
 };
 
-/// Nodes of a simulated cluster: the smallest that survives the loss of one.
+/// The usual number of simulated nodes: the smallest cluster that survives the loss of one.
 const NODES: usize = 3;
 /// The number of nodes for `Kind::Moving`: two more than a region has replicas.
 const MOVING_NODES: usize = 5;
-/// Sessions on each node.
+/// The number of workload sessions on each node.
 const SESSIONS: usize = 3;
-/// How long faults are injected: enough for about ten of them.
+/// The duration of a run's fault injection phase: enough for about ten faults.
 const TORMENT: Duration = Duration::from_secs(25);
-/// How long faults are injected in runs in which gateways' catalog leases expire. Each expiry takes about half of
-/// [`TORMENT`].
+/// The duration of the fault injection phase in runs that let the catalog leases of SQL gateways expire. It is longer
+/// because one such fault takes about half of [`TORMENT`].
 #[cfg(feature = "sql")]
 const LONG_TORMENT: Duration = Duration::from_secs(40);
 /// The time limit for the cluster to settle (elections, expired locks), before the first fault and after the last.
@@ -69,7 +69,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 pub enum Kind {
     /// Linearizability of single keys, on bare stores without PD and transactions.
     Stores,
-    /// Linearizability of single keys, on whole nodes.
+    /// Writes and reads of single keys on complete nodes, checked for linearizability.
     Register,
     /// Transfers between accounts, whose sum must stay constant.
     Bank,
@@ -104,21 +104,21 @@ pub enum Kind {
     /// Advisory locks of SQL sessions.
     #[cfg(feature = "sql")]
     Advisory,
-    /// Transfers, with reads at past timestamps from any replica.
+    /// Bank transfers, with concurrent reads of past timestamps from any replica.
     Past,
     /// [`Kind::Bank`] with transactions that flush their write buffer to the stores after every step, as large ones do.
     Large,
-    /// A SQL index that is rebuilt while gateways are absent for longer than their leases.
+    /// A SQL index is rebuilt while nodes are paused or isolated for longer than their catalog leases.
     #[cfg(feature = "sql")]
     Indexed,
     /// [`Kind::Append`] without think time, mixed with single-key reads of the newest version.
     Haste,
-    /// Scans of column blocks, concurrent with writes and bulk loads.
+    /// Scans through the stores' columnar cache (column blocks), concurrent with writes and bulk loads.
     Blocks,
     /// A SQL table in use while its columns, trigger, privileges and partitions change.
     #[cfg(feature = "sql")]
     Migrations,
-    /// The SQL executor's joins, triggers, spills and rechecks.
+    /// Statements that exercise the SQL executor: joins, triggers, spills to disk, and row rechecks after lock waits.
     #[cfg(feature = "sql")]
     Warehouse,
     /// Gateways in three zones, with PD following placement policies that keep changing.
@@ -211,7 +211,7 @@ impl Kind {
     /// Returns how much virtual time a run may take in addition to its fault phase.
     fn patience(self) -> Duration {
         match self {
-            // This workload's final check waits for PD twice.
+            // This workload's final check waits twice for PD to move replicas, which can take minutes.
             #[cfg(feature = "sql")]
             Kind::Placement => SETTLE * 8,
             _ => SETTLE * 3,
@@ -219,7 +219,8 @@ impl Kind {
     }
 }
 
-/// Returns PD rules that split, merge and move regions at seconds and kilobytes instead of hours and megabytes.
+/// Returns PD rules with tiny thresholds (seconds and kilobytes), so that regions split, merge and move within a short
+/// run.
 fn hasty() -> node::Rules {
     let (split_bytes, merge_bytes) = (12 << 10, 4 << 10);
     node::Rules {
@@ -235,13 +236,13 @@ fn hasty() -> node::Rules {
 /// The result of a run.
 #[derive(Debug)]
 pub struct Report {
-    /// The hash of all events.
+    /// A hash of all events of the run. Two runs of the same seed must give the same hash.
     pub hash: u64,
-    /// The number of events.
+    /// The number of simulation events that the run executed.
     pub events: u64,
-    /// What was covered.
+    /// How often each kind of fault and event happened in the run.
     pub coverage: Coverage,
-    /// The failure, if any.
+    /// `Ok` if the run passed, otherwise a description of its failure.
     pub verdict: Result<(), String>,
 }
 
@@ -343,12 +344,13 @@ fn perform<S: SystemUnderTest>(
     report
 }
 
-/// The course of one run: boot, prepare, work under faults, settle, check.
+/// Drives one simulation run: boots the cluster, prepares the workload, runs it under faults, lets the cluster settle,
+/// and checks the result.
 struct Scenario<S: SystemUnderTest> {
     world: World,
     cluster: Arc<Cluster<S>>,
     workload: Arc<dyn Workload<S::Client>>,
-    /// The faults to inject, and for how long.
+    /// The kinds of faults to inject, and the duration of the fault injection phase.
     torment: (Vec<Fault>, Duration),
     nodes: usize,
     /// Whether regions are changed by PD instead of by the harness.
@@ -395,7 +397,8 @@ impl<S: SystemUnderTest> Scenario<S> {
         }
     }
 
-    /// Waits until all regions hibernate, then permanently crashes a node that leads some of them.
+    /// Waits until idle regions hibernate (stop their Raft heartbeats), and then permanently crashes a node that leads
+    /// some.
     async fn strike_a_sleeper(&self) {
         self.world.sleep(Owner::Harness, FALL_ASLEEP).await;
         if let Some(node) = (0..NODES).find(|node| self.cluster.leads(*node) && self.cluster.can_spare(*node)) {

@@ -34,7 +34,7 @@ use crate::{
     check::raft_invariants::RaftInvariantChecker, disk::DISK_BYTES, machines::Machine, runtime::World, trace::Trace,
 };
 
-/// The maximum delay before the store loop wakes up.
+/// The upper bound of the random delay between waking a simulated store and its next loop iteration.
 const WAKE_UP_MAX: Duration = Duration::from_micros(40);
 /// The number of election timeouts after which every leader knows that a store is dead: two, plus one for clock drift
 /// and network delay.
@@ -46,13 +46,13 @@ const MAKE_MAX: Duration = Duration::from_millis(30);
 
 /// The simulated environment that a store runs in.
 pub struct StoreDrivers {
-    /// The simulation.
+    /// The simulation that the store runs in.
     pub world: World,
-    /// Clock, disk and engines.
+    /// The simulated machine, with the store's clock, disk and storage engines.
     pub machine: Machine,
     /// The Raft transport to other stores.
     pub transport: Arc<dyn Transport>,
-    /// The checker of the invariants between stores.
+    /// Checks the Raft invariants across all stores, such as one leader per term.
     pub raft_checker: Arc<RaftInvariantChecker>,
     /// The store's own random stream.
     pub rng: ChaCha8Rng,
@@ -63,11 +63,12 @@ struct HostState {
     turn_is_due: bool,
     writes: Vec<LogWrite>,
     writing: bool,
-    /// Whether a wake-up of the store loop is already scheduled for the Raft appends that the store is delaying.
+    /// Whether a timer is already set to wake the store when its delayed Raft appends are due.
     has_alarm: bool,
     applies: Vec<ApplyTask>,
     applying: bool,
-    /// The queues of the two snapshot threads: one creates and sends snapshots, the other applies them.
+    /// The task queues of the store's two simulated snapshot threads. One creates and sends snapshots, the other
+    /// applies them.
     snapshots: [Work; 2],
     /// The last term in which this store led each region.
     led: BTreeMap<RegionId, Term>,
@@ -88,7 +89,7 @@ pub struct StoreHost {
     handle: StoreHandle,
     applier: Applier,
     snapshots: SnapshotDriver,
-    /// The inactivity after which every leader must know that a store is dead.
+    /// After a store has been inactive for this long, every Raft leader must have noticed that it is dead.
     silence: Duration,
     busy: Mutex<HostState>,
 }
@@ -134,9 +135,11 @@ impl StoreHost {
                 self.handle.disk_free(seen);
             }
             let due = self.busy.lock().core.next_turn().since(self.drivers.machine.clock.now());
-            // Sleep a minimum time, or a slow clock would be polled again at the same instant.
+            // Sleep for at least 100 µs. With a shorter sleep, a slow clock might not advance, and this loop would
+            // spin.
             kv::Clock::sleep(&self.drivers.machine.clock, due.max(Duration::from_micros(100))).await;
-            // Like a real thread after a sleep, let other events run first.
+            // Schedule the store's next iteration instead of running it now, so that other events can run first, as
+            // with real threads.
             self.wake();
         }
     }
@@ -233,7 +236,8 @@ impl StoreHost {
         }
     }
 
-    /// Schedules a wake-up for the Raft appends that the store is delaying, which may be due before the next tick.
+    /// Sets a timer to wake the store when the Raft appends that it is delaying are due, which may be before its next
+    /// tick.
     fn set_alarm(self: &Arc<Self>) {
         let due = {
             let mut busy = self.busy.lock();
@@ -277,7 +281,7 @@ impl StoreHost {
         });
     }
 
-    /// Starts applying all waiting tasks, unless an apply round is already running.
+    /// Schedules applying all queued Raft entries after a random delay, unless an apply round is already running.
     fn apply(self: &Arc<Self>) {
         let after = {
             let mut busy = self.busy.lock();
@@ -326,7 +330,8 @@ impl StoreHost {
         });
     }
 
-    /// Applies a snapshot step by step. Each step takes a sync, and the node may crash between any two.
+    /// Installs a received Raft snapshot step by step. Each step takes as long as a disk sync, and the node may crash
+    /// between any two.
     fn take_snapshot(self: &Arc<Self>, thread: usize, mut taking: SnapshotInstaller) {
         let time = self.drivers.machine.disk.sync_time();
         self.later(time, "snapshot step", taking.region().0, move |host| {
@@ -346,8 +351,8 @@ impl StoreHost {
         self.next_snapshot(thread);
     }
 
-    /// Checks a Raft log write: no existing log may be recreated, and the Raft invariant checker must accept each
-    /// proposed set of voters (which the entry carries in its context).
+    /// Checks a write to the Raft log, and fails the run on a violation. The write must not recreate an existing log.
+    /// Each membership change in it must also pass the Raft invariant checker.
     fn show_writes(&self, write: &LogWrite) {
         let silence = self.silence;
         let (world, raft_checker) = (&self.drivers.world, &self.drivers.raft_checker);

@@ -1,6 +1,6 @@
 //! A hash of everything that happened in a run, to check determinism.
 
-/// FNV-1a over labels and numbers: fast, and the same on every machine.
+/// A running hash of a simulation's events. It uses FNV-1a, which is fast and gives the same result on every machine.
 #[derive(Clone)]
 pub struct Trace(u64);
 
@@ -11,13 +11,13 @@ impl Default for Trace {
 }
 
 impl Trace {
-    /// Adds bytes.
+    /// Mixes `bytes` into the hash.
     pub fn add_bytes(&mut self, bytes: &[u8]) {
         for byte in bytes {
             self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
         }
     }
-    /// Adds a labelled number.
+    /// Mixes an event's label and number into the hash.
     pub fn add(&mut self, label: &str, detail: u64) {
         self.add_bytes(label.as_bytes());
         self.add_bytes(&detail.to_le_bytes());
@@ -26,7 +26,7 @@ impl Trace {
     pub fn hash(&self) -> u64 {
         self.0
     }
-    /// The hash of one piece of bytes.
+    /// Returns the FNV-1a hash of `bytes`.
     pub fn of(bytes: &[u8]) -> u64 {
         let mut trace = Trace::default();
         trace.add_bytes(bytes);

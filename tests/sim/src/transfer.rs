@@ -11,18 +11,18 @@ use crate::{
     runtime::{NodeIndex, World},
 };
 
-/// The receiving node's state of a snapshot transfer. It belongs to the boot of that node in which the transfer began.
+/// The receiver's side of a snapshot transfer in progress. It is valid only until the receiving node restarts.
 type Slot = Arc<Mutex<Option<SnapshotReceiver>>>;
 
 /// One snapshot transfer.
 pub struct Transfer {
-    /// The simulation.
+    /// The simulation that the transfer runs in.
     pub world: World,
     /// The simulated network.
     pub network: Network,
-    /// The sender.
+    /// The node that sends the snapshot.
     pub from: NodeIndex,
-    /// The receiver.
+    /// The node that receives the snapshot.
     pub to: NodeIndex,
 }
 
@@ -65,7 +65,7 @@ impl Transfer {
         self.call("snapshot ends", move || slot.lock().take().ok_or("it was broken off")?.finish()).await
     }
 
-    /// Runs `work` on the receiver, as an RPC.
+    /// Runs `work` on the node that receives the snapshot, as a simulated RPC that may fail.
     async fn call(
         &self,
         label: &'static str,

@@ -66,7 +66,8 @@ async fn main() -> anyhow::Result<ExitCode> {
     Ok(if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-/// Returns whether a program has failed.
+/// Generates or replays multi-session test programs, and compares their runs on both servers. Returns whether any
+/// failed.
 async fn run_programs(Arguments { programs, settings, workers, subject, .. }: &Arguments) -> anyhow::Result<bool> {
     let checks_integrity = !programs.skips_integrity_check;
     if let Some(file) = &programs.replay {

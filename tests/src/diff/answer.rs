@@ -17,21 +17,22 @@ pub enum Answer {
     Lost(String),
 }
 
-/// The kind of a difference between PostgreSQL's and FlareDB's answers. Differences of equal class may have the same
-/// cause.
+/// The way in which PostgreSQL's and FlareDB's answers to a statement differ. Reports group differences by it, because
+/// those of one class often have the same cause.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Class {
-    /// The rows differ, or the number of changed rows does.
+    /// The servers return different rows, or report different numbers of changed rows.
     Wrong,
-    /// FlareDB fails where PostgreSQL succeeds, and not with a missing-feature error: SQLSTATE and message.
+    /// FlareDB fails where PostgreSQL succeeds, for a reason other than a missing feature. Holds FlareDB's SQLSTATE and
+    /// message.
     Broken(String),
     /// FlareDB succeeds where PostgreSQL fails: PostgreSQL's SQLSTATE and message.
     Taken(String),
-    /// The same rows under other column names, or with other column types.
+    /// The servers return the same rows, but with different column names or types.
     Header,
-    /// Numbers differ only in their last digits.
+    /// The servers return numbers that differ only in their last digits.
     Digits,
-    /// Strings differ only in trailing blanks.
+    /// The servers return strings that differ only in trailing blanks.
     Blanks,
     /// Both servers fail, with different SQLSTATEs: PostgreSQL's, then FlareDB's.
     State(String, String),
@@ -46,7 +47,8 @@ const MISSING: [&str; 3] = ["0A000", "42883", "42704"];
 const CLOSE: f64 = 1e-6;
 
 impl Class {
-    /// Returns whether the class contains an error message. One example statement per such class is enough.
+    /// Returns whether this class of difference includes an error message. The message identifies the cause, so one
+    /// example statement is enough for the report.
     pub fn has_message(&self) -> bool {
         matches!(self, Class::Broken(_) | Class::Taken(_) | Class::Missing(_))
     }
@@ -74,13 +76,13 @@ impl fmt::Display for Class {
 
 /// Prefixes of PostgreSQL error messages that FlareDB deliberately does not reproduce.
 const NOT_REPEATED: [&str; 4] = [
-    // A PostgreSQL bug: JOIN … USING on columns that no operator compares.
+    // A PostgreSQL bug: it raises this for JOIN … USING on columns that have no equality operator.
     "failed to find conversion function from",
     // PostgreSQL can send an empty tsquery in binary format, but cannot receive one.
     "malformed tsquery: operand not found",
-    // `$1 IN (a, $2)`: FlareDB gives the parameter the column's type.
+    // PostgreSQL raises this for `$1 IN (a, $2)`, whereas FlareDB gives the parameter the column's type.
     "inconsistent types deduced for parameter",
-    // `enum_last('a')`: FlareDB reports the untyped argument, PostgreSQL a missing function.
+    // For `enum_last('a')`, PostgreSQL reports a missing function, whereas FlareDB reports the untyped argument.
     "function enum_",
 ];
 
@@ -112,7 +114,8 @@ fn difference(theirs: &Answer, ours: &Answer, ordered: bool) -> Option<Class> {
         (_, Answer::Refused(_, message)) if message.starts_with(FOUND_EARLY) => None,
         (Answer::Refused(their_state, _), Answer::Refused(our_state, message)) => match our_state.as_str() {
             state if state == their_state => None,
-            // PostgreSQL calls some mistakes of the user internal errors. FlareDB has XX000 only for its own defects.
+            // PostgreSQL reports some user mistakes as internal errors (XX000). FlareDB reserves XX000 for its own
+            // bugs.
             "22023" if their_state == "XX000" => None,
             "XX000" => Some(Class::Broken(format!("{our_state} {}", outline(message)))),
             "0A000" => Some(Class::Missing(outline(message))),

@@ -26,7 +26,7 @@ const FRAMES: [&str; 8] = [
 ];
 
 impl StatementGenerator<'_> {
-    /// Generates a statement with one call.
+    /// Generates a statement that calls one scalar, aggregate, window or set-returning function.
     pub fn call(&mut self) -> Tree {
         match self.below(10) {
             0..7 => self.scalar_call(),
@@ -36,7 +36,8 @@ impl StatementGenerator<'_> {
         }
     }
 
-    /// Generates a window call, of type `kind` if possible. `order` must order the rows uniquely.
+    /// Generates a window function call, with the result type `kind` if possible. `order` is an ORDER BY list without
+    /// ties.
     pub fn window(&mut self, kind: Kind, scope: &Scope, order: &str) -> Name {
         let rules = if self.once_in(3) { grammar::aggregates() } else { grammar::windows() };
         let fitting: Vec<&Rule> = rules.iter().filter(|rule| rule.gives.is_none_or(|gives| gives == kind)).collect();

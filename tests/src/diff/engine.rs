@@ -19,7 +19,7 @@ use crate::{cluster::connect, wait};
 /// The client's timeout. It is longer than the servers' statement timeout (`servers::LIMIT`).
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A server and a session on it.
+/// A connection to one of the two servers that are compared, PostgreSQL or FlareDB.
 pub struct Engine {
     connection: String,
     client: Client,

@@ -13,9 +13,9 @@ use super::{
 /// A column or aggregate that an expression can refer to.
 #[derive(Clone, Debug)]
 pub struct Name {
-    /// `t.a`, `a`, or an aggregate.
+    /// The SQL text of the reference: a column such as `t.a` or `a`, or an aggregate call.
     pub tree: Tree,
-    /// The type of its value.
+    /// The SQL type of the column or aggregate.
     pub kind: Kind,
     /// Whether this is an aggregate. A subquery must not refer to one, as it would become the subquery's own aggregate.
     pub aggregate: bool,
@@ -24,11 +24,11 @@ pub struct Name {
 /// The names that are visible at one place in a statement, including those of outer queries.
 pub type Scope = Vec<Name>;
 
-/// Writes random statements over a schema.
+/// Generates random SQL statements over the tables of a schema.
 pub struct StatementGenerator<'a> {
     /// The source of all random choices.
     pub rng: ChaCha8Rng,
-    /// The tables.
+    /// The tables that the generated statements use.
     pub schema: &'a Schema,
     /// The number of relation aliases assigned. Aliases are unique in a statement, so that shrinking can move its
     /// parts.
@@ -114,7 +114,7 @@ impl StatementGenerator<'_> {
         }
     }
 
-    /// Picks a type that has `=` and `<`, because rules may compare its values.
+    /// Picks a random type that has `=` and `<`, because a grammar rule may compare values of that type.
     fn ordered_kind(&mut self, scope: &Scope) -> Kind {
         let kind = self.kind(scope);
         if kind.has_order() { kind } else { Kind::Text }
@@ -200,7 +200,8 @@ impl StatementGenerator<'_> {
     /// Generates a literal of type `kind`, written plain, quoted or with a cast.
     pub fn literal(&mut self, kind: Kind) -> Tree {
         let plain = !kind.plain().is_empty() && !self.once_in(8);
-        // A plain number is an integer without a decimal point and numeric with one, regardless of `kind`.
+        // An unquoted number gets its type from its spelling, not from `kind`: integer without a decimal point, else
+        // numeric.
         let (look, pool) = match plain {
             true => (LiteralStyle::Plain, kind.plain()),
             false if self.once_in(3) => (LiteralStyle::Quoted, kind.values()),

@@ -1,4 +1,5 @@
-//! Parses the grammar files. Each line is a rule: a result type, a weight, and an SQL template with holes.
+//! Parses the grammar files from which random SQL is generated. Each line is a rule: a result type, a weight, and a SQL
+//! template with placeholders.
 
 use std::sync::LazyLock;
 
@@ -9,37 +10,38 @@ use super::kind::{KINDS, Kind};
 pub enum Hole {
     /// An expression of this type.
     Kind(Kind),
-    /// An expression of a random type, called `any`, which is chosen once per use of the rule.
+    /// An expression of the rule's type variable `any`, for which a random SQL type is chosen each time the rule is
+    /// used.
     Any,
-    /// An expression of a second chosen type, `other`.
+    /// An expression of the rule's second type variable, `other`, whose SQL type is chosen separately from `any`.
     Other,
     /// An expression of a number type.
     Number,
-    /// A column of type `any`, the same throughout the rule.
+    /// A column of the type chosen for the rule's type variable `any`. It is the same column throughout the rule.
     Column,
-    /// A literal of type `any`.
+    /// A literal of the type chosen for the rule's type variable `any`.
     Literal,
-    /// Some expressions of type `any`.
+    /// A comma-separated list of expressions, of the type chosen for the rule's type variable `any`.
     List,
-    /// A comparison's operator.
+    /// A comparison operator, such as `=` or `<`.
     Operator,
-    /// A literal pattern of LIKE.
+    /// A string literal that is a LIKE pattern.
     Pattern,
     /// A literal regular expression.
     Regex,
-    /// 1, 2 or 3.
+    /// One of the integer literals 1, 2 and 3.
     Small,
-    /// A query with one column of type `any`.
+    /// A subquery with one column, of the type chosen for the rule's type variable `any`.
     Query,
-    /// A query with columns of types `any` and `other`.
+    /// A subquery with two columns, of the types chosen for the rule's type variables `any` and `other`.
     Pair,
-    /// A query with one column of type `any`, and one row at most.
+    /// A scalar subquery (one column, at most one row), of the type chosen for the rule's type variable `any`.
     Scalar,
-    /// A query with arbitrary columns.
+    /// A subquery with arbitrary columns.
     Rows,
 }
 
-/// One line of a grammar file.
+/// One line of a grammar file: a SQL template from which random expressions are generated.
 #[derive(Debug)]
 pub struct Rule {
     /// The result type. `None` means that the rule can produce any type.

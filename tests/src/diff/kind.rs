@@ -53,7 +53,7 @@ pub enum Kind {
     Couple,
 }
 
-/// All types.
+/// All SQL types that generated columns and expressions can have.
 pub const KINDS: [Kind; 43] = [
     Kind::Bool,
     Kind::Int2,
@@ -204,7 +204,7 @@ impl Kind {
         !matches!(self, Kind::Json | Kind::Jsonpath)
     }
 
-    /// Returns whether `min` and `max` accept this type and return it.
+    /// Returns whether the aggregates `min` and `max` exist for this type, and have it as their result type.
     pub fn has_extremes(self) -> bool {
         const OTHERS: [Kind; 10] = [
             Kind::Time,

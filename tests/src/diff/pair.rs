@@ -23,7 +23,7 @@ const OTHER_PLANS: [&[(&str, &str)]; 6] = [
     &[("join_collapse_limit", "1"), ("from_collapse_limit", "1")],
 ];
 
-/// PostgreSQL and FlareDB.
+/// Connections to PostgreSQL and to FlareDB, on which the same statements are run and compared.
 pub struct ServerPair {
     /// The reference server.
     pub postgres: Engine,
@@ -31,7 +31,7 @@ pub struct ServerPair {
     pub flaredb: Engine,
     /// Encodes binary parameters for both servers.
     pub encoder: Encoder,
-    /// Cases run so far.
+    /// The number of test cases run so far.
     pub cases: u64,
     /// Whether this is a control run, in which a second PostgreSQL replaces FlareDB to find plan-dependent answers.
     pub is_control: bool,
@@ -55,7 +55,7 @@ impl ServerPair {
         self.execute(&(Schema::drop_script() + &schema.script())).await
     }
 
-    /// Runs statements that must succeed on both.
+    /// Runs statements that must succeed on both servers.
     pub async fn execute(&mut self, script: &str) -> Result<()> {
         let (postgres, flaredb) = tokio::join!(self.postgres.execute(script), self.flaredb.execute(script));
         postgres.and(flaredb)
@@ -69,8 +69,8 @@ impl ServerPair {
         Judgement { lines: case.lines(schema, ""), ..judgement }
     }
 
-    /// Returns whether PostgreSQL gives FlareDB's answers under another plan. If so, SQL leaves the answer unspecified,
-    /// as in the choice among equal intervals.
+    /// Returns whether PostgreSQL gives the same answers as FlareDB when it is forced to use another plan. If so, SQL
+    /// leaves the answer unspecified, for example which of two equal `interval` values is returned.
     pub async fn depends_on_plan(&mut self, case: &Case, schema: &Schema, flaredb: &[Answer]) -> Result<bool> {
         for plan in OTHER_PLANS {
             let settings: String = plan.iter().map(|(name, value)| format!("SET {name} = {value}; ")).collect();

@@ -13,7 +13,7 @@ use super::{
 struct Relation {
     alias: String,
     columns: Vec<(String, Kind)>,
-    /// Whether `id` is unique among its rows.
+    /// Whether the column `id` is unique among the relation's rows.
     keyed: bool,
 }
 
@@ -25,7 +25,7 @@ struct Source {
     bare: BTreeMap<String, (usize, Kind)>,
 }
 
-/// Joins with a condition. FULL JOIN takes equalities only.
+/// The join types that take a condition. For FULL JOIN, the condition must be an equality.
 const JOINS: [&str; 5] = ["JOIN", "LEFT JOIN", "RIGHT JOIN", "FULL JOIN", "INNER JOIN"];
 const SETS: [&str; 6] = ["UNION", "UNION ALL", "INTERSECT", "INTERSECT ALL", "EXCEPT", "EXCEPT ALL"];
 /// Aggregates, with their argument type (`None`: any) and result type (`None`: the argument's).
@@ -345,7 +345,7 @@ impl StatementGenerator<'_> {
 }
 
 impl Source {
-    /// Returns the names that expressions over this source can use: its columns, and those of outer queries.
+    /// Returns the columns that an expression over this FROM clause can refer to: its own, and those of outer queries.
     fn scope(&self, outer: &Scope) -> Scope {
         let name = |text: String, kind| Name { tree: Tree::text(Sort::Value, text), kind, aggregate: false };
         let mut scope = Scope::new();

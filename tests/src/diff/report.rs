@@ -4,14 +4,16 @@ use std::{collections::BTreeMap, fmt::Write};
 
 use super::{answer::Class, kind::OWN_TYPES, pair::Judgement, schema::Schema};
 
-/// The differences found, grouped into kinds by their class and the outline of their shrunk statement.
+/// The differences that a run has found. Two are of the same kind if they have the same `Class`, and their shrunk
+/// statements have the same shape (outline).
 #[derive(Default)]
 pub struct Report {
-    /// Statements that were compared.
+    /// The number of statements that were compared.
     pub statements: u64,
     /// The number of compared statements that failed on PostgreSQL.
     pub refused: u64,
-    /// The cases in which PostgreSQL agrees with FlareDB only when forced to use another plan.
+    /// The test cases whose answer depends on the plan: PostgreSQL agreed with FlareDB only when forced to use another
+    /// plan.
     pub open: Vec<Origin>,
     found: BTreeMap<(Class, String), Entry>,
 }
@@ -26,7 +28,7 @@ struct Entry {
 pub struct Origin {
     /// The seed of the round (one random schema with its statements).
     pub seed: u64,
-    /// The statement's position in the round.
+    /// The statement's number among those generated from the seed. `--position` selects it for a replay.
     pub position: u64,
 }
 
@@ -37,19 +39,20 @@ impl Report {
         entry.map(|entry| entry.count += 1).is_some()
     }
 
-    /// Returns the number of distinct kinds of difference found in `class`.
+    /// Returns how many distinct differences of `class` have been found, that is, with different statement outlines.
     pub fn kinds(&self, class: &Class) -> usize {
         self.found.keys().filter(|(known, _)| known == class).count()
     }
 
-    /// Counts an occurrence of a kind, adding the kind if it is new. Returns the kind's report text.
+    /// Counts one occurrence of the difference identified by `class` and `outline`. `text` becomes its report if it is
+    /// new. Returns the stored report.
     pub fn add(&mut self, class: Class, outline: String, text: String) -> &str {
         let entry = self.found.entry((class, outline)).or_insert(Entry { count: 0, text });
         entry.count += 1;
         &entry.text
     }
 
-    /// Returns the report texts of the failures.
+    /// Returns the reports of those differences that make the run fail.
     pub fn failures(&self) -> Vec<&str> {
         self.found.iter().filter(|((class, _), _)| class.is_failure()).map(|(_, entry)| entry.text.as_str()).collect()
     }
@@ -63,7 +66,8 @@ impl Report {
             .collect()
     }
 
-    /// Formats the number of differences and of kinds in each class.
+    /// Formats the summary of the run: for each class of difference, how often it occurred and in how many distinct
+    /// forms.
     pub fn summary(&self) -> String {
         let mut text = format!("{} statements, {} refused by PostgreSQL\n", self.statements, self.refused);
         for Origin { seed, position } in &self.open {

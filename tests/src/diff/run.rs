@@ -1,5 +1,5 @@
-//! Runs rounds, each a schema generated from a seed and statements on it. Workers share out the rounds, and each worker
-//! has its own databases.
+//! Runs the differential test in rounds. Each round generates a schema from one seed, and compares random statements on
+//! it. Several workers run rounds in parallel, each with its own databases.
 
 use std::{
     collections::HashMap,
@@ -20,20 +20,20 @@ use super::{
     statement::{Case, cases},
 };
 
-/// The number of statement positions in a round, which uses one random schema. Creating its tables costs about as much
-/// as ten statements.
+/// The number of statements (or groups of related statements) generated for each random schema. It amortises the
+/// creation of the tables, which costs about as much as ten statements.
 const POSITIONS: u64 = 100;
 /// The maximum number of distinct differences that are shrunk and reported per `Class`. Further ones are only counted.
 const MAX_KINDS: usize = 60;
 
-/// What to run.
+/// Selects the seeds and statements of a differential test run.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The seeds, one for each round.
+    /// The seeds to run. Each generates one schema and the statements on it (a round).
     pub seeds: Range<u64>,
     /// The run ends after this many statements have been compared.
     pub statements: u64,
-    /// If set, only this position of each round is run.
+    /// If set, only the statement with this number is run for each seed, to replay a reported difference.
     pub position: Option<u64>,
 }
 
@@ -109,8 +109,8 @@ impl<'a> Work<'a> {
             report.open.extend(is_open.then_some(origin));
             let Some(class) = judgement.class.as_ref().filter(|_| !is_open) else { return Ok(()) };
             let known = class.has_message() && report.kinds(class) > 0;
-            // Only count a difference that is known already or exceeds the limit for its class, since nobody would read
-            // more.
+            // If this error message was reported already, or its class has reached the limit, only count the
+            // difference. Shrinking and printing it would add nothing.
             if known || report.kinds(class) >= MAX_KINDS {
                 report.add(class.clone(), String::new(), case.tree.sql(0));
                 return Ok(());
@@ -131,8 +131,8 @@ impl<'a> Work<'a> {
     }
 }
 
-/// Returns the statement's condition with columns replaced by their types. Differences with the same outline usually
-/// have the same cause, even across SELECT, DELETE and UPDATE.
+/// Returns the shape (outline) of a statement: its WHERE condition, with columns replaced by their types. Differences
+/// with the same outline usually have the same cause, even across SELECT, DELETE and UPDATE.
 fn outline(case: &Case, schema: &Schema) -> String {
     let columns = schema.tables.iter().flat_map(|table| &table.columns);
     let kinds: HashMap<&str, &str> = columns.map(|column| (column.name, column.kind.name())).collect();

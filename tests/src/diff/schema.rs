@@ -9,28 +9,28 @@ use super::kind::{KINDS, Kind};
 
 /// Names of the columns besides `id`. A name has one type in all tables of a schema, so that NATURAL and USING can join them.
 const COLUMNS: [&str; 9] = ["a", "b", "c", "d", "e", "f", "g", "h", "k"];
-/// Tables: the first two have a primary key, the third has none.
+/// The names of the generated tables. The first two have a primary key, the third has none.
 const TABLES: [&str; 3] = ["t", "u", "v"];
-/// A few rows are enough to show differences, and keep joins of three tables small.
+/// The maximum number of rows in a generated table. A few are enough to show differences, and keep joins small.
 const MAX_ROWS: usize = 7;
 
-/// A column.
+/// A column of a randomly generated table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Column {
-    /// Its name, without quotes.
+    /// The column's name, without quotes.
     pub name: &'static str,
-    /// Its type.
+    /// The column's SQL type.
     pub kind: Kind,
 }
 
 /// A table with its rows. Its first column is `id`, which is unique and never NULL.
 #[derive(Clone, Debug)]
 pub struct Table {
-    /// Its name.
+    /// The table's name.
     pub name: &'static str,
     /// The columns, with `id` first.
     pub columns: Vec<Column>,
-    /// The values' texts; `None` is NULL.
+    /// The table's rows, with each value in text form; `None` is NULL.
     pub rows: Vec<Vec<Option<String>>>,
     /// The columns that have a secondary index.
     pub indexed: Vec<&'static str>,
@@ -38,7 +38,7 @@ pub struct Table {
     pub keyed: bool,
 }
 
-/// The tables of a round.
+/// The random tables, with their rows, that are generated from one seed.
 #[derive(Clone, Debug)]
 pub struct Schema {
     /// The tables, in creation order.
@@ -48,7 +48,8 @@ pub struct Schema {
 impl Schema {
     /// Generates two or three tables with random column types.
     pub fn random(rng: &mut ChaCha8Rng) -> Schema {
-        // Some conditions need booleans and integers, so two columns always have these types.
+        // The first two columns are always an integer and a boolean, because some generated conditions need these
+        // types.
         let kinds: Vec<Kind> = (0..COLUMNS.len())
             .map(|at| match at {
                 0 => Kind::Int4,

@@ -22,7 +22,7 @@ use super::{
 /// One message to a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Line {
-    /// The statement, or several without parameters.
+    /// The SQL text: one statement, or several if there are no parameters.
     pub sql: String,
     /// Values for `$1`, `$2`, …; `None` where the simple protocol is used.
     pub bound: Option<BoundParameters>,
@@ -38,7 +38,7 @@ pub struct BoundParameters {
 }
 
 impl Line {
-    /// A simple query.
+    /// Creates a line that is sent with the simple query protocol, without parameters.
     pub fn simple(sql: impl Into<String>) -> Line {
         Line { sql: sql.into(), bound: None }
     }

@@ -18,10 +18,10 @@ use crate::{cluster::Cluster, postgres::Postgres};
 /// The server that is compared with PostgreSQL.
 #[derive(Clone, Copy, Debug)]
 pub enum Subject {
-    /// The binary under test, with this value of `flaredb.columnar`.
+    /// FlareDB, with the setting `flaredb.columnar` set to this value.
     FlareDb(&'static str),
-    /// PostgreSQL itself, with other planner settings. Any difference is then a generator bug: a statement whose answer
-    /// is not deterministic.
+    /// A second PostgreSQL with different planner settings, as a control. Any difference then shows a bug in the
+    /// generator: a statement whose answer is not deterministic.
     Control,
 }
 
@@ -31,7 +31,7 @@ const OTHER_PLANS: &str = "-c enable_hashjoin=off -c enable_hashagg=off -c enabl
                            -c enable_mergejoin=off -c enable_material=off -c jit=off \
                            -c plan_cache_mode=force_generic_plan";
 
-/// A server keeps running a statement after the client has given up on it, so it needs its own timeout.
+/// The statement timeout of both servers. Without it, a statement would keep running after the client has given up.
 const LIMIT: &str = "-c statement_timeout=20s";
 
 struct Servers {

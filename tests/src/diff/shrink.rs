@@ -22,7 +22,8 @@ impl ServerPair {
         let refused = postgres.iter().any(|answer| matches!(answer, Answer::Refused(..)));
         let excluded = match class {
             Class::Taken(_) | Class::State(..) => !refused,
-            // `Broken` is possible both when PostgreSQL succeeds and when it fails with an ordinary error.
+            // FlareDB's error can count as `Broken` whether PostgreSQL succeeds or fails, so FlareDB always has to be
+            // run.
             Class::Broken(_) => false,
             _ => refused,
         };

@@ -14,18 +14,18 @@ use super::{
 /// The maximum nesting depth of conditions.
 const MAX_DEPTH: usize = 4;
 
-/// How literals reach the server.
+/// How a statement's literal values are sent to the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
-    /// In the text of a simple query.
+    /// The values are written into the SQL text of a simple query.
     Simple,
-    /// As parameters of a prepared statement, in text format.
+    /// The values are parameters of a prepared statement, in text format.
     Text,
-    /// As parameters of a prepared statement, in binary format.
+    /// The values are parameters of a prepared statement, in binary format.
     Binary,
 }
 
-/// Where a statement runs.
+/// Whether a test statement runs in autocommit mode or inside a transaction block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Place {
     /// Outside a transaction block. The changed table is restored afterwards.
@@ -37,16 +37,16 @@ pub enum Place {
 /// A statement with everything that determines its answers, except the tables.
 #[derive(Clone, Debug)]
 pub struct Case {
-    /// The statement.
+    /// The statement under test, as a tree that can be shrunk.
     pub tree: Tree,
-    /// The table that it changes, which is compared as well.
+    /// The table that the statement modifies, if any. Its contents are compared too.
     pub writes: Option<&'static str>,
-    /// How literals are sent.
+    /// Whether the literals are sent in the SQL text or as parameters.
     pub protocol: Protocol,
     /// Whether the statement runs in a transaction block.
     pub place: Place,
-    /// For each execution of the statement, the index of the literal values to use. Later executions reuse the first
-    /// one's plan.
+    /// One entry per execution of the statement: 0 uses the first value of each literal, and 1 the second. Later
+    /// executions reuse the plan of the first.
     pub runs: Vec<usize>,
     /// For COPY … FROM: the COPY … TO that supplies its data.
     pub source: Option<String>,
@@ -84,8 +84,9 @@ impl Case {
     }
 }
 
-/// Generates the cases at one position of a round: one condition used in SELECT, DELETE and UPDATE, or a single
-/// statement. They depend only on the seed and position, so they can be replayed without the earlier ones.
+/// Generates the test cases with the number `position` for a seed. They are either a single statement, or a SELECT, a
+/// DELETE and an UPDATE with the same condition. They depend only on `seed` and `position`, so they can be replayed
+/// alone.
 pub fn cases(schema: &Schema, seed: u64, position: u64) -> Vec<Case> {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     rng.set_stream(position + 1);
@@ -132,7 +133,8 @@ impl<'a> StatementGenerator<'a> {
         (table.name, plain.chain(qualified).collect())
     }
 
-    /// A sort or plain aggregates over a closed range of keys, or over one value of an index.
+    /// Generates a query that sorts or aggregates a few rows: those in a primary key range, or with one value of an
+    /// index.
     fn short_read(&mut self) -> Tree {
         let table = self.table();
         let indexed = table.columns.iter().find(|column| table.indexed.first() == Some(&column.name));
@@ -204,7 +206,7 @@ impl<'a> StatementGenerator<'a> {
         self.query(&kinds, &Scope::new(), depth)
     }
 
-    /// UPDATE … FROM, DELETE … USING.
+    /// Generates a write with a join: UPDATE … FROM, or DELETE … USING.
     fn joined_change(&mut self) -> (Tree, Option<&'static str>) {
         let (table, own) = self.target();
         let other = self.table();
@@ -230,7 +232,7 @@ impl<'a> StatementGenerator<'a> {
         (tree, Some(table))
     }
 
-    /// INSERT … ON CONFLICT into a table with a key, INSERT … SELECT.
+    /// Generates an INSERT … SELECT or, if the table has a primary key, possibly an INSERT … ON CONFLICT.
     fn insertion(&mut self) -> (Tree, Option<&'static str>) {
         let (table, scope) = self.target();
         let (name, kind) = {

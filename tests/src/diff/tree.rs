@@ -14,31 +14,32 @@ pub enum Sort {
     Query,
     /// A FROM item.
     Source,
-    /// An ORDER BY over a total order, with its LIMIT.
+    /// An ORDER BY clause without ties, together with its LIMIT.
     Order,
-    /// Anything else.
+    /// Any part of a statement that fits none of the other categories.
     Part,
 }
 
 /// How a literal is written in a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LiteralStyle {
-    /// `1`, `2.5`, `true`
+    /// An unquoted literal, such as `1`, `2.5` or `true`.
     Plain,
     /// `'abc'`, whose type depends on the context. As a parameter it is bound without a type.
     Quoted,
-    /// `'2020-01-01'::date`
+    /// A quoted literal with an explicit cast, such as `'2020-01-01'::date`.
     Cast,
 }
 
-/// A literal with two values, so that the plan made for the first is reused for the second. `None` is NULL.
+/// A SQL literal with two alternative values. The statement is run with each, which tests that a plan cached for the
+/// first is also right for the second.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Literal {
-    /// Its type, as PostgreSQL sees it.
+    /// The literal's SQL type, as PostgreSQL sees it.
     pub kind: Kind,
-    /// How it is written.
+    /// Whether the literal is written unquoted, quoted or with a cast.
     pub look: LiteralStyle,
-    /// The text of its two values.
+    /// The literal's two alternative values, in text form. `None` is NULL.
     pub values: [Option<String>; 2],
 }
 
@@ -51,19 +52,20 @@ enum Body {
     Literal(Literal),
 }
 
-/// A statement or a part of one.
+/// A generated SQL statement or a part of one, as a tree of text fragments that can be shrunk.
 #[derive(Clone, Debug)]
 pub struct Tree {
-    /// The tree's syntactic category.
+    /// The tree's syntactic category, such as an expression or a query.
     pub sort: Sort,
     body: Body,
-    /// The recorded effects of this part of the statement. They disappear when shrinking removes the part.
+    /// What this part of the statement does, as noted by the generator. The facts disappear when shrinking removes the
+    /// part.
     facts: Vec<Fact>,
-    /// A simpler text that shrinking may put in its place.
+    /// A simpler SQL text by which shrinking may replace this tree.
     fallback: Option<&'static str>,
 }
 
-/// A value for a parameter.
+/// The value that is bound to one parameter of a prepared statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Parameter {
     /// The declared type; without one the server infers it.
@@ -83,23 +85,24 @@ impl Tree {
         Tree { sort, body, facts: Vec::new(), fallback: None }
     }
 
-    /// Attaches a recorded effect to this part of the statement.
+    /// Attaches `fact`, a note on what this part of the statement does, such as writing a table.
     pub fn with(mut self, fact: Fact) -> Tree {
         self.facts.push(fact);
         self
     }
 
-    /// Lets shrinking replace this part by `fallback`.
+    /// Marks this part of the statement as replaceable by the simpler text `fallback` when a failing statement is
+    /// shrunk.
     pub fn or(self, fallback: &'static str) -> Tree {
         Tree { fallback: Some(fallback), ..Tree::form(Sort::Part, "{}", [self]) }
     }
 
-    /// Returns the recorded effects of this tree and of all its parts.
+    /// Returns the `Fact`s (notes on what the statement does) attached to this tree and to all its subtrees.
     pub fn facts(&self) -> Vec<&Fact> {
         self.facts.iter().chain(self.children().iter().flat_map(Tree::facts)).collect()
     }
 
-    /// A text without holes.
+    /// Builds a tree that is a fixed piece of SQL text, without subtrees.
     pub fn text(sort: Sort, text: impl Into<String>) -> Tree {
         Tree::new(sort, Body::Form(vec![text.into()], vec![]))
     }
@@ -117,7 +120,7 @@ impl Tree {
         Tree::new(Sort::Part, Body::List(between, least, items.into_iter().collect()))
     }
 
-    /// A literal.
+    /// Builds a tree that consists of one literal.
     pub fn literal(literal: Literal) -> Tree {
         Tree::new(Sort::Value, Body::Literal(literal))
     }
@@ -221,7 +224,7 @@ impl Literal {
         }
     }
 
-    /// The type that a driver declares.
+    /// Returns the type to declare if this literal is sent as a parameter, or `None` if the server should infer it.
     fn declared(&self) -> Option<Kind> {
         (self.look != LiteralStyle::Quoted && self.kind.wire_type().is_some()).then_some(self.kind)
     }
@@ -242,7 +245,8 @@ pub enum ShrinkStep {
     Leaf(Vec<usize>, &'static str),
 }
 
-/// The constants that a value may shrink to when none of its subexpressions keeps the difference.
+/// The constants by which shrinking tries to replace an expression, if none of its subexpressions preserves the
+/// failure.
 const LEAVES: [&str; 3] = ["true", "1", "NULL"];
 
 impl Tree {
@@ -285,7 +289,8 @@ impl Tree {
         }
     }
 
-    /// Calls `found` for each nearest descendant of the given sort.
+    /// Calls `found` with the path and the subtree of each descendant of category `sort`, without descending into
+    /// those.
     fn inner(&self, sort: Sort, way: &mut Vec<usize>, found: &mut dyn FnMut(&[usize], &Tree)) {
         for (at, child) in self.children().iter().enumerate() {
             way.push(at);

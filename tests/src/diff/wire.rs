@@ -30,8 +30,8 @@ impl<'a> FromSql<'a> for Cell {
             Type::FLOAT8 => f64::from_sql(wire_type, raw)?.to_string(),
             Type::TEXT | Type::VARCHAR | Type::BPCHAR => String::from_utf8_lossy(raw).into_owned(),
             Type::NUMERIC => numeric(raw).ok_or("not a numeric")?,
-            // Skip the "has nulls" flag, which reflects how PostgreSQL stores the array:
-            // `findings/postgres_array_null_flag.sh`.
+            // Leave the "has nulls" flag of a binary array out of the comparison, because in PostgreSQL it depends on
+            // how the array is stored. See `findings/postgres_array_null_flag.sh`.
             _ if matches!(wire_type.kind(), Kind::Array(_)) && raw.len() >= 8 => hex(&raw[..4]) + &hex(&raw[8..]),
             _ => hex(raw),
         }))
@@ -66,7 +66,7 @@ fn numeric(raw: &[u8]) -> Option<String> {
     Some(text)
 }
 
-/// A parameter as it is sent.
+/// A parameter value that is already encoded for the wire, in text or binary format.
 #[derive(Debug)]
 pub struct EncodedParameter {
     bytes: Option<Vec<u8>>,
@@ -100,7 +100,7 @@ pub struct Encoder {
     known: Mutex<EncodingCache>,
 }
 
-/// A value's bytes.
+/// A value as the server sent it, without decoding.
 struct RawValue(Vec<u8>);
 
 impl<'a> FromSql<'a> for RawValue {

@@ -54,7 +54,7 @@ async fn the_whole_cluster_comes_back_or_nothing_does() {
     };
     assert!(restore(from).unwrap_err().to_string().contains("restore into a new cluster"));
 
-    // Corrupt a file of table rows. The smallest file is one, since the catalog's file is the largest here.
+    // Corrupt a file with table rows. Pick the smallest file, because the catalog's file is the largest in this backup.
     let of_rows = files(&place).into_iter().min_by_key(|file| fs::metadata(file).unwrap().len()).unwrap();
     fs::write(&of_rows, vec![0; fs::read(&of_rows).unwrap().len()]).unwrap();
     assert!(verify().unwrap_err().to_string().contains("checksum is wrong"));

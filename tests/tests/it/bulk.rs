@@ -49,7 +49,8 @@ async fn a_power_cut_keeps_committed_loads_and_shows_nothing_of_open_ones() {
 async fn unordered_loads_of_several_chunks_are_merged() {
     let cluster = Cluster::start_ready(1).await;
     let client = cluster.nodes()[0].connect().await.unwrap();
-    // 14,000 keys of 1,000 bytes make two sorted runs. The first and the last row fall into different runs.
+    // With 14,000 keys of 1,000 bytes, the bulk load is sorted in two chunks. In the first INSERT, the first and the
+    // last row have the same key but fall into different chunks.
     let made = "SELECT id * 7919 % 14000, lpad((id % 14000)::text, 1000, 'x') FROM generate_series";
     rows(&client, "CREATE TABLE t (id int PRIMARY KEY, s text UNIQUE)").await;
     let twice = client.batch_execute(&format!("INSERT INTO t {made}(0, 14000) AS id")).await.unwrap_err();
@@ -167,7 +168,8 @@ async fn statistics_come_by_themselves_and_change_plans() {
     copy(&client, "big", 1..=10_000).await.unwrap();
     rows(&client, "CREATE INDEX common ON big (n); CREATE INDEX rare ON big (s); COMMIT").await;
     rows(&client, "SET flaredb.columnar = off; SELECT count(*) FROM small").await;
-    // Use a single statement, because planning it triggers the automatic ANALYZE.
+    // Check all plan choices in one statement, because planning it triggers the automatic ANALYZE, which changes later
+    // plans.
     let explain = "EXPLAIN SELECT * FROM big a WHERE n IN (1, 2, 3) UNION ALL SELECT * FROM big b WHERE s > '1' \
                    UNION ALL SELECT c.* FROM big c, small x, small y WHERE c.id = x.n + y.n";
     let choices = async || {
@@ -186,8 +188,8 @@ async fn statistics_come_by_themselves_and_change_plans() {
     .await;
 }
 
-/// Copies 12,000 rows into a new table `t`, while `other` runs `meanwhile`. Returns whether the COPY was committed as a
-/// bulk load.
+/// Copies 12,000 rows into a new table `t`, after running `before`. During the COPY, the session `other` runs the SQL
+/// `meanwhile`. Returns whether the COPY was committed as a bulk load.
 async fn staged((client, other): (&Client, &Client), before: &str, meanwhile: &str) -> Result<bool, String> {
     rows(client, "DROP TABLE IF EXISTS t; CREATE TABLE t (id int PRIMARY KEY, n serial UNIQUE CHECK (n > 0))").await;
     rows(client, before).await;

@@ -63,7 +63,7 @@ impl Fixture {
         self.cluster.nodes()[(self.victim + 1) % 3].ctl(args)
     }
 
-    /// The victim's row in `ctl store list`.
+    /// Returns the row that `ctl store list` shows for the node with the faulty disk.
     fn store(&self) -> Result<Value> {
         store(&self.ask(&["store", "list"])?, &self.cluster.nodes()[self.victim].address())
     }

@@ -27,7 +27,7 @@ fn run_blocks(file: &str, ports: &[(u16, String)]) {
     cluster::output(&mut command).unwrap_or_else(|error| panic!("{error}"));
 }
 
-/// Pairs the SQL ports of the documentation with those of a cluster of three nodes.
+/// Maps the SQL ports used in the documentation (5433 to 5435) to the addresses of the test cluster's three nodes.
 fn sql_ports(cluster: &Cluster) -> Vec<(u16, String)> {
     let addresses = cluster.nodes().iter().map(|node| format!("127.0.0.1:{}", node.sql_port()));
     [5433, 5434, 5435].into_iter().zip(addresses).collect()

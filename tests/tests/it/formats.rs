@@ -25,7 +25,7 @@ const FAMILIES: [(&str, Cf); 3] = [("data", Cf::Data), ("lock", Cf::Lock), ("met
 /// The recorded cluster has no region with a higher id.
 const MAX_REGION_ID: u64 = 1_000;
 
-/// Runs each paragraph of a file as one message. Returns the results, a paragraph for each.
+/// Sends each paragraph of a SQL file as one query string. Returns the results as text, one paragraph per query string.
 async fn run(node: &Node, file: &Path) -> String {
     node.ctl(&["cluster", "wait-ready"]).expect("the node serves");
     let (client, mut results) = (node.connect().await.expect("a session"), Vec::new());
@@ -56,7 +56,8 @@ fn log_ends(data_dir: &Path) -> BTreeMap<RegionId, Position> {
     (1..=MAX_REGION_ID).map(RegionId).filter_map(|id| Some((id, log.load(id).unwrap()?.last))).collect()
 }
 
-/// A line `log REGION INDEX TERM HARD_STATE ENTRY…` for each region, with its entries after its position in `starts`.
+/// Dumps a stopped node's Raft log as one line per region: `log REGION INDEX TERM HARD_STATE ENTRY…`. Only the entries
+/// after the region's position in `starts` are included.
 fn dump_log(data_dir: &Path, starts: &BTreeMap<RegionId, Position>) -> String {
     let (log, mut text) = (FileLog::open(&data_dir.join("log")).unwrap(), String::new());
     for id in (1..=MAX_REGION_ID).map(RegionId) {

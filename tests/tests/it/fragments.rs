@@ -74,7 +74,8 @@ async fn stores_send_less_and_the_answers_stay() {
     for gateway in &gateways {
         assert_eq!(refusal(gateway, "SELECT sum(n + 1) FROM t").await, "22003");
         assert_eq!(refusal(gateway, "SELECT id FROM t WHERE 1 / kind > 7").await, "22012");
-        // Key ranges that this transaction has written are read as rows, the others as partial aggregate states.
+        // The aggregate must see the transaction's own writes. So the key ranges that it has written are fetched as
+        // rows, and only the other ranges are aggregated on the stores.
         rows(gateway, "BEGIN; DELETE FROM t WHERE id = 2; INSERT INTO t (id) VALUES (0), (-1)").await;
         assert_eq!(rows(gateway, "SELECT count(*), sum(id) FROM t").await, "4001|8001997");
         rows(gateway, "ROLLBACK").await;

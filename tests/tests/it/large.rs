@@ -10,8 +10,8 @@ use tokio_postgres::{Client, NoTls, error::SqlState};
 const LIMIT: Duration = Duration::from_secs(60);
 /// Enough rows to exceed one transaction's memory budget.
 const ROWS: i64 = 200_000;
-/// The memory limit per process, in MiB. It fits a debug build with its caches, and is far below what these
-/// transactions' rows would need.
+/// The most memory that a node's process may use in these tests, in MiB. That is enough for a debug build with its
+/// caches, but far too little to hold all rows of the large transactions.
 const MEMORY_MIB: u64 = 900;
 
 /// The highest memory use of a process so far, in MiB.
@@ -58,7 +58,7 @@ async fn many_rows_change_in_one_transaction() {
         let used = peak(node.pid().expect("it runs")).unwrap();
         assert!(used < MEMORY_MIB, "a node has used {used} MiB");
     }
-    // A client that vanishes leaves nothing locked, and nothing written.
+    // If a client disconnects in the middle of a transaction, its locks are released and its writes are discarded.
     let (leaving, connection) = tokio_postgres::connect(&cluster.nodes()[0].connection(), NoTls).await.unwrap();
     #[allow(clippy::disallowed_methods, reason = "the client's own task")]
     let connection = tokio::spawn(connection);

@@ -79,7 +79,8 @@ async fn a_change_of_type_copies_beside_a_writer_and_keeps_its_rows() {
     .await;
     rows(&writer, "BEGIN; UPDATE t SET n = -1 WHERE id = 1; UPDATE t SET n = 1 WHERE id = 2").await;
     tokio::join!(rows(&changer, "ALTER TABLE t ALTER id TYPE bigint"), async {
-        // If ALTER took its lock before copying, the open writer would prevent the copy from starting.
+        // ALTER must copy the rows before it takes its table lock. Otherwise the writer's open transaction would block
+        // the copy.
         wait::until("the rows are copied", LIMIT, || async {
             let copied = rows(&viewer, "SELECT command, heap_tuples_written FROM pg_stat_progress_cluster").await;
             ensure!(copied == "ALTER TABLE|100", "{copied}");

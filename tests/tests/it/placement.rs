@@ -278,7 +278,7 @@ async fn stores_that_are_down_get_nothing() {
     })
     .await;
     refused(node, &["region", "transfer-leader", "2", &dead], "does not answer");
-    // Removing one more store must be refused: exactly a quorum of voters is left.
+    // Removing another store must be refused, because too few stores would be left for three replicas per region.
     refused(node, &["store", "remove", "1"], "1 stores would be left for regions of 3 replicas");
 }
 
@@ -305,7 +305,8 @@ async fn a_fourth_node_gets_replicas_and_leaderships() {
     wait::until("it has its share", MOVE_LIMIT, || async {
         let on_it = voters(first)?.iter().filter(|on| on.contains(&id)).count();
         let led = leaders(first)?.get(&id).copied().unwrap_or(0);
-        // PD's own region does not move, which leaves nine replicas to spread over four stores.
+        // The new store should get its share of the nine movable replicas on four stores. PD's own region does not
+        // move.
         ensure!(on_it >= 2 && led >= 1, "{on_it} replicas, {led} leaderships");
         Ok(())
     })
@@ -401,7 +402,7 @@ async fn leaders_follow_the_gateway_that_uses_them_and_spare_row_locks() {
     let is_follower = |node: &&Node| region().unwrap()["leader_store"] != store_of(first, node).unwrap();
     let node = cluster.nodes().iter().find(is_follower).unwrap();
     let (client, store) = (node.connect().await.unwrap(), store_of(first, node).unwrap());
-    // Each of these transactions holds only a row lock, so it fails if the lock is lost.
+    // Each of these transactions only locks a row, without writing it. Its COMMIT fails if the lock was lost meanwhile.
     let load = async || {
         for id in 2..100 {
             let lock = format!("BEGIN; SELECT id FROM filled WHERE id = {id} FOR UPDATE");

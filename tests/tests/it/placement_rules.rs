@@ -11,8 +11,8 @@ use tokio_postgres::Client;
 
 /// The time limit for moving regions. Each needs snapshots and several membership changes, and the machine may be busy.
 const MOVE_LIMIT: Duration = Duration::from_secs(120);
-/// The start of a query for the zones of regions' replicas and leaders. It returns rows only once no region violates a
-/// rule.
+/// The first part of a query that lists the zones of each region's replicas and leader; the caller appends a condition.
+/// It returns no rows while any region still violates its placement policy.
 const PLACES: &str = "SELECT DISTINCT string_agg(substr(s.labels, 6), '' ORDER BY s.labels),
         max(substr(s.labels, 6)) FILTER (WHERE p.is_leader AND r.leader_preference IS NOT NULL)
     FROM flaredb.regions r JOIN flaredb.region_peers p USING (region_id) JOIN flaredb.stores s USING (store_id)

@@ -82,7 +82,7 @@ async fn increment(mut client: Client, times: usize) -> Result<IncrementCounts> 
             }
             Ok(done) => there = done.current,
             Err(status) if status.code() == Code::Unknown => counted.unknown += 1,
-            // Nothing was written.
+            // These errors guarantee that nothing was written, so just retry.
             Err(status) if matches!(status.code(), Code::Aborted | Code::Unavailable) => {}
             Err(status) => return Err(status.into()),
         }

@@ -173,7 +173,8 @@ async fn advisory_locks_hold_between_nodes() {
     b.batch_execute("SELECT pg_advisory_unlock_all()").await.unwrap();
     assert!(says(&a, "SELECT pg_try_advisory_lock(7) AND pg_try_advisory_lock(0, 7)").await);
 
-    // Shared locks. A wait that times out or is cancelled leaves no request behind.
+    // Two sessions share an advisory lock. An exclusive request that times out or is cancelled must leave the lock's
+    // queue.
     assert!(
         says(&b, "SELECT pg_try_advisory_lock_shared(8)").await
             && says(&c, "SELECT pg_try_advisory_lock_shared(8)").await
@@ -271,7 +272,7 @@ async fn deadlocks_over_locks_of_any_kinds_are_found_soon() {
         }
         times.sort_unstable();
         println!("{pair:?}: {times:?}");
-        // Use the best of five, because the machine may be busy.
+        // Check only the fastest of the five deadlock detections, because the machine may be busy.
         assert!(times[0] <= Duration::from_millis(200), "{pair:?}: {times:?}");
     }
 }

@@ -33,8 +33,8 @@ fn pd_leader(cluster: &Cluster) -> Result<usize> {
     cluster.nodes().iter().position(|n| n.address() == address).context("PD's leader is a node")
 }
 
-/// Moves the leadership of all regions except PD's to one node that does not lead PD. Returns that node and the third
-/// one.
+/// Moves the leadership of all regions except PD's to one node that does not lead PD. Returns the index of that node,
+/// and of the remaining node, which then leads nothing.
 async fn lead_elsewhere(cluster: &Cluster) -> Result<(usize, usize)> {
     let pd = pd_leader(cluster)?;
     let (leader, reader) = ((pd + 1) % 3, (pd + 2) % 3);
@@ -77,7 +77,7 @@ async fn the_past_is_read_while_its_leader_is_gone() {
     client.batch_execute("SET flaredb.read_from = 'nearest'").await.expect("a setting");
     let now = "SELECT count(*) FROM past";
     wait::until("what is some seconds old is seen nearby", LIMIT, || async {
-        // The same session also writes to the table.
+        // Write to the table first, to check that a session's earlier write does not prevent its stale reads.
         client.batch_execute("UPDATE past SET id = id WHERE id = 1").await?;
         let before = past_reads(node).await?;
         ensure!(count(&client, now).await? == 2, "not yet");

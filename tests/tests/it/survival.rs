@@ -20,7 +20,8 @@ use tokio_postgres::Client;
 /// The time limit for an election, lock expiry and reconnection on a busy two-core machine. The target on an idle one
 /// is 3 s, which `bench/` and the acceptance runs measure.
 const FAIL_OVER_LIMIT: Duration = Duration::from_secs(20);
-/// The time limit from restarting killed processes to the first answer. The target on an idle machine is 10 s.
+/// The time within which a cluster must answer again after its killed processes are restarted. The target on an idle
+/// machine is 10 s.
 const RESTART_LIMIT: Duration = Duration::from_secs(60);
 /// Writers on each node that takes part in the load.
 const WRITERS: usize = 2;

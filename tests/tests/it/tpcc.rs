@@ -56,7 +56,7 @@ fn tpcc(verb: &str, dsns: &str) -> Command {
     command
 }
 
-/// A run that lasts until this value is dropped.
+/// A TPC-C run in a child process, which is killed when this value is dropped.
 struct BackgroundRun(Child);
 
 impl Drop for BackgroundRun {

@@ -41,7 +41,8 @@ fn modification_times(directory: &Path) -> BTreeMap<std::path::PathBuf, SystemTi
     fs::read_dir(directory).expect("a directory").flat_map(of_entry).collect()
 }
 
-/// Starts a stopped node as `build`, and expects it to end with `reason` in its log.
+/// Restarts a stopped node with the flag `build`, which makes it act as another release. Asserts that it exits with an
+/// error and logs `reason`.
 async fn assert_refuses(cluster: &mut Cluster, index: usize, build: &str, reason: &str) {
     cluster.set_extra_args(&[build]);
     cluster.start(index);

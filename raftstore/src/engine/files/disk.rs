@@ -10,7 +10,8 @@ use bytes::Bytes;
 
 use super::{EngineError, Files};
 
-/// Folders in a directory of their own, on the file system of the state.
+/// The on-disk store of snapshot files. Its folders are under one directory, on the same file system as the state
+/// engine.
 pub struct DiskFiles {
     root: PathBuf,
 }

@@ -29,7 +29,7 @@ impl MemoryFiles {
         MemoryFiles(Mutex::new(folders))
     }
 
-    /// A file's bytes.
+    /// Returns the whole contents of a file.
     pub(in crate::engine) fn whole(&self, folder: &str, file: &str) -> Result<Bytes, EngineError> {
         self.read(folder, file, 0, usize::MAX)
     }

@@ -9,7 +9,8 @@ use super::{Outcome, Script, replica, store};
 use crate::Event;
 
 impl Script {
-    /// `resolve s1 100` sets the resolved timestamp of all awake regions that s1 leads, as `kv` would.
+    /// `resolve s1 100` sets the resolved timestamp to 100 in all regions that store 1 leads and that are not
+    /// hibernating, as the `kv` layer does in production.
     pub(super) fn resolve(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
         let id = store(args.next_pos().ok_or("a store")?)?;
         let ts = Timestamp(args.next_pos().ok_or("a timestamp")?.parse()?);

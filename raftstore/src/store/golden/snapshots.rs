@@ -1,4 +1,4 @@
-//! Snapshots in golden scripts, which are built, sent and installed during `settle`.
+//! Simulates Raft snapshots in golden scripts. The `settle` command builds, sends and installs them.
 
 use std::{
     collections::VecDeque,

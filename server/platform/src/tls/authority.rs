@@ -1,4 +1,4 @@
-//! Issuing certificates. Keys are ECDSA P-256.
+//! Creates a cluster's certificate authority and issues certificates from it. All keys are ECDSA P-256.
 
 use kv::Clock;
 use rcgen::{
@@ -15,9 +15,9 @@ const BACKDATED: Duration = Duration::hours(1);
 
 /// A certificate and its private key, as PEM.
 pub struct CertificateAndKey {
-    /// The certificate.
+    /// The X.509 certificate, as PEM.
     pub certificate: String,
-    /// The key, PKCS #8.
+    /// The private key in PKCS #8 format, as PEM.
     pub key: String,
 }
 
@@ -32,7 +32,7 @@ fn params(name: &str, hosts: &[String], days: u16) -> anyhow::Result<Certificate
 }
 
 impl CertificateAndKey {
-    /// A new certificate authority.
+    /// Creates a self-signed CA certificate and its key. The certificate is valid for `days` days.
     pub fn authority(days: u16) -> anyhow::Result<CertificateAndKey> {
         // During a rotation the old and the new CA are in one file, so their names have to differ.
         let mut params = params(&format!("FlareDB CA {:08x}", uuid::Uuid::new_v4().as_fields().0), &[], days)?;

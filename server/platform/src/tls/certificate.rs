@@ -4,14 +4,15 @@
 
 use std::{fmt, io};
 
-/// What a certificate allows on the gRPC and HTTP ports. Each role includes the roles before it.
+/// The access that a certificate grants on the gRPC and HTTP ports. Each role also has the rights of the roles before
+/// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CertificateRole {
     /// May use the public KV service. This is the role of any certificate that names no other.
     Client,
-    /// May also use `ctl`, backup and restore, and the HTTP pages.
+    /// May use `ctl`, backup and restore, and the HTTP pages, in addition to the public KV service.
     Admin,
-    /// May also use the internal services: Raft, PD, the stores' KV and cluster bootstrap.
+    /// May use everything, including the internal services: Raft, PD, the stores' KV service and cluster bootstrap.
     Node,
 }
 
@@ -28,9 +29,9 @@ impl fmt::Display for CertificateRole {
 /// The identity in a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subject {
-    /// The common name; empty without one.
+    /// The certificate's common name (CN), or an empty string if it has none.
     pub name: String,
-    /// The certificate role.
+    /// The access that the certificate grants, taken from its organizational unit (OU).
     pub role: CertificateRole,
     /// The end of the certificate's validity, in seconds since 1970 UTC.
     pub expires: i64,

@@ -32,7 +32,8 @@ use tokio_rustls::{
 
 use self::certificate::Subject;
 
-/// The first byte of a TLS handshake: the record's type. No other protocol of these ports begins with it.
+/// The first byte that a TLS client sends (the record type "handshake"). It tells TLS from plaintext, because no
+/// plaintext protocol of a node begins with it.
 pub const HANDSHAKE: u8 = 0x16;
 /// The ALPN name of gRPC's HTTP/2.
 pub const GRPC: &[u8] = b"h2";
@@ -40,16 +41,17 @@ pub const GRPC: &[u8] = b"h2";
 /// The paths of the PEM files of one TLS identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// The certificate and those that lead to its root.
+    /// The file with the certificate chain: this side's certificate, followed by any intermediate certificates.
     pub certificate: PathBuf,
     /// The certificate's private key.
     pub key: PathBuf,
-    /// The roots for the other side's certificate. `None`: clients are not asked for a certificate.
+    /// The file with the CA certificates that verify the peer. If it is `None`, clients are not asked for a
+    /// certificate.
     pub ca: Option<PathBuf>,
 }
 
 impl TlsFiles {
-    /// `NAME.crt`, `NAME.key` and `ca.crt` of a directory.
+    /// Returns the paths of the files `NAME.crt`, `NAME.key` and `ca.crt` in `dir`.
     pub fn in_dir(dir: &Path, name: &str) -> TlsFiles {
         TlsFiles {
             certificate: dir.join(format!("{name}.crt")),
@@ -71,7 +73,8 @@ pub struct Tls {
     files: TlsFiles,
     /// The node's advertised address, which a renewed certificate must cover. Unset for clients.
     node_address: OnceLock<String>,
-    /// The file versions last read, and the last content that loaded successfully.
+    /// The versions of the certificate files when they were last read, and the last TLS configuration that loaded
+    /// successfully.
     current: Mutex<(Vec<Option<Version>>, Arc<LoadedConfig>)>,
 }
 
@@ -89,7 +92,7 @@ type Version = (u64, u64, i64, i64);
 
 /// A connection after the server's side of a handshake.
 pub struct AcceptedConnection<S> {
-    /// The connection.
+    /// The established TLS stream.
     pub stream: server::TlsStream<S>,
     /// The subject of the client's verified certificate, if it presented one.
     pub subject: Option<Subject>,
@@ -106,7 +109,7 @@ pub enum TlsError {
     /// A file contains no certificate, or no key.
     #[error("{0}: there is no {1} in it that can be read (PEM is expected)")]
     Pem(PathBuf, &'static str),
-    /// The certificate and key do not match, or are of an unsupported kind.
+    /// The certificate and its private key do not match, or use an unsupported algorithm.
     #[error("certificate {0} and key {1}: {2}")]
     Pair(PathBuf, PathBuf, rustls::Error),
 }
@@ -118,7 +121,8 @@ impl Tls {
         Ok(Arc::new(Tls { files, node_address: OnceLock::new(), current }))
     }
 
-    /// The server's side of a handshake; `protocol` is the port's ALPN name. A client certificate is optional, but a wrong one fails.
+    /// Performs the server side of a TLS handshake. `protocol` is the port's ALPN name. The client need not present a
+    /// certificate, but an invalid one fails the handshake.
     pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         stream: S,
@@ -132,14 +136,16 @@ impl Tls {
         Ok(AcceptedConnection { stream, subject, binding: loaded.binding.clone() })
     }
 
-    /// The client's side of a handshake with the gRPC port at `address`. The server must have a node certificate for that host.
+    /// Performs the client side of a TLS handshake with the gRPC port at `address`. The server must present a node
+    /// certificate for that host.
     pub async fn connect(&self, stream: TcpStream, address: &str) -> io::Result<client::TlsStream<TcpStream>> {
         let stream = TlsConnector::from(self.current().client.clone()).connect(server_name(address)?, stream).await?;
         certificate::check_is_node(stream.get_ref().1.peer_certificates().unwrap_or_default())?;
         Ok(stream)
     }
 
-    /// Verifies this certificate as other nodes will when they call `address`. Renewed certificates must pass this too.
+    /// Checks that other nodes will accept this node's certificate when they connect to `address`. The address is
+    /// remembered, so that renewed certificates get the same check.
     pub fn serve_as_node(&self, address: &str) -> io::Result<()> {
         self.current().check_node(self.node_address.get_or_init(|| address.to_owned()))
     }
@@ -220,7 +226,7 @@ fn load(TlsFiles { certificate, key, ca }: &TlsFiles) -> Result<LoadedConfig, Tl
         .with_client_cert_verifier(verifier)
         .with_single_cert(chain.clone(), secret.clone_key())
         .map_err(unfit)?;
-    // A resumed session would outlive the expiry of its client certificate.
+    // Disable TLS session resumption, because a session could be resumed after its client certificate has expired.
     (server.session_storage, server.send_tls13_tickets) = (Arc::new(rustls::server::NoServerSessionStorage {}), 0);
     let client = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().map_err(unfit)?;
     let mut client =

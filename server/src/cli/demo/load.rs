@@ -13,11 +13,11 @@ use super::{
     nodes::Nodes,
 };
 
-/// A tenth of the specification's rows, so that the data is loaded in seconds.
+/// The size flags for the demo's TPC-C data: a tenth of the specification's rows, so that it loads in seconds.
 const TPCC_SIZE: [&str; 2] = ["--items=10000", "--customers=300"];
-/// Terminals for each node.
+/// The number of TPC-C terminals (client sessions) that the demo runs per node.
 const TERMINALS_PER_NODE: usize = 3;
-/// The length of one run. The next run starts when it ends.
+/// The duration of one TPC-C run, in seconds. When a run ends, the demo starts the next one.
 const RUN_SECONDS: u64 = 24 * 3_600;
 /// The pause between two checks whether the workload's process has ended.
 const POLL_PAUSE: Duration = Duration::from_millis(250);
@@ -36,10 +36,10 @@ pub(super) struct LoadOptions {
     /// Loads data, and runs transactions on it until the demo ends.
     #[arg(long)]
     workload: Option<Workload>,
-    /// The workload's warehouses, of about 10 MB each.
+    /// The number of TPC-C warehouses to load, of about 10 MB each.
     #[arg(long, default_value_t = 4, requires = "workload", value_parser = value_parser!(u16).range(1..=1_000))]
     warehouses: u16,
-    /// The workload's transactions a second, at most; 0: as many as there can be.
+    /// The workload's maximum transactions per second; 0 means no limit.
     #[arg(long, default_value_t = 40, requires = "workload")]
     rate: u64,
 }
@@ -70,7 +70,8 @@ async fn load_and_run(nodes: &Nodes, options: &LoadOptions) -> anyhow::Result<()
     tpcc(nodes, &["run", &sessions, &format!("--rate={}", options.rate), &format!("--seconds={RUN_SECONDS}")]).await
 }
 
-/// Turns on the statistics of statements. Returns whether the data is there: `tpcc init` fills `tpcc_size` last.
+/// Creates the extension `pg_stat_statements`, and returns whether the TPC-C data is already loaded. A row in
+/// `tpcc_size` shows that it is, because `tpcc init` fills that table last.
 async fn prepare_database(nodes: &Nodes) -> anyhow::Result<bool> {
     let sql = nodes.oldest().context("all nodes are stopped")?.sql;
     let mut config = tokio_postgres::Config::new();

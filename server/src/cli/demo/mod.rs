@@ -33,12 +33,13 @@ use crate::{
     memory::Budget,
 };
 
-/// More nodes on one machine show nothing new.
+/// The upper limit of `--nodes`. A larger cluster on one machine would demonstrate nothing more.
 const NODES_MAX: u16 = 9;
 
-/// The ports stand at fixed distances, so that a kept data directory finds its addresses again.
+/// The offset of the gRPC ports from the SQL ports. It is fixed, so that a node gets the same address when the demo is
+/// restarted on an existing data directory.
 const GRPC_PORTS_AFTER_SQL: u16 = 100;
-/// The console's port. The nodes' own HTTP ports follow it.
+/// The offset of the web console's port from the first SQL port. The nodes' own HTTP ports come right after it.
 const CONSOLE_PORT_AFTER_SQL: u16 = 200;
 
 /// The least `--memory` that a node accepts, in MiB.
@@ -47,13 +48,14 @@ const NODE_MEMORY_MIB_MIN: usize = 512;
 /// Flags of `flaredb demo`.
 #[derive(Args, Debug)]
 pub struct DemoOptions {
-    /// How many nodes.
+    /// The number of nodes to run.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
     nodes: u16,
     /// Keeps the data and the nodes' logs there; without it they are deleted when the demo ends.
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// The first node's SQL port; the others' follow it. The gRPC ports are 100 above, and the console is 200 above.
+    /// The SQL address of the first node; the other nodes use the next ports. The gRPC ports are 100 higher, and the
+    /// web console's port is 200 higher.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:5433")]
     sql_listen: String,
     /// The memory limit of all nodes together, such as 4GiB; each gets 512MiB at least [default: a quarter of the machine's]
@@ -65,7 +67,7 @@ pub struct DemoOptions {
     log: LogOptions,
 }
 
-/// Runs the cluster until it is told to end.
+/// Runs the demo cluster until the process gets a shutdown signal.
 pub fn run(options: DemoOptions) -> anyhow::Result<()> {
     logging::start(&options.log)?;
     let first = resolve("--sql-listen", &options.sql_listen)?;
@@ -91,7 +93,8 @@ pub fn run(options: DemoOptions) -> anyhow::Result<()> {
     });
     let memory_mib = (options.memory.unwrap_or_default().bytes() >> 20) / usize::from(options.nodes);
     let nodes = Nodes::new(ports.collect(), data_dir, memory_mib.max(NODE_MEMORY_MIB_MIN), options.log);
-    // Linux ends a child when the thread that started it ends, so all children are started by the main thread.
+    // Use a single-threaded runtime, so that the main thread starts all child processes. Their parent-death signal
+    // fires as soon as the thread that started them ends.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(supervise(Arc::new(nodes), at(CONSOLE_PORT_AFTER_SQL), &options.load))
 }
@@ -119,7 +122,7 @@ async fn supervise(nodes: Arc<Nodes>, console: SocketAddr, load: &LoadOptions) -
     result
 }
 
-/// Removed when dropped.
+/// A temporary directory, which is deleted with its contents when this value is dropped.
 struct TemporaryDir(PathBuf);
 
 impl TemporaryDir {

@@ -30,7 +30,7 @@ pub(super) struct Ports {
     pub http: SocketAddr,
 }
 
-/// All nodes. An `index` counts from 0 and is below the number of nodes.
+/// The demo's nodes, each a child process. The methods identify a node by its `index`, counted from 0.
 pub(super) struct Nodes {
     ports: Vec<Ports>,
     data_dir: PathBuf,
@@ -41,7 +41,7 @@ pub(super) struct Nodes {
 }
 
 impl Nodes {
-    /// Starts no process yet. `memory_mib` is the limit of each node.
+    /// Creates the set of nodes, without starting their processes. `memory_mib` is the memory limit of each node.
     pub fn new(ports: Vec<Ports>, data_dir: PathBuf, memory_mib: usize, log: LogOptions) -> Nodes {
         let processes = Mutex::new(ports.iter().map(|_| None).collect());
         Nodes { ports, data_dir, memory_mib, log, processes }
@@ -66,13 +66,14 @@ impl Nodes {
         process.exit_status().is_none().then_some(*started)
     }
 
-    /// The running node that was started first. It has the longest history, and stays the same until it is stopped.
+    /// Returns the ports of the node that has been running longest. That node has the longest chart history, and the
+    /// choice stays the same until it is stopped.
     pub fn oldest(&self) -> Option<Ports> {
         let running = (0..self.ports.len()).filter_map(|index| Some((self.running_since(index)?, index)));
         running.min().map(|(_, index)| self.ports[index])
     }
 
-    /// Starts a node's process, unless it runs.
+    /// Starts a node's process. Does nothing if it is already running.
     pub fn start(&self, index: usize) -> anyhow::Result<()> {
         if self.running_since(index).is_some() {
             return Ok(());
@@ -103,7 +104,8 @@ impl Nodes {
         self.processes.lock()[index] = None;
     }
 
-    /// Starts all nodes and waits until they serve SQL. Fails with the node's reason when a process ends.
+    /// Starts all nodes and waits until they serve SQL. If a process exits meanwhile, fails with the last line of its
+    /// log.
     pub async fn start_all(&self) -> anyhow::Result<()> {
         (0..self.ports.len()).try_for_each(|index| self.start(index))?;
         for ports in &self.ports {

@@ -1,4 +1,5 @@
-//! The demo's console port. It serves the pages itself and forwards the API to a running node, so it answers whichever node is stopped.
+//! The demo's web console port. It serves the pages itself, and forwards API requests to a running node. So the console
+//! keeps working no matter which node is stopped.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -28,7 +29,7 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The maximum size of a node's response, in bytes.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
-/// The routes of the console port at `address`.
+/// Returns the HTTP routes of the demo's web console, which listens on `address`.
 pub(super) fn router(nodes: Arc<Nodes>, address: SocketAddr) -> Router {
     let site = Site { advertised: address.to_string().into(), requires_tls: false };
     Router::new()
@@ -75,7 +76,7 @@ async fn list(State(nodes): State<Arc<Nodes>>) -> Reply {
 
 #[derive(Deserialize)]
 struct Target {
-    /// Counts from 1.
+    /// The number of the node to start or stop, counted from 1.
     node: usize,
 }
 
@@ -85,13 +86,14 @@ async fn read_index(nodes: &Nodes, body: Body) -> Result<usize, ApiError> {
     index.ok_or_else(|| ApiError::bad_request(format!("the demo has no node {node}")))
 }
 
-/// `POST /api/demo/start`. It needs no login, for the same reason as [`list`].
+/// `POST /api/demo/start`: starts a stopped node. It needs no login, because nobody can log in while most nodes are
+/// stopped.
 async fn start(State(nodes): State<Arc<Nodes>>, body: Body) -> Reply {
     nodes.start(read_index(&nodes, body).await?).map_err(|error| ApiError::unavailable(format!("{error:#}")))?;
     json(&json!({}))
 }
 
-/// `POST /api/demo/stop`, for clients whom a node knows as superusers.
+/// `POST /api/demo/stop`: kills a node. A running node must first confirm that the client is logged in as a superuser.
 async fn stop(State(nodes): State<Arc<Nodes>>, mut headers: HeaderMap, body: Body) -> Reply {
     let index = read_index(&nodes, body).await?;
     let mut request = Request::get("/api/session").body(Body::empty()).map_err(ApiError::bad_request)?;

@@ -21,7 +21,7 @@ pub(super) struct CheckOptions {
     table: Option<String>,
 }
 
-/// Prints a row for each fault, and fails if there is one.
+/// Runs `ctl check`. Prints a row for each inconsistency that the integrity check finds, and fails if there is any.
 pub(super) async fn run(remote: &EndpointOptions, options: &CheckOptions, output: Output) -> anyhow::Result<String> {
     // The call has no time limit, because it reads whole tables.
     let channel = remote.channels()?.open(&remote.endpoint, None)?;

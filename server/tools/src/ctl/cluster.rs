@@ -25,7 +25,7 @@ pub(super) enum ClusterCommand {
     },
     /// Ends a rolling upgrade: the cluster begins to use the new release's formats. This cannot be undone.
     FinalizeUpgrade {
-        /// Gives up waiting after so many seconds; the cluster goes on.
+        /// The maximum time to wait, in seconds. The upgrade continues after the timeout.
         #[arg(long, default_value_t = 60)]
         timeout: u64,
     },

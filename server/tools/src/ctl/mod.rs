@@ -33,8 +33,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// The polling interval while waiting for a change to complete.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(100);
-/// The first interval for polling a region change (an operator), about the duration of a split or a leader transfer. It
-/// doubles with each poll, up to `LOOK_AGAIN_AFTER`.
+/// The initial interval for polling whether a region change has finished: about the duration of a split or a leader
+/// transfer. The interval doubles with each poll, up to `LOOK_AGAIN_AFTER`.
 const LOOK_FIRST_AFTER: Duration = Duration::from_millis(10);
 
 /// Flags and subcommands of `flaredb ctl`.

@@ -10,7 +10,7 @@ use crate::output::{Output, Table};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum OperatorCommand {
-    /// Lists the running operators.
+    /// Lists the running operators, the changes that PD is making to regions.
     List {
         /// Also lists recently finished operators, the latest first.
         #[arg(long)]
@@ -24,7 +24,7 @@ pub(super) enum OperatorCommand {
         /// The operator's id.
         id: u64,
     },
-    /// Cancels an operator. Its completed steps are not undone.
+    /// Cancels an operator (a region change in progress). Its completed steps are not undone.
     Cancel {
         /// The operator's id.
         id: u64,

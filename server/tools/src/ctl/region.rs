@@ -59,7 +59,7 @@ pub(super) enum RegionCommand {
     Move {
         /// The region's id.
         id: u64,
-        /// The store that has the replica.
+        /// The store that the replica is moved away from.
         #[arg(long, value_name = "STORE")]
         from: u64,
         /// The store that receives the replica.
@@ -160,8 +160,8 @@ pub(super) async fn run(client: &mut Client, verb: &RegionCommand, output: Outpu
     }
 }
 
-/// Asks PD for a change and waits for it. Operators are lost when the PD leader changes, so the request is then sent
-/// again, if repeating it is safe.
+/// Asks PD for a region change and waits until it has finished. A change in progress is lost when the PD leader
+/// changes. The request is then sent again, if repeating it is safe.
 async fn carried_out(
     client: &mut Client,
     kind: Kind,
@@ -184,7 +184,8 @@ async fn carried_out(
         if once || SystemClock.now().since(started) >= patience.limit() {
             bail!("PD has changed, and the new one does not know the operator: look at the region");
         }
-        // Drop the expected epoch: the operator that the old PD leader ran may have changed it by its completed steps.
+        // Retry without the expected epoch, because steps of the first attempt may already have changed the region's
+        // epoch.
         epoch = None;
     }
 }

@@ -66,7 +66,7 @@ impl Driver {
     }
 
     fn now_ns(&self) -> u64 {
-        // 2^64 nanoseconds are 584 years.
+        // The cast cannot overflow, because 2^64 nanoseconds are 584 years.
         self.now().as_nanos() as u64
     }
 
@@ -151,8 +151,8 @@ impl Driver {
         self.look(load, number, notes).await
     }
 
-    /// Runs the client with index `seat`, which opens a new session after each broken connection or unknown outcome.
-    /// Returns the number of its last session.
+    /// Runs transactions as the client with index `seat` until the time `until`. After a broken connection or an
+    /// unknown outcome, the client continues under a new session number. Returns its last session number.
     async fn session(
         &self,
         load: &dyn Load,
@@ -258,7 +258,8 @@ impl Driver {
     }
 }
 
-/// Spreads the seeds apart, so that the clients of runs with consecutive seeds get different random streams.
+/// The multiplier of a run's seed, to which the client's index is added. Without it, runs with consecutive seeds would
+/// share most of their clients' random streams.
 const SEATS_APART: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// Returns a short description of an error, under which errors of the same kind are counted together.

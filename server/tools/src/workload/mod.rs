@@ -52,7 +52,8 @@ enum WorkloadName {
     Register,
     /// Reads of and appends to lists: there must be no forbidden dependency cycles between transactions.
     Append,
-    /// Like append, with single SELECTs by key outside a transaction block, which must also fit the serial order.
+    /// Like append, but half of the transactions are single autocommit SELECTs by key. These reads must be serializable
+    /// too.
     Glance,
     /// Pairs in which one member must stay on call: requires SERIALIZABLE.
     WriteSkew,

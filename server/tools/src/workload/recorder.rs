@@ -97,7 +97,7 @@ impl HistoryRecorder {
         open.kept.iter_mut().for_each(|kept| kept.push(transaction.clone()));
     }
 
-    /// Counts an error.
+    /// Counts one occurrence of the error with the description `what`.
     pub(super) fn error(&self, what: &str) {
         let errors = &mut self.open.lock().tally.errors;
         match errors.get_mut(what) {

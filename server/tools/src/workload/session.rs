@@ -118,11 +118,11 @@ enum Phase {
     Deciding,
     /// The server confirmed the commit.
     Committed,
-    /// Rolled back on purpose.
+    /// The workload rolled the transaction back on purpose.
     GivenUp,
 }
 
-/// One transaction, and what it wrote and saw so far.
+/// One transaction in progress, with the writes and reads that it has recorded for the history so far.
 pub(super) struct Attempt<'a> {
     session: &'a Session,
     phase: Phase,

@@ -21,9 +21,9 @@ pub fn denied(message: impl Into<String>) -> SqlError {
 pub enum SequenceUse<'a> {
     /// `nextval`, in a statement that writes the tables with these ids. Their identity columns need no privilege.
     Next(&'a [u32]),
-    /// `currval`.
+    /// A call of `currval`, which reads the session's last value of the sequence.
     Current,
-    /// `setval`.
+    /// A call of `setval`, which sets the sequence's value.
     Set,
 }
 

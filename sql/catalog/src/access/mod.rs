@@ -1,9 +1,9 @@
-//! Access control: what a role may do with an object (PostgreSQL manual, 5.7, 5.8 and 22). PURE.
+//! Access control: what a role may do with an object (PostgreSQL manual, 5.7, 5.8 and 22). Pure logic, without I/O.
 //!
 //! ```text
-//!   session ── Actor ──► CatalogSnapshot as this user sees it ──► check(Securable, privileges)
+//!   session ── roles ──► CatalogSnapshot as this user sees it ──► check(Securable, privileges)
 //!                             │                                        ▲
-//!                             ├─ key plans: allowed only with privileges on the whole table, and without policies
+//!                             ├─ fast path by key: only with privileges on the whole table, and without policies
 //!                             ├─ other DML: `pg` lists the privileges, [`pg::authority::Authority`] checks them
 //!                             └─ DDL: `ddl::authorize` before locking, `ddl::owner` for the created objects
 //! ```
@@ -12,8 +12,8 @@
 //! execution. GRANT, REVOKE and policy changes raise the catalog version, which every node adopts before the statement
 //! returns.
 //!
-//! FlareDB does not use the checks of the `rupg-*` crates, because they lack database owners, USAGE on schemas and row
-//! security.
+//! FlareDB does not use the privilege checks of rupg (its SQL parser and analyser library), because they lack database
+//! owners, USAGE on schemas and row security.
 
 mod authority;
 mod check;

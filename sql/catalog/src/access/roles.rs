@@ -9,7 +9,8 @@ use crate::{
     snapshot::SessionRoles,
 };
 
-/// Resolves a role name to its oid; `actor` supplies CURRENT_USER and SESSION_USER. 42704 for an unknown role.
+/// Resolves a role name to its oid; `actor` supplies CURRENT_USER and SESSION_USER. Fails with 42704 for an unknown
+/// role.
 pub fn oid_of(roles: &Roles, actor: SessionRoles, name: &RoleName) -> SqlResult<u32> {
     match name {
         RoleName::Named(name) => roles.named(name).map(|role| role.oid).ok_or_else(|| missing(name)),
@@ -18,7 +19,7 @@ pub fn oid_of(roles: &Roles, actor: SessionRoles, name: &RoleName) -> SqlResult<
     }
 }
 
-/// Resolves a role name to its oid, for the user of `catalog`.
+/// Resolves a role name to its oid. CURRENT_USER and SESSION_USER refer to the session that `catalog` belongs to.
 pub fn resolve(catalog: &CatalogSnapshot, name: &RoleName) -> SqlResult<u32> {
     oid_of(catalog.roles(), catalog.searched().actor, name)
 }

@@ -44,11 +44,11 @@ const LANGUAGES: [(u32, &str); 4] = [(12, "internal"), (13, "c"), (14, "sql"), (
 pub struct Securable {
     /// The kind of object.
     pub class: Class,
-    /// The oid. For a user-defined type, the first of the oids reserved for its descriptor.
+    /// The object's oid. A user-defined type has several oids reserved for it, and this is the first of them.
     pub oid: u32,
     /// The schema; `None` for a schema, a database, a language and an extension.
     pub schema: Option<String>,
-    /// The name.
+    /// The object's name, without its schema.
     pub name: String,
 }
 
@@ -89,7 +89,8 @@ impl Securable {
         Securable::new(class, oids::of(table.id), Some(&table.schema), &table.name)
     }
 
-    /// Creates the securable for an index, which shares the owner, the privileges and the oid of its table.
+    /// Describes an index for privilege checks. An index has no owner or privileges of its own, so it gets the oid of
+    /// its table.
     pub fn index(table: &TableDescriptor, name: &str) -> Self {
         Securable::new(Class::Index, oids::of(table.id), Some(&table.schema), name)
     }
@@ -104,14 +105,15 @@ impl Securable {
         Securable::new(Class::Database, oids::database(database.id), None, &database.name)
     }
 
-    /// Looks up a language by name. 42704 if it does not exist.
+    /// Looks up a language by name. Fails with 42704 if it does not exist.
     pub fn language(name: &str) -> SqlResult<Self> {
         let known = LANGUAGES.iter().find(|(_, known)| *known == name);
         let missing = || SqlError::new(SqlState::UNDEFINED_OBJECT, format!("language \"{name}\" does not exist"));
         known.map(|(oid, name)| Securable::new(Class::Language, *oid, None, name)).ok_or_else(missing)
     }
 
-    /// Returns the securable for an object descriptor, or `None` for a part of another object, such as a trigger.
+    /// Describes a stored object, such as a view or function, for privilege checks. Returns `None` if it has no owner
+    /// of its own because it is part of another object, as a trigger is.
     pub fn object(object: &ObjectDescriptor) -> Option<Self> {
         let says = |word: &str| {
             object
@@ -223,7 +225,7 @@ impl CatalogSnapshot {
             .or_else(|| pg::types::row(oid).map(|row| builtin(Class::Type, row.name)))
     }
 
-    /// Looks up a schema by name. 3F000 if it does not exist.
+    /// Looks up a schema by name. Fails with 3F000 if it does not exist.
     pub fn securable_schema(&self, name: &str) -> SqlResult<Securable> {
         if !self.has_schema(name) && !name.starts_with(TEMPORARY) {
             oids::namespace(name)?;
@@ -231,7 +233,8 @@ impl CatalogSnapshot {
         Ok(Securable::new(Class::Schema, oids::schema_of(self, name), None, name))
     }
 
-    /// Looks up a relation of any kind by name. 42P01 if it does not exist; 42501 without USAGE on its schema.
+    /// Looks up a relation of any kind by name. Fails with 42P01 if it does not exist, and with 42501 if the current
+    /// user lacks USAGE on its schema.
     pub fn securable_relation(&self, (schema, name): &TableName) -> SqlResult<Securable> {
         let inside = |schema: &str| {
             let system = pg::relations::named(schema, name).map(Securable::system_relation);
@@ -253,7 +256,7 @@ impl CatalogSnapshot {
         Ok(found)
     }
 
-    /// `attnum` and name of a relation's visible columns.
+    /// Returns the `attnum` and the name of each visible column of a relation.
     pub fn columns_of(&self, relation: &Securable) -> Vec<(u32, String)> {
         if let Some(table) = id_of(relation.oid).and_then(|id| self.by_id(id)) {
             return table.visible().map(|(_, column)| (column.id, column.name.clone())).collect();

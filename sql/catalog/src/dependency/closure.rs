@@ -1,4 +1,4 @@
-//! Finds everything that a DROP removes, and builds its CASCADE notice or RESTRICT error. PURE.
+//! Finds everything that a DROP removes, and builds its CASCADE notice or RESTRICT error. Pure logic, without I/O.
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
@@ -36,7 +36,8 @@ pub struct DropClosure<'a> {
 }
 
 impl<'a> DropClosure<'a> {
-    /// Computes the closure of `named`. 2BP01 if a named entity is part of another one, such as a constraint's index.
+    /// Finds everything that dropping the objects `named` would remove. Fails with 2BP01 if one of them is part of
+    /// another object and cannot be dropped alone, such as a constraint's index.
     pub fn of(catalog: &'a CatalogSnapshot, named: &[Address]) -> SqlResult<Self> {
         let mut closure = DropClosure {
             graph: Graph::new(catalog),
@@ -57,12 +58,12 @@ impl<'a> DropClosure<'a> {
         Ok(closure)
     }
 
-    /// Returns true if the entity is dropped, either itself or with its relation.
+    /// Returns true if the DROP removes the object at `address`, either directly or as part of its relation.
     pub fn has(&self, address: Address) -> bool {
         self.reached.contains_key(&address) || self.reached.contains_key(&address.whole())
     }
 
-    /// Returns true if the entity is a partition's copy of an index, a constraint or a trigger.
+    /// Returns true if the object at `address` is a partition's copy of its parent's index, constraint or trigger.
     pub fn is_partition_member(&self, address: Address) -> bool {
         self.reached.get(&address).is_some_and(|reached| reached.with_partition)
     }

@@ -80,11 +80,11 @@ struct Graph<'a> {
     catalog: &'a CatalogSnapshot,
     /// The ids of the descriptors whose dependencies are loaded.
     read: BTreeSet<u32>,
-    /// The ids of the descriptors for which the descriptors that may depend on them have been loaded too.
+    /// The ids of the descriptors whose possible dependents have all been loaded into the graph.
     searched: BTreeSet<u32>,
     /// The dependencies, keyed by the referenced object (without the column).
     incoming: BTreeMap<Address, Vec<Dependency>>,
-    /// The dependencies, keyed by the dependent.
+    /// The loaded dependencies, keyed by the dependent object.
     outgoing: BTreeMap<Address, Vec<Dependency>>,
 }
 

@@ -1,5 +1,5 @@
 //! The dependencies of views, types, functions, operators, triggers and extensions. The crate `pg` finds them when it
-//! builds an object from its stored statements. PURE.
+//! builds an object from its stored statements. Pure logic, without I/O.
 
 use pg::{
     AnalyzerCatalog, Dependency,
@@ -46,8 +46,8 @@ fn add_broken(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object) {
     rows.add(Address::relation(oids::view(object.id)), Normal, tables.chain([schema_address(catalog, &object.schema)]));
 }
 
-/// Returns the dependencies that rupg records for an object, plus those that it misses: written tables and columns,
-/// operators and row types.
+/// Returns the dependencies that the SQL analyser (rupg) records for an object, plus those that it misses: on written
+/// tables and columns, on operators, and on row types.
 fn recorded_and_named(object: &Object, names: &AnalyzerCatalog) -> Vec<Dependency> {
     let mut rows = names.dependencies(object.id);
     let is_recorded =
@@ -75,7 +75,8 @@ fn add_made(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object, names: 
     let rule = Address::new(PG_REWRITE, oids::rule(object.id));
     for Dependency { dependent, referenced, kind } in recorded_and_named(object, names) {
         let (is_query, is_inner) = (dependent.class == PG_REWRITE, object_of(referenced.oid) == Some(object.id));
-        // For the hidden view behind a materialized view or a policy, only the dependencies of its query matter.
+        // The query of a materialized view and the condition of a policy are stored as hidden views. Of such a view,
+        // keep only the dependencies of its query.
         let dependent = match object.kind {
             ObjectKind::View if is_query => rule,
             ObjectKind::View if dependent.column != 0 => continue,
@@ -99,7 +100,8 @@ fn add_made(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object, names: 
     }
 }
 
-/// Translates the address of a referenced object from the numbering of the crate `pg` to that of this catalog.
+/// Converts the address (class, oid, column) of a referenced object, as the SQL analyser reports it, to this catalog's
+/// addresses. The two differ in schema oids, column numbers and operators.
 fn meant(catalog: &CatalogSnapshot, user: &Object, names: &AnalyzerCatalog, referenced: Address) -> Vec<Address> {
     let table = id_of(referenced.oid).and_then(|id| catalog.by_id(id)).filter(|_| referenced.class == PG_CLASS);
     let column =
@@ -107,7 +109,7 @@ fn meant(catalog: &CatalogSnapshot, user: &Object, names: &AnalyzerCatalog, refe
     match (referenced.class, column, object_of(referenced.oid).and_then(|id| catalog.object(id))) {
         (PG_NAMESPACE, ..) => vec![schema_address(catalog, &user.schema)],
         (_, Some((table, at)), _) => vec![table.column_address(at)],
-        // For a use of an operator, the crate `pg` reports the operator's function instead.
+        // Where an object uses an operator, the analyser reports the operator's function. Map it back to the operator.
         (PG_PROC, _, Some(function)) if user.kind != ObjectKind::Operator => {
             let named = pg::aliases::ids(&user.statements.join("\n"));
             let operators = named.iter().flat_map(|id| names.addresses(*id));

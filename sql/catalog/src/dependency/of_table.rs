@@ -1,4 +1,4 @@
-//! The dependencies of a table and of its parts. PURE.
+//! The dependencies of a table and of its parts. Pure logic, without I/O.
 
 use pg::{
     DependencyKind::{Auto, Internal, Normal, PartitionPri, PartitionSec},
@@ -126,8 +126,8 @@ impl DependencyCollector<'_> {
         }
     }
 
-    /// Makes `part` depend on the objects that its expression `text` references. Skips the analysis if the text cannot
-    /// name a user-defined object.
+    /// Records that `part` of the table, such as a check or a default, depends on the objects that its expression
+    /// `text` references. Skips the analysis if the text cannot name a user-defined object.
     fn named_in(&mut self, part: Address, kind: TextKind, text: &str) {
         let (catalog, table) = (self.catalog, self.table);
         let is_type = |id: u32| catalog.object(id).is_some_and(|object| object.kind == ObjectKind::Type);
@@ -147,7 +147,7 @@ impl DependencyCollector<'_> {
 pub struct PartitionMember {
     /// The partition's index or constraint.
     pub own: Address,
-    /// The partitioned table's index or constraint.
+    /// The corresponding index or constraint of the partitioned (parent) table.
     pub above: Address,
 }
 

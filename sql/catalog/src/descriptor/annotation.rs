@@ -1,5 +1,5 @@
 //! Annotations: table properties that do not affect the stored rows. The system tables show them, for dumps and
-//! migration tools. PURE.
+//! migration tools. Pure logic, without I/O.
 
 use std::collections::BTreeMap;
 
@@ -22,22 +22,25 @@ pub enum AnnotationKind {
     Storage = 5,
     /// A column's `attcollation`. All collations sort text bytewise.
     Collation = 6,
-    /// Marks an inherited column that the table also defines itself, so it outlives the parent's column. No value.
+    /// Marks an inherited column that the table also defines itself, so that it outlives the parent's column. The
+    /// annotation has no value.
     LocalColumn = 7,
-    /// Marks an inherited check that the table also defines itself. No value.
+    /// Marks an inherited CHECK constraint that the table also defines itself. The annotation has no value.
     LocalCheck = 8,
-    /// Marks an UNLOGGED table. Its rows are still replicated and durable. No value.
+    /// Marks an UNLOGGED table, whose rows are still replicated and durable. The annotation has no value.
     Unlogged = 9,
     /// The table's original storage id; see [`TableDescriptor::origin`].
     Origin = 10,
-    /// The storage id of the last table rewrite that converted a column's values. Older rows do not match the column's
-    /// type.
+    /// For a column: the storage id of the last table rewrite that converted its values. Rows in earlier storages do
+    /// not match the column's current type.
     Conversion = 11,
-    /// A placement parameter of the table. `part` is its position in [`crate::placement::PARAMETERS`].
+    /// A replica placement parameter of the table. The annotation's `part` is the parameter's position in
+    /// [`crate::placement::PARAMETERS`].
     Placement = 12,
 }
 
-/// The `part` of an annotation on the table itself. Other parts are column, index or check ids, which are never reused.
+/// The `part` value for an annotation on the table as a whole. Any other `part` is the id of a column, an index or a
+/// CHECK constraint. These ids are never reused.
 pub const WHOLE: u32 = 0;
 
 /// A table's annotations, keyed by their kind and the part of the table (column, index, check) that they apply to.
@@ -48,25 +51,25 @@ fn key(topic: AnnotationKind, part: u32) -> u64 {
 }
 
 impl TableDescriptor {
-    /// The text of an annotation.
+    /// Returns the value of the table property `topic` for `part`: a column, index or check id, or `WHOLE`.
     pub fn annotation(&self, topic: AnnotationKind, part: u32) -> Option<&str> {
         self.family.annotations.get(&key(topic, part)).map(String::as_str)
     }
 
-    /// The items of an annotation that is a list.
+    /// Like `annotation`, for a value that is a comma-separated list. Returns the list's items.
     pub fn annotations(&self, topic: AnnotationKind, part: u32) -> impl Iterator<Item = &str> {
         self.annotation(topic, part).into_iter().flat_map(|list| list.split(','))
     }
 
-    /// Returns the storage id that the table had before its latest series of snapshot-preserving rewrites, which keep
-    /// the rows visible to older snapshots. Two versions of a table have the same origin if only such rewrites lie
-    /// between them.
+    /// Returns the table's original storage id (key prefix). A rewrite that only copies the rows, as ADD PRIMARY KEY
+    /// does, keeps the origin. So if two versions of a table have the same origin, a snapshot of the older version can
+    /// still read its rows.
     pub fn origin(&self) -> u32 {
         self.annotation(AnnotationKind::Origin, WHOLE).and_then(|id| id.parse().ok()).unwrap_or(self.storage_id)
     }
 
-    /// Gives the table a new storage id and resets its origin: older snapshots do not find their rows in the new
-    /// storage.
+    /// Gives the table a new storage id (key prefix), and forgets the original one. Transactions with older snapshots
+    /// then do not see their rows in the new storage.
     pub fn reset_storage(&mut self, storage_id: u32) {
         self.storage_id = storage_id;
         self.annotate(AnnotationKind::Origin, WHOLE, None);

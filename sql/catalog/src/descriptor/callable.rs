@@ -1,5 +1,5 @@
 //! The user-defined functions and operators that a table's DEFAULT, CHECK, GENERATED and index expressions may call.
-//! PURE.
+//! Pure logic, without I/O.
 //!
 //! They are not stored in the table's record. The catalog snapshot derives them from its own objects.
 
@@ -13,7 +13,8 @@ use crate::{Sequence, error::SqlResult, name::PUBLIC_SCHEMA, object::Object};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReferencedRoutines {
     pub(crate) database: u32,
-    /// The object ids that the expressions reference through alias schemas (see `pg::aliases`).
+    /// The ids of the functions, operators and relations that the expressions reference directly. Stored SQL embeds
+    /// these ids in its text (see `pg::aliases`).
     pub(crate) named: BTreeSet<u32>,
     /// The functions and operators in dependency order, including those that their bodies may call.
     pub(crate) objects: Vec<Object>,
@@ -30,12 +31,12 @@ impl ReferencedRoutines {
         &self.named
     }
 
-    /// The functions and operators.
+    /// Returns the user-defined functions and operators that the expressions may call, in dependency order.
     pub fn objects(&self) -> &[Object] {
         &self.objects
     }
 
-    /// The sequences.
+    /// Returns the sequences that the expressions may use.
     pub fn sequences(&self) -> &[Sequence] {
         &self.sequences
     }
@@ -47,7 +48,8 @@ impl ReferencedRoutines {
             || pg::binding::needs_session(text)
     }
 
-    /// Returns true if some default, check or index key of the table can be evaluated only in a session.
+    /// Returns true if a default, check or index key of the table needs a client session to be evaluated, for example
+    /// because it calls a user-written function.
     pub fn has_session_expression(&self) -> bool {
         self.has_session_expression
     }
@@ -57,8 +59,9 @@ impl ReferencedRoutines {
         self.named.is_empty()
     }
 
-    /// Returns the search path for function bodies given as strings. It is the path from when the functions were
-    /// created, because index values must not depend on the writing session's path.
+    /// Returns the search path for resolving names in function bodies that are given as strings. This is the path that
+    /// was in effect when the functions were created, because index values must not depend on the writing session's
+    /// path.
     pub fn body_path(&self) -> Vec<String> {
         let named = self.objects.iter().filter(|object| self.named.contains(&object.id));
         let schemas = named.flat_map(|object| object.path.iter().chain([&object.schema])).cloned();
@@ -77,7 +80,8 @@ impl ReferencedRoutines {
             match names.add_object(object.id, &object.statements, object.statement_path()) {
                 Ok(()) => {}
                 Err(error) if self.named.contains(&object.id) => return Err(error.into()),
-                // Ignore the error: this function may be unrelated, with a name that merely occurs in some body.
+                // Ignore the error, because the expressions do not call this function directly. Its name may merely
+                // occur in the body of another function.
                 Err(_) => {}
             }
         }

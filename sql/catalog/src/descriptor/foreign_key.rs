@@ -1,4 +1,4 @@
-//! FOREIGN KEY constraints in descriptors. PURE.
+//! FOREIGN KEY constraints in descriptors. Pure logic, without I/O.
 //!
 //! ```text
 //!   child (table with the constraint)        parent (table it references)
@@ -19,11 +19,11 @@ use crate::{
 /// A FOREIGN KEY constraint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForeignKeyDescriptor {
-    /// Its oid in `pg_constraint`.
+    /// The constraint's id, which determines its oid in `pg_constraint`.
     pub id: u32,
-    /// Name.
+    /// The constraint's name.
     pub name: String,
-    /// Positions of its columns in its own table.
+    /// The positions of the referencing columns in the table that has the constraint.
     pub columns: Vec<usize>,
     /// The id of the referenced table, which may be the constraint's own table.
     pub parent: u32,
@@ -104,7 +104,7 @@ impl ForeignKeyDescriptor {
     }
 }
 
-/// Columns' names, separated by commas.
+/// Returns the names of the columns at these positions, quoted where necessary and separated by commas.
 pub fn names(table: &TableDescriptor, columns: &[usize]) -> String {
     columns.iter().map(|at| quoted(&table.columns[*at].name)).collect::<Vec<_>>().join(", ")
 }
@@ -159,7 +159,7 @@ impl From<&ForeignKeyDescriptor> for ForeignKeyRecord {
 }
 
 impl ForeignKeyRecord {
-    /// Decodes the record for a table with `columns` columns. XX001 if the record is corrupt.
+    /// Decodes the record for a table with `columns` columns. Fails with XX001 if the record is corrupt.
     pub(crate) fn decoded(self, columns: usize) -> SqlResult<ForeignKeyDescriptor> {
         let corrupt = || SqlError::new(SqlState::DATA_CORRUPTED, "a foreign key's descriptor does not decode");
         let unknown = self.columns.iter().any(|at| *at as usize >= columns);

@@ -36,14 +36,14 @@ pub const ROW_ID_COLUMN: &str = "flaredb_rowid";
 /// The name prefix of the schemas for temporary objects.
 pub const TEMPORARY: &str = "pg_temp_";
 
-/// A column.
+/// The definition of one column of a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ColumnDescriptor {
     /// The column id, used in stored rows and as `attnum`. Starts at 1 (0 is the hidden row id) and is never reused.
     pub id: u32,
-    /// Name.
+    /// The column's name.
     pub name: String,
-    /// Type with modifier.
+    /// The column's data type with its modifier, such as `varchar(10)`.
     pub column_type: ColumnType,
     /// NULL is allowed.
     pub nullable: bool,
@@ -53,12 +53,12 @@ pub struct ColumnDescriptor {
     pub hidden: bool,
     /// The id of the sequence that supplies the default: for serial, identity, or an explicit `nextval` default.
     pub sequence: Option<u32>,
-    /// GENERATED … AS IDENTITY.
+    /// For an identity column, whether it is GENERATED ALWAYS or BY DEFAULT. `None` for other columns.
     pub identity: Option<Identity>,
     /// The value that the column has in rows written before it was added, encoded as a one-column row. `None` means
     /// NULL.
     pub missing: Option<Bytes>,
-    /// GENERATED ALWAYS AS (…) STORED: the expression.
+    /// For a column that is GENERATED ALWAYS AS (…) STORED, its expression as SQL text.
     pub generated: Option<String>,
     /// The column was created by an older FlareDB version and uses that version's key encoding: values of non-native
     /// (opaque) types have no sort key, and `character` values keep their trailing blanks.
@@ -100,11 +100,11 @@ pub struct TableDescriptor {
     pub id: u32,
     /// The id that prefixes the table's keys. TRUNCATE and ADD PRIMARY KEY assign a new one.
     pub storage_id: u32,
-    /// Schema.
+    /// The name of the table's schema.
     pub schema: String,
-    /// Name.
+    /// The table's name, without its schema.
     pub name: String,
-    /// Counts changes of this descriptor, from 1.
+    /// The descriptor's version: 1 at creation, and incremented by each change.
     pub version: u64,
     /// The columns, in the order of `SELECT *`.
     pub columns: Vec<ColumnDescriptor>,
@@ -113,15 +113,16 @@ pub struct TableDescriptor {
     /// The name of the primary key constraint. `None` if rows are keyed by the row id, which is also the case with a
     /// deferrable primary key.
     pub primary_key: Option<String>,
-    /// The number of hash shards of the primary key: 0, or 2 to [`MAX_HASH_SHARDS`]. Part of the keys' format.
+    /// The number of hash shards over which the primary key is spread: 0 if it is not sharded, else 2 to
+    /// [`MAX_HASH_SHARDS`]. The stored keys depend on it.
     pub hash_shards: u8,
     /// The id for the next column that is added.
     pub next_column_id: u32,
-    /// Secondary indexes.
+    /// The secondary btree indexes on plain columns. All others are in `special_indexes`.
     pub indexes: Vec<IndexDescriptor>,
     /// Expression indexes, partial indexes, and indexes with another access method than btree.
     pub special_indexes: Vec<SpecialIndex>,
-    /// CHECK constraints, by name.
+    /// The table's CHECK constraints, ordered by name.
     pub checks: Vec<CheckDescriptor>,
     /// The FOREIGN KEY constraints of this table, in creation order.
     pub foreign_keys: Vec<ForeignKeyDescriptor>,
@@ -132,9 +133,9 @@ pub struct TableDescriptor {
 /// A CHECK constraint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckDescriptor {
-    /// Its oid in `pg_constraint`.
+    /// The constraint's id, which determines its oid in `pg_constraint`.
     pub id: u32,
-    /// Name.
+    /// The constraint's name.
     pub name: String,
     /// The check condition, as SQL text over the table's columns.
     pub expr: String,
@@ -177,7 +178,8 @@ pub struct IndexDescriptor {
     /// The delete-only state of an index build: writers remove entries but add none, because other writers may not know
     /// the index yet and would leave stale entries behind.
     pub only_pruned: bool,
-    /// The number of its hash shards: 0, or 2 to [`MAX_HASH_SHARDS`]. Part of the keys' format.
+    /// The number of hash shards over which the index is spread: 0 if it is not sharded, else 2 to [`MAX_HASH_SHARDS`].
+    /// The stored keys depend on it.
     pub hash_shards: u8,
 }
 
@@ -212,7 +214,8 @@ impl IndexDescriptor {
     }
 }
 
-/// The kind of entries that a `SpecialIndex` stores. The discriminants are part of the stored format.
+/// The kind of entries that an expression, partial or non-btree index stores. The discriminants are part of the stored
+/// format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 pub enum IndexEntryKind {
     /// No entries: the index exists only in the catalog.
@@ -221,17 +224,18 @@ pub enum IndexEntryKind {
     Values = 1,
     /// An inverted index: one entry for each search term extracted from each key ([`pg::terms`]).
     Terms = 2,
-    /// Like `Terms`, plus one entry for each term of a point or a network address ([`pg::spatial_terms`]).
+    /// An inverted index like `Terms`, which also has entries for the search terms of points and network addresses
+    /// ([`pg::spatial_terms`]).
     SpatialTerms = 3,
 }
 
 /// An expression index, a partial index, or an index with a method other than btree. Only the general executor reads
-/// it; the fast path for simple statements by key does not.
+/// such an index. The fast path for simple lookups by key does not.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SpecialIndex {
     /// The index id, which appears in its keys and determines its oid in `pg_class`.
     pub id: u32,
-    /// Its name.
+    /// The index's name.
     pub name: String,
     /// The index is UNIQUE.
     pub unique: bool,
@@ -247,12 +251,13 @@ pub struct SpecialIndex {
     pub entries: IndexEntryKind,
     /// The index is fully built; see [`IndexDescriptor::public`].
     pub public: bool,
-    /// The index is in the delete-only state; see [`IndexDescriptor::only_pruned`].
+    /// The index is in the first phase of its build, in which writers remove entries but add none; see
+    /// [`IndexDescriptor::only_pruned`].
     pub only_pruned: bool,
 }
 
 impl SpecialIndex {
-    /// The access method.
+    /// Returns the name of the index's access method, such as `btree` or `gin`.
     pub fn method(&self) -> &str {
         self.definition.split_once(" USING ").and_then(|(_, rest)| rest.split(' ').next()).unwrap_or("btree")
     }
@@ -290,17 +295,18 @@ pub struct SpecialKey {
 /// regardless of their definition.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct KeyOrder {
-    /// DESC.
+    /// Whether the key is sorted in descending order (DESC).
     #[prost(bool, tag = "1")]
     pub descending: bool,
-    /// NULLS FIRST.
+    /// Whether NULLs sort before all other values (NULLS FIRST).
     #[prost(bool, tag = "2")]
     pub nulls_first: bool,
-    /// A value of a non-native (opaque) type is encoded as its [`pg::eval::stored_sort_key`], if the type has one.
+    /// Whether a value of a type without its own `Datum` variant is stored as its order-preserving
+    /// [`pg::eval::stored_sort_key`], if the type has one.
     #[prost(bool, tag = "3")]
     pub by_sort_key: bool,
-    /// Values of non-native (opaque) types without a sort key are encoded with their [`pg::eval::key_prefix`] in front.
-    /// The opposite of [`ColumnDescriptor::has_legacy_keys`].
+    /// Whether values that have neither their own `Datum` variant nor a sort key are stored behind an order-preserving
+    /// [`pg::eval::key_prefix`]. False for the older format; see [`ColumnDescriptor::has_legacy_keys`].
     #[prost(bool, tag = "4")]
     pub has_key_prefix: bool,
 }
@@ -308,11 +314,11 @@ pub struct KeyOrder {
 /// A column of an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IndexColumn {
-    /// Position in the table's columns.
+    /// The column's position in the table.
     pub at: usize,
-    /// DESC.
+    /// Whether the column is sorted in descending order (DESC).
     pub descending: bool,
-    /// NULLS FIRST.
+    /// Whether NULLs sort before all other values (NULLS FIRST).
     pub nulls_first: bool,
 }
 
@@ -392,11 +398,11 @@ impl TableDescriptor {
     pub fn rows(&self) -> KeyRange {
         proto::keyspace::index_range(proto::keyspace::SQL_KEYSPACE, self.storage_id, PRIMARY_INDEX)
     }
-    /// Position of a column by name.
+    /// Returns the position of the column with this name.
     pub fn position(&self, name: &str) -> Option<usize> {
         self.columns.iter().position(|column| column.name == name)
     }
-    /// Returns the position of the visible column with this name. 42703 if there is none.
+    /// Returns the position of the visible column with this name. Fails with 42703 if there is none.
     pub fn place_of(&self, name: &str) -> SqlResult<usize> {
         self.position(name).filter(|at| !self.columns[*at].hidden).ok_or_else(|| {
             SqlError::new(
@@ -476,7 +482,7 @@ impl TableDescriptor {
     pub fn has_index_beyond(&self, other: &TableDescriptor) -> bool {
         self.stored_indexes().any(|own @ (_, public)| public && !other.stored_indexes().any(|known| known == own))
     }
-    /// The secondary indexes that may be read.
+    /// Returns the plain secondary indexes that are fully built, so that queries may read them.
     pub fn public_indexes(&self) -> impl Iterator<Item = &IndexDescriptor> {
         self.indexes.iter().filter(|index| index.public)
     }

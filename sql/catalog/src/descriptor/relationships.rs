@@ -1,5 +1,5 @@
 //! A table's relationships to other catalog objects: foreign keys, partitioning, INHERITS (PostgreSQL manual, 5.10 and
-//! 5.11) and functions. PURE.
+//! 5.11) and functions. Pure logic, without I/O.
 //!
 //! ```text
 //!   parent                                      child: a partition, or a table that inherits
@@ -22,9 +22,9 @@ use crate::{
 pub struct TableRelationships {
     /// The ids of the tables, possibly including this one, with a foreign key to this table or a partitioned ancestor.
     pub referrers: Vec<u32>,
-    /// Ids of the tables that it inherits from, in their order. A partition has one.
+    /// The ids of the tables that this table inherits from, in inheritance order. A partition has exactly one.
     pub parents: Vec<u32>,
-    /// Ids of its partitions, or of the tables that inherit from it.
+    /// The ids of this table's partitions or inheritance children.
     pub children: Vec<u32>,
     /// The id of the child that DETACH PARTITION CONCURRENTLY has begun to detach. Statements on this table skip it.
     pub detach_pending: Option<u32>,
@@ -34,13 +34,14 @@ pub struct TableRelationships {
     pub partition: Option<Partition>,
     /// `Some` for a materialized view; the value tells whether it is populated.
     pub materialized: Option<bool>,
-    /// DISABLE TRIGGER ALL: changes of its rows neither check foreign keys nor run their actions.
+    /// Set by DISABLE TRIGGER ALL. Changes to the table's rows then neither check foreign keys nor run their actions.
     pub keys_disabled: bool,
-    /// ENABLE ROW LEVEL SECURITY: its policies apply.
+    /// Whether the table's row security policies apply (ENABLE ROW LEVEL SECURITY).
     pub row_security: bool,
-    /// ON COMMIT of a temporary table.
+    /// The ON COMMIT action, if the table is temporary.
     pub on_commit: OnCommit,
-    /// Properties that do not affect the stored rows.
+    /// Table properties that do not affect the stored rows, such as the replica identity or a column's statistics
+    /// target.
     pub annotations: Annotations,
     /// The functions and operators that the table's expressions may call. Computed by the catalog snapshot, not stored.
     pub callable: ReferencedRoutines,
@@ -52,27 +53,27 @@ pub struct TableRelationships {
 /// The ON COMMIT action of a temporary table. The discriminants are part of the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 pub enum OnCommit {
-    /// The rows are kept.
+    /// ON COMMIT PRESERVE ROWS: the rows are kept at commit.
     PreserveRows = 0,
-    /// The table is emptied.
+    /// ON COMMIT DELETE ROWS: the table is emptied at each commit.
     DeleteRows = 1,
-    /// The table is dropped.
+    /// ON COMMIT DROP: the table is dropped at commit.
     Drop = 2,
 }
 
 /// The bound and the constraint of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Partition {
-    /// FOR VALUES …, or DEFAULT.
+    /// The partition bound as SQL text: `FOR VALUES …` or `DEFAULT`.
     pub bound: String,
     /// The partition constraint, as SQL. For a default partition it changes with the sibling partitions.
     pub constraint: String,
 }
 
 impl TableRelationships {
-    /// Returns true if the table's existing rows are still stored in the same partitions and children in the later
-    /// version `other`. A new partition or inheritance child is no difference. Nor is a finished concurrent detach,
-    /// because it has waited for all transactions that used the partition.
+    /// Returns true if the table's existing rows are stored in the same partitions and children in the later version
+    /// `other`. A new partition or inheritance child does not count as a difference. Neither does a finished DETACH
+    /// PARTITION CONCURRENTLY, because it has waited for all transactions that used the partition.
     pub fn has_same_rows(&self, other: &TableRelationships) -> bool {
         let stays = |child: &u32| Some(*child) == self.detach_pending || other.children.contains(child);
         (&self.parents, &self.partitioned_by, &self.partition)

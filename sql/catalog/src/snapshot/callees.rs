@@ -1,4 +1,4 @@
-//! Finds the functions, operators and relations that stored expressions may use. PURE.
+//! Finds the functions, operators and relations that stored expressions may use. Pure logic, without I/O.
 
 use std::{collections::BTreeSet, iter};
 
@@ -31,7 +31,8 @@ impl ReferencedRoutines {
             table.columns.iter().any(|column| column.sequence.is_some() && column.default.as_deref() == Some(text))
         };
         let bound = table.family.partition.as_ref().map(|partition| partition.constraint.as_str());
-        // Partition bounds are numerous and immutable, so check them only if the table references user-defined objects.
+        // Skip the partition constraint unless the table references user-defined objects. Otherwise the constraint is
+        // immutable and needs no session, and checking it for each of many partitions would be slow.
         let is_plain_bound = |text: &str| Some(text) == bound && callable.is_empty();
         callable.has_session_expression =
             table.expressions().any(|text| !is_serial(text) && !is_plain_bound(text) && callable.needs_session(text));

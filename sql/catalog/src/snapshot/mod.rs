@@ -1,4 +1,5 @@
-//! All descriptors as of one catalog version. PURE.
+//! `CatalogSnapshot`: the definitions of all tables and other objects as of one catalog version. Pure logic, without
+//! I/O.
 
 pub(crate) mod callees;
 
@@ -77,11 +78,11 @@ impl Default for SessionRoles {
 /// A session's context for name resolution: its database, search path and user.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct SearchPathAndRole {
-    /// The id of the database.
+    /// The id of the session's database.
     pub database: u32,
     /// The schemas of the search path, in order.
     pub path: Arc<[String]>,
-    /// The schema of the session's temporary tables; empty where there can be none.
+    /// The name of the schema for the session's temporary tables. Empty in a context that cannot have temporary tables.
     pub temporary: Arc<str>,
     /// How many schemas of the path come before the temporary schema: 0 unless the path names `pg_temp`.
     pub temporary_at: usize,
@@ -89,7 +90,7 @@ pub struct SearchPathAndRole {
     pub builtins_at: usize,
     /// The path names `pg_catalog` first, which makes it the current schema.
     pub begins_with_builtins: bool,
-    /// The user.
+    /// The session's current user and session user, and the settings that affect their access.
     pub actor: SessionRoles,
     /// The ids of the partitions that the transaction still sees, because their concurrent detach began after its
     /// snapshot.
@@ -122,7 +123,8 @@ impl SearchPathAndRole {
         let (before, behind) = self.path.split_at(self.temporary_at);
         before.iter().map(String::as_str).chain(temporary).chain(behind.iter().map(String::as_str))
     }
-    /// Inserts `pg_catalog` into `schemas`, a subset of the path, at its position in the path, unless it comes first.
+    /// Inserts `pg_catalog` into `schemas`, which is a subset of the search path, at the place that it has in the path.
+    /// If that place is the front, `schemas` is returned unchanged, because `pg_catalog` is searched first implicitly.
     pub fn with_builtins(&self, mut schemas: Vec<String>) -> Vec<String> {
         let before = &self.path[..self.builtins_at];
         if let Some(last) = schemas.iter().rposition(|schema| before.contains(schema)) {
@@ -190,12 +192,13 @@ impl CatalogSnapshot {
         self.directory.under(DirectoryKey::name(name))
     }
 
-    /// Like `candidates`, for all names that may occur in a text with these [words](super::directory::words).
+    /// Returns the ids of all tables, sequences and objects whose name may occur in an SQL text with these
+    /// [words](super::directory::words).
     pub fn candidates_in(&self, words: &BTreeSet<String>) -> BTreeSet<u32> {
         words.iter().map(String::as_str).chain([""]).flat_map(|word| self.candidates(word)).collect()
     }
 
-    /// The objects of one kind, by id.
+    /// Returns the objects of one kind, ordered by id.
     pub fn of_kind(&self, kind: ObjectKind) -> impl Iterator<Item = &Object> {
         self.directory.under(DirectoryKey::kind(kind)).filter_map(|id| self.object(id))
     }
@@ -232,7 +235,7 @@ impl CatalogSnapshot {
     pub fn searched(&self) -> &SearchPathAndRole {
         &self.searched
     }
-    /// The same catalog as another session sees it.
+    /// Returns a copy of this catalog that resolves names with the search path and user in `searched`.
     pub fn seen_from(&self, searched: SearchPathAndRole) -> Self {
         CatalogSnapshot { searched, ..self.clone() }
     }
@@ -240,7 +243,8 @@ impl CatalogSnapshot {
     pub fn search(&mut self, searched: SearchPathAndRole) {
         self.searched = searched;
     }
-    /// The schema for a new relation. 3F000 for one that does not exist, 42501 for a system schema.
+    /// Returns the schema in which to create a new relation. Fails with 3F000 if the schema does not exist, and with
+    /// 42501 for a system schema.
     pub fn creation_schema(&self, name: &RelationName, temporary: bool) -> SqlResult<String> {
         let missing =
             |schema: &str| SqlError::new(SqlState::INVALID_SCHEMA_NAME, format!("schema \"{schema}\" does not exist"));
@@ -261,7 +265,7 @@ impl CatalogSnapshot {
             Some(other) => Err(missing(other)),
         }
     }
-    /// [`Self::resolve`] for the name in a statement.
+    /// Looks up the table that a statement names, as [`Self::resolve`] does.
     pub fn relation(&self, name: &RelationName) -> SqlResult<&Table> {
         self.resolve(name.schema.as_deref(), &name.name)
     }
@@ -273,7 +277,7 @@ impl CatalogSnapshot {
             None => self.searched.schemas().find(|schema| self.has_relation(schema, name)),
         }
     }
-    /// Looks up a table by name, on the search path if `schema` is `None`. 42P01 if it does not exist.
+    /// Looks up a table by name, on the search path if `schema` is `None`. Fails with 42P01 if it does not exist.
     pub fn resolve(&self, schema: Option<&str>, name: &str) -> SqlResult<&Table> {
         let found = self.schema_of_relation(schema, name).and_then(|schema| self.table(schema, name));
         found.ok_or_else(|| match schema {
@@ -281,7 +285,7 @@ impl CatalogSnapshot {
             None => SqlError::undefined_table(name),
         })
     }
-    /// A table by its id.
+    /// Looks up a table by its id.
     pub fn by_id(&self, id: u32) -> Option<&Table> {
         self.by_id.get(&id)
     }
@@ -291,7 +295,7 @@ impl CatalogSnapshot {
         self.by_id(id).or_else(|| self.by_id(self.directory.under(DirectoryKey::Member(id)).next()?))
     }
 
-    /// All tables, by schema and name.
+    /// Returns all tables, ordered by schema and name.
     pub fn tables(&self) -> impl Iterator<Item = &Table> {
         self.tables.values()
     }
@@ -344,7 +348,7 @@ impl CatalogSnapshot {
             .get(&(self.searched.database, pg::oids::oid_of(table)))
             .map_or(&[], |protection| &protection.policies)
     }
-    /// The table of an index. Without a schema the index is looked for in the search path.
+    /// Returns the table that has an index with this name. Searches the search path if `schema` is `None`.
     pub fn table_of_index(&self, schema: Option<&str>, name: &str) -> Option<&Table> {
         let inside = |schema: &str| {
             self.candidates(name)
@@ -356,12 +360,12 @@ impl CatalogSnapshot {
             None => self.searched.schemas().find_map(inside),
         }
     }
-    /// A sequence by its id.
+    /// Looks up a sequence by its id.
     pub fn sequence(&self, id: u32) -> Option<&Sequence> {
         self.sequences.get(&id)
     }
-    /// Looks up a sequence by name, on the search path if `schema` is `None`. 42P01 if it does not exist, 42809 if the
-    /// relation is not a sequence.
+    /// Looks up a sequence by name, on the search path if `schema` is `None`. Fails with 42P01 if it does not exist,
+    /// and with 42809 if the relation is not a sequence.
     pub fn resolve_sequence(&self, schema: Option<&str>, name: &str) -> SqlResult<&Sequence> {
         let inside = |inside: &str| {
             self.candidates(name)
@@ -377,7 +381,7 @@ impl CatalogSnapshot {
         }
         Err(SqlError::undefined_table(&schema.map_or_else(|| name.to_owned(), |schema| format!("{schema}.{name}"))))
     }
-    /// All sequences, by id.
+    /// Returns all sequences, ordered by id.
     pub fn sequences(&self) -> impl Iterator<Item = &Sequence> {
         self.sequences.values()
     }
@@ -392,11 +396,11 @@ impl CatalogSnapshot {
     pub fn remove_sequence(&mut self, id: u32) -> Option<Sequence> {
         self.sequences.remove(&id).inspect(|old| self.directory.remove(id, [DirectoryKey::name(&old.name)]))
     }
-    /// An object by its id.
+    /// Looks up an object other than a table or sequence, such as a view or function, by its id.
     pub fn object(&self, id: u32) -> Option<&Object> {
         self.objects.get(&id)
     }
-    /// All objects that are neither tables nor sequences, by id.
+    /// Returns all objects other than tables and sequences, ordered by id.
     pub fn objects(&self) -> impl Iterator<Item = &Object> {
         self.objects.values()
     }
@@ -420,7 +424,8 @@ impl CatalogSnapshot {
     pub fn callable<'a>(&self, expressions: impl Iterator<Item = &'a str>) -> ReferencedRoutines {
         ReferencedRoutines::of(expressions, self)
     }
-    /// Returns a copy of `table` whose referenced functions (`callable`) include those that `expression` calls.
+    /// Returns a copy of `table` against which the new SQL `expression` can be compiled: its list of referenced
+    /// functions (`callable`) also includes those that `expression` calls.
     pub fn saying(&self, table: &TableDescriptor, expression: &str) -> TableDescriptor {
         let mut saying = table.clone();
         saying.family.callable = self.callable(table.expressions().chain([expression]));
@@ -448,7 +453,7 @@ impl CatalogSnapshot {
                 || self.of_kind(ObjectKind::Operator).any(|operator| operator.schema == *schema)
         })
     }
-    /// The object of a kind and name.
+    /// Looks up an object by its kind, schema and name.
     pub fn named(&self, kind: ObjectKind, schema: &str, name: &str) -> Option<&Object> {
         self.candidates(name)
             .filter_map(|id| self.object(id))
@@ -487,7 +492,8 @@ impl CatalogSnapshot {
     pub fn has_rules(&self, table: u32) -> bool {
         self.users_of(table).any(|known| known.kind == ObjectKind::Rule && known.goes_with(table))
     }
-    /// The object ids of the type with this oid and of the types that it is made of. A built-in type has none.
+    /// Returns the object ids of the type with this oid and of all user-defined types that it is built from. Empty for
+    /// a built-in type.
     pub fn parts_of_type(&self, oid: u32) -> BTreeSet<u32> {
         let (mut next, mut parts) = (Vec::from_iter(pg::oids::object_of(oid)), BTreeSet::new());
         while let Some(id) = next.pop() {
@@ -511,7 +517,8 @@ impl CatalogSnapshot {
                 .iter()
                 .any(|column| column.generated.is_some() || self.has_domain(column.column_type.pg_type.oid()))
     }
-    /// Like `computes_rows`, but also considers the tables that foreign key actions modify.
+    /// Returns true if updating or deleting the table's rows needs the general executor instead of the fast path.
+    /// Applies `computes_rows` to the table, and to all tables that its foreign key actions modify.
     pub fn computes_changes(&self, table: u32) -> bool {
         let (mut next, mut seen) = (vec![table], BTreeSet::new());
         while let Some(id) = next.pop() {
@@ -579,11 +586,11 @@ impl CatalogSnapshot {
         }
         Some(table)
     }
-    /// Makes this catalog the successor of `older` at `ts`, and returns the changed and dropped tables. Only the tables
-    /// in `touched` may differ.
+    /// Takes over the table change history from `older`, the previous catalog version, and records this version's
+    /// changes at `ts`. Returns the changed and dropped tables. Only the tables in `touched` may differ.
     ///
-    /// A rewritten table or a new index can be read only at `ts` or later. Changes before the gateway's first catalog
-    /// are unknown.
+    /// A rewritten table or a new index can be read only at `ts` or later. The history does not cover changes from
+    /// before this node first loaded the catalog.
     pub(crate) fn succeed(&mut self, older: &CatalogSnapshot, touched: Vec<u32>, ts: Timestamp) -> Vec<(u32, Change)> {
         self.known_from = if older.known_from == Timestamp::ZERO { ts } else { older.known_from };
         (self.made_by, self.histories) = (older.made_by.clone(), older.histories.clone());
@@ -659,9 +666,10 @@ impl CatalogSnapshot {
 /// How a change of a table's descriptor affects the transactions that still use the old descriptor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Change {
-    /// No effect: for example, an index that was already maintained became readable, or a constraint was validated.
+    /// No transaction is affected. For example, an index that writers already maintained became readable, or a
+    /// constraint was validated.
     Nothing,
-    /// Writers are affected: they would have to maintain other indexes or constraints.
+    /// Only writers are affected: the new descriptor has indexes or constraints that they do not maintain or check.
     Writes,
     /// Readers and writers are affected: the storage, columns or key changed, or a readable index was dropped.
     Rows,
@@ -674,8 +682,8 @@ impl Change {
         if !same_rows || old.has_index_beyond(new) {
             return Change::Rows;
         }
-        // Indexes that are dropped or still being built do not affect writers here: the DDL itself waits for older
-        // transactions before it makes an index readable or deletes its entries.
+        // Compare only readable indexes. An index that is dropped or still being built needs no check here, because its
+        // DDL waits for older transactions before it deletes the entries or makes the index readable.
         let indexes_kept =
             new.stored_indexes().all(|(id, public)| !public || old.stored_indexes().any(|(known, _)| known == id));
         let keys = |table: &TableDescriptor| {

@@ -1,9 +1,9 @@
 //! Garbage notes: persistent records of table data and index entries that are to be deleted.
 //!
-//! A schema change writes the notes for the data that it drops in its own transaction. Work that fills a table or index
-//! outside a transaction writes a note first, in case the data is never published, and removes the note on publication.
-//! Each note names the gateway that wrote it, which performs the deletion. `take_over` handles the notes of dead
-//! gateways.
+//! A schema change writes the notes for the data that it drops as part of its own transaction. A bulk load or index
+//! build, which writes outside a transaction, writes a note first, in case its table or index never enters the catalog.
+//! It removes the note once that has happened. Each note names the gateway (SQL node) that wrote it, and that gateway
+//! performs the deletion. `take_over` handles the notes of dead gateways.
 
 use std::collections::BTreeSet;
 
@@ -63,9 +63,9 @@ impl Garbage {
     }
 }
 
-/// Returns the sentinel key of a storage id: its first key, written when replaced table data is retained for older
-/// snapshots. Deletion proceeds in ascending key order, so a reader that still finds the sentinel after its read has
-/// missed no rows.
+/// Returns the sentinel key of a storage id: the first key of its range. The sentinel is written when the old data of a
+/// rewritten table is retained for older snapshots. Data is deleted in ascending key order, so a reader that still
+/// finds the sentinel after its read has missed no rows.
 pub fn sentinel_key(storage_id: u32) -> Bytes {
     Garbage::Storage(storage_id).keys().start
 }
@@ -88,8 +88,8 @@ fn left_by(changes: &CatalogChanges) -> impl Iterator<Item = Garbage> {
     storage.chain(changes.dropped_indexes.iter().map(|(storage_id, index)| Garbage::Index(*storage_id, *index)))
 }
 
-/// Returns the keys of the garbage notes that [`put`] writes. The caller must lock them first, because [`note`] or
-/// [`forget`] may have written them since the caller's snapshot.
+/// Returns the keys of the garbage notes (records of pending deletions) that [`put`] writes. The caller must lock these
+/// keys first, because [`note`] or [`forget`] may have written them since the caller's snapshot.
 pub fn note_keys(changes: &CatalogChanges) -> impl Iterator<Item = Bytes> {
     left_by(changes).map(Garbage::note)
 }
@@ -141,11 +141,12 @@ fn decode(table: u32, ids: &[u8], value: &[u8]) -> SqlResult<GarbageRecord> {
     Ok(GarbageRecord { garbage, owner: u64::from_be_bytes(number(value, WHAT)?) })
 }
 
-/// Deletes table and index data that no gateway uses any more, and its garbage notes. Retries until it succeeds.
+/// Deletes the data of dropped tables and indexes that no node uses any more, and then the records of these pending
+/// deletions. Retries until it succeeds.
 ///
-/// This also deletes the transaction commit records in those key ranges. So it first waits until `kv::COMMIT_MEMORY`
-/// has passed since the last commit there, and resolves the prewrite locks elsewhere whose primary key is in the
-/// ranges.
+/// Deleting a key range also deletes the transaction commit records in it, which others may still need. So this first
+/// waits until `kv::COMMIT_MEMORY` has passed since the last commit in the ranges. It also resolves the prewrite locks
+/// outside the ranges whose primary key lies inside them.
 pub async fn delete(client: &Client, batch: &[Garbage]) {
     let job = delete_keys(client, batch).await;
     while let Err(error) = job.batch(async { delete_notes(&client.begin().await?, batch).await }).await {
@@ -154,8 +155,8 @@ pub async fn delete(client: &Client, batch: &[Garbage]) {
     job.succeed();
 }
 
-/// Deletes the key ranges of `batch`. Returns the background job, which the caller ends after deleting the garbage
-/// notes.
+/// Deletes the key ranges of `batch`. Returns the background job that tracks the work. The caller ends that job after
+/// it has removed the records of these pending deletions.
 async fn delete_keys(client: &Client, batch: &[Garbage]) -> Job {
     let ranges: Vec<KeyRange> = batch.iter().map(|garbage| garbage.keys()).collect();
     let job = client.jobs().start(JobKind::DroppedData, Bytes::new(), ranges.len() as u64);
@@ -181,8 +182,8 @@ async fn delete_notes(txn: &Txn, batch: &[Garbage]) -> SqlResult<()> {
     Ok(())
 }
 
-/// Finishes the pending deletions of the dead gateways `gone`. If the catalog uses the data after all, only its garbage
-/// note is removed.
+/// Finishes the deletions of dropped data that the dead SQL nodes in `gone` left pending. If the catalog turns out to
+/// use the data, keeps it and removes only the record of the pending deletion.
 pub async fn take_over(client: &Client, gone: &BTreeSet<u64>) -> SqlResult<()> {
     let seen = client.begin().await?;
     let catalog = load(&seen).await?;

@@ -47,22 +47,22 @@ use crate::{
     },
 };
 
-/// The system table of table descriptors.
+/// The id of the internal table that stores table descriptors.
 pub const DESCRIPTORS: u32 = 1;
 const NAMES: u32 = 2;
 const COUNTERS: u32 = 3;
 pub(crate) const GARBAGE: u32 = 4;
-/// The system table of sequence descriptors.
+/// The id of the internal table that stores sequence descriptors.
 pub const SEQUENCES: u32 = 5;
 const SEQUENCE_VALUES: u32 = 6;
 pub(crate) const DROPPED_INDEXES: u32 = 7;
-/// The system table of object descriptors.
+/// The id of the internal table that stores the descriptors of other objects, such as views and functions.
 pub const OBJECTS: u32 = 11;
 pub(crate) const ROLES: u32 = 12;
 pub(crate) const PROTECTIONS: u32 = 13;
-/// The system table of running backups.
+/// The id of the internal table that registers running backups.
 pub const BACKUP_HOLDS: u32 = 14;
-/// The system table of tables' statistics.
+/// The id of the internal table that stores the planner statistics of user tables.
 pub const STATISTICS: u32 = 15;
 pub(crate) const JOURNAL: u32 = 16;
 /// The system tables that a backup includes. The others are specific to one cluster or can be rebuilt.
@@ -72,7 +72,7 @@ pub const BACKED_UP: [u32; 8] = [DESCRIPTORS, NAMES, COUNTERS, SEQUENCES, SEQUEN
 pub const CATALOG_VERSION: u32 = 0;
 /// The counter that holds the first unallocated id.
 pub const NEXT_ID: u32 = 1;
-/// The counter that identifies the restored backup.
+/// The counter that holds the timestamp of the backup from which the cluster was restored.
 pub const RESTORED: u32 = 2;
 /// The counter that holds the highest allocated role oid.
 const LAST_ROLE_OID: u32 = 3;
@@ -102,7 +102,7 @@ pub fn corrupt(what: &str) -> SqlError {
     SqlError::new(SqlState::DATA_CORRUPTED, format!("the system catalog is damaged: {what}"))
 }
 
-/// The bytes of a stored number; XX001 for another length.
+/// Converts the bytes of a stored number to an array. Fails with XX001, naming `what`, if their length is not `N`.
 pub fn number<const N: usize>(bytes: &[u8], what: &str) -> SqlResult<[u8; N]> {
     bytes.try_into().map_err(|_| corrupt(what))
 }
@@ -150,8 +150,8 @@ pub async fn bootstrap(client: &Client) -> SqlResult<()> {
     Err(SqlError::unavailable("the system catalog could not be made: every attempt met another one"))
 }
 
-/// Allocates `count` consecutive table ids and returns the first. Ids are dense, so that tables line up with the
-/// boundaries of the cluster's initial regions.
+/// Allocates `count` consecutive table ids and returns the first. Ids are handed out densely, because the cluster's
+/// initial regions are split at the first table ids.
 pub(crate) async fn allocate_ids(client: &Client, count: u32) -> SqlResult<u32> {
     for _ in 0..COUNTER_ATTEMPTS {
         let txn = client.begin().await?;
@@ -166,7 +166,7 @@ pub(crate) async fn allocate_ids(client: &Client, count: u32) -> SqlResult<u32> 
     Err(SqlError::serialization("Table ids are being taken by too many statements at once."))
 }
 
-/// Allocates a unique oid above `last_oid` for a new role. 55000 during a restore.
+/// Allocates a unique oid above `last_oid` for a new role. Fails with 55000 while a backup is being restored.
 pub async fn allocate_role_oid(client: &Client, last_oid: u32) -> SqlResult<u32> {
     for _ in 0..COUNTER_ATTEMPTS {
         let txn = client.begin().await?;
@@ -182,7 +182,7 @@ pub async fn allocate_role_oid(client: &Client, last_oid: u32) -> SqlResult<u32>
     Err(SqlError::serialization("Roles are being created by too many statements at once."))
 }
 
-/// The id that the next object gets. 55000 during a restore.
+/// Returns the id that the next new object will get. Fails with 55000 while a backup is being restored.
 pub async fn next_id(txn: &Txn) -> SqlResult<u32> {
     match counter(txn, NEXT_ID).await?.ok_or_else(|| corrupt("no id counter"))? {
         RESTORING => Err(SqlError::new(
@@ -194,7 +194,8 @@ pub async fn next_id(txn: &Txn) -> SqlResult<u32> {
     }
 }
 
-/// Fails with 55000 during a restore, whose completion would undo the change. For changes that allocate no id.
+/// Fails with 55000 while a backup is being restored, because the restore would overwrite the caller's catalog change.
+/// Only changes that allocate no id need this call, since allocating an id makes the same check.
 pub async fn check_no_restore(client: &Client) -> SqlResult<()> {
     next_id(&client.begin().await?).await.map(drop)
 }
@@ -230,10 +231,11 @@ pub(crate) fn version_of(stored: Option<Bytes>) -> SqlResult<u64> {
     Ok(u64::from_be_bytes(number(&stored.ok_or_else(|| corrupt("no version"))?, "a counter")?))
 }
 
-/// Writes `changes` in `txn` and returns the version that they will have. Other catalog changes wait until `txn` ends.
+/// Writes `changes` in `txn` and returns the catalog version that they will have. Other catalog changes wait until
+/// `txn` ends.
 ///
-/// `known` is a recent catalog of all databases. `owner` is the gateway that will delete the dropped data. The commit
-/// also releases the table locks in `locks`, given as the session and its tables. Fails with 40001 if another
+/// `known` is a recent catalog of all databases. `owner` is the id of the SQL node that will delete the dropped data.
+/// `locks` names a session and the tables whose locks the commit releases for it. Fails with 40001 if another
 /// transaction has changed the same objects, and with 42P07 if a name is taken.
 pub async fn write(
     (client, txn): (&Client, &Txn),
@@ -274,7 +276,7 @@ pub async fn write(
     Ok(version)
 }
 
-/// The rows of the system tables that `changes` write.
+/// Returns the system table rows to write or delete in order to store `changes`.
 fn written(changes: &CatalogChanges) -> Vec<RecordWrite> {
     let row = |table, id, value| RecordWrite { key: id_key(table, id), value };
     let protections = changes.protections.iter().map(|(key, change)| RecordWrite {
@@ -303,7 +305,8 @@ async fn locked(txn: &Txn, keys: Vec<Bytes>) -> SqlResult<Vec<Option<Bytes>>> {
     Ok(txn.lock_rows(&keys, &lock).await?.into_iter().map(|row| row.value).collect())
 }
 
-/// Returns the newer of a sequence's stored descriptor and the caller's `known` one. 42P01 if it was dropped.
+/// Returns the newer of a sequence's stored descriptor and the caller's `known` one. Fails with 42P01 if it was
+/// dropped.
 async fn newest(txn: &Txn, known: &Sequence) -> SqlResult<Sequence> {
     match txn.get(&id_key(SEQUENCES, known.id)).await? {
         Some(bytes) => {
@@ -370,7 +373,8 @@ fn put_value(txn: &Txn, sequence: &Sequence, value: Value) -> SqlResult<()> {
     Ok(txn.put(id_key(SEQUENCE_VALUES, sequence.value_id), bytes.freeze())?)
 }
 
-/// Reserves between 1 and `wanted` values of a sequence. The reservation is never rolled back. 2200H at the limit.
+/// Reserves between 1 and `wanted` values of a sequence. The reservation is never rolled back. Fails with 2200H if the
+/// sequence has reached its limit.
 pub async fn reserve(client: &Client, sequence: &Sequence, wanted: u64) -> SqlResult<Block> {
     reserve_with_spare(client, sequence, wanted, 0).await
 }
@@ -403,7 +407,8 @@ pub async fn reserve_with_spare(client: &Client, known: &Sequence, wanted: u64, 
     Err(SqlError::serialization("Values of a sequence are being taken by too many nodes at once."))
 }
 
-/// Releases the reserved values after `used`, unless the sequence has advanced past `reserved` or was altered.
+/// Returns the unused end of a reserved block of values to the sequence, by moving its last value back from `reserved`
+/// to `used`. Does nothing if the sequence has advanced or was altered since the reservation.
 pub async fn give_back(client: &Client, sequence: &Sequence, used: i64, reserved: i64) -> SqlResult<()> {
     let txn = client.begin().await?;
     let is_same = newest(&txn, sequence).await?.version == sequence.version;
@@ -429,7 +434,7 @@ pub async fn set_value(client: &Client, sequence: &Sequence, last: i64, called: 
     Err(SqlError::serialization("Values of a sequence are being taken by too many nodes at once."))
 }
 
-/// All keys of a storage id.
+/// Returns the key range of all rows and index entries of the table with this storage id.
 pub fn rows_of(storage_id: u32) -> KeyRange {
     proto::keyspace::table_range(SQL_KEYSPACE, storage_id)
 }
@@ -439,7 +444,8 @@ pub const SUMMARIES: u32 = 0;
 /// The index id, within the table [`STATISTICS`], under which tables' row samples are stored.
 pub const SAMPLES: u32 = 1;
 
-/// Returns the key of a table's summary statistics or row sample, depending on `index`.
+/// Returns the key of a table's stored statistics. `index` is `SUMMARIES` for the summary, or `SAMPLES` for the row
+/// sample.
 pub fn statistics_key(index: u32, storage_id: u32) -> Bytes {
     [&proto::keyspace::index_prefix(proto::keyspace::SQL_KEYSPACE, STATISTICS, index)[..], &storage_id.to_be_bytes()]
         .concat()

@@ -102,7 +102,8 @@ pub fn own_rows(table: &SystemTable, name: &str) -> SqlResult<pg::Rows> {
     read(&Arc::new(pg::AnalyzerCatalog::new()), table, name, false)
 }
 
-/// Returns a system table's rows for the members of `groups`, sorted by the oid in the first column.
+/// Returns the rows of the system table `name` that describe the objects in `groups`, sorted by the oid in the first
+/// column.
 pub fn rows_of(groups: &[Group], table: &SystemTable, name: &str) -> SqlResult<pg::Rows> {
     let (mut all, oid) = (Vec::new(), |row: &Vec<Value>| row[0].as_oid().unwrap_or_default());
     for Group { ids, kept } in groups {
@@ -117,7 +118,8 @@ pub fn rows_of(groups: &[Group], table: &SystemTable, name: &str) -> SqlResult<p
 /// Returns a system table's rows from the crate `pg`: for user-defined objects if `of_users`, else for built-in ones.
 fn read(names: &Arc<pg::AnalyzerCatalog>, table: &SystemTable, name: &str, of_users: bool) -> SqlResult<pg::Rows> {
     let mut rows = pg::system_rows::of(names, name, table.columns(), of_users)?.unwrap_or_default();
-    // Replace expression trees with values that FlareDB's `pg_get_expr` can show.
+    // PostgreSQL stores expression trees in these columns. Replace them with texts or placeholders that FlareDB's
+    // `pg_get_expr` can show.
     if let ("pg_type", Some(stored), Some(shown)) = (name, table.place("typdefaultbin"), table.place("typdefault")) {
         for row in rows.iter_mut().filter(|row| row[stored] != Value::Null) {
             row[stored] = row[shown].clone();

@@ -18,7 +18,7 @@ struct CachedSystemTables {
     tables: BTreeMap<String, Arc<SystemTable>>,
 }
 
-/// The cache, with the most recently extended entry last.
+/// The cached system tables of each catalog snapshot. The snapshot that most recently had a table added comes last.
 static KEPT: Mutex<Vec<CachedSystemTables>> = Mutex::new(Vec::new());
 
 /// Returns the cached system table `name`, calling `make` on a miss.

@@ -19,18 +19,21 @@ use crate::{
 /// PostgreSQL's number for UTF8 in `pg_database.encoding`.
 pub const UTF8_ENCODING: i64 = 6;
 
-/// Separates the two forms of an expression in `adbin`: fully parenthesized, and pretty. Only `pg_get_expr` reads them.
+/// The separator in `pg_attrdef.adbin`, which holds two texts of an expression: the fully parenthesized one and the
+/// pretty one. `pg_get_expr` picks one of them.
 pub const FORMS: char = '\u{1f}';
 
-/// `conbin` and `proargdefaults` hold this prefix and the oid of their row. `pg_get_expr` builds the text on demand.
+/// The prefix of the placeholder in `pg_constraint.conbin` and `pg_proc.proargdefaults`, followed there by the row's
+/// oid. `pg_get_expr` builds the expression's text from that oid on demand.
 const EXPRESSION_OF: &str = "expression of ";
 
-/// Returns the placeholder for a constraint's expression or a function's argument defaults.
+/// Returns the placeholder that a system table shows for a constraint's expression or a function's argument defaults.
+/// `pg_get_expr` expands it.
 pub(super) fn expression_of(oid: u32) -> String {
     format!("{EXPRESSION_OF}{oid}")
 }
 
-/// Values of `pg_proc.oid`.
+/// The oids in `pg_proc` of `pg_describe_object` and, below, of the `pg_*_is_updatable` functions.
 const DESCRIBE_OBJECT: u32 = 3537;
 const RELATION_IS_UPDATABLE: u32 = 3842;
 const COLUMN_IS_UPDATABLE: u32 = 3843;
@@ -179,10 +182,11 @@ fn is_true(datum: Option<&Datum>) -> bool {
     matches!(datum, Some(Datum::Bool(true)))
 }
 
-/// A type's name with its modifier.
+/// Returns the SQL name of the type `oid` with its modifier, such as `numeric(8,2)`.
 fn format_type(oid: &Datum, type_mod: &Datum) -> Datum {
     let Some(oid) = number(oid) else { return Datum::Null };
-    // Handle the modifier -1 specially: the bare names `character` and `bit` would imply a length of 1.
+    // A modifier of -1 differs from a NULL one: with -1, the bare names `character` and `bit` must be avoided, because
+    // they would imply a length of 1.
     Datum::text(match (PgType::from_oid(oid), type_mod.as_i64().and_then(|value| i32::try_from(value).ok())) {
         _ if oid == 0 => "-".to_owned(),
         (None, _) if let Some(own) = pg::relations::all().iter().find(|own| pg_type::row_type(own) == oid) => {
@@ -253,7 +257,7 @@ fn id_of(datum: &Datum) -> Option<u32> {
 }
 
 impl FunctionCatalog {
-    /// The comment on an object, or on its column of that number.
+    /// Returns the COMMENT text of the object `oid`, or of its column number `column` if that is not 0.
     fn comment(&self, oid: &Datum, column: i64, catalog: Option<&Datum>) -> SqlResult<Datum> {
         let class = match catalog {
             None => None,
@@ -378,7 +382,8 @@ impl FunctionCatalog {
         (is_relation && is_member).then_some((table, oid))
     }
 
-    /// Pairs the oids of a partition and its indexes and constraints with those of its parent.
+    /// Returns `[partition's oid, parent's oid]` pairs for a partition itself and for each of its inherited indexes and
+    /// constraints.
     fn pairs(&self, table: &TableDescriptor) -> impl Iterator<Item = [u32; 2]> {
         let own = self.0.partitioned(table.id).map(|parent| [table.id, parent.id].map(oids::of));
         own.into_iter()
@@ -401,8 +406,8 @@ impl FunctionCatalog {
         }
     }
 
-    /// Calls the built-in function with the oid `function`, with an analyser catalog that contains the object
-    /// `subject`.
+    /// Calls the built-in function with the oid `function` in the crate `pg`. The function sees a catalog that contains
+    /// the object with the oid `subject`.
     fn inquire(&self, function: u32, subject: &Datum, arguments: &[Datum]) -> SqlResult<Datum> {
         let value = |datum: &Datum| values::value(datum, datum.pg_type().plain());
         let arguments = arguments.iter().map(value).collect::<SqlResult<Vec<_>>>()?;
@@ -424,7 +429,7 @@ impl FunctionCatalog {
         Ok(condition.map_or(Datum::Null, |(condition, _)| Datum::text(condition)))
     }
 
-    /// `pg_get_constraintdef`, of a domain's constraint or of a table's.
+    /// Implements `pg_get_constraintdef`, for the constraints of both domains and tables.
     fn constraint(&self, arguments: &[Datum]) -> SqlResult<Datum> {
         match number(&arguments[0]).and_then(pg::oids::object_of) {
             Some(_) => shown(&self.0, DefinitionFunction::Constraint, arguments),
@@ -432,7 +437,7 @@ impl FunctionCatalog {
         }
     }
 
-    /// `pg_get_ruledef`, including the `_RETURN` rule of a view.
+    /// Implements `pg_get_ruledef`, also for the `_RETURN` rule of a view.
     fn rule(&self, arguments: &[Datum]) -> SqlResult<Datum> {
         let object = number(&arguments[0]).and_then(pg::oids::table_of).and_then(|id| self.0.object(id));
         let Some(view) = object.filter(|object| matches!(object.kind, ObjectKind::View | ObjectKind::Query)) else {
@@ -568,7 +573,7 @@ fn included(table: &TableDescriptor, index: &IndexDescriptor) -> String {
     if names.is_empty() { String::new() } else { format!(" INCLUDE ({})", names.join(", ")) }
 }
 
-/// The CREATE INDEX that would make a primary key's index.
+/// Returns the CREATE INDEX statement for the index of the table's primary key.
 pub fn primary_index_definition(table: &TableDescriptor) -> String {
     let parameters = with_clause(&index_parameters(table, oids::primary_index(table)));
     definition(table, true, table.primary_key.as_deref().unwrap_or_default(), &key_columns(table), &parameters)
@@ -600,7 +605,7 @@ pub fn order_words(descending: bool, nulls_first: bool) -> &'static str {
     }
 }
 
-/// The CREATE INDEX that makes an index.
+/// Returns the CREATE INDEX statement of a plain secondary index, as `pg_get_indexdef` shows it.
 pub fn index_definition(table: &TableDescriptor, index: &IndexDescriptor) -> String {
     let mut classes = table.annotations(AnnotationKind::OperatorClasses, index.id);
     let column = |column: &IndexColumn| {
@@ -619,7 +624,8 @@ fn definition(table: &TableDescriptor, unique: bool, name: &str, columns: &[Stri
         "CREATE {}INDEX {} ON {}{}.{} USING btree ({}){end}",
         if unique { "UNIQUE " } else { "" },
         quoted(name),
-        // As in PostgreSQL, ONLY: each partition has its own index, with its own definition.
+        // As in PostgreSQL, the index of a partitioned table is shown with ONLY, because each partition's index has its
+        // own definition.
         if table.family.partitioned_by.is_some() { "ONLY " } else { "" },
         quoted(&table.schema),
         quoted(&table.name),

@@ -1,4 +1,5 @@
-//! Primary keys, plain indexes and special indexes in one form, for the system tables. PURE.
+//! A common description of all kinds of indexes, for the system tables: primary keys, and plain, expression, partial
+//! and non-btree indexes. Pure logic, without I/O.
 
 use pg::{ObjectKind, ShownExpression, ShownIndex};
 
@@ -15,7 +16,7 @@ use crate::{
 pub struct Index<'a> {
     pub oid: u32,
     pub name: &'a str,
-    /// `pg_am.oid`.
+    /// The oid of the index's access method in `pg_am`.
     pub method: u32,
     pub primary: bool,
     pub unique: bool,
@@ -34,7 +35,7 @@ pub struct Column {
     /// `attnum` in the table; 0 for an expression.
     pub number: u32,
     pub column_type: ColumnType,
-    /// `None` for a column of INCLUDE.
+    /// The operator class and sort order of a key column. `None` for an INCLUDE column.
     pub key: Option<KeyClauses>,
 }
 

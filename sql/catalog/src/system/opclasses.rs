@@ -42,7 +42,8 @@ pub fn is_optional(name: &str) -> bool {
     name.ends_with("_pattern_ops") && BUILTIN.iter().any(|own| own.method == oids::BTREE && own.name == name)
 }
 
-/// Returns the oid of an index key's operator class, or 0. Without a default class for the method, uses that of btree.
+/// Returns the oid of an index key's operator class, or 0 if it has none. If the key names no class, this is the type's
+/// default class for the index method, or else its default btree class.
 pub(super) fn of_key(snapshot: &CatalogSnapshot, index: &Index<'_>, pg_type: PgType, key: &KeyClauses) -> u32 {
     let named = key.class.as_ref().and_then(|name| {
         let made = index.special.and_then(|special| snapshot.operator_class(special.method(), name));

@@ -1,4 +1,4 @@
-//! `pg_attrdef`: defaults and generation expressions.
+//! The rows of `pg_attrdef`: the defaults and generation expressions of columns.
 
 use super::{
     functions::FORMS,

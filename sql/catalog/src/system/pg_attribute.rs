@@ -128,7 +128,7 @@ fn identity(column: &ColumnDescriptor) -> &'static str {
     }
 }
 
-/// The columns of PostgreSQL's own relations.
+/// The `pg_attribute` rows for the columns of PostgreSQL's system relations.
 static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_attribute");
     for relation in pg::relations::all() {

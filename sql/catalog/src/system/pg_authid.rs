@@ -1,4 +1,4 @@
-//! `pg_authid`: roles. PostgreSQL's views over it hide the verifiers of passwords, all but `pg_shadow`.
+//! The rows of `pg_authid`, which lists the roles. All views over it except `pg_shadow` hide the password verifiers.
 
 use super::table::{SystemTable, int4, oid, text, truth};
 use crate::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, types::Datum};

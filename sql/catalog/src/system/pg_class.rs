@@ -70,11 +70,11 @@ struct Relation<'a> {
     name: &'a str,
     namespace: u32,
     kind: &'static str,
-    /// Its access method.
+    /// The oid of the relation's access method.
     method: u32,
     columns: usize,
     has_index: bool,
-    /// How many CHECK constraints it has.
+    /// The number of the relation's CHECK constraints.
     checks: usize,
     /// The table has triggers, or is on either side of a foreign key, which PostgreSQL implements with triggers.
     has_triggers: bool,

@@ -108,7 +108,7 @@ fn push_foreign_key(
     ]);
 }
 
-/// Column numbers as an array.
+/// Formats the `attnum` values of the columns at these positions as an array literal, such as `{1,3}`.
 fn numbers(table: &TableDescriptor, positions: impl Iterator<Item = usize>) -> Datum {
     let numbers: Vec<String> = positions.map(|at| table.columns[at].id.to_string()).collect();
     text(format!("{{{}}}", numbers.join(",")))

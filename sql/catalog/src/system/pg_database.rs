@@ -1,4 +1,4 @@
-//! `pg_database`: databases.
+//! The rows of `pg_database`, one for each database.
 
 use super::table::{SystemTable, int4, oid, text, truth};
 use crate::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, oids};

@@ -1,4 +1,4 @@
-//! `pg_default_acl`: default privileges.
+//! The rows of `pg_default_acl`: the privileges set by ALTER DEFAULT PRIVILEGES.
 
 use pg::Value;
 

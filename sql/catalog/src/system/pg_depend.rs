@@ -1,4 +1,4 @@
-//! `pg_depend`: [dependencies](crate::dependency).
+//! The rows of `pg_depend`: the [dependencies](crate::dependency) between catalog objects.
 
 use pg::Value;
 

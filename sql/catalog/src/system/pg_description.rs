@@ -1,4 +1,4 @@
-//! `pg_description`: comments.
+//! The rows of `pg_description`: the texts set by COMMENT ON.
 
 use super::{
     table::{SystemTable, int4, oid, text},

@@ -26,7 +26,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     Ok(rows)
 }
 
-/// An int2vector or an oidvector.
+/// Formats numbers as an `int2vector` or `oidvector`, that is, separated by spaces.
 fn vector(numbers: impl Iterator<Item = u32>) -> Datum {
     text(Vec::from_iter(numbers.map(|number| number.to_string())).join(" "))
 }

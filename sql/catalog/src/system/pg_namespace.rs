@@ -1,4 +1,4 @@
-//! `pg_namespace`: schemas.
+//! The rows of `pg_namespace`, one for each schema.
 
 use pg::ObjectKind;
 

@@ -1,4 +1,4 @@
-//! `pg_partitioned_table`: partition keys.
+//! The rows of `pg_partitioned_table`: the partition key of each partitioned table.
 
 use super::table::{SystemTable, int2, oid, text};
 use crate::{

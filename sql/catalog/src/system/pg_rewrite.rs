@@ -1,4 +1,4 @@
-//! `pg_rewrite`: the queries of views, and the rules that change statements.
+//! The rows of `pg_rewrite`: the `_RETURN` rules of views, and the rules from CREATE RULE.
 
 use pg::ObjectKind;
 

@@ -34,8 +34,8 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     Ok(rows)
 }
 
-/// Returns the rows for built-in types. The crate `pg` follows a later PostgreSQL version, so the row types of system
-/// relations are adjusted to version 15.
+/// Returns the `pg_type` rows of the built-in types. The SQL analyser (the crate `pg`) follows a later PostgreSQL
+/// version, so the row types of system relations are adjusted to those of version 15.
 fn own_rows(table: &SystemTable) -> SqlResult<pg::Rows> {
     let [name, namespace, relation, element, array] =
         ["typname", "typnamespace", "typrelid", "typelem", "typarray"].map(|column| table.place(column).unwrap_or(0));

@@ -14,7 +14,7 @@ use crate::{
     types::Datum,
 };
 
-/// The word between `has_` and `_privilege`, and the class that the function asks about.
+/// Maps the `x` in a function name `has_x_privilege` to the class of object that the function checks.
 const CLASSES: [(&str, Class); 9] = [
     ("table", Class::Table),
     ("column", Class::Table),
@@ -56,8 +56,8 @@ fn role_of(catalog: &CatalogSnapshot, argument: Option<&Datum>) -> SqlResult<u32
     }
 }
 
-/// Parses a list such as `SELECT, UPDATE WITH GRANT OPTION`. `known` maps an upper-case word to its bit. 22023 for an
-/// unknown word.
+/// Parses a privilege list such as `SELECT, UPDATE WITH GRANT OPTION`. `known` maps an upper-case privilege name to its
+/// bit. Fails with 22023 for an unknown name.
 fn asked(list: &Datum, known: impl Fn(&str) -> Option<Privileges>) -> SqlResult<HeldPrivileges> {
     let mut asked = HeldPrivileges::default();
     let Datum::Text(list) = list else { return Ok(asked) };
@@ -117,8 +117,8 @@ fn has_privilege(catalog: &CatalogSnapshot, word: &str, arguments: &[Datum]) -> 
             Some(has_column(column.ok_or_else(|| SqlError::undefined_column(name.as_str(), &found.name))?.0))
         }
         ("column", column) => {
-            // Check only the columns of tables: listing a view's is costly, and `information_schema` calls this for
-            // each column.
+            // Verify that the column exists only for tables. Listing a view's columns is costly, and
+            // `information_schema` calls this function once for each column.
             let is_there = found.class != Class::Table
                 || column.as_i64() < Some(0)
                 || catalog.columns_of(&found).iter().any(|(known, _)| *known == number(column));

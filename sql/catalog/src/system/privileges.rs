@@ -1,4 +1,4 @@
-//! Owners and privileges in the system tables.
+//! Fills in the owner and ACL columns of system tables such as `pg_class`.
 
 use pg::{Array, Value};
 
@@ -60,8 +60,8 @@ pub fn fill(snapshot: &CatalogSnapshot, name: &str, table: &mut SystemTable) -> 
             _ => snapshot.securable(oid),
         };
         let Some(object) = object else {
-            // For the row type of an internal view (behind a materialized view or policy), the owner column holds the
-            // view's oid. Report the bootstrap superuser instead.
+            // A materialized view or policy is backed by a hidden view. For the row type of such a view, the owner
+            // column holds the view's oid, which is not a role. Report the bootstrap superuser instead.
             if row[owner].as_oid().and_then(pg::oids::object_of).is_some() {
                 row[owner] = Value::Oid(pg::oids::OWNER);
             }

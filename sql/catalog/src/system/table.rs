@@ -54,7 +54,7 @@ impl SystemTable {
         SystemTable { columns, rows: Vec::new(), indexes: OnceLock::new() }
     }
 
-    /// Adds rows that have all columns.
+    /// Appends complete rows, each with one value for every column.
     pub fn extend(&mut self, rows: Vec<Vec<Value>>) {
         self.indexes.take();
         self.rows.extend(rows);
@@ -66,7 +66,7 @@ impl SystemTable {
         self.amend(said);
     }
 
-    /// Sets values in the last row.
+    /// Sets the named columns of the row that was added last.
     pub fn amend(&mut self, said: &[(&str, Datum)]) {
         self.indexes.take();
         let Some(mut row) = self.rows.pop() else { return };
@@ -82,22 +82,22 @@ impl SystemTable {
         self.rows.push(row);
     }
 
-    /// Its rows.
+    /// Consumes the table and returns its rows.
     pub fn into_rows(self) -> Vec<Vec<Value>> {
         self.rows
     }
 
-    /// Names and types of its columns.
+    /// Returns the name and the type oid of each column.
     pub fn columns(&self) -> &[(&'static str, u32)] {
         &self.columns
     }
 
-    /// Its rows.
+    /// Returns the table's rows.
     pub fn rows(&self) -> &[Vec<Value>] {
         &self.rows
     }
 
-    /// Its rows, to be changed.
+    /// Returns the table's rows for modification, and discards the lookup indexes.
     pub fn rows_mut(&mut self) -> &mut [Vec<Value>] {
         self.indexes.take();
         &mut self.rows

@@ -31,7 +31,7 @@ const PUBLIC_COMMENT: &str = "standard public schema";
 pub struct Description {
     /// The commented object.
     pub subject: Address,
-    /// The comment.
+    /// The text set by COMMENT ON.
     pub text: String,
 }
 
@@ -64,9 +64,9 @@ pub fn builtin_description(object: u32, class: Option<u32>, column: i64) -> Opti
 
 /// A view, with the details that the system tables show.
 pub struct View<'a> {
-    /// The object.
+    /// The view's stored definition.
     pub object: &'a Object,
-    /// Its columns.
+    /// The view's output columns.
     pub columns: Vec<ColumnDescriptor>,
     /// `reloptions`, such as `check_option=local`.
     pub options: Vec<String>,
@@ -93,7 +93,7 @@ fn groups<'a>(snapshot: &CatalogSnapshot, objects: impl Iterator<Item = &'a Obje
     analyzer_catalog::groups(objects.map(|object| object.id), snapshot)
 }
 
-/// Every view.
+/// Returns all user-defined views, with their columns, options and column defaults.
 pub fn views(snapshot: &CatalogSnapshot) -> SqlResult<Vec<View<'_>>> {
     let column = |(number, (name, oid, type_mod)): (u32, (String, u32, i32))| {
         let pg_type = PgType::from_oid(oid).unwrap_or(PgType::Unknown);
@@ -165,12 +165,14 @@ pub fn descriptions(snapshot: &CatalogSnapshot, oid: Option<u32>) -> SqlResult<V
     Ok(all)
 }
 
-/// Returns the rows for user-defined types in the system table `table`, with the columns of `like`.
+/// Returns the rows that describe user-defined types in the system table named `table`. `like` supplies the column
+/// layout.
 pub fn of_types(snapshot: &CatalogSnapshot, like: &SystemTable, table: &str) -> SqlResult<pg::Rows> {
     builtin::rows_of(&groups(snapshot, snapshot.of_kind(ObjectKind::Type))?, like, table)
 }
 
-/// Returns the address of the table, column, index or constraint that COMMENT names. 42703, 42704 or 42P01 if missing.
+/// Returns the address of the table, column, index or constraint that a COMMENT statement names. Fails with 42703 for a
+/// missing column, 42704 for a missing constraint, and 42P01 for a missing index.
 pub fn subject_in(table: &TableDescriptor, commented: &CommentTarget) -> SqlResult<Address> {
     let whole = Address::relation(oids::of(table.id));
     match commented {

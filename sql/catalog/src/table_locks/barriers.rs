@@ -52,8 +52,8 @@ impl Barriers {
         self.lowered.notify_waiters();
     }
 
-    /// Forgets the locks of `gone`: holders that [`Barriers::on`] returned but that the stored lock record no longer
-    /// has.
+    /// Removes the cached locks of the holders in `gone`. These are holders that [`Barriers::on`] returned, but that
+    /// the table's stored lock record no longer lists.
     pub fn lower(&self, table: u32, gone: &[Holder]) {
         for holder in gone {
             self.set(table, Holder { modes: Modes::default(), ..*holder });
@@ -78,8 +78,9 @@ impl Barriers {
         self.count.load(Ordering::SeqCst) == 0
     }
 
-    /// Returns true if `session`, which holds `held` on the table, must wait before it uses the table in `mode`. It
-    /// does not wait for a lock that is itself waiting for `held`, since that would deadlock.
+    /// Returns true if `session` must wait for another session's lock before it uses the table in `mode`. `held` is the
+    /// set of modes that `session` already holds on the table. A lock that conflicts with `held` is ignored: it is
+    /// itself waiting for `session`, so waiting for it would deadlock.
     pub fn stop(&self, table: u32, mode: Mode, held: Modes, session: SessionId) -> bool {
         if self.are_none() {
             return false;
@@ -94,7 +95,8 @@ impl Barriers {
         self.lowered.notified()
     }
 
-    /// Lets one waiter per `interval` poll a table's lock record. That waiter gets the 1-based number of the poll.
+    /// Rate-limits the polling of a table's stored lock record to one waiting session per `interval`. Returns the
+    /// number of the poll, from 1, if the caller may poll now.
     pub fn claim_look(&self, table: u32, now: kv::Instant, interval: Duration) -> Option<u32> {
         let tables = self.tables.lock();
         tables.get(&table)?;
@@ -106,14 +108,15 @@ impl Barriers {
         })
     }
 
-    /// Wakes the waiters of `unused`, after a transaction has ended or stopped using a table.
+    /// Wakes the tasks that wait in `Barriers::unused`. Called when a transaction has ended or stopped using a table.
     pub fn use_less(&self) {
         if !self.are_none() {
             self.used_less.notify_waiters();
         }
     }
 
-    /// Waits until `unused` returns true. It is re-evaluated whenever a use of a table ends.
+    /// Waits until the predicate `unused` returns true. The predicate is tested again whenever a transaction stops
+    /// using a table.
     pub async fn unused(&self, unused: impl Fn() -> bool) {
         loop {
             let ended = self.used_less.notified();

@@ -1,6 +1,7 @@
-//! The parts of table locking that the catalog lease needs: modes, stored lock records, and a gateway's barriers.
+//! The parts of table locking that the catalog lease needs: the lock modes, the stored lock records, and each node's
+//! local copy of the locks (`Barriers`).
 //!
-//! Sessions take these locks in the crate `session`, whose module of the same name describes the protocol.
+//! Sessions take these locks in `session::table_locks`, which also describes the protocol.
 
 mod barriers;
 pub mod mode;
@@ -43,7 +44,7 @@ pub fn put(txn: &Txn, table: u32, holders: &[Holder]) -> SqlResult<()> {
     Ok(if holders.is_empty() { txn.delete(key) } else { txn.put(key, record::encode(holders)) }?)
 }
 
-/// XX001 for a record that cannot be read.
+/// Builds the error for a stored table lock record that cannot be decoded (XX001).
 fn damaged() -> SqlError {
     SqlError::new(SqlState::DATA_CORRUPTED, "the record of a table's lock is damaged")
 }

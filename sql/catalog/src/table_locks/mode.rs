@@ -1,4 +1,4 @@
-//! The table lock modes and their conflicts (PostgreSQL manual, 13.3.1). PURE.
+//! The table lock modes and their conflicts (PostgreSQL manual, 13.3.1). Pure logic, without I/O.
 
 use std::fmt;
 

@@ -1,4 +1,5 @@
-//! The keys of a table's lock, and the stored record of the sessions that hold it in a strong mode. PURE.
+//! The KV keys of a table's lock, and the stored record of the sessions that hold it in a strong mode (SHARE UPDATE
+//! EXCLUSIVE or above). Pure logic, without I/O.
 //!
 //! ```text
 //!   record := version u8 (1) ‖ { gateway u64 BE ‖ process id u32 BE ‖ turn u64 BE ‖ modes u8 } …
@@ -14,9 +15,9 @@ use proto::{
 
 use super::mode::Modes;
 
-/// The system table of table locks.
+/// The id of the internal table that stores table locks.
 pub const TABLE: u32 = 10;
-/// The index id of the holder records.
+/// The index id, within the internal lock table, of the records that list each lock's holders.
 const HOLDERS: u32 = 0;
 /// The index id of the keys whose row locks serve as wait queues for table locks. These keys are never written.
 const QUEUES: u32 = 1;
@@ -29,7 +30,7 @@ const HOLDER_LEN: usize = 21;
 pub struct SessionId {
     /// The id of the session's gateway. A node gets a new one at each start.
     pub gateway: u64,
-    /// Its process id.
+    /// The session's process id.
     pub pid: u32,
 }
 
@@ -61,7 +62,7 @@ pub fn holders_key(table: u32) -> Bytes {
     key(HOLDERS, table)
 }
 
-/// The reverse of [`holders_key`].
+/// Returns the table id in a key built by [`holders_key`], or `None` for any other key.
 pub fn table_of_holders(key: &[u8]) -> Option<u32> {
     table_in(HOLDERS, key)
 }
@@ -76,7 +77,7 @@ pub fn queue_key(table: u32) -> Bytes {
     key(QUEUES, table)
 }
 
-/// The reverse of [`queue_key`].
+/// Returns the table id in a key built by [`queue_key`], or `None` for any other key.
 pub fn table_of_queue(key: &[u8]) -> Option<u32> {
     table_in(QUEUES, key)
 }

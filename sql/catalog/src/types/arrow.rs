@@ -95,7 +95,7 @@ pub fn opaque_type(field: &Field) -> Option<ColumnType> {
 }
 
 /// Returns the PostgreSQL type of a field: from its metadata if that still matches the Arrow type, otherwise from the
-/// Arrow type alone. 0A000 for an Arrow type without a PostgreSQL equivalent.
+/// Arrow type alone. Fails with 0A000 for an Arrow type without a PostgreSQL equivalent.
 pub fn column_type(field: &Field) -> SqlResult<ColumnType> {
     if let Some(opaque) = opaque_type(field) {
         return Ok(opaque);
@@ -113,7 +113,7 @@ fn remembered(text: &str) -> Option<ColumnType> {
     Some(ColumnType { pg_type: PgType::from_oid(oid.parse().ok()?)?, type_mod: type_mod.parse().ok()? })
 }
 
-/// The most general PostgreSQL type of an Arrow type; 0A000 when there is none.
+/// Returns the most general PostgreSQL type for an Arrow type. Fails with 0A000 if there is none.
 pub fn column_type_of(data_type: &DataType) -> SqlResult<ColumnType> {
     Ok(match data_type {
         DataType::Null => PgType::Text.plain(),
@@ -201,31 +201,31 @@ fn timestamp_micros(array: &dyn Array, unit: TimeUnit, at: usize) -> i64 {
 
 /// Collects datums of one type into an array.
 pub enum ColumnBuilder {
-    /// boolean
+    /// Builds a `boolean` column.
     Bool(BooleanBuilder),
-    /// smallint
+    /// Builds a `smallint` column.
     Int2(Int16Builder),
-    /// integer
+    /// Builds an `integer` column.
     Int4(Int32Builder),
-    /// bigint
+    /// Builds a `bigint` column.
     Int8(Int64Builder),
-    /// real
+    /// Builds a `real` column.
     Float4(Float32Builder),
-    /// double precision
+    /// Builds a `double precision` column.
     Float8(Float64Builder),
-    /// numeric of the given scale
+    /// Builds a `numeric` column with the given scale.
     Numeric(Decimal128Builder, u8),
-    /// text and all other string types
+    /// Builds a column of `text` or any other string type.
     Text(StringBuilder),
-    /// bytea
+    /// Builds a `bytea` column.
     Bytea(BinaryBuilder),
-    /// date
+    /// Builds a `date` column.
     Date(Date32Builder),
-    /// timestamp and timestamptz
+    /// Builds a `timestamp` or `timestamptz` column.
     Timestamp(TimestampMicrosecondBuilder),
-    /// uuid
+    /// Builds a `uuid` column.
     Uuid(FixedSizeBinaryBuilder),
-    /// oid, regclass, regtype
+    /// Builds an `oid`, `regclass` or `regtype` column.
     Oid(UInt32Builder),
     /// Any opaque type, whose values are held as bytes in PostgreSQL's binary format.
     Opaque(BinaryBuilder, ColumnType),
@@ -268,7 +268,8 @@ impl ColumnBuilder {
             false => ColumnBuilder::new(column_type, capacity),
         }
     }
-    /// Appends a value; XX000 when it is not of the column's type, 22003 when a numeric does not fit its scale.
+    /// Appends a value. Fails with XX000 if it is not of the column's type, and with 0A000 for a numeric that is NaN or
+    /// needs more than 38 digits at the column's scale.
     pub fn push(&mut self, datum: &Datum) -> SqlResult<()> {
         match (self, datum) {
             (ColumnBuilder::Opaque(b, _), Datum::Null) => b.append_null(),

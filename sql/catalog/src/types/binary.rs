@@ -15,7 +15,7 @@ fn fixed<const N: usize>(bytes: &[u8]) -> SqlResult<[u8; N]> {
     bytes.try_into().map_err(|_| SqlError::invalid_binary("bind parameter"))
 }
 
-/// Decodes a value from the binary format of its type. 22P03 for malformed bytes.
+/// Decodes a value from the binary format of its type. Fails with 22P03 for malformed bytes.
 pub fn receive(bytes: &Bytes, column_type: ColumnType) -> SqlResult<Datum> {
     let datum = match column_type.pg_type {
         PgType::Bool => Datum::Bool(fixed::<1>(bytes)?[0] != 0),
@@ -70,7 +70,8 @@ fn receive_micros(bytes: &[u8]) -> SqlResult<i64> {
     }
 }
 
-/// `numeric_recv`: digit count, weight, sign, display scale, digits base 10,000; all 16 bits.
+/// Decodes a binary numeric, like PostgreSQL's `numeric_recv`. The format is a sequence of 16-bit words: digit count,
+/// weight, sign, display scale, and then the base-10,000 digits.
 fn receive_numeric(bytes: &[u8]) -> SqlResult<Decimal> {
     let invalid = || SqlError::invalid_binary("bind parameter");
     if bytes.len() < 8 || !bytes.len().is_multiple_of(2) {
@@ -130,7 +131,7 @@ pub fn send(datum: &Datum, column_type: ColumnType, settings: &FormatSettings, o
     }
 }
 
-/// `numeric_send`.
+/// Appends a numeric in binary format, like PostgreSQL's `numeric_send`.
 fn send_numeric(value: &Decimal, out: &mut BytesMut) {
     if value.is_nan() {
         [0, 0, NUMERIC_NAN, 0].into_iter().for_each(|word| out.put_u16(word));

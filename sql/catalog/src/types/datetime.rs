@@ -1,4 +1,5 @@
-//! FlareDB stores dates and timestamps as days and microseconds since 1970, whereas PostgreSQL counts from 2000. PURE.
+//! FlareDB stores dates and timestamps as days and microseconds since 1970, whereas PostgreSQL counts from 2000. Pure
+//! logic, without I/O.
 //!
 //! `i64::MAX` and `i64::MIN` are the infinities. The crate `pg` handles the text formats.
 

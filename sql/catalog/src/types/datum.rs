@@ -1,4 +1,4 @@
-//! One SQL value.
+//! `Datum`: one SQL value of any type, as held in a row.
 
 use std::{cmp::Ordering, fmt};
 
@@ -11,18 +11,18 @@ use super::{Decimal, PgType};
 pub struct Text(Bytes);
 
 impl Text {
-    /// Takes bytes that must be UTF-8.
+    /// Wraps `bytes` as text without copying. Fails if they are not valid UTF-8.
     pub fn from_utf8(bytes: Bytes) -> Result<Self, std::str::Utf8Error> {
         if !bytes.is_ascii() {
             std::str::from_utf8(&bytes)?;
         }
         Ok(Text(bytes))
     }
-    /// The text.
+    /// Returns the text as a string slice.
     pub fn as_str(&self) -> &str {
         std::str::from_utf8(&self.0).expect("checked when it was made")
     }
-    /// Its UTF-8 bytes.
+    /// Returns the text's UTF-8 bytes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
@@ -103,26 +103,28 @@ impl Datum {
             _ => 0,
         }
     }
-    /// Packs the binary and text forms of a value whose text depends on the catalog ([`PgType::is_shown`]). Only query
-    /// results contain such datums.
+    /// Packs both the binary and the text form of a value into one datum. It is for types such as `regclass`, whose
+    /// text cannot be computed without the catalog ([`PgType::is_shown`]). Only query results contain such datums.
     pub fn shown(binary: &[u8], text: &str) -> Self {
         let length = binary.len() as u32;
         Datum::Other([&length.to_be_bytes(), binary, text.as_bytes()].concat().into())
     }
-    /// Unpacks the binary and text forms of a [`Datum::shown`] value.
+    /// Returns the binary and text forms that [`Datum::shown`] has packed, or `None` for any other datum.
     pub fn as_shown(&self) -> Option<(&[u8], &str)> {
         let Datum::Other(bytes) = self else { return None };
         let (length, rest) = bytes.split_first_chunk()?;
         let (binary, text) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
-        // Reject a plain binary record, which has NUL bytes where the text would be.
+        // A record in ordinary binary format can look like a packed datum. Tell it apart by the NUL bytes that it has
+        // where the text would be.
         let text = std::str::from_utf8(text).ok().filter(|text| !text.is_empty() && !text.contains('\0'))?;
         Some((binary, text))
     }
-    /// Text from a string.
+    /// Creates a text datum from a string.
     pub fn text(text: impl Into<Text>) -> Self {
         Datum::Text(text.into())
     }
-    /// The plain type of the value; NULL and text are `Unknown` and `Text`.
+    /// Returns the type that the datum's variant implies. That is `Text` for all strings, and `Unknown` for NULL and
+    /// for `Datum::Other`.
     pub fn pg_type(&self) -> PgType {
         match self {
             Datum::Null => PgType::Unknown,
@@ -175,7 +177,7 @@ impl Datum {
     }
 }
 
-/// NaN equals NaN and is above everything, and −0 equals 0.
+/// Compares floats as PostgreSQL does: NaN equals NaN and is greater than all other values, and −0 equals 0.
 fn compare_floats(a: f64, b: f64) -> Ordering {
     a.partial_cmp(&b).unwrap_or_else(|| a.is_nan().cmp(&b.is_nan()))
 }

@@ -45,7 +45,7 @@ pub enum Format {
 }
 
 impl Format {
-    /// Parses a format code of the wire protocol. 22023 for an unknown code.
+    /// Parses a format code of the wire protocol. Fails with 22023 for an unknown code.
     pub fn from_code(code: i16) -> SqlResult<Self> {
         match code {
             0 => Ok(Format::Text),
@@ -53,7 +53,7 @@ impl Format {
             other => Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("unsupported format code: {other}"))),
         }
     }
-    /// The wire's format code.
+    /// Returns the format code of the wire protocol: 0 for text, 1 for binary.
     pub fn code(self) -> i16 {
         match self {
             Format::Text => 0,
@@ -160,7 +160,7 @@ pub enum PgType {
 /// The properties of a type, from PostgreSQL's `pg_type`.
 #[derive(Clone, Copy, Debug)]
 pub struct TypeRow {
-    /// The type.
+    /// The type that this row describes.
     pub pg_type: PgType,
     /// `pg_type.oid`.
     pub oid: u32,
@@ -263,14 +263,14 @@ impl PgType {
         PgType::from_oid(pg::types::below_domains(self.oid(), NO_TYPE_MOD).0).unwrap_or(self)
     }
 
-    /// Its row in `pg_type`.
+    /// Returns the type's properties from `pg_type`.
     pub fn row(self) -> &'static TypeRow {
         match self {
             PgType::Other(oid) => OTHERS.get(&oid).or_else(|| cache::row(oid)).unwrap_or(&UNDEFINED),
             known => TYPES.iter().find(|row| row.pg_type == known).unwrap_or(&UNDEFINED),
         }
     }
-    /// PostgreSQL's oid.
+    /// Returns the type's oid in `pg_type`.
     pub fn oid(self) -> u32 {
         match self {
             PgType::Other(oid) => oid,
@@ -362,7 +362,7 @@ pub const MAX_CHARACTERS: u32 = 10_485_760;
 /// A type with its modifier, as PostgreSQL encodes it in `atttypmod`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ColumnType {
-    /// The type.
+    /// The data type, without its modifier.
     pub pg_type: PgType,
     /// PostgreSQL's `atttypmod`; −1 when there is none.
     pub type_mod: i32,
@@ -375,7 +375,7 @@ impl From<PgType> for ColumnType {
 }
 
 impl ColumnType {
-    /// `varchar(n)` or `char(n)`; n in characters, 1 to [`MAX_CHARACTERS`].
+    /// Creates the type `varchar(n)` or `char(n)`. Fails with 22023 unless `n` is from 1 to [`MAX_CHARACTERS`].
     pub fn characters(pg_type: PgType, n: u64) -> SqlResult<Self> {
         let name = if pg_type == PgType::Varchar { "varchar" } else { "char" };
         if n == 0 {
@@ -392,7 +392,8 @@ impl ColumnType {
             )),
         }
     }
-    /// `numeric(precision, scale)`; precision 1 to 1000, scale −1000 to 1000.
+    /// Creates the type `numeric(precision, scale)`. Fails with 22023 unless the precision is from 1 to 1000, and the
+    /// scale from −1000 to 1000.
     pub fn numeric(precision: u64, scale: i64) -> SqlResult<Self> {
         if precision == 0 || precision > 1000 {
             return Err(SqlError::new(
@@ -440,7 +441,8 @@ impl ColumnType {
         (matches!(self.pg_type, PgType::Varchar | PgType::Bpchar) && self.type_mod >= TYPE_MOD_HEADER)
             .then(|| (self.type_mod - TYPE_MOD_HEADER) as u32)
     }
-    /// (precision, scale) of `numeric(precision, scale)`.
+    /// Returns the precision and scale of a `numeric(precision, scale)` that `Decimal` can hold. `None` for any other
+    /// type.
     pub fn precision_scale(&self) -> Option<(u8, u8)> {
         let packed = (self.pg_type == PgType::Numeric && self.type_mod >= TYPE_MOD_HEADER).then(|| {
             let packed = self.type_mod - TYPE_MOD_HEADER;
@@ -450,7 +452,7 @@ impl ColumnType {
         // `Decimal` supports neither more digits nor a negative scale.
         (precision <= i32::from(numeric::MAX_PRECISION) && scale <= precision).then_some((precision as u8, scale as u8))
     }
-    /// As `format_type` shows it: `numeric(8,2)`.
+    /// Returns the type's name with its modifier, as `format_type` shows it, such as `numeric(8,2)`.
     pub fn sql_name(&self) -> String {
         let name = self.pg_type.sql_name();
         if let Some(n) = self.max_characters() {
@@ -463,14 +465,14 @@ impl ColumnType {
             name.to_owned()
         }
     }
-    /// Coerces `datum` to the type's modifier, as an assignment cast does. 22001 for text that is too long (excess
-    /// blanks are truncated), 22003 for a numeric that does not fit.
+    /// Coerces `datum` to the type's modifier, as an assignment cast does. Excess trailing blanks are truncated. Fails
+    /// with 22001 for other text that is too long, and with 22003 for a numeric that does not fit.
     pub fn fit(&self, datum: Datum) -> SqlResult<Datum> {
         if self.type_mod != NO_TYPE_MOD && self.is_opaque() && !datum.is_null() {
             return opaque::fit(datum, *self);
         }
         match datum {
-            // A numeric that is too wide for `Decimal` until it is rounded.
+            // This numeric has too many digits for `Decimal`. Round it in binary form first, then convert it.
             Datum::Other(_) if self.precision_scale().is_some() => match opaque::fit(datum, *self)? {
                 Datum::Other(rounded) => binary::receive(&rounded, *self),
                 other => Ok(other),
@@ -493,7 +495,7 @@ impl ColumnType {
 }
 
 impl ColumnType {
-    /// Rounds a timestamp to the type's fractional digits. As in PostgreSQL, halves round away from its 2000 epoch.
+    /// Rounds a timestamp to the type's number of fractional digits. As in PostgreSQL, ties round away from 2000-01-01.
     fn rounded(&self, micros: i64) -> i64 {
         let digits = u32::try_from(self.type_mod).ok().filter(|digits| *digits < 6);
         let Some(digits) = digits.filter(|_| micros != i64::MAX && micros != i64::MIN) else { return micros };
@@ -511,19 +513,20 @@ pub struct FormatSettings {
     pub time_zone: pg::Zone,
     /// `extra_float_digits`, from -15 to 3. Above 0, floats are shown as the shortest text that round-trips.
     pub extra_float_digits: i32,
-    /// For `clock_timestamp()` and `statement_timestamp()`; `None` outside of a session.
+    /// The clock that `clock_timestamp()` and `statement_timestamp()` read. `None` outside of a session.
     pub clock: Option<Arc<dyn pg::session_snapshot::SessionClock>>,
-    /// `bytea_output = escape` instead of hex.
+    /// True if `bytea_output` is `escape`, false if it is `hex`.
     pub bytea_escape: bool,
-    /// `DateStyle`.
+    /// The `DateStyle` setting, which selects the text format of dates and timestamps.
     pub date_format: pg::DateFormat,
-    /// `IntervalStyle`.
+    /// The `IntervalStyle` setting, which selects the text format of intervals.
     pub interval_style: pg::IntervalStyle,
     /// `default_text_search_config`, such as `pg_catalog.english`.
     pub text_search: &'static str,
     /// The extension settings that the session has set, by name.
     pub extensions: Arc<BTreeMap<String, String>>,
-    /// The session's role names, for evaluating defaults and checks. It carries no privilege checker.
+    /// The session's role names, for `current_user` and the like in defaults and checks. They cannot be used to check
+    /// privileges.
     pub user: pg::User,
     /// The schemas that the session searches, for checks and defaults. `None` outside of a session.
     pub search_path: Option<Arc<[String]>>,

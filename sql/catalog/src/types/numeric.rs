@@ -51,7 +51,7 @@ fn divide_rounded(dividend: i128, divisor: i128) -> i128 {
 }
 
 impl Decimal {
-    /// `mantissa × 10^−scale`. `None` with more than 38 digits or a scale above 38.
+    /// Creates the number `mantissa × 10^−scale`. Returns `None` if it has more than 38 digits or a scale above 38.
     #[inline]
     pub fn new(mantissa: i128, scale: u8) -> Option<Self> {
         const LIMIT: u128 = 10_u128.pow(MAX_PRECISION as u32);
@@ -68,7 +68,7 @@ impl Decimal {
     pub fn from_i64(value: i64) -> Self {
         Decimal { mantissa: i128::from(value), scale: 0 }
     }
-    /// The digits as one integer.
+    /// Returns the number's digits as one integer, without the decimal point.
     pub fn mantissa(&self) -> i128 {
         self.mantissa
     }
@@ -80,8 +80,8 @@ impl Decimal {
     pub fn is_zero(&self) -> bool {
         self.mantissa == 0 && !self.is_nan()
     }
-    /// Returns the value with `scale` fractional digits, rounded half away from zero. 0A000 if it needs more than 38
-    /// digits.
+    /// Returns the value with `scale` fractional digits, rounded half away from zero. Fails with 0A000 if it needs more
+    /// than 38 digits.
     pub fn rescale(&self, scale: u8) -> SqlResult<Self> {
         if self.is_nan() {
             return Ok(Decimal::NAN);
@@ -98,7 +98,7 @@ impl Decimal {
         };
         mantissa.and_then(|mantissa| Decimal::new(mantissa, scale)).ok_or_else(overflow)
     }
-    /// Rounds the value to `numeric(precision, scale)`. 22003 if it does not fit.
+    /// Rounds the value to `numeric(precision, scale)`. Fails with 22003 if it does not fit.
     pub fn fit(&self, precision: u8, scale: u8) -> SqlResult<Self> {
         let too_big = || {
             SqlError::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow").with_detail(format!(

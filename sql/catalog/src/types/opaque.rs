@@ -1,4 +1,4 @@
-//! Opaque values: values of the types that have no native `Datum` variant. PURE.
+//! Opaque values: values of the types that have no native `Datum` variant. Pure logic, without I/O.
 //!
 //! Such a value is a [`Datum::Other`] holding PostgreSQL's binary format (`typsend`), in stored rows, in Arrow columns
 //! and on the wire. The crate `pg` encodes and decodes it, and `pg::eval` evaluates expressions over it.
@@ -33,8 +33,8 @@ pub fn facts(settings: &FormatSettings) -> pg::SessionSnapshot {
     facts
 }
 
-/// Runs the type's input function with its modifier. 0A000 for a relative time such as `'now'` if the current time is
-/// unknown.
+/// Runs the type's input function with its modifier. Fails with 0A000 for a relative time such as `'now'` if the
+/// current time is unknown.
 pub fn input(text: &Text, column_type: ColumnType, settings: &FormatSettings) -> SqlResult<Value> {
     let ColumnType { pg_type, type_mod } = column_type;
     let has_word = || text.as_str().bytes().any(|byte| byte.is_ascii_alphabetic());
@@ -86,7 +86,8 @@ pub fn output(datum: &Datum, column_type: ColumnType, settings: &FormatSettings,
     out.push_str(&shown.ok().flatten().unwrap_or_default());
 }
 
-/// Coerces a value to the modifier of the opaque type `to`, by passing its text through the input function.
+/// Coerces a value to the type modifier of `to`, a type without its own `Datum` variant. Formats the value as text, and
+/// parses that text with the modifier.
 pub fn fit(datum: Datum, to: ColumnType) -> SqlResult<Datum> {
     let settings = FormatSettings::default();
     let mut text = String::new();

@@ -30,7 +30,7 @@ pub fn parse(text: &Bytes, column_type: ColumnType, settings: &FormatSettings) -
     }
 }
 
-/// `bytes` as text; 22021 when they are not UTF-8 or hold a NUL.
+/// Converts `bytes` to text. Fails with 22021 if they are not valid UTF-8 or contain a NUL.
 pub fn checked_text(bytes: &Bytes) -> SqlResult<Text> {
     let refuse = |at: usize, len: usize| {
         let shown: Vec<String> = bytes[at..(at + len).min(bytes.len())].iter().map(|b| format!("0x{b:02x}")).collect();
@@ -75,8 +75,8 @@ fn floor_char_boundary(text: &str, max: usize) -> usize {
     (0..=max.min(text.len())).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0)
 }
 
-/// Truncates trailing blanks beyond `n` characters; 22001 if the excess is not blank. `char(n)` loses all trailing
-/// blanks.
+/// Fits a text into `varchar(n)` or `char(n)`. Blanks beyond `n` characters are cut off, and any other excess fails
+/// with 22001. A `char(n)` value loses all its trailing blanks.
 pub(super) fn fit_characters(text: Text, n: usize, column_type: &ColumnType) -> SqlResult<Text> {
     let str = text.as_str();
     let end = match str.char_indices().nth(n) {

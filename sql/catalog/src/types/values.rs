@@ -1,4 +1,4 @@
-//! Conversions between `Datum` and the `Value` type of the crate `pg`. PURE.
+//! Conversions between `Datum` and the `Value` type of the crate `pg`. Pure logic, without I/O.
 
 use bytes::{Bytes, BytesMut};
 use pg::{Numeric, Value};
@@ -15,8 +15,8 @@ pub fn to_epoch(micros: i64) -> i64 {
     if micros == i64::MAX || micros == i64::MIN { micros } else { micros.saturating_sub(EPOCH_US) }
 }
 
-/// Converts microseconds since 2000 to microseconds since 1970. 0A000 for the last years of PostgreSQL's range, which
-/// overflow.
+/// Converts microseconds since 2000 to microseconds since 1970. Fails with 0A000 for the last years of PostgreSQL's
+/// range, which overflow.
 fn from_epoch(micros: i64) -> SqlResult<i64> {
     if micros == i64::MAX || micros == i64::MIN {
         return Ok(micros);
@@ -111,7 +111,8 @@ pub fn datum(value: Value, column_type: ColumnType) -> SqlResult<Datum> {
     })
 }
 
-/// Like `datum`, but an unconstrained `numeric` becomes a [`Decimal`] if it fits, as keys of `numeric(p, s)` require.
+/// Like `datum`, but a `numeric` without a declared precision also becomes a [`Decimal`] if it fits. The key encoding
+/// of `numeric(p, s)` columns needs that form.
 pub fn narrow_datum(value: Value, column_type: ColumnType) -> SqlResult<Datum> {
     match &value {
         Value::Numeric(v) => numeric(v).or_else(|_| datum(value, column_type)),

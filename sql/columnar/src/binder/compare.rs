@@ -72,8 +72,8 @@ fn float_key(encoded: &ArrowEncoding) -> Df {
     function::call("float_key", Kernel::FloatKey, vec![encoded.clone()], PgType::Int8.plain())
 }
 
-/// Converts both operands so that Arrow can compare them; `None` if that is impossible. Each result depends only on its
-/// own operand.
+/// Converts two operands to expressions that Arrow compares with PostgreSQL's result; `None` if that is impossible.
+/// Each returned expression reads only its own operand, so the two can serve as join keys.
 pub(super) fn pair(left: &ArrowEncoding, right: &ArrowEncoding) -> Option<(Df, Df)> {
     let (a, b) = (class(left.form)?, class(right.form)?);
     if a != b {
@@ -139,7 +139,8 @@ pub(super) fn compared(operator: Operator, left: &ArrowEncoding, right: &ArrowEn
 }
 
 impl ArrowEncoding {
-    /// Returns the expression by which these values are sorted, grouped and joined; 0A000 if the type has none.
+    /// Returns the expression by which DataFusion must sort, group and join these values to match PostgreSQL. Fails
+    /// with 0A000 if the type has no such key.
     pub fn key(&self) -> SqlResult<Df> {
         pair(self, self)
             .map(|(key, _)| key)
@@ -157,10 +158,10 @@ impl ArrowEncoding {
     }
 }
 
-/// `IS [NOT] DISTINCT FROM`, as a plain comparison of keys that are never NULL.
+/// Binds `IS [NOT] DISTINCT FROM` as an ordinary comparison, after encoding both operands as non-NULL bytes.
 ///
-/// DataFusion applies one rule for NULL keys to a whole tree of joins (`findings/datafusion_null_safe_join.sh`), so its
-/// own null-safe operator cannot be used.
+/// DataFusion's own null-safe operator cannot be used: in a tree of joins, DataFusion applies one join's treatment of
+/// NULL keys to all the joins (`findings/datafusion_null_safe_join.sh`).
 pub(super) fn distinct(not: bool, left: &ArrowEncoding, right: &ArrowEncoding) -> Option<Df> {
     let (one, other) = equality_pair(left, right)?;
     let [one, other] = [one, other].map(|expr| {

@@ -27,7 +27,7 @@ pub(super) struct ArrowEncoding {
     pub form: ColumnType,
 }
 
-/// Returns the column type that represents values of type `oid`; 0A000 if no column can have that type.
+/// Returns the column type that represents values of type `oid`. Fails with 0A000 if no column can have that type.
 pub(super) fn form_of(oid: u32) -> SqlResult<ColumnType> {
     let pg_type = PgType::from_oid(oid).filter(|found| found.row().category != 'P');
     pg_type.map(PgType::plain).ok_or_else(|| refused(format!("a value of type {}", pg::types::shown(oid))))

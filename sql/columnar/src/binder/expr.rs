@@ -28,8 +28,8 @@ use super::{
 };
 use crate::kernel::{arithmetic, jsonb};
 
-/// A double represents every integer of this many digits exactly. Arrow's single division by the scale then rounds like
-/// PostgreSQL's cast.
+/// The highest numeric precision that Arrow casts to double precision exactly as PostgreSQL does. A double holds 15
+/// digits exactly, so the only rounding is in the final division by a power of ten.
 const FLOAT_DIGITS: u8 = 15;
 
 /// Returns the maximum number of decimal digits of an integer type.
@@ -227,7 +227,8 @@ impl Binder<'_> {
         let mut list = Vec::with_capacity(items.len());
         for item in &items {
             let Some((left, right)) = compare::equality_pair(&value, item) else { return Ok(None) };
-            // An IN list needs the same converted left operand for all items.
+            // The left operand is converted to suit each item. DataFusion's IN list works only if all conversions
+            // agree.
             if side.get_or_insert_with(|| left.clone()) != &left {
                 return Ok(None);
             }
@@ -282,8 +283,8 @@ impl Binder<'_> {
         arithmetic(operator, &a, &b, form_of(oid)?)
     }
 
-    /// Binds LIKE with a constant pattern. A pattern that ends in the escape character is left to `pg`, which reports
-    /// the error.
+    /// Binds LIKE with a constant pattern as Arrow's LIKE; `None` if the interpreter must evaluate it. That includes a
+    /// pattern that ends in the escape character, so that the interpreter raises PostgreSQL's error.
     fn like(&mut self, body: &str, text: &Expr, pattern: &Expr) -> SqlResult<Option<ArrowEncoding>> {
         let Some(Value::Text(known)) = pattern.as_const() else { return Ok(None) };
         if known.chars().rev().take_while(|letter| *letter == '\\').count() % 2 == 1
@@ -292,7 +293,7 @@ impl Binder<'_> {
             return Ok(None);
         }
         let text = self.scalar(text)?;
-        // LIKE must see the trailing blanks of a char(n), which are not stored. ILIKE is left to `pg` too.
+        // Use the interpreter for ILIKE, and for char(n), whose trailing blanks matter to LIKE but are not stored.
         if text.form.pg_type == PgType::Bpchar || body.contains("ic") {
             return Ok(None);
         }
@@ -352,7 +353,8 @@ fn widened(inner: &ArrowEncoding, to: ColumnType) -> Option<ArrowEncoding> {
     }
 }
 
-/// `+ - * / %` of numbers, with PostgreSQL's errors.
+/// Binds `+ - * / %` on numbers as a vectorised operation with PostgreSQL's errors; `None` if the interpreter must
+/// evaluate it.
 fn arithmetic(
     operator: Operator,
     a: &ArrowEncoding,

@@ -1,4 +1,4 @@
-//! FROM: tables, subqueries, VALUES, functions, and their joins.
+//! Translates the FROM clause to a DataFusion plan: tables, subqueries, VALUES, functions, and their joins.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{scan::RegionTable, state};
 
-/// A plan and the columns of its relation.
+/// A bound FROM item: its DataFusion plan, and an expression for each of its columns.
 type Source = (LogicalPlanBuilder, Vec<ArrowEncoding>);
 
 impl Binder<'_> {
@@ -96,7 +96,7 @@ impl Binder<'_> {
         }
     }
 
-    /// The rows of a table's partitions, or of a table and its inheritance children.
+    /// Builds a UNION ALL over the scans of a table's partitions, or of a table and its inheritance children.
     fn members(&mut self, named: &ColumnarTable) -> SqlResult<Source> {
         let mut all: Option<Source> = None;
         for oid in &named.members {
@@ -121,7 +121,8 @@ impl Binder<'_> {
         all.ok_or_else(|| refused("a table without members"))
     }
 
-    /// Scans the table `stored` without its children, and returns the visible columns of `named`.
+    /// Builds a scan of the single table `stored`, which is `named` itself or one of its partitions or children. The
+    /// returned columns are the visible columns of `named`.
     fn table(&mut self, stored: &ColumnarTable, named: &Table) -> SqlResult<Source> {
         let names = Vec::from_iter(stored.table.columns.iter().map(|column| self.name(stem(&column.name))));
         let provider = RegionTable::new(Arc::clone(&stored.table), &names, stored.statistics.clone());
@@ -153,7 +154,8 @@ impl Binder<'_> {
         self.projected(scan("rows", Arc::new(table))?, columns)
     }
 
-    /// `generate_series` of constant integers.
+    /// Binds a function in FROM. Only `generate_series` with constant integer arguments is supported; any other
+    /// function fails with 0A000.
     fn series(&mut self, function: &FromFunction) -> SqlResult<Source> {
         let other = || refused("such a function in FROM");
         let ([(Expr { kind: ExprKind::Func(call), ty, .. }, 1)], false) = (&function.calls[..], function.ordinality)
@@ -165,7 +167,7 @@ impl Binder<'_> {
         let constants: Option<Vec<&Value>> = call.args.iter().map(Expr::as_const).collect();
         let constants = constants.filter(|_| is_series && form.pg_type.is_integer()).ok_or_else(other)?;
         let numbers: Option<Vec<Df>> = constants.into_iter().map(|value| value.as_i64().map(lit)).collect();
-        // A NULL argument gives no row.
+        // If an argument is NULL, the series has no rows, so substitute the empty series from 1 to 0.
         let rows = state::series(&numbers.unwrap_or_else(|| vec![lit(1_i64), lit(0_i64)])).map_err(from_datafusion)?;
         self.projected(
             scan("series", rows)?,

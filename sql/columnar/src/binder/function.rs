@@ -43,17 +43,17 @@ pub(super) enum Kernel {
     Interpret(Arc<Interpreter>),
     /// Computes an extension's distance function from the stored bytes of two values.
     Distance(pg::extensions::Distance),
-    /// The field of jsonb documents with this key, as jsonb or as text.
+    /// Extracts the field with this key from jsonb documents: as jsonb for `->`, or as text for `->>`.
     JsonbField(String),
     /// Packs all arguments into Arrow's row format, whose bytes sort like the rows.
     Pack(Arc<RowConverter>),
     /// Extracts the column at this position from rows made by `Pack`.
     Unpack(Arc<RowConverter>, usize),
-    /// See [`wide_sum::decimals`].
+    /// Converts numerics to 256-bit decimals for summing; see [`wide_sum::decimals`].
     WideDecimal,
-    /// See [`wide_sum::scales`].
+    /// Returns the display scale of each numeric; see [`wide_sum::scales`].
     Scale,
-    /// See [`wide_sum::numerics`].
+    /// Converts sums of 256-bit decimals back to numerics; see [`wide_sum::numerics`].
     WideSum,
     /// The identity function. It hides a column from DataFusion's optimizer.
     Same,

@@ -1,4 +1,4 @@
-//! GROUP BY and aggregates.
+//! Translates GROUP BY and aggregate functions to a DataFusion aggregation.
 
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ use super::{
 };
 use crate::kernel::{Percentile, Summand};
 
-/// `pg_proc.oid` of `numeric_div`.
+/// The `pg_proc.oid` of `numeric_div`, PostgreSQL's division of numerics.
 const DIVISION: u32 = 1727;
 /// A precision that holds every bigint. DataFusion sums it with 10 more digits, enough for 10^9 rows.
 const BIGINT_SUM_DIGITS: u8 = 28;
@@ -47,20 +47,22 @@ const COUNT_DIGITS: u8 = 19;
 
 /// The DataFusion aggregate calls that compute one SQL aggregate, and how its value derives from them.
 enum AggregatePlan {
-    /// A single DataFusion aggregate call, whose result is the value.
+    /// A single DataFusion aggregate call, whose result is used unchanged.
     Call(Df, ColumnType),
     /// One call that returns a bigint, to be cast to the given integer type.
     Integer(Df, ColumnType),
-    /// One call that returns a float's integer sort key, to be converted back to the float.
+    /// A call, such as `min`, over the order-preserving integer keys of floats. Its result is converted back to a
+    /// float.
     Float(Df, ColumnType),
-    /// The two calls of a sum of numerics without a fixed scale.
+    /// A sum of numerics without a fixed scale: one call sums them as wide decimals, the other finds their largest
+    /// scale.
     WideSum { sum: Df, scale: Df },
     /// An average, computed as sum divided by count so that it is as exact as PostgreSQL's.
     Average { sum: Box<AggregatePlan>, count: Df },
 }
 
 impl Binder<'_> {
-    /// Adds the aggregation to `plan`; 0A000 if an aggregate has no DataFusion equivalent.
+    /// Adds the query's aggregation to `plan`. Fails with 0A000 if an aggregate has no DataFusion equivalent.
     pub(super) fn group(&mut self, query: &Query, plan: LogicalPlanBuilder) -> SqlResult<LogicalPlanBuilder> {
         let (mut keys, mut calls, mut done) = (Vec::new(), Vec::new(), Vec::new());
         for item in &query.group {
@@ -90,7 +92,8 @@ impl Binder<'_> {
                     let made = self.aggregate(aggregate, expr.ty)?.ok_or_else(|| refused("this aggregate"))?;
                     self.value_of(made, &mut calls)?
                 }
-                // An ungrouped column, which is functionally dependent on a primary key among the group keys.
+                // A column outside GROUP BY. It depends on a primary key that is grouped by, so any row's value will
+                // do.
                 _ => {
                     let value = self.scalar(expr)?;
                     let name = self.name_for(&value.expr);
@@ -106,8 +109,8 @@ impl Binder<'_> {
         }
         let level = self.level();
         (level.done, level.grouped) = (done, true);
-        // DataFusion 56 pushes column-free conditions below an aggregate without keys, which then wrongly returns its
-        // one row. A limit above the aggregate prevents the pushdown.
+        // Work around a bug in DataFusion 56: it pushes a condition without columns below an ungrouped aggregate, which
+        // then returns its one row even if the condition is false. A limit above the aggregate prevents that.
         let has_conditions = query.having.is_some() || (self.levels.len() > 1 && !tree::reads_outer(query));
         let alone = keys.is_empty() && has_conditions;
         let plan = plan.aggregate(keys, calls).map_err(from_datafusion)?;
@@ -146,7 +149,7 @@ impl Binder<'_> {
         })
     }
 
-    /// The quotient of two numerics, with as many digits as PostgreSQL gives it.
+    /// Divides two numerics in the interpreter, so that the quotient has the same number of digits as in PostgreSQL.
     fn quotient(&mut self, operands: Vec<ArrowEncoding>) -> SqlResult<ArrowEncoding> {
         let operand = |at| eval::column(ColumnId(at), pg::oid::NUMERIC, -1);
         let division = Func {
@@ -236,7 +239,8 @@ fn native(
     }))
 }
 
-/// A percentile of integers or floats, with a constant fraction.
+/// Plans `percentile_cont` or `percentile_disc`; `None` unless the values are integers or floats and the fraction is a
+/// constant.
 fn percentile(
     name: &str,
     aggregate: &Aggref,

@@ -1,4 +1,5 @@
-//! Expressions that Arrow does not compute. The whole tree above its columns becomes one function, which `pg::eval` runs row by row.
+//! The fallback for expressions that Arrow cannot compute with PostgreSQL's semantics. The expression becomes one
+//! DataFusion function of the columns that it reads, which the interpreter `pg::eval` runs row by row.
 
 use std::sync::Arc;
 
@@ -31,7 +32,8 @@ const FIELD_DIGITS: u8 = 10;
 /// The number of rows converted to `Value`s at a time, small enough to stay in the CPU cache.
 const ROWS_AT_ONCE: usize = 2048;
 
-/// A compiled `pg` expression whose registers are the arguments of a DataFusion function.
+/// An expression that is evaluated row by row inside a DataFusion function. It reads the function's arguments as its
+/// input columns (registers).
 #[derive(Debug)]
 pub(super) struct Interpreter {
     scalar: Scalar,
@@ -84,7 +86,8 @@ impl Interpreter {
 }
 
 impl Binder<'_> {
-    /// Binds a whole expression tree as one interpreted function; 0A000 if it needs the session.
+    /// Binds `expr` as one function that the interpreter evaluates row by row. Fails with 0A000 if `expr` needs access
+    /// to the session, as user-defined functions do.
     pub(super) fn interpret(&mut self, expr: &Expr) -> SqlResult<ArrowEncoding> {
         let mut tree = expr.clone();
         let arguments = self.take_leaves(&mut tree)?;
@@ -111,9 +114,11 @@ impl Binder<'_> {
         })
     }
 
-    /// Replaces the inputs of `expr` (columns, subqueries, aggregates) with registers, and returns them bound.
+    /// Replaces the inputs of `expr` (columns, subqueries, aggregates) with numbered registers. Returns the bound
+    /// inputs in that order, to become the arguments of the interpreted function.
     fn take_leaves(&mut self, expr: &mut Expr) -> SqlResult<Vec<ArrowEncoding>> {
-        // CASE with an operand, array casts and field stores supply the values of their own `CaseTest` nodes.
+        // A `CaseTest` node is a placeholder for the operand of an enclosing `CASE x`, array cast or field assignment.
+        // If that construct is inside `expr`, the interpreter fills the placeholder, so it is not an input.
         let is_own = |kind: &ExprKind| match kind {
             ExprKind::Case(case) => case.arg.is_some(),
             kind => matches!(kind, ExprKind::ArrayCoerce { .. } | ExprKind::FieldStore(_)),
@@ -161,8 +166,8 @@ fn may_call_users(expr: &Expr) -> bool {
     itself || expr.children().into_iter().any(may_call_users)
 }
 
-/// Returns whether `expr` may call a function that has no `Func` node, such as the operator of ANY. Such a function may
-/// be stable rather than immutable.
+/// Returns whether `expr` may call a function implicitly, without a `Func` node, as the operator of ANY does. Callers
+/// must assume that such a function depends on session settings.
 fn has_hidden_call(expr: &Expr) -> bool {
     use ExprKind::{Bool, Case, CaseTest, Coalesce, Const, Func, NullTest, Relabel, Var};
     !matches!(
@@ -192,7 +197,8 @@ fn memo_key(expr: &Expr, form: ColumnType) -> Option<MemoKey> {
     period_of(expr).or_else(of_operands).or((form.pg_type == PgType::Date).then_some(MemoKey::DAY))
 }
 
-/// For `date`, `date_trunc` or `extract` of a register, returns the period within which the result is constant.
+/// If `expr` is `date`, `date_trunc` or `extract` of an input column, returns the period (such as a day or a month)
+/// within which its result stays the same.
 fn period_of(expr: &Expr) -> Option<MemoKey> {
     let ExprKind::Func(call) = &expr.kind else { return None };
     let (time, others) = call.args.split_last()?;

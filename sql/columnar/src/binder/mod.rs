@@ -1,8 +1,8 @@
-//! The binder: from an analysed query block to a logical plan.
+//! The columnar engine's binder: translates an analysed query block to a DataFusion logical plan.
 //!
-//! The crate `pg` has resolved every name, type and cast; neither the binder nor DataFusion coerces anything. An
-//! expression for which Arrow gives PostgreSQL's result becomes a native DataFusion expression. Any other becomes one
-//! interpreted function over its columns. Unsupported constructs fail with 0A000.
+//! The crate `pg` has already resolved every name, type and cast, so nothing is coerced here. An expression becomes a
+//! native DataFusion expression if Arrow gives PostgreSQL's result for it. Otherwise it becomes a function that is
+//! interpreted row by row. Unsupported constructs fail with 0A000.
 //!
 //! | file | |
 //! | --- | --- |
@@ -45,7 +45,7 @@ use self::encoding::ArrowEncoding;
 pub use self::function::may_fail;
 use crate::{failure::from_datafusion, ordered::OrderedSubquery};
 
-/// The result of [`bind`].
+/// A query block translated to a DataFusion logical plan by [`bind`].
 pub struct BoundBlock {
     /// The logical plan, not yet optimised.
     pub plan: LogicalPlan,
@@ -55,7 +55,8 @@ pub struct BoundBlock {
     pub reads_settings: bool,
 }
 
-/// Binds a block with its arguments as constants. A missing argument is NULL.
+/// Translates a query block to a logical plan, with `arguments` substituted for its parameters. A missing argument
+/// counts as NULL.
 pub fn bind(block: &ColumnarBlock, arguments: &[Value], facts: &Arc<SessionSnapshot>) -> SqlResult<BoundBlock> {
     let mut query = block.query.clone();
     query.each_expr_mut(0, &mut |expr, _| {
@@ -79,7 +80,7 @@ fn refused(what: impl std::fmt::Display) -> SqlError {
     SqlError::unsupported(format!("{what} over columns"))
 }
 
-/// Binds one block.
+/// The state for translating one query block to a DataFusion logical plan.
 struct Binder<'a> {
     block: &'a ColumnarBlock,
     facts: &'a Arc<SessionSnapshot>,
@@ -91,7 +92,7 @@ struct Binder<'a> {
     cases: Vec<ArrowEncoding>,
     /// The output columns of the subquery whose ANY or ALL test is being bound.
     sub: Vec<ArrowEncoding>,
-    /// See [`BoundBlock::reads_settings`].
+    /// Whether an expression bound so far may depend on session settings; see [`BoundBlock::reads_settings`].
     reads_settings: bool,
 }
 
@@ -113,15 +114,15 @@ fn stem(name: &str) -> &str {
     name.split('#').next().filter(|stem| !stem.is_empty()).unwrap_or("value")
 }
 
-/// A plan and its columns.
+/// A bound query or subquery: its DataFusion plan, and an expression for each output column.
 struct BoundQuery {
     plan: LogicalPlan,
     columns: Vec<ArrowEncoding>,
 }
 
 impl Binder<'_> {
-    /// Makes the block's user-defined functions resolvable on this thread. Decoding or encoding a value resets that
-    /// thread-local state.
+    /// Installs the query's functions and types in the thread-local catalog, so that they can be looked up by OID. This
+    /// must be repeated after encoding or decoding a value, which resets that catalog.
     fn activate_names(&self) {
         pg::Runtime::new(self.facts, &self.block.names, &pg::NoHost).activate();
     }
@@ -228,7 +229,7 @@ impl Binder<'_> {
         Ok(BoundQuery { plan: plan.build().map_err(from_datafusion)?, columns })
     }
 
-    /// ORDER BY.
+    /// Adds the sort for the query's ORDER BY to `plan`, if it has one.
     fn sorted(
         &mut self,
         query: &Query,

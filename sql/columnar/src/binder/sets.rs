@@ -1,4 +1,4 @@
-//! UNION, INTERSECT and EXCEPT; DISTINCT.
+//! Translates UNION, INTERSECT, EXCEPT and DISTINCT to DataFusion unions and aggregations.
 
 use std::sync::Arc;
 
@@ -29,7 +29,8 @@ use super::{
 };
 
 impl Binder<'_> {
-    /// Binds a set operation. The query's targets refer to its result as the columns of the leftmost subquery.
+    /// Binds a set operation. The analysed target list refers to the result as if it were the leftmost input, so the
+    /// result is put in scope in place of that input.
     pub(super) fn set_operation(&mut self, query: &Query, op: &SetOp) -> SqlResult<LogicalPlanBuilder> {
         let BoundQuery { plan, columns } = self.set(query, op)?;
         let mut relations = vec![Vec::new(); query.relations.len()];
@@ -63,7 +64,7 @@ impl Binder<'_> {
             lefts.extend(pair.next());
             rights.extend(pair.next());
         }
-        // One more column says which side a row is from.
+        // Add a boolean column that is false for rows of the left input and true for those of the right.
         let from = |side: bool| ArrowEncoding { expr: lit(side), form: PgType::Bool.plain() };
         let names: Vec<String> = lefts.iter().map(|encoded| self.name_for(&encoded.expr)).collect();
         let names = [names, vec![self.name("side")]].concat();
@@ -85,7 +86,8 @@ impl Binder<'_> {
             (_, true) => return Err(refused("INTERSECT ALL and EXCEPT ALL")),
             (kind, false) => {
                 let (first, last) = (self.name("side"), self.name("side"));
-                // As false < true, `min` and `max` of the side column show which inputs contain the row.
+                // The side column is false for left rows and true for right rows. So its `min` and `max` in a group
+                // show which inputs contain the row.
                 let calls = vec![min(side.clone()).alias(&first), max(side).alias(&last)];
                 let (rows, columns) = self.distinct_with(rows, columns, |_| true, calls)?;
                 let condition = match kind {
@@ -182,8 +184,8 @@ impl Binder<'_> {
     }
 }
 
-/// Returns the column's present type if it is a variant of type `oid`, such as a fixed-scale numeric; else the plain
-/// type.
+/// Returns the column type in which to represent `encoded` as a value of type `oid`. If it has that type already, its
+/// modifiers, such as a numeric's fixed scale, are kept.
 fn own(encoded: &ArrowEncoding, oid: u32) -> SqlResult<ColumnType> {
     let plain = form_of(oid)?;
     Ok(if encoded.form.pg_type == plain.pg_type { encoded.form } else { plain })

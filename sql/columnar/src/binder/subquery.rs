@@ -45,7 +45,8 @@ impl Binder<'_> {
                 if let Some(condition) = self.not_in(link)? {
                     return Ok(Some(condition));
                 }
-                // NOT ANY holds if the test is TRUE or NULL for no row.
+                // NOT ANY is true only if the test is FALSE for every row, so rewrite it as NOT EXISTS (… test IS NOT
+                // FALSE).
                 let (rows, test) = self.tested(link)?;
                 let rows = LogicalPlanBuilder::from(rows.plan).filter(Df::IsNotFalse(Box::new(test)));
                 Ok(Some(exists(rows.and_then(LogicalPlanBuilder::build).map_err(from_datafusion)?, true)))

@@ -1,4 +1,4 @@
-//! Window functions.
+//! Translates window functions and their frames to DataFusion's.
 
 use catalog::{
     error::SqlResult,
@@ -38,7 +38,7 @@ use super::{
 use crate::kernel::Summand;
 
 impl Binder<'_> {
-    /// Adds the query's window functions to `plan` as columns; 0A000 if one has no DataFusion equivalent.
+    /// Adds the query's window functions to `plan` as columns. Fails with 0A000 if one has no DataFusion equivalent.
     pub(super) fn windows(&mut self, query: &Query, plan: LogicalPlanBuilder) -> SqlResult<LogicalPlanBuilder> {
         let mut calls: Vec<&Expr> = Vec::new();
         for target in &query.targets {

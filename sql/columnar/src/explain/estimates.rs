@@ -13,13 +13,15 @@ use crate::{
     scan::{RegionTable, exec::RegionScan, key_filters},
 };
 
-/// The kinds of nodes that have their own estimates. A physical node is matched by finding the kind in its name.
+/// The kinds of plan nodes that have their own estimates. A physical node has the kind that occurs in its name, as
+/// "Join" does in `HashJoinExec`.
 const KINDS: [&str; 4] = ["Scan", "Filter", "Join", "Aggregate"];
 
 /// The ids of the tables below a node, ascending.
 type TableIds = Vec<u32>;
 
-/// The row estimates of one plan, by node kind and tables. `None` where several nodes share that key and disagree.
+/// The row estimates of one plan's nodes, keyed by node kind and the tables below the node. The value is `None` if
+/// several nodes have the same key but different estimates.
 #[derive(Clone, Debug, Default)]
 pub struct Estimates(HashMap<(&'static str, TableIds), Option<f64>>);
 

@@ -1,10 +1,11 @@
-//! `+ - * / %` with PostgreSQL's result types and errors: 22003 instead of wrapping around,
-//! overflow or underflow, 22012 for every division by zero.
+//! Vectorised `+ - * / %` with PostgreSQL's result types and errors. Overflow and underflow fail with 22003, and
+//! division by zero with 22012.
 //!
-//! Operands are first cast to the operator's type, as PostgreSQL's operator tables say: the wider of two integers, numeric
-//! for an integer and a numeric, double precision as soon as a float meets another type. numeric is computed in 128-bit
-//! decimals, so a result has one scale per column where PostgreSQL chooses it per value: a quotient shows
-//! [`DIVISION_SCALE`] digits behind the point.
+//! Operands are first cast as in PostgreSQL: to the wider of two integers, to numeric for an integer and a numeric, and
+//! to double precision for a float and any other type.
+//!
+//! Numerics are computed as 128-bit decimals. So a result has one scale for the whole column, whereas PostgreSQL
+//! chooses one per value. A quotient gets at least [`DIVISION_SCALE`] fractional digits.
 
 use std::{cell::Cell, sync::Arc};
 
@@ -159,7 +160,7 @@ fn named(error: ArrowError, data_type: &DataType) -> SqlError {
     }
 }
 
-/// Float arithmetic. PostgreSQL's `float.h` has the rules for overflow and underflow.
+/// Applies `op` to floats. Raises PostgreSQL's errors (see its `float.h`) for overflow, underflow and division by zero.
 fn float(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum) -> Result<ArrayRef> {
     let out_of_range = |way: &str| {
         Err(external(SqlError::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, format!("value out of range: {way}"))))
@@ -184,7 +185,7 @@ fn float(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum) -> Result<
     Ok(result)
 }
 
-/// Reads an operand's rows, repeating a scalar.
+/// Gives access to an operand by row index. A scalar operand has the same value in every row.
 struct Rows<'a, T> {
     array: &'a dyn Array,
     scalar: bool,
@@ -219,7 +220,7 @@ fn scale_of(operand: &dyn ArrowDatum) -> i8 {
     }
 }
 
-/// numeric arithmetic, exact in 256 bits and then fitted into 128.
+/// Applies `op` to numerics. Computes exactly in 256 bits, and fails if a result does not fit a 128-bit decimal.
 fn decimal(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum, scale: i8) -> Result<ArrayRef> {
     if let Some(array) = narrow_decimal(op, left, right, scale) {
         return Ok(Arc::new(array.with_precision_and_scale(DECIMAL128_MAX_PRECISION, scale)?));

@@ -1,7 +1,8 @@
-//! `->` and `->>` with a constant key, without building the document.
+//! The jsonb operators `->` and `->>` with a constant key, computed without parsing the whole document.
 //!
-//! A column holds jsonb's binary form: a version byte, then the output text. That text has one blank after each `:` and `,`, no
-//! duplicate key, and escapes only for quotes, backslashes and control characters. So a field's value is a slice of it.
+//! A jsonb column holds a version byte followed by the document's normalised text. That text has one space after each
+//! `:` and `,`, has no duplicate keys, and escapes only quotes, backslashes and control characters. So a field's value
+//! can be found by a simple scan, and is a slice of the text.
 
 use std::{borrow::Cow, sync::Arc};
 
@@ -16,13 +17,13 @@ pub fn is_plain_key(key: &str) -> bool {
     key.bytes().all(|byte| byte >= b' ' && byte != b'"' && byte != b'\\')
 }
 
-/// `documents -> key`.
+/// Computes `document -> key` for each jsonb document. The result is NULL where the field is missing.
 pub fn fields(documents: &BinaryArray, key: &str) -> ArrayRef {
     let each = documents.iter().map(|document| Some([&[VERSION][..], field(document?, key)?].concat()));
     Arc::new(each.collect::<BinaryArray>())
 }
 
-/// `documents ->> key`. XX000 for bytes that are no jsonb.
+/// Computes `document ->> key` for each jsonb document. Fails with an internal error if a value is malformed.
 pub fn field_texts(documents: &BinaryArray, key: &str) -> SqlResult<ArrayRef> {
     let each = documents.iter().map(|document| {
         let value = document.and_then(|document| field(document, key)).filter(|value| *value != b"null");
@@ -38,7 +39,7 @@ fn text(value: &[u8]) -> Option<Cow<'_, str>> {
     }
 }
 
-/// The text of a field's value. `None` without the field, and for a document that is no object.
+/// Returns the JSON text of the field `key`; `None` if the field is missing or the document is not an object.
 fn field<'a>(document: &'a [u8], key: &str) -> Option<&'a [u8]> {
     let mut rest = document.strip_prefix(&[VERSION, b'{'])?;
     loop {

@@ -20,19 +20,20 @@ const DAY_SECONDS: i64 = 86_400;
 /// The part of an argument that determines a function's result, and so serves as the memoization key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemoKey {
-    /// The bytes of an opaque value.
+    /// The result depends on the whole value, such as an enum label, so its stored bytes are the key.
     Bytes,
-    /// The local time divided into periods of this many seconds, together with the UTC offset.
+    /// The result is constant within each period of this many seconds of local time, at a given UTC offset.
     Seconds(i64),
-    /// The local year and month.
+    /// The result is constant within each calendar month of local time.
     Month,
 }
 
 impl MemoKey {
-    /// The key for a function of the local date.
+    /// The memoization key for a function that depends only on the local date.
     pub const DAY: MemoKey = MemoKey::Seconds(DAY_SECONDS);
 
-    /// Returns the key for a lower-case unit of `date_trunc` or field of `extract`, if it has one.
+    /// Returns the memoization key for a unit of `date_trunc` or a field of `extract`, given in lower case. Returns
+    /// `None` for units that are not memoized, such as seconds.
     pub fn of_unit(unit: &str) -> Option<Self> {
         Some(match unit {
             "minute" => MemoKey::Seconds(60),
@@ -43,8 +44,8 @@ impl MemoKey {
         })
     }
 
-    /// Applies `function` to a column of opaque values, dates or timestamps, computing it once per distinct key. `zone`
-    /// is the session's time zone.
+    /// Applies `function` to a column of enum labels, dates or timestamps. It is evaluated on only one row per distinct
+    /// memoization key, and the results are copied to the other rows. `zone` is the session's time zone.
     pub fn apply(
         self,
         column: &ArrayRef,

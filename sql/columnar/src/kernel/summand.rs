@@ -46,7 +46,8 @@ impl ScalarUDFImpl for Summand {
         let column = column.as_primitive::<Float64Type>();
         let is_unfit =
             |value: f64| (LIMIT..f64::INFINITY).contains(&value.abs()) | (value.to_bits() == (-0.0_f64).to_bits());
-        // The first pass is a fast, branch-free check that also reads NULL slots. The second one confirms a hit.
+        // Check all slots first, including NULL ones, because that is branch-free and fast. Only after a hit, check
+        // again without the NULL slots, whose contents are arbitrary.
         if column.values().iter().fold(false, |found, value| found | is_unfit(*value))
             && column.iter().flatten().any(is_unfit)
         {

@@ -1,6 +1,7 @@
-//! `sum` of numerics whose scale differs from row to row, which a column holds in PostgreSQL's binary form.
+//! `sum` for numerics without a fixed scale, which an Arrow column holds in PostgreSQL's binary format.
 //!
-//! The values are added as 256-bit decimals of one large scale. The sum then gets the greatest scale of its values, as in PostgreSQL.
+//! The values are converted to 256-bit decimals with one large common scale, and added. As in PostgreSQL, the sum is
+//! then shown with the greatest scale among its inputs.
 
 use std::sync::Arc;
 
@@ -16,7 +17,8 @@ use crate::failure::too_wide;
 
 /// The base of the digits in PostgreSQL's binary numeric format.
 const BASE: i256 = i256::from_i128(10_000);
-/// The number of base-10,000 digits on each side of the point. This leaves room for the sum of 10^12 values.
+/// The number of base-10,000 digits supported on each side of the decimal point. A 256-bit decimal can then hold the
+/// sum of 10^12 values.
 const GROUPS: i16 = 8;
 const SCALE: i16 = 4 * GROUPS;
 /// The sign word of a negative number in the binary format. Any other non-zero sign means NaN or an infinity.
@@ -30,7 +32,7 @@ fn words(bytes: &[u8]) -> impl Iterator<Item = i16> {
     bytes.as_chunks().0.iter().map(|word| i16::from_be_bytes(*word))
 }
 
-/// Converts binary numerics to 256-bit decimals; 0A000 if a value does not fit.
+/// Converts binary numerics to 256-bit decimals. Fails with 0A000 if a value does not fit.
 pub fn decimals(numerics: &BinaryArray) -> SqlResult<ArrayRef> {
     let powers: [i256; 2 * GROUPS as usize] = std::array::from_fn(|exponent| BASE.wrapping_pow(exponent as u32));
     let decimal = |bytes: &[u8]| {

@@ -45,8 +45,8 @@ pub fn order(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
         .map_data(merged)
 }
 
-/// Merges two stacked projections if the lower one only picks columns. Each projection costs the physical planner as
-/// much time as a join.
+/// Merges two stacked projections if the lower one only selects columns. This saves planning time: DataFusion's
+/// physical planner spends as long on a projection as on a join.
 fn merged(plan: LogicalPlan) -> Result<LogicalPlan> {
     if let LogicalPlan::Projection(upper) = &plan
         && let LogicalPlan::Projection(lower) = &*upper.input

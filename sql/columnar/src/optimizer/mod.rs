@@ -1,5 +1,5 @@
-//! Turns the binder's plan into a physical plan: DataFusion's rules, then join ordering, short-circuit evaluation, and
-//! the pushdown of filters, top-N sorts and partial aggregates to the stores.
+//! Turns the binder's logical plan into a physical plan. It applies DataFusion's optimizer rules, orders the joins, and
+//! makes AND and OR short-circuit. Then it pushes filters, top-N sorts and partial aggregates down to the stores.
 
 mod join_order;
 mod short_circuit;
@@ -30,7 +30,7 @@ pub struct OptimizedPlan {
 }
 
 impl OptimizedPlan {
-    /// Optimises a plan of the binder.
+    /// Optimises a logical plan that the binder has built, and orders its joins.
     pub fn new(mut plan: LogicalPlan) -> Result<Self> {
         for _ in 0..PASSES {
             plan = STATES.state.optimizer().optimize(plan, &STATES.state, |_, _| {})?;

@@ -32,7 +32,7 @@ use crate::binder::may_fail;
 /// contains the right operand twice, so nested operands would grow exponentially.
 const MOST_NODES: usize = 4096;
 
-/// The plan with short-circuit evaluation. `None` for a plan that needs no change.
+/// Rewrites `plan` so that AND and OR short-circuit where an operand may fail; `None` if it needs no change.
 pub fn rewrite(plan: &LogicalPlan) -> Result<Option<LogicalPlan>> {
     let stop = |found| Ok(if found { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue });
     let search = plan.apply_with_subqueries(|node| {

@@ -15,7 +15,8 @@ use datafusion::{
 
 use crate::failure::{external, from_datafusion};
 
-/// 0A000 for a plan with a subquery that would have to run for each row.
+/// Fails with 0A000 if `plan` has a subquery that DataFusion cannot turn into a join, and that would have to run once
+/// per row.
 pub fn check_subqueries(plan: &LogicalPlan) -> SqlResult<()> {
     let checked = plan.apply_with_subqueries(|node| {
         node.apply_expressions(|expr| match expr.exists(|expr| Ok(!is_supported(node, expr)?))? {
@@ -48,8 +49,9 @@ fn is_supported(node: &LogicalPlan, expr: &Expr) -> Result<bool> {
         && names_differ(pull_up.correlated_subquery_cols_map.values().flatten().chain(&output)))
 }
 
-/// Returns whether a correlated filter sits above an aggregate. If the filter is false, DataFusion 56 returns the count
-/// of zero rows instead of NULL. EXISTS and IN over an aggregate with GROUP BY are not affected.
+/// Returns whether a subquery has a correlated filter above an aggregate, which DataFusion 56 gets wrong. Where the
+/// filter is false, a `count` then yields 0 instead of NULL. EXISTS and IN are not affected if the aggregate has GROUP
+/// BY.
 fn filters_aggregate_by_outer(plan: &LogicalPlan, is_scalar: bool) -> Result<bool> {
     let may_be_wrong = |node: &LogicalPlan| {
         let LogicalPlan::Aggregate(aggregate) = node else { return Ok(false) };

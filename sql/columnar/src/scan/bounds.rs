@@ -1,13 +1,13 @@
-//! Derives primary key points and ranges from the conditions of `WHERE`.
+//! Derives the primary keys or key ranges that a scan must read from the conditions of `WHERE`.
 //!
 //! ```text
 //!   key (a, b, c)     a = 1 AND b IN (2, 3) AND c > 4     fixed: [a = 1], [b = 2 | b = 3]; range: c > 4
 //!                     a = 1 AND c > 4                     fixed: [a = 1]               (c's condition can't bound keys)
 //! ```
 //!
-//! [`analyse`] works on logical expressions when a statement is planned; the values are expressions without columns
-//! that are computed when the plan runs ([`CompiledBounds::spans`]). The conditions are checked again on the rows, so
-//! what is not understood here costs time, never a wrong result.
+//! [`analyse`] finds the bounds at planning time, as expressions without columns. [`CompiledBounds::spans`] evaluates
+//! them when the plan runs. The conditions are checked again on the rows, so a condition that is not recognised here
+//! only makes the scan slower, never wrong.
 
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
@@ -42,7 +42,7 @@ use crate::failure::{external, from_datafusion};
 /// The maximum number of points or ranges that IN lists may multiply to. A list that would exceed it is not used.
 const MAX_SPANS: usize = 1024;
 
-/// One side of a range.
+/// The lower or upper bound of a range on one key column.
 #[derive(Clone, Debug)]
 pub struct Bound<E> {
     /// The expression that computes the bound.
@@ -90,7 +90,8 @@ pub fn analyse(filters: &[Expr], table: &TableDescriptor, form: &KeyForm) -> Key
     let mut bounds = KeyBounds { fixed: Vec::new(), lower: None, upper: None };
     let mut spans = 1;
     for (at, _) in form.columns() {
-        // Arrow compares opaque values by their binary form, whose order differs from the key order.
+        // Stop at a type that is stored in PostgreSQL's binary format (opaque). Arrow compares those bytes, whose order
+        // differs from the key order.
         if table.columns[*at].column_type.is_opaque() {
             break;
         }

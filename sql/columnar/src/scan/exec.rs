@@ -1,4 +1,4 @@
-//! The leaf of physical plans that reads a table's rows.
+//! `RegionScan`, the DataFusion operator that reads a table's rows from the stores.
 
 use std::{fmt, sync::Arc};
 
@@ -143,9 +143,10 @@ impl RegionScan {
     }
 }
 
-/// Returns the scan's output order: the primary key order, unless the table has hash shards. The order stops before a
-/// float column (0 and −0 share a key but differ in Arrow's order), and before an opaque or unbounded `character`
-/// column (their bytes sort differently from their keys).
+/// Tells DataFusion that the scan returns rows in primary key order, unless the table is hash-sharded.
+///
+/// The declared order ends before the first key column that Arrow sorts differently from storage: a float (because of
+/// −0), a type stored in PostgreSQL's binary format, or `character` without a length.
 fn key_order(table: &Table, columns: &[usize], schema: &SchemaRef) -> EquivalenceProperties {
     let mut order = Vec::new();
     for at in table.key.iter().filter(|_| table.hash_shards == 0) {
@@ -256,7 +257,7 @@ fn whole(batch: RecordBatch) -> ScannedBatch {
     (batch, rows)
 }
 
-/// What one partition of a scan reads.
+/// The reader for one DataFusion partition of a scan, which covers a contiguous share of the keys.
 struct ScanPartition {
     scan: RegionScan,
     partition: usize,

@@ -62,16 +62,18 @@ pub fn takes(filter: &Expr, table: &TableDescriptor) -> bool {
     table.columns.iter().any(|column| stored_type(column).is_some() && bounds::bounds_column(filter, &column.name))
 }
 
-/// One condition on one column.
+/// One filter condition that restricts a column to an interval, such as `a > 5` or `a IN (1, 2)`.
 #[derive(Clone, Debug)]
 struct Condition {
     column: u32,
     stored: DataType,
     /// The values that the column is compared with. The interval runs from their least to their greatest.
     values: Vec<Arc<dyn PhysicalExpr>>,
-    /// The offset added to the least value (1 for a strict bound); `None` if there is no lower bound.
+    /// Added to the least of `values` to give the inclusive lower bound: 1 for `>`, else 0. `None` without a lower
+    /// bound.
     below: Option<i128>,
-    /// The offset added to the greatest value (−1 for a strict bound); `None` if there is no upper bound.
+    /// Added to the greatest of `values` to give the inclusive upper bound: −1 for `<`, else 0. `None` without an upper
+    /// bound.
     above: Option<i128>,
 }
 
@@ -101,7 +103,8 @@ impl Conditions {
         Ok(Conditions(conditions.into()))
     }
 
-    /// Evaluates the intervals. A value that fails or is NULL gives no interval; the filter above the scan handles it.
+    /// Evaluates each condition to the min/max interval that it requires. A condition whose value is NULL or fails to
+    /// evaluate is skipped, and left to the filter above the scan.
     pub fn intervals(&self) -> Vec<Interval> {
         self.0.iter().filter_map(Condition::interval).collect()
     }

@@ -1,4 +1,4 @@
-//! Tables as DataFusion reads them: scans over the regions of a table.
+//! Lets DataFusion read FlareDB tables, by scanning their regions in parallel.
 //!
 //! ```text
 //!   WHERE k = $1 AND v > 3      bounds    which conditions fix or bound the key's columns   (when planned)
@@ -8,13 +8,15 @@
 //!                                                     └ Arrow batches, one page ahead
 //! ```
 //!
-//! [`RegionTable`] is the table at planning time, [`exec::RegionScan`] the leaf of the physical plan, and [`store::RowScan`] the half
-//! that runs where the rows are. Only the primary key has [`bounds`]: where another index is cheaper, the planner chooses a row plan.
-//! A range in which the transaction has written itself is scanned plainly and decoded here, so that it sees its own writes.
+//! [`RegionTable`] represents the table at planning time, and [`exec::RegionScan`] is the leaf of the physical plan.
+//! [`store::RowScan`] runs on the stores, and decodes rows to Arrow. A key range in which the transaction has
+//! uncommitted writes is decoded here instead, so that the scan sees those writes.
 //!
-//! Conditions on other columns become [`intervals`], by which the store skips column blocks.
-//! Conditions are never left to the bounds or the intervals alone: DataFusion filters again above.
-//! Another node's store also runs the scan's [`fragment`]: a filter, a top-n or a partial aggregate.
+//! Only conditions on the primary key become key [`bounds`]. If another index is cheaper, the planner uses the row
+//! executor. Conditions also become min/max [`intervals`], by which a store skips cached column blocks. DataFusion
+//! tests all conditions again above the scan.
+//!
+//! A remote store also runs the scan's [`fragment`]: a pushed-down filter, top-N sort or partial aggregate.
 
 pub mod bounds;
 pub mod exec;

@@ -1,8 +1,9 @@
-//! The store-side half of a scan: an implementation of `kv`'s [`StoreScan`] trait, which `server` installs.
+//! The part of a columnar scan that runs on a store. It implements the [`StoreScan`] trait of `kv`.
 //!
-//! A request carries a [`ScanSpec`], and each page of rows becomes one Arrow batch of the requested columns. A local
-//! scan gets the batch directly. For a remote scan, the store applies the [`Fragment`] and sends an Arrow IPC stream.
-//! The store caches batches as column blocks (`kv::blocks`), with every column that any scan has requested.
+//! The store decodes each page of rows into one Arrow batch, with the columns that the request's [`ScanSpec`] names. A
+//! scan on the same node gets the batch directly. For a remote scan, the store applies the pushed-down operators
+//! ([`Fragment`]) and sends an Arrow IPC stream. Batches are cached as column blocks (`kv::blocks`), with every column
+//! that any scan has requested.
 
 use std::{
     num::NonZeroUsize,
@@ -116,8 +117,8 @@ impl StoreScan for RowScan {
     fn splice(&self, chunks: &[ScanChunk], slices: &[(usize, Range<usize>)]) -> Result<ScanChunk, String> {
         let batches = chunks.iter().map(batch_of).collect::<Result<Vec<_>, _>>()?;
         let mut parts = Vec::from_iter(slices.iter().map(|(at, rows)| batches[*at].slice(rows.start, rows.len())));
-        // Add an empty part to force a copy. Arrow would return a single slice as is, and operators would charge the
-        // whole block's memory for it.
+        // Add an empty slice to force a copy. Arrow would return a single slice as is, sharing the original buffers,
+        // and memory accounting would then charge for the whole original batch.
         parts.push(batches[0].slice(0, 0));
         Ok(Arc::new(concat_batches(batches[0].schema_ref(), &parts).map_err(|error| error.to_string())?))
     }

@@ -38,7 +38,7 @@ impl Execution<'_> {
     /// Loads the WITH query's row at a reader's `position` into the registers `columns`. Returns `false` at the end.
     pub fn read_cte(&mut self, cte: usize, position: &mut RecordCursor, columns: &[ColumnId]) -> SqlResult<bool> {
         let plan = &self.plan.ctes[cte];
-        // While this reader was suspended, another may have run the query for other outer values.
+        // Since this scan's last read, another scan may have rerun the WITH query with other outer values.
         if !plan.outer_columns.is_empty() {
             self.open_cte(cte, Demand::All);
         }

@@ -11,15 +11,15 @@ use planner::plan::Node;
 
 use super::Execution;
 
-/// How many rows the reader of a node will ask for.
+/// How many rows an operator's consumer will request. Operators use it to size their reads and sorts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Demand {
-    /// Probably all rows.
+    /// The consumer will probably read all rows.
     #[default]
     All,
-    /// Probably this many rows, but possibly more.
+    /// The consumer will probably read this many rows, but may read more.
     About(u64),
-    /// Never more than this many rows.
+    /// The consumer never reads more than this many rows, as under a LIMIT.
     AtMost(u64),
 }
 
@@ -59,7 +59,7 @@ impl<T> Deref for NodeRef<'_, T> {
     }
 }
 
-/// The state of one node in one execution.
+/// The executor's implementation of one kind of plan node. A value holds the state of one node in one execution.
 pub(crate) trait Operator: Default + Send + 'static {
     type Node;
 
@@ -97,12 +97,12 @@ pub(crate) struct Input {
 }
 
 impl Input {
-    /// The next call of [`Input::next`] starts a new run.
+    /// Restarts the input. The restart is lazy: it takes effect at the next call of [`Input::next`].
     pub fn rescan(&mut self, demand: Demand) {
         self.phase = Phase::Start(demand);
     }
 
-    /// See [`Operator::next`]. Keeps returning `false` after the end.
+    /// Loads the input's next row into the registers, like [`Operator::next`]. Keeps returning `false` after the end.
     #[inline]
     pub fn next(&mut self, node: &Node, execution: &mut Execution) -> SqlResult<bool> {
         execution.tick()?;
@@ -112,7 +112,7 @@ impl Input {
         }
     }
 
-    /// See [`Operator::prefetch`].
+    /// Announces a future rescan of the input, so that its reads can be batched; see [`Operator::prefetch`].
     pub fn prefetch(&mut self, node: &Node, execution: &mut Execution, demand: Demand) {
         self.operator.get_or_insert_with(|| (execution.state.create)(node)).prefetch_node(node, execution, demand);
     }

@@ -1,4 +1,5 @@
-//! What the operators of one execution share: registers, parameters, subplans, WITH queries and the session.
+//! The state that all operators of one execution share: registers (one value slot per column), parameters, subplans,
+//! WITH queries and the session.
 
 mod cte;
 mod input;
@@ -36,15 +37,15 @@ pub struct ExecutionState {
     pub(crate) registers: Vec<Value>,
     /// The values of `$1`, `$2`, ….
     pub parameters: Vec<Value>,
-    /// The statement's view of the tables.
+    /// Reads the tables at the statement's snapshot.
     pub reader: Reader,
-    /// Memory and files for operators that hold rows.
+    /// The memory pool and spill files for operators that buffer rows.
     pub(crate) spill: SpillSpace,
     /// EXPLAIN ANALYZE metrics by [`Node::id`]. Collected only if the caller resizes this to [`Plan::node_count`].
     pub instrumentation: Vec<Instrumentation>,
     /// The work table of each running recursive query (the rows of its last iteration), keyed by its register.
     pub(crate) work_tables: Vec<(ColumnId, RecordStore)>,
-    /// The statement's write state: its writes so far and its pending work.
+    /// The statement's written row count, and its unique checks and triggers that are still pending.
     pub writes: WriteState,
     subplans: Vec<Option<Box<subplan::SubplanState>>>,
     ctes: Vec<Option<Box<cte::CteState>>>,
@@ -53,7 +54,8 @@ pub struct ExecutionState {
     locator_keys: Option<Box<crate::locator_keys::LocatorKeys>>,
     steps: u32,
     pub(crate) memo: eval::Memo,
-    /// The full error of a failed subplan, saved while a reduced `pg::Error` propagates through the expression.
+    /// The error of a failed subplan. Expressions can only propagate a `pg::Error`, which loses details, so the
+    /// original is saved here until the expression has returned.
     subplan_error: Option<SqlError>,
 }
 
@@ -108,7 +110,7 @@ impl Execution<'_> {
         self.state.registers[column.index()] = value;
     }
 
-    /// The values of registers.
+    /// Returns the current values of the registers `columns`.
     pub fn values<'b>(&'b self, columns: &'b [ColumnId]) -> impl Iterator<Item = &'b Value> {
         columns.iter().map(|column| self.get(*column))
     }
@@ -139,7 +141,7 @@ impl Execution<'_> {
         deserialize_into(&mut self.state.registers, columns, bytes)
     }
 
-    /// Replaces `bytes` by the current row's key, whose byte order is the order of `keys`.
+    /// Replaces the contents of `bytes` with the current row's sort key. Comparing these bytes gives the order `keys`.
     pub fn encode_key(&self, keys: &[SortKey], bytes: &mut Vec<u8>) -> SqlResult<()> {
         bytes.clear();
         Ok(keys.iter().try_for_each(|key| key.order.encode(self.get(key.column), self.runtime, bytes))?)
@@ -184,13 +186,13 @@ impl Execution<'_> {
         self.state.subplan_error.take().unwrap_or_else(|| error.into())
     }
 
-    /// Like `error`, for an error that is already a `SqlError`.
+    /// Returns the saved error of a failed subplan if there is one, because that caused `error`. Else returns `error`.
     #[cold]
     pub fn whole_error(&mut self, error: SqlError) -> SqlError {
         self.state.subplan_error.take().unwrap_or(error)
     }
 
-    /// Blocks until a future of `kv` or `table` has ended.
+    /// Blocks the session's thread until a storage future completes, and converts its error to a `SqlError`.
     pub fn wait<T, E: Into<SqlError>>(&self, future: impl Future<Output = Result<T, E>>) -> SqlResult<T> {
         self.backend.wait(future)?.map_err(Into::into)
     }

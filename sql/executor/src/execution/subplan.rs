@@ -120,8 +120,8 @@ impl SubplanState {
         }
     }
 
-    /// Evaluates ANY (`decisive` is true) or ALL (`decisive` is false), stopping at the first test that equals
-    /// `decisive`.
+    /// Evaluates an ANY subquery (`decisive` is `true`) or an ALL subquery (`decisive` is `false`). Stops at the first
+    /// row for which `test` yields `decisive`.
     fn quantify(
         &mut self,
         plan: &Subplan,

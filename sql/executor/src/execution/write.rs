@@ -21,14 +21,14 @@ use crate::{backend::Backend, trigger::TriggerQueue};
 pub struct WriteState {
     /// The number of rows that the top-level statement has written, excluding its WITH queries.
     pub row_count: u64,
-    /// Set by the caller if the commit follows immediately, and if it reruns the statement without this flag after a
-    /// serialization failure (40001). A statement that is safe to repeat then takes no row locks, and lets the commit
-    /// detect conflicts and duplicates.
+    /// Allows optimistic execution: a statement that is safe to repeat takes no row locks, and lets the commit detect
+    /// conflicts and duplicates. The caller may set this only if it commits right after the statement. After a
+    /// serialization failure (40001) it must rerun the statement without this flag.
     pub commit_follows: bool,
     /// Lets a plain INSERT end with unverified unique keys. The caller must then call [`CarriedKeys::take_from`].
     pub may_carry_keys: bool,
-    /// The trigger and constraint events that [`crate::Executor::finish`] fires. A foreign key's referential action
-    /// borrows the queue of the statement that caused it.
+    /// The queued AFTER triggers and constraint checks, which [`crate::Executor::finish`] fires. A foreign key action
+    /// such as ON DELETE CASCADE uses the queue of the statement that caused it.
     pub queue: Option<Box<TriggerQueue>>,
     session: Option<Arc<WriteSession>>,
     pub(crate) pending: KeysByTable,
@@ -41,7 +41,7 @@ pub struct WriteState {
 pub(crate) enum LockingRead {
     #[default]
     None,
-    /// The scan with this node id is to lock its row in this mode.
+    /// The scan with this plan node id should lock its row in this mode while reading it.
     Wanted(usize, kv::RowLockMode),
     /// The row is locked, and the scan has returned its newest version.
     Granted(kv::RowLockMode),
@@ -50,17 +50,19 @@ pub(crate) enum LockingRead {
 /// The unique keys not yet checked for duplicates, by the table's storage id.
 type KeysByTable = BTreeMap<u32, (Arc<Target>, PendingKeys)>;
 
-/// The unverified unique keys of INSERT statements that were run by functions. If no function can catch a duplicate key
-/// error, one request can check the keys of many statements.
+/// Collects the unique keys of INSERT statements run by functions, so that one request can check the keys of many
+/// statements for duplicates. It may be used only if no function can catch the duplicate key error.
 #[derive(Default)]
 pub struct CarriedKeys {
     pending: KeysByTable,
-    /// The write session of the first statement, and the size in bytes of the transaction's buffer when it ended.
+    /// Set when the first keys are collected: that statement's write session, and the size in bytes of the
+    /// transaction's write buffer at that time.
     first: Option<(Arc<WriteSession>, usize)>,
 }
 
 impl CarriedKeys {
-    /// Growth of the transaction's buffer after which the keys are verified, in bytes: about a thousand small rows.
+    /// The collected keys are checked once the transaction's write buffer has grown by this many bytes, which is about
+    /// a thousand small rows.
     const MAX_BYTES: usize = 128 << 10;
 
     /// Takes over the unverified keys of a finished statement. Verifies all keys once `MAX_BYTES` have been written.
@@ -77,14 +79,14 @@ impl CarriedKeys {
         }
     }
 
-    /// Locks the keys and checks their uniqueness; 23505 for a duplicate.
+    /// Locks the collected keys and checks that they are unique. Fails with 23505 for a duplicate.
     pub fn verify(&mut self, backend: &dyn Backend) -> SqlResult<()> {
         let Some((session, _)) = self.first.take() else { return Ok(()) };
         backend.wait(session.verify(std::mem::take(&mut self.pending), false))?
     }
 }
 
-/// The reader and constraint state that a statement uses for writes and row locks.
+/// The context in which a statement writes and locks rows: a table reader, and the state for enforcing constraints.
 pub(crate) struct WriteSession {
     /// Reads the statement's snapshot, overlaid with the transaction's latest writes.
     pub reader: Reader,
@@ -129,8 +131,8 @@ impl Execution<'_> {
         self.state.writes.queue.get_or_insert_with(|| Box::new(TriggerQueue::new(&self.state.spill)))
     }
 
-    /// Locks the pending unique keys and checks them for duplicates (23505), or with `at_commit` leaves that to the
-    /// commit. The transaction may then spill its write buffer to the stores.
+    /// Locks the pending unique keys, and fails with 23505 if one is a duplicate. With `at_commit` the check is left to
+    /// the commit instead. Afterwards a large write buffer may be flushed to the stores.
     pub fn verify_keys(&mut self, at_commit: bool) -> SqlResult<()> {
         if self.state.writes.pending.is_empty() {
             return Ok(());

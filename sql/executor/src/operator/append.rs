@@ -1,4 +1,5 @@
-//! UNION ALL, partitions and inheritance children: one branch after another, or merged in order.
+//! The Append operator, for UNION ALL, partitions and inheritance children. It reads its inputs (branches) one after
+//! another, or merges them in sort order.
 
 use std::{cmp::Reverse, collections::BinaryHeap};
 

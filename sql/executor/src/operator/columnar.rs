@@ -1,4 +1,5 @@
-//! The rows of a query block from the columnar engine, or from the block's row plan where the engine gives up.
+//! The operator that reads a query block's rows from the columnar engine. If the engine cannot run the query, it runs
+//! the equivalent row-executor plan instead.
 
 use std::sync::Arc;
 
@@ -19,9 +20,9 @@ pub(crate) struct ColumnarState {
     run: Option<Box<dyn ColumnarRun>>,
     row_plan: Input,
     has_given_up: bool,
-    /// The rows of the last batch that are not in `chunk` yet.
+    /// The remaining rows of the current Arrow batch, not yet converted into `chunk`.
     rest: Option<RecordBatch>,
-    /// The next `chunk_rows` values of each column.
+    /// The next `chunk_rows` rows, converted from Arrow to `Value`s, as one iterator per column.
     chunk: Vec<std::vec::IntoIter<Value>>,
     chunk_rows: usize,
 }

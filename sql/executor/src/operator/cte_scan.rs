@@ -1,4 +1,4 @@
-//! One reader of a WITH query.
+//! The CteScan operator: reads a materialized WITH query. Each scan has its own position in the shared rows.
 
 use catalog::error::SqlResult;
 use planner::plan::CteScan;

@@ -1,4 +1,4 @@
-//! Functions in FROM (PostgreSQL manual, 7.2.1.4).
+//! The FunctionScan operator, for function calls in FROM (PostgreSQL manual, 7.2.1.4).
 
 use catalog::error::SqlResult;
 use pg::{
@@ -71,7 +71,8 @@ impl RunningCalls {
         Ok(())
     }
 
-    /// Assigns the next values to the registers of each call.
+    /// Loads the next row of each call into that call's `registers`, or NULLs if the call has ended. Returns `false`
+    /// once all calls have ended.
     pub fn next<'a>(
         &mut self,
         registers: impl Iterator<Item = &'a [ColumnId]>,
@@ -102,7 +103,8 @@ enum CallRows {
 }
 
 impl CallRows {
-    /// Starts a call. With `stores`, it always runs to completion and its rows are stored. `row` is a scratch buffer.
+    /// Starts a function call. If `stores` is set or the function requires it, runs the call to completion and buffers
+    /// its rows. `row` is a scratch buffer.
     fn start(call: &SetCall, stores: bool, row: &mut Vec<Value>, execution: &mut Execution) -> SqlResult<Self> {
         let rows = call.start(execution).map_err(|error| execution.error(error))?;
         let (must_be_stored, mut rows) = (stores || rows.must_be_stored, CallRows::Computed(rows));

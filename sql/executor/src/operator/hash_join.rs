@@ -259,7 +259,7 @@ struct InnerRow {
 #[derive(Default)]
 struct JoinTable {
     keys: KeyTable,
-    /// The first and the last row of each key.
+    /// For each distinct key, the indexes in `rows` of its first and last row. `InnerRow::next` links the rest.
     chains: Vec<(usize, usize)>,
     rows: Vec<InnerRow>,
     /// The columns of all rows, one row after another.
@@ -303,7 +303,7 @@ struct Partition {
     outer: RecordStore,
     outer_position: RecordCursor,
     outer_row: usize,
-    /// Which outer rows have had a match in an earlier chunk.
+    /// For each outer row of the partition, whether it has matched in an earlier chunk of the inner rows.
     outer_matches: Vec<bool>,
 }
 

@@ -1,4 +1,4 @@
-//! OFFSET, LIMIT and WITH TIES.
+//! The Limit operator, for OFFSET, LIMIT and FETCH … WITH TIES.
 
 use catalog::error::{SqlError, SqlResult, SqlState};
 use pg::tree::ExprKind;

@@ -28,8 +28,8 @@ pub(super) struct LockRowsState {
     wanted: u64,
     /// The maximum number of rows in the next lock request. It shrinks after a request that met a conflicting lock.
     window: usize,
-    /// Whether FOR KEY SHARE has had to wait. The blocker then holds FOR UPDATE, and an update under that lock counts
-    /// as a key update.
+    /// Whether a FOR KEY SHARE lock has had to wait. Only a lock of FOR UPDATE strength blocks it, and an update made
+    /// under such a lock counts as changing the key, so the newer row version must then be read.
     has_waited: bool,
 }
 

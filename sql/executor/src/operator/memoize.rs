@@ -28,7 +28,7 @@ struct Cache {
 enum Mode {
     /// A cache hit: the indexes of the cached rows that are still to be returned.
     Replay(Range<usize>),
-    /// The input is running, and its rows are being cached starting at this row index.
+    /// A cache miss: the input is running, and its rows are appended to the cache starting at this row index.
     Record(usize),
     /// The input is running, and its rows are not cached.
     #[default]

@@ -1,4 +1,4 @@
-//! The operators, one file each. [`crate::execution::Operator`] is their protocol.
+//! The executor's operators, one module per kind of plan node. Each implements [`crate::execution::Operator`].
 
 mod aggregate;
 mod append;
@@ -32,7 +32,7 @@ use planner::plan::{Node, NodeKind};
 
 use crate::execution::{AnyOperator, Demand, Execution, NodeRef, Operator};
 
-/// Ties each kind of node to the state of its operator.
+/// Generates `create` and the `AnyOperator` impls from a list that maps each kind of plan node to its operator type.
 macro_rules! operators {
     ($($kind:ident => $state:ty,)*) => {
         /// Creates the operator for a node, in its initial state.

@@ -20,7 +20,8 @@ pub(super) struct NestedLoopState {
     outer: Input,
     inner: Input,
     inner_demand: Demand,
-    /// See [`Execution::number_outer_row`].
+    /// A number that identifies the current outer row, so that volatile inner results are not reused for the next one;
+    /// see [`Execution::number_outer_row`].
     outer_row: u64,
     /// Whether the current outer row has had a match; `None` between outer rows.
     has_match: Option<bool>,

@@ -15,9 +15,9 @@ pub(super) struct RecursiveUnionState {
     initial: Input,
     recursive: Input,
     is_recursing: bool,
-    /// Counts the rounds of all runs.
+    /// The iteration counter. It is not reset by a rescan, so that each work table gets a distinct number.
     round: i64,
-    /// The rows of this round; `None` while it has none.
+    /// The rows produced by the current iteration, which form the next work table; `None` until there is one.
     new_rows: Option<RecordStore>,
     distinct_rows: Option<KeySet>,
     record: Vec<u8>,

@@ -41,7 +41,7 @@ impl RowBuffer {
         (self.error, self.last) = (None, None);
     }
 
-    /// How many rows are read ahead.
+    /// Returns the number of buffered rows.
     pub fn len(&self) -> usize {
         self.rows.len()
     }
@@ -62,7 +62,7 @@ impl RowBuffer {
         self.last = self.rows.back().cloned();
     }
 
-    /// One value of a row that is read ahead.
+    /// Returns the value of `column` in the buffered row at index `row`.
     pub fn value(&self, input: &Node, row: usize, column: ColumnId) -> &Value {
         input.output.iter().position(|known| *known == column).map_or(&Value::Null, |at| &self.rows[row][at])
     }
@@ -88,8 +88,8 @@ impl RowBuffer {
         self.input.next(input, execution)
     }
 
-    /// Replaces one table's part of the current row with a newer version, stored in `member` as this key and value.
-    /// Fails with 40001 if the statement reads `ctid` and the two versions differ but happen to share one.
+    /// Replaces one table's columns in the current row with a newer row version: `key` and `value` of the table or
+    /// partition `member`. Fails with 40001 if the statement reads `ctid` and both versions hash to the same one.
     pub fn replace(
         &mut self,
         input: &Node,
@@ -139,7 +139,8 @@ pub(super) fn recheck(steps: &[RecheckStep], input: &Node, execution: &mut Execu
     Ok(true)
 }
 
-/// The oid of a row's table and the row's key, from the values of a [`RowIdentity`]. `None` where an outer join has found no row.
+/// Decodes the values of a [`RowIdentity`]'s registers into the row's table OID and storage key. Returns `None` if they
+/// are NULL because an outer join found no row.
 pub(super) fn row_address(table_oid: &Value, key: &Value) -> Option<(u32, Bytes)> {
     let Value::Bytea(key) = key else { return None };
     Some((table_oid.as_oid()?, Bytes::copy_from_slice(key)))

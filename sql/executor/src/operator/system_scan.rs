@@ -1,4 +1,5 @@
-//! Scans of system tables and of sequences. The session makes their rows once for each scan of an execution.
+//! Scans of system tables and sequences. The session generates the rows when the scan first starts, and rescans reuse
+//! them.
 
 use std::{ops::Range, sync::Arc};
 
@@ -18,7 +19,7 @@ pub(super) struct SystemScanState {
     places: Vec<Option<usize>>,
     /// The indexes of the rows that match the lookup key; `None` to scan all rows.
     found: Option<Vec<usize>>,
-    /// The positions that remain to be scanned, in `found` or in the table.
+    /// The indexes that remain to be scanned: into `found` if that is set, else into the table's rows.
     rest: Range<usize>,
 }
 

@@ -1,4 +1,4 @@
-//! VALUES, and the one row of a query without FROM.
+//! The Values operator, which yields the rows of a VALUES list, or the single empty row of a query without FROM.
 
 use catalog::error::SqlResult;
 use planner::plan::Values;

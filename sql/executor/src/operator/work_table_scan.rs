@@ -1,4 +1,4 @@
-//! The reference of a recursive query to itself.
+//! The WorkTableScan operator: a recursive WITH query's self-reference, which reads the previous iteration's rows.
 
 use catalog::error::{SqlError, SqlResult};
 use planner::plan::WorkTableScan;

@@ -14,8 +14,9 @@ use planner::{
 
 use super::CachedQuery;
 
-/// The generic plan is adopted once it has been as good as the custom plan this many times more often than it was
-/// worse. With the first execution, which compares nothing, that gives PostgreSQL's five custom plans.
+/// The votes needed to switch to the generic plan. Each execution adds a vote if the generic plan is as good as its
+/// custom plan, and removes one otherwise. The first execution does not vote, so five custom plans run, as in
+/// PostgreSQL.
 const VOTES_FOR_GENERIC: u32 = 4;
 
 /// The values of the setting `plan_cache_mode`.
@@ -56,7 +57,7 @@ pub struct CachedPlan {
     pub locks: Vec<(u32, Mode)>,
     /// The tables that the plan scans.
     pub scanned: Vec<Table>,
-    /// The object ids of the enums for which the plan scans one span per label.
+    /// The ids of the enum types whose labels are built into the plan, because an index scan reads them label by label.
     pub scanned_enums: BTreeSet<u32>,
     /// The tables whose statistics the planner has asked for, with [`PlanMaker::statistics_version`] at that time.
     pub statistics: Vec<(Table, u64)>,
@@ -111,7 +112,7 @@ pub(super) struct PlanHistory {
     /// shared.
     lacks_generic: bool,
     has_run: bool,
-    /// See [`VOTES_FOR_GENERIC`].
+    /// The net votes for the generic plan so far. It replaces the custom plans at [`VOTES_FOR_GENERIC`].
     votes: u32,
 }
 
@@ -141,7 +142,8 @@ impl CachedQuery {
             match self.make_generic(settings, maker) {
                 Ok(plan) if plan.reads_by_unique_keys => return Ok(plan),
                 Ok(_) => {}
-                // Class 22 (data exception) comes from a failure in constant folding.
+                // Fall back to custom plans if constant folding failed (class 22) or a feature is unsupported (class
+                // 0A).
                 Err(error) if ["22", "0A"].contains(&&error.sqlstate.0[..2]) => self.plans.lock().lacks_generic = true,
                 Err(error) => return Err(error),
             }

@@ -34,7 +34,8 @@ pub struct CachedQuery {
     catalog: Arc<CatalogSnapshot>,
     /// The ids of the tables and views that the statement names, with their lock modes (manual, 13.3.1).
     pub locks: Vec<(u32, Mode)>,
-    /// Like `locks`, plus all partitions and inheritance children, sorted by id. A plan locks only those that it scans.
+    /// Like `locks`, but also with all partitions and inheritance children, sorted by id. An execution locks only those
+    /// of them that its plan scans.
     pub tables: Vec<(u32, Mode)>,
     /// `pg_type.oid` of the result's columns.
     pub column_types: Vec<u32>,

@@ -1,4 +1,4 @@
-//! Which changes of the catalog invalidate a cached statement.
+//! Decides whether a cached statement is still valid after the catalog has changed.
 
 use std::{
     collections::BTreeSet,
@@ -46,8 +46,8 @@ impl CachedQuery {
         if self.statement.names().object_ids().into_iter().any(|id| before.object(id) != now.object(id)) {
             return false;
         }
-        // Also check all tables in the analyser's catalog, because an inlined user-defined function may read any of
-        // them.
+        // If the statement calls user-defined functions, check every table known to its analysis, because an inlined
+        // function body may read any of them.
         let inlined = self.statement.names().tables().filter(|_| self.statement.calls_users()).filter_map(oids::id_of);
         let mut tables = BTreeSet::from_iter(self.tables.iter().map(|(id, _)| *id).chain(inlined));
         for (id, _) in self.tables.iter().filter(|_| self.writes) {
@@ -58,7 +58,7 @@ impl CachedQuery {
         let mut used = self.statement.named_objects();
         used.extend(tables.iter().filter(|id| before.by_id(**id).is_some()).map(|id| oids::oid_of(*id)));
         let [old, new] = [before, now].map(|catalog| {
-            // Compare the privileges on schemas, functions and types. `invalidates` compares those on the used tables.
+            // Select the privileges on objects other than tables. Those on tables are compared by `invalidates` below.
             catalog
                 .protections()
                 .iter()

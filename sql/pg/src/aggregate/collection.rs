@@ -102,8 +102,8 @@ impl Collection {
         self.reserve(arguments, runtime)
     }
 
-    /// Accounts for the growing result, which cannot spill to disk. 53200 if there is no memory to double it, 54000
-    /// beyond PostgreSQL's `MaxAllocSize`.
+    /// Updates the memory estimate of the growing result, which cannot spill to disk. Fails with 53200 if there is no
+    /// memory for twice its size, and with 54000 beyond PostgreSQL's `MaxAllocSize`.
     fn reserve(&mut self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<()> {
         const MAX_BYTES: usize = 1 << 30;
         let before = self.bytes;

@@ -11,12 +11,13 @@ const MAX_BYTES: usize = 4 << 20;
 
 #[derive(Clone)]
 pub(super) struct MovingExtreme {
-    /// An earlier input can still become the result while it compares to all later inputs with this ordering.
+    /// `Less` for `min`, `Greater` for `max`. An input remains a candidate only while it is less (or greater) than all
+    /// later inputs.
     keeps: Ordering,
     /// The candidates, each with its input sequence number. The first is the current result.
     candidates: VecDeque<(u64, Value)>,
     bytes: usize,
-    /// Candidates after the last queued one were dropped because of the memory limit.
+    /// True if the queue is incomplete, because the newest candidates were dropped to stay within the memory limit.
     is_truncated: bool,
     added: u64,
     removed: u64,

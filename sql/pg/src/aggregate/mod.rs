@@ -32,12 +32,12 @@ impl AggregateCall {
         AggregateCall(LazyProgram::new(expr))
     }
 
-    /// The `Agg` expression.
+    /// Returns the aggregate call as an expression (an `Agg` node).
     pub fn expr(&self) -> &Expr {
         self.0.expr()
     }
 
-    /// The compiled call. 0A000 for an aggregate without an implementation.
+    /// Returns the compiled form of the call. Fails with 0A000 for an aggregate that FlareDB does not implement.
     #[inline]
     pub fn function(&self, runtime: &Runtime<'_>) -> Result<&AggregateFunction> {
         self.0.get(|expr| match &expr.kind {
@@ -49,11 +49,13 @@ impl AggregateCall {
 
 /// A compiled call of an aggregate function.
 pub struct AggregateFunction {
-    /// The inputs must arrive in this order. Each key is a position within an input.
+    /// The order in which the executor must supply the input rows. Each key is the position of a value within an input
+    /// row, with its sort order.
     pub sort_keys: Vec<(usize, SortOrder)>,
     /// DISTINCT: only the first of several inputs with equal sort keys is aggregated.
     pub is_distinct: bool,
-    /// The arguments, then the other expressions of ORDER BY.
+    /// The expressions that are evaluated for each row: the aggregate's arguments, followed by the ORDER BY expressions
+    /// that are not arguments.
     inputs: Vec<Scalar>,
     /// The executor's register to read the input from, if the input is a single plain column.
     column: Option<ColumnId>,
@@ -115,7 +117,7 @@ impl AggregateFunction {
         self.initial.is_unbounded()
     }
 
-    /// Returns true if the call has direct arguments, which may read the group's first row.
+    /// Returns true if the call has direct arguments (those before WITHIN GROUP), which may read the group's first row.
     pub fn has_direct_arguments(&self) -> bool {
         !self.direct_arguments.is_empty()
     }

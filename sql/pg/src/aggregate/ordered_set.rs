@@ -1,7 +1,7 @@
 //! Ordered-set and hypothetical-set aggregates (manual, tables 9.60 and 9.61).
 //!
-//! They are given the number of inputs first, and then the inputs in sorted order, so they retain only the few inputs
-//! that the result needs.
+//! The executor first passes the number of inputs, and then the inputs in sorted order. So an aggregate needs to retain
+//! only the few inputs that determine its result.
 
 use std::{cmp::Ordering, collections::BTreeMap, sync::Arc};
 
@@ -65,7 +65,7 @@ impl OrderedSet {
         matches!(self.method, Method::PercentileDisc | Method::PercentileCont | Method::Mode)
     }
 
-    /// Starts a group of `count` inputs. 22003 for a percentile fraction outside 0 to 1.
+    /// Starts a group of `count` inputs. Fails with 22003 for a percentile fraction outside 0 to 1.
     pub fn begin(&mut self, direct_arguments: Vec<Value>, count: u64) -> Result<()> {
         self.count = count;
         let fractions = match direct_arguments.first().filter(|_| self.ignores_nulls()) {

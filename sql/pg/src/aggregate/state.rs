@@ -41,7 +41,7 @@ pub(super) enum State {
         sum: Box<rupg_func::IntervalSum>,
         is_average: bool,
     },
-    /// The minimum or maximum so far, and the ordering against a new value under which it stays the result.
+    /// The state of `min` or `max`: the best value so far, and `Less` for `min` or `Greater` for `max`.
     Extreme(Value, Ordering),
     MovingExtreme(Box<MovingExtreme>),
     Collection(Box<Collection>),
@@ -66,7 +66,8 @@ impl State {
         if row.kind != b'n' {
             return Ok(State::OrderedSet(Box::new(OrderedSet::new(last, keys).ok_or_else(missing)?)));
         }
-        // A user's aggregate may combine built-in functions with an initial value of its own.
+        // The specialised states below assume the built-in initial value. A user-defined aggregate may use the same
+        // support functions with another initial value.
         let is_native = call.oid < FIRST_NORMAL_OID || row.transtype == oid::INTERNAL;
         let native = State::of_numbers(step, last)
             .or_else(|| State::of_extreme(step, declaration.rettype, is_moving))
@@ -173,7 +174,7 @@ impl Accumulator {
         Ok(true)
     }
 
-    /// The result for the inputs so far.
+    /// Returns the aggregate's result over the inputs added so far.
     pub fn result(&self, runtime: &Runtime<'_>) -> Result<Value> {
         match &self.0 {
             State::IntegerSum { count: 0, .. } => Ok(Value::Null),

@@ -10,7 +10,8 @@ use crate::eval::decimal::Decimal;
 pub(super) struct ExactSum {
     count: i64,
     small: Decimal,
-    /// The number of inputs whose scale equals that of the partial sum `small`.
+    /// The number of inputs that have the same scale (decimal places) as the partial sum `small`. Once all of them are
+    /// removed, the scale of the remaining sum is unknown.
     at_scale: i64,
     /// The sum of the inputs that did not fit into `small`, NaN and infinities included.
     large: Option<Numeric>,
@@ -132,7 +133,7 @@ pub(super) struct FloatMoments {
 }
 
 impl FloatMoments {
-    /// Adds an input. 22003 if finite inputs overflow.
+    /// Adds an input. Fails with 22003 if finite inputs overflow.
     pub fn add(&mut self, value: f64) -> Result<()> {
         let (count, sum) = (self.count + 1.0, self.sum + value);
         let distance = value * count - sum;

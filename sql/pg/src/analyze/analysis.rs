@@ -25,7 +25,8 @@ use crate::{
     tree,
 };
 
-/// Returns the parse tree and the analyser catalog, both adapted for the system tables that the statement reads.
+/// Returns the parse tree with its system tables redirected to their PostgreSQL 15 definitions, and the analyser
+/// catalog extended with those definitions.
 fn said(parsed: &ParsedStatement, names: Arc<AnalyzerCatalog>) -> Result<(Cow<'_, Node>, Arc<AnalyzerCatalog>)> {
     if !parsed.text().to_ascii_lowercase().contains("pg_") {
         return Ok((Cow::Borrowed(&parsed.node), names));
@@ -51,8 +52,8 @@ fn check_rules(node: &mut Node, runtime: &Runtime<'_>) -> Result<()> {
     inner.into_iter().try_for_each(|inner| check_rules(inner, runtime))
 }
 
-/// Fails with 0A000 for ON CONFLICT through a view whose table has an UPDATE rule. rupg's rewriter checks only the
-/// named relation.
+/// Fails with 0A000 for ON CONFLICT through a view whose table has an UPDATE rule. The rupg library's rewriter checks
+/// only the named relation.
 fn check_view_upsert(query: &Query, names: &AnalyzerCatalog) -> Result<()> {
     /// The `pg_rewrite.ev_type` of an UPDATE rule.
     const ON_UPDATE: u8 = b'2';
@@ -65,8 +66,8 @@ fn check_view_upsert(query: &Query, names: &AnalyzerCatalog) -> Result<()> {
     Ok(())
 }
 
-/// Works around the analyser, which casts a subquery's whole row to a row type only in the form `ROW(name.*)`. Rewrites
-/// the reference that `error` points at to that form. Returns `false` for any other error.
+/// Rewrites the whole-row reference that `error` points at to `ROW(name.*)`, the only form in which the analyser can
+/// cast a subquery's row to a row type. Returns `false` if `error` is not about such a cast.
 fn spell_out_row(statement: &mut Node, error: &Error) -> bool {
     let is_refused = error.message().starts_with("cannot cast type record to") && error.detail().is_none();
     let (Some(place), mut found) = (error.position().filter(|_| is_refused), false) else { return false };
@@ -115,7 +116,8 @@ fn drop_void_arguments(statement: &mut Node, declared: &[u32]) {
     });
 }
 
-/// The error that PostgreSQL 15 reports first, in a statement whose analysis has failed with `error`.
+/// Returns the error that PostgreSQL 15 would report for a statement whose analysis has failed with `error`. A
+/// statement may have several errors, and PostgreSQL finds them in a different order.
 fn first_error(statement: &Node, error: Error, analyse: impl Fn(&Node) -> Result<Query>) -> Error {
     let fails = |node: &Node| analyse(node).err();
     let error = in_lists::error_of_item(statement, &error, fails).map_or(error, pg15::worded);
@@ -126,10 +128,10 @@ fn first_error(statement: &Node, error: Error, analyse: impl Fn(&Node) -> Result
     nested.find(is_before).unwrap_or(error)
 }
 
-/// Returns the first few function calls in select lists and HAVING that contain a subquery, each wrapped in a SELECT
-/// over its original FROM.
+/// Finds the first few function calls in select lists and HAVING that contain a subquery. Returns each as a SELECT over
+/// its original FROM clause, so that it can be analysed separately.
 fn calls_over_subqueries(statement: &Node) -> Vec<Node> {
-    /// Limits the work, because each call is analysed separately.
+    /// The maximum number of calls to return. It limits the work, because each call is analysed separately.
     const MAX_CALLS: usize = 16;
     let mut queries = Vec::new();
     each_node(&mut statement.clone(), &mut |node| {
@@ -266,7 +268,8 @@ impl Statement {
     ) -> Result<Self> {
         let runtime = Runtime::naming(facts, names);
         let query = analyse(&runtime).map_err(pg15::worded)?;
-        // rupg's system views may call functions newer than PostgreSQL 15, so reject only those in the user's text.
+        // The rupg library's system views may call functions newer than PostgreSQL 15, so reject only those in the
+        // user's text.
         let is_said = |oid: u32| {
             let name = builtin::proc_by_oid(oid).map_or("", |row| row.name);
             !name.starts_with("pg_") || parsed.text().to_ascii_lowercase().contains(name)
@@ -281,7 +284,7 @@ impl Statement {
     }
 
     /// Finishes an analysed query: checks privileges, applies row security, and substitutes FlareDB's system tables and
-    /// functions. 0A000 for unsupported features.
+    /// functions. Fails with 0A000 for unsupported features.
     pub(crate) fn settled_on(
         mut query: Query,
         names: &Arc<AnalyzerCatalog>,
@@ -321,7 +324,7 @@ impl Statement {
         Ok(statement)
     }
 
-    /// Checks the parameters against their domains' constraints. 23502 or 23514 for a violation.
+    /// Checks the parameters against their domains' constraints. Fails with 23502 or 23514 for a violation.
     pub fn check_parameters(&self, parameters: &[Value], runtime: &Runtime<'_>) -> Result<()> {
         let mut of_users =
             self.query.params.iter().zip(parameters).filter(|(oid, _)| crate::oids::object_of(**oid).is_some());
@@ -365,7 +368,7 @@ fn typed_too_late(query: &Query) -> Option<Error> {
     exprs.into_iter().find_map(|(expr, depth)| expr.find(depth, &mut |expr, _| is_late(expr)))
 }
 
-/// Makes casts to an array of a domain check each element. rupg's analyser only relabels such an array.
+/// Makes casts to an array of a domain check each element. The rupg library's analyser only relabels such an array.
 fn check_elements(query: &mut Query, names: &AnalyzerCatalog) {
     let domain_of = |array: u32| {
         let element = names.catalog().type_by_oid(names.catalog().type_by_oid(array)?.element)?;
@@ -393,7 +396,7 @@ fn reads_cursor(query: &Query) -> bool {
     query.filter.iter().any(|filter| filter.find(0, &mut |expr, depth| is_it(expr, depth)).is_some())
 }
 
-/// Returns the expression that coerces an array element to a domain's base type and modifier, such as `varchar(4)`.
+/// Builds the expression that applies a domain's type modifier, such as the 4 of `varchar(4)`, to one array element.
 fn fitted_element((base, type_mod): (u32, i32), form: CastForm) -> Expr {
     let element = Expr::new(ExprKind::CaseTest, base);
     let fits = builtin::cast(base, base).filter(|_| type_mod >= 0).and_then(|cast| builtin::proc_by_oid(cast.func));
@@ -409,8 +412,8 @@ fn by_source(clause: &MergeClause) -> bool {
     clause.kind == MatchKind::NotMatchedBySource
 }
 
-/// Returns 42803 for an aggregate nested, through a subquery, in another of the same level: `sum((SELECT min(outer.x)
-/// FROM …))`.
+/// Returns the error 42803 if an aggregate's argument has a subquery with another aggregate of the same query level, as
+/// in `sum((SELECT min(outer.x) FROM …))`.
 fn nested_aggregate(query: &Query) -> Option<Error> {
     let mut found = None;
     visit(query, &mut |query| {
@@ -433,8 +436,8 @@ fn nested_aggregate(query: &Query) -> Option<Error> {
     found.map(|location| Error::new(SqlState::GROUPING_ERROR, message).with_position(location))
 }
 
-/// Detects `(a, b) IN ((…), (…))`, which rupg turns into a whole-record comparison without PostgreSQL's field-by-field
-/// NULL semantics.
+/// Detects `(a, b) IN ((…), (…))`, which the rupg library turns into a whole-record comparison without PostgreSQL's
+/// field-by-field NULL semantics.
 fn compares_records(query: &Query) -> bool {
     const RECORD_COMPARISONS: [u32; 2] = [2981, 2982];
     let is_row = |expr: &rupg_analyze::Expr| matches!(expr.kind, ExprKind::Row(..));

@@ -14,7 +14,7 @@ use crate::{
 const ROWS: &str = "\0copy";
 
 impl CallScope {
-    /// The scope in which a statement of [`Statement::into_copy`] finds its rows.
+    /// Creates the scope that supplies the copied `rows` to an INSERT built by [`Statement::into_copy`].
     pub fn of_copy(rows: TransitionRows) -> Self {
         let mut scope = CallScope::default();
         scope.tables.push(TransitionTable { name: ROWS.to_owned(), relation: 0, rows });
@@ -43,8 +43,8 @@ impl Statement {
             }
         });
         if let Some(Statement { query: mut outer, .. }) = filter {
-            // OFFSET 0 keeps the filter from being pushed below the defaults, which are evaluated even for skipped
-            // rows.
+            // Column defaults must be evaluated even for rows that COPY's WHERE rejects. OFFSET 0 keeps the planner
+            // from applying that condition first.
             let rows = Query {
                 write: None,
                 offset: Some(Expr::new(ExprKind::Const(Value::Int8(0)), oid::INT8)),

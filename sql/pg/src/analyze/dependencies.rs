@@ -32,12 +32,12 @@ pub struct Address {
 }
 
 impl Address {
-    /// A whole object.
+    /// Returns the address of a whole object, rather than of one of its columns.
     pub fn new(class: u32, oid: u32) -> Self {
         Address { class, oid, column: 0 }
     }
 
-    /// A whole relation.
+    /// Returns the address of the whole relation with this oid.
     pub fn relation(oid: u32) -> Self {
         Address::new(PG_CLASS, oid)
     }
@@ -52,7 +52,7 @@ impl Address {
         self == other || self == other.whole()
     }
 
-    /// Converts rupg's object reference. A system column maps to the whole relation.
+    /// Converts the rupg library's object reference. A system column maps to the whole relation.
     pub(crate) fn of(object: ObjRef) -> Self {
         Address { class: object.class, oid: object.oid, column: object.sub.try_into().unwrap_or(0) }
     }
@@ -65,11 +65,11 @@ impl Address {
 /// A row of `pg_depend`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Dependency {
-    /// The object that needs the other one.
+    /// The dependent object (`classid`, `objid`, `objsubid`).
     pub dependent: Address,
-    /// The object that is needed.
+    /// The object that `dependent` depends on (`refclassid`, `refobjid`, `refobjsubid`).
     pub referenced: Address,
-    /// `deptype`.
+    /// The kind of dependency (`pg_depend.deptype`).
     pub kind: DependencyKind,
 }
 
@@ -79,9 +79,9 @@ pub struct DropStatement {
     /// The kind and the names of the dropped objects, if they are relations. [`AnalyzerCatalog::dropped_by`] resolves
     /// other objects.
     pub relations: Option<(Class, Vec<TableName>)>,
-    /// IF EXISTS.
+    /// True if IF EXISTS was given.
     pub if_exists: bool,
-    /// CASCADE.
+    /// True if CASCADE was given.
     pub cascade: bool,
 }
 
@@ -149,8 +149,8 @@ impl AnalyzerCatalog {
 
     /// Resolves the objects that a DROP names, and returns them with the IF EXISTS notices. Errors match PostgreSQL's.
     ///
-    /// rupg exports no such lookup. So each name is dropped from a copy of the catalog, and of the objects that
-    /// disappear, the one with the most dependents is the named one.
+    /// The rupg library exports no such lookup. So each name is dropped from a copy of the catalog, and of the objects
+    /// that disappear, the one with the most dependents is the named one.
     pub fn dropped_by(&self, parsed: &ParsedStatement, facts: &SessionSnapshot) -> Result<(Vec<Address>, Vec<Error>)> {
         let Node::DropStmt(drop) = &parsed.node else { return Err(Error::internal("no DROP")) };
         let (before, mut named, mut notices) = (addresses(self.catalog(), |_| true), Vec::new(), Vec::new());

@@ -1,4 +1,5 @@
-//! From parse trees to analysed statements and objects: names, types, privileges, policies and constants.
+//! Semantic analysis of statements and object definitions: name and type resolution, privileges, row security and
+//! constant folding.
 
 pub(crate) mod analysis;
 pub mod binding;

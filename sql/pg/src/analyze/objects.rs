@@ -38,7 +38,7 @@ pub enum ObjectKind {
     Schema,
     /// A view.
     View,
-    /// An enum, a domain, a composite type, a range.
+    /// A user-defined type: an enum, a domain, a composite type or a range.
     Type,
     /// A function, a procedure or an aggregate.
     Function,
@@ -48,7 +48,7 @@ pub enum ObjectKind {
     Trigger,
     /// A rewrite rule on INSERT, UPDATE or DELETE.
     Rule,
-    /// A database. It appears in the catalog of every database.
+    /// A database. Databases are cluster-wide, so each one is listed in the catalog of every database.
     Database,
     /// The query of a materialized view, stored as an internal view that users do not see.
     Query,
@@ -58,7 +58,8 @@ pub enum ObjectKind {
     OperatorClass,
     /// An extension. Its members are separate objects.
     Extension,
-    /// A comment on something that is not an object of these kinds, such as a table.
+    /// A COMMENT ON something that has no entry in this enum, such as a table or a column. The comment is stored as an
+    /// object of its own.
     Note,
 }
 
@@ -69,7 +70,7 @@ pub struct Object {
     pub kind: ObjectKind,
     /// The schema. For a trigger it is the table's schema, and for a schema its own name.
     pub schema: String,
-    /// Its name.
+    /// The object's name within its schema.
     pub name: String,
     /// The names of objects created along with this one, such as a range's multirange or an operator's commutator.
     pub others: Vec<String>,
@@ -81,10 +82,10 @@ pub struct Object {
     pub objects: Vec<u32>,
 }
 
-/// The effects of a DDL statement on the objects.
+/// The outcome of a DDL statement: its notices, and the objects that it created, altered or dropped.
 #[derive(Debug, Default)]
 pub struct DefinitionOutcome {
-    /// Notices and warnings.
+    /// The notices and warnings to send to the client.
     pub notices: Vec<Error>,
     /// The object that the statement created, under the id passed to `define`.
     pub made: Option<Object>,
@@ -96,7 +97,7 @@ pub struct DefinitionOutcome {
     pub noted_tables: Vec<u32>,
 }
 
-/// One of the rows that an object has in the catalog.
+/// One catalog row of an object or table. Rows are compared before and after a DDL statement to find what changed.
 #[derive(PartialEq)]
 enum Entry {
     Schema(Schema),
@@ -109,7 +110,8 @@ enum Entry {
     Other(String),
 }
 
-/// Returns the catalog rows of all objects and tables, keyed by (is a table, id), for detecting changes.
+/// Returns the catalog rows of all objects and tables, for detecting what a DDL statement changed. The key is a flag
+/// that is true for a table, and the table's or object's id.
 fn entries(catalog: &Catalog) -> BTreeMap<(bool, u32), Vec<Entry>> {
     let mut found: BTreeMap<(bool, u32), Vec<Entry>> = BTreeMap::new();
     let mut add = |oid: u32, entry: Entry| {
@@ -132,8 +134,8 @@ fn entries(catalog: &Catalog) -> BTreeMap<(bool, u32), Vec<Entry>> {
     of_domains.for_each(|constraint| add(constraint.domain, Entry::Other(constraint.name.clone())));
     for (of, text) in catalog.descriptions() {
         let owner = match of.class {
-            // A constraint's comment belongs to its table or domain. rupg keeps the comment after the constraint is
-            // dropped, so check that the constraint still exists.
+            // Attribute a constraint's comment to the constraint's table or domain. Check that the constraint still
+            // exists, because the rupg library keeps comments of dropped constraints.
             PG_CONSTRAINT => {
                 let owner = catalog.constraint(of.oid).map(|constraint| constraint.relation.max(constraint.domain));
                 owner.filter(|owner| catalog.relation(*owner).is_some() || catalog.type_by_oid(*owner).is_some())
@@ -145,7 +147,8 @@ fn entries(catalog: &Catalog) -> BTreeMap<(bool, u32), Vec<Entry>> {
     found
 }
 
-/// Returns true for the analyser's refusal to cast a function's result column that ORDER BY, GROUP BY or DISTINCT uses.
+/// Returns true if `error` says that the analyser cannot cast a function's result column, because ORDER BY, GROUP BY or
+/// DISTINCT uses that column.
 pub(crate) fn is_sorted_cast(error: &Error) -> bool {
     error.message().starts_with("a cast of a sorted column")
 }
@@ -154,8 +157,8 @@ fn is_multirange(row: &Type) -> bool {
     matches!(row.range, Some(RangePart::Multirange(_)))
 }
 
-/// The families of polymorphic types. A function with a polymorphic result type needs an argument type from the first
-/// list that contains the result type.
+/// The families of polymorphic types, narrowest first. A polymorphic result type belongs to the first family that lists
+/// it, and the function must have an argument type from that family.
 const POLYMORPHIC: [&[u32]; 4] = [
     &[oid::ANYRANGE, oid::ANYMULTIRANGE],
     &[oid::ANYCOMPATIBLERANGE, oid::ANYCOMPATIBLEMULTIRANGE],
@@ -169,8 +172,8 @@ const POLYMORPHIC: [&[u32]; 4] = [
     ],
 ];
 
-/// Fails with 42P13 if a new function has a polymorphic result without a matching argument
-/// (`check_valid_polymorphic_signature`).
+/// Fails with 42P13 if a new function has a polymorphic result without a matching argument, like PostgreSQL's
+/// `check_valid_polymorphic_signature`.
 fn check_results(catalog: &Catalog, id: u32) -> Result<()> {
     let room = oids::of_object(id);
     let Some(function) = catalog.functions().find(|function| room.contains(&function.oid)) else { return Ok(()) };
@@ -192,8 +195,8 @@ fn check_results(catalog: &Catalog, id: u32) -> Result<()> {
     Ok(())
 }
 
-/// Fails with 42725 if replaying a statement of object `id` changed another function or view, which means that a name
-/// now resolves differently.
+/// Checks that replaying a stored statement of object `id` has changed no other function or view. Such a change means
+/// that a name in the statement resolved to the wrong object, and fails with 42725.
 fn check_confined(id: u32, before: &Catalog, after: &Catalog) -> Result<()> {
     let is_other = |oid: u32| object_of(oid) != Some(id);
     let function = before.functions().find(|old| is_other(old.oid) && after.function(old.oid) != Some(old));
@@ -231,7 +234,7 @@ fn seen(catalog: &Catalog, id: u32) -> Option<Object> {
         Some((ObjectKind::View, schema(found.namespace), found.name.clone()))
     };
     let of_type = || {
-        // Skip the array type, which has an element, and a range's multirange.
+        // Find the declared type, not the array type or multirange type that was created along with it.
         let is_own = |row: &&Type| row.element == 0 && !is_multirange(row);
         let found = catalog.types().filter(|row| room.contains(&row.oid)).find(is_own)?;
         Some((ObjectKind::Type, schema(found.namespace), found.name.clone()))
@@ -332,8 +335,8 @@ pub fn view_of_temporary(text: &str, schema: &str) -> Result<Option<(String, Str
 }
 
 impl AnalyzerCatalog {
-    /// Adds an object by replaying its stored, [bound](crate::analyze::binding) statements. Only extension scripts need
-    /// a search `path`.
+    /// Adds object `id` to this catalog by replaying its stored statements. Their names are normally
+    /// [schema-qualified](crate::analyze::binding), so only extension scripts need a search `path`.
     pub fn add_object(&mut self, id: u32, statements: &[String], path: &[String]) -> Result<()> {
         let parsed = statements.iter().map(|text| parse(text)).collect::<Result<Vec<_>>>()?;
         // A schema that the object was moved out of may have been dropped. Recreate it while the statements are
@@ -345,16 +348,17 @@ impl AnalyzerCatalog {
         let gone = BTreeSet::from_iter(former.into_iter().flatten().filter(is_gone));
         gone.iter().try_for_each(|schema| self.add_schema(schema))?;
         self.add_parsed(id, parsed.into_iter().flatten(), path)?;
-        // Drop the recreated schemas. This fails harmlessly for the one that contains the object, if the caller had not
-        // added that schema.
+        // Drop the schemas that were recreated only for the replay. If one of them holds the object, its DROP fails and
+        // the schema stays, as it should.
         gone.iter().for_each(|schema| _ = self.make(&format!("DROP SCHEMA {}", crate::parse::parsed::quoted(schema))));
         Ok(())
     }
 
-    /// Like [`AnalyzerCatalog::add_object`], but hides all views and functions whose ids are not in `parts`.
+    /// Adds an object like [`AnalyzerCatalog::add_object`], while hiding the views and functions whose ids are not in
+    /// `parts`.
     ///
-    /// The analyser re-registers all visible types and functions after each change, so without hiding, n objects take
-    /// n³ steps.
+    /// The analyser re-registers all visible types and functions after each change. Without hiding, adding n objects
+    /// would take n³ steps.
     pub fn add_object_of(
         &mut self,
         id: u32,
@@ -398,7 +402,8 @@ impl AnalyzerCatalog {
             self.run(&parsed, &facts.clone().with_markers(parsed.text()))?;
             check_confined(id, &before, self.catalog())?;
         }
-        // Make a view its own owner, so that a privilege entry's `check_as` tells which view a table is read through.
+        // Record the view as its own owner. The analyser reports the owner in `check_as` for each table that the view
+        // reads, so `check_as` then identifies the view.
         let oid = oids::oid_of_relation(id);
         if self.catalog().relation(oid).is_some_and(|relation| relation.kind == RelKind::View) {
             self.catalog_mut().set_relation_owner(oid, oid, "", "")?;
@@ -407,8 +412,8 @@ impl AnalyzerCatalog {
         Ok(())
     }
 
-    /// Sets the search path for the string body of function `id`, used when it is called outside a session. Does
-    /// nothing for other objects.
+    /// Sets the search path under which the body of function `id` is resolved when there is no session. Does nothing
+    /// unless the object is a function whose body is a string.
     pub fn set_body_path(&mut self, id: u32, schemas: &[String]) -> Result<()> {
         let catalog = self.catalog();
         let Some(oid) =
@@ -427,7 +432,7 @@ impl AnalyzerCatalog {
         self.catalog_mut().alter_function(oid, |own| own.body.iter_mut().for_each(|body| body.path.clone_from(&path)))
     }
 
-    /// Adds a domain without its DEFAULT, which may reference a sequence that this catalog lacks.
+    /// Adds a domain to this catalog, but omits its DEFAULT, which may reference a sequence that this catalog lacks.
     pub fn add_bare_domain(&mut self, id: u32, statements: &[String], path: &[String]) -> Result<()> {
         let mut parsed = parse(&statements.join("\n;"))?;
         if let Some(ParsedStatement { node: Node::CreateDomainStmt(create), .. }) = parsed.first_mut() {
@@ -436,7 +441,8 @@ impl AnalyzerCatalog {
         self.add_parsed(id, parsed, path)
     }
 
-    /// Runs a statement that creates, alters or drops objects. A created object gets `id`. Errors match PostgreSQL's.
+    /// Applies a DDL statement that creates, alters or drops objects to this catalog. A new object gets the id `id`.
+    /// Fails with the same errors as PostgreSQL.
     pub fn define(&mut self, parsed: &ParsedStatement, id: u32, facts: &SessionSnapshot) -> Result<DefinitionOutcome> {
         if id >= MAX_OBJECTS {
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "there are no oids left for another object"));
@@ -477,7 +483,7 @@ impl AnalyzerCatalog {
         names.run(&parsed, facts).err()
     }
 
-    /// Adds a function with the code of a DO statement, and returns the statement that calls it.
+    /// Adds a temporary function whose body is the code of a DO statement. Returns a SELECT that calls the function.
     pub fn add_code(&mut self, parsed: &ParsedStatement) -> Result<String> {
         const NAME: &str = "inline_code_block";
         let Node::DoStmt(code) = &parsed.node else { return Err(Error::internal("no DO")) };
@@ -518,7 +524,8 @@ impl AnalyzerCatalog {
             defined =
                 rupg_analyze::define(node, parsed.text(), &Runtime::naming(facts, &writable), &mut changed, OWNER);
         }
-        // An SQL body may be recursive or need a workaround, so check it again once the function exists.
+        // The check of an SQL body may have failed only because the body is recursive or needs a workaround. Retry it
+        // after creating the function.
         if let (Node::CreateFunctionStmt(create), Err(_), true) = (&parsed.node, &defined.result, facts.check_bodies) {
             return self.run_then_check(parsed, create, facts);
         }
@@ -566,8 +573,8 @@ impl AnalyzerCatalog {
         }
         let (again, mut checked) = (Node::CreateFunctionStmt(Box::new(again)), Catalog::clone(made.catalog()));
         let result = rupg_analyze::define(&again, parsed.text(), &runtime, &mut checked, OWNER).result;
-        // Ignore errors that need not occur at call time: a call casts a sorted column in an outer query, and the ON
-        // CONFLICT arbiter may be created later.
+        // Ignore two errors that may disappear when the function is called. A column used by ORDER BY can then be cast
+        // in an outer query, and the unique index for ON CONFLICT may exist by then.
         let waits_for_call =
             |error: &Error| is_sorted_cast(error) || error.message().ends_with("ON CONFLICT specification");
         result.err().filter(|error| !waits_for_call(error)).map_or(Ok(()), |error| Err(pg15::worded(error)))?;

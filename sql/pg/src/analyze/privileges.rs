@@ -1,7 +1,7 @@
-//! The privileges that an analysed statement needs (manual, 5.7).
+//! Checks the privileges that an analysed statement needs (manual, 5.7).
 //!
-//! In [`AnalyzerCatalog`] each view is its own owner. So the analyser's `check_as` is the oid of the view that a
-//! relation is read through.
+//! For a relation that is read through a view, the analyser reports the view's owner in `check_as`. In
+//! [`AnalyzerCatalog`] each view is recorded as its own owner, so `check_as` is the view's oid.
 
 use std::ops::Range;
 
@@ -17,7 +17,7 @@ use crate::{
     query::system,
 };
 
-/// The bits of INSERT, UPDATE and DELETE.
+/// The mask of the INSERT, UPDATE and DELETE privilege bits.
 const WRITE_PRIVILEGES: u32 = 1 | 4 | 8;
 
 /// Where a statement's text came from: the user, or a stored definition. Stored text needs no schema USAGE check,
@@ -29,23 +29,27 @@ pub(crate) enum Authorship {
     StandardBody,
     /// The statement is the result of rule rewriting.
     Rules {
-        /// The relation of the rule whose action this statement is, followed by those of the rules that led to it.
+        /// The oid of the table or view whose rule produced this statement, followed by those of the rules that fired
+        /// that rule.
         rule_relations: Vec<u32>,
         /// Source locations at or above this offset belong to rule texts.
         offset: usize,
-        /// The target relation and the location range of each of its rules, whose conditions the statement evaluates.
+        /// For each rule on the statement's target relation: the relation's oid, and the range of source locations of
+        /// the rule's text. The statement evaluates the conditions of these rules.
         conditions: Vec<(u32, Range<usize>)>,
     },
 }
 
 impl Authorship {
-    /// Returns the relations whose owners' privileges and policies apply, from the outermost statement inwards.
+    /// Returns the oids of the relations whose rules produced the statement, from the outermost statement inwards.
+    /// Their owners' privileges and policies apply. Empty if no rule was applied.
     pub(crate) fn rule_relations(&self) -> &[u32] {
         if let Authorship::Rules { rule_relations, .. } = self { rule_relations } else { &[] }
     }
 }
 
-/// The view, or the relation of a rule, whose owner needs the privileges of `perm`.
+/// Returns the oid of the view, or of the rule's relation, whose owner must have the privileges in `perm`. Returns
+/// `None` if the current user must have them.
 pub(crate) fn through(perm: &PermInfo) -> Option<u32> {
     Some(perm.check_as).filter(|view| *view != 0)
 }
@@ -81,14 +85,16 @@ pub(crate) fn check_schemas(
     };
     let mut named = query.perms.iter().filter(|perm| perm.check_as == 0 && !perm.invoker);
     named.try_for_each(|perm| authority.check_schema_of(perm.relid))?;
-    // A write through views embeds their conditions and computed columns, which are exempt from the check.
+    // A write through a view contains copies of the view's conditions and computed columns. The user did not write
+    // those, so their calls are exempt from the USAGE check.
     let is_through_view = query.write.as_ref().is_some_and(|write| write.views > 0);
     let written = query.perms.iter().filter(|perm| is_through_view && perm.required & WRITE_PRIVILEGES != 0);
     let views = Vec::from_iter(written.filter_map(|perm| rupg_analyze::view_query(env, perm.relid).ok()?));
     check_calls(query, end, &Vec::from_iter(views.iter().flat_map(Query::exprs)), authority)
 }
 
-/// Checks schema USAGE for the calls located before `end`, except those in the expressions `of_views`.
+/// Checks USAGE on the schema of each function that the user's own text calls. Skips calls at or after the source
+/// location `end`, which come from rules, and the expressions `of_views`, which come from views.
 fn check_calls(query: &Query, end: usize, of_views: &[&Expr], authority: &dyn Authority) -> Result<()> {
     let mut next = query.exprs();
     while let Some(expr) = next.pop() {
@@ -112,7 +118,8 @@ fn check_calls(query: &Query, end: usize, of_views: &[&Expr], authority: &dyn Au
         next.extend(expr.children());
     }
     for relation in query.relations.iter().filter(|relation| relation.oid == 0) {
-        // The analyser computes generated columns over a subquery with the table's name.
+        // To compute generated columns, the analyser moves a write's rows into a subquery with the table's name. That
+        // subquery is still part of the write, so the same view expressions are exempt.
         let is_same_write = relation.alias.is_none()
             && relation.cte.is_none()
             && query.write.as_ref().is_some_and(|write| write.name == relation.name);

@@ -1,6 +1,6 @@
-//! Finds and rewrites the schema qualifiers in stored statements and expressions. PURE.
+//! Finds and rewrites the schema qualifiers in stored statements and expressions. Pure logic, without I/O.
 //!
-//! It works on tokens. A function body is a single string token and is left unchanged, as in PostgreSQL.
+//! The rewriting works on tokens. A function body is a single string token, so it stays unchanged, as in PostgreSQL.
 
 use std::collections::BTreeSet;
 
@@ -48,9 +48,10 @@ fn replaced(text: &str, words: &[Word], new: impl Fn(usize) -> Option<String>) -
     out + &text[copied..]
 }
 
-/// Blanks out each `database.` qualifier before a schema, so that a stored statement survives a rename of its database.
+/// Blanks out the database in each `database.schema.name`, so that a stored statement survives a rename of its
+/// database.
 ///
-/// `is_schema` gets the second part of a name that begins with `database` and has three parts or more.
+/// `is_schema` must tell whether the second part of such a name is a schema. If it is not, the name is left alone.
 pub fn without_database(text: &str, database: &str, is_schema: impl Fn(&str) -> bool) -> Result<String> {
     let words = words(text)?;
     let begins = |place: usize| {
@@ -91,8 +92,8 @@ pub fn with_renamed(text: &str, (old, new): (&str, &str), members: &BTreeSet<&st
     with_named(&text, |name| with_renamed(name, (old, new), members).ok())
 }
 
-/// Returns the schemas that an object may have been in before SET SCHEMA, not counting its search path. `None` if it
-/// has never moved.
+/// Returns the names of the schemas that an object may have been in before ALTER … SET SCHEMA, as found in its stored
+/// `statements`. Returns `None` if the object has never moved.
 pub(crate) fn former(statements: &[String]) -> Result<Option<BTreeSet<String>>> {
     let is_candidate = |text: &String| text.get(..5).is_some_and(|word| word.eq_ignore_ascii_case("alter"));
     if !statements.iter().any(is_candidate) {

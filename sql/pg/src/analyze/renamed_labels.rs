@@ -33,7 +33,8 @@ impl Statement {
                 }
             });
             for (literal, of, value) in constants {
-                // Verify the literal, because the location of a constant from a policy refers to another text.
+                // Check that the token really is this constant. A constant may come from a row security policy, and its
+                // location then refers to the policy's text.
                 let written = literal.text().filter(|_| literal.kind == token::SCONST);
                 if written.is_some_and(|written| before.input(of, written, facts).is_ok_and(|own| own == value))
                     && let Ok(Some(new)) = now.output(of, &value, facts)

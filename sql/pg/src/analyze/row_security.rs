@@ -35,7 +35,7 @@ use crate::{
     tree::SecurityGate,
 };
 
-/// A command, as `pg_policy.polcmd` and as the bit of its privilege.
+/// An SQL command that a policy can apply to: its code in `pg_policy.polcmd`, and its privilege bit.
 #[derive(Clone, Copy)]
 struct Command(u8, u32);
 
@@ -55,21 +55,22 @@ enum Clause {
 /// Conditions that must all be true. The condition of a restrictive policy comes with the policy's name.
 type Conditions = Vec<(Option<String>, Expr)>;
 
-/// How a query uses its own relations.
+/// The role of a query's relations in the statement, which decides the policies that apply to them.
 #[derive(Clone, Copy)]
 enum Source<'a> {
-    /// The relations are read.
+    /// The query only reads its relations.
     Read,
-    /// Relation 0 is the table of this write.
+    /// The query's first relation is the target table of this write. The others are only read.
     Target(&'a Write),
-    /// The rows are supplied by the write, not read from the relations.
+    /// The query is a clause such as RETURNING. Its rows come from the write, not from a scan, so no policy filters
+    /// them.
     Given,
     /// The query is the statement that fired a rule. Relation 0 is the target table of an UPDATE or DELETE.
     RuleRows,
 }
 
-/// Adds the policies to a statement, along with the privileges that their conditions need. 42P17 for a recursive
-/// policy.
+/// Adds the policies to a statement, along with the privileges that their conditions need. Fails with 42P17 for a
+/// recursive policy.
 pub(crate) fn apply(
     query: &mut Query,
     runtime: &Runtime<'_>,
@@ -101,16 +102,20 @@ struct Rewrite<'a> {
     authority: &'a dyn Authority,
     perms: Vec<PermInfo>,
     funcs: Vec<u32>,
-    /// The tables whose policies contain the subquery being rewritten, for detecting recursion.
+    /// The stack of tables whose policy conditions are being expanded. A table that occurs twice has a recursive
+    /// policy.
     expanding: Vec<u32>,
-    /// The relations of the rules whose actions have not been visited yet.
+    /// For a statement produced by rules: the rules' relations, outermost first, which are consumed as the walk
+    /// descends. The policies of each relation's owner apply within that rule's action.
     rules: std::slice::Iter<'a, u32>,
-    /// The `conditions` of [`Authorship::Rules`]. Empty inside of a view, whose locations belong to another text.
+    /// The source location ranges of the rules on the target relation, from [`Authorship::Rules`]. Empty while visiting
+    /// a view, whose locations refer to the view's own text.
     rule_conditions: &'a [(u32, Range<usize>)],
 }
 
 impl Rewrite<'_> {
-    /// Adds the row security policies to a query or a write. If `through` is a view, its owner's policies apply.
+    /// Adds the row security policies to a query or a write. The policies are those for the owner of the relation
+    /// `through`, or for the current user if it is `None`.
     fn statement(&mut self, query: &mut Query, through: Option<u32>) -> Result<()> {
         let Some(mut write) = query.write.take() else { return self.query(query, through, Source::Read) };
         let source = if write.kind == WriteKind::Insert { Source::Read } else { Source::Target(&write) };
@@ -174,15 +179,15 @@ impl Rewrite<'_> {
         result
     }
 
-    /// Returns the view whose owner's policies apply inside `view`: the view itself, or `None` (the current user) for a
-    /// `security_invoker` or system view.
+    /// Decides whose policies apply to the tables that `view` reads. Returns the view's oid, which stands for its
+    /// owner, or `None` (the current user) for a `security_invoker` or system view.
     fn reader_in(&self, view: u32) -> Option<u32> {
         object_of(view).filter(|_| !self.names.view_has_option(view, "security_invoker")).map(|_| view)
     }
 
     fn of_read(&mut self, table: u32, through: Option<u32>, locked: bool) -> Result<Conditions> {
-        // A write through a view embeds the view's subqueries, so only the privilege entries still show which role
-        // reads their tables.
+        // Find the reading roles in the privilege entries. A write through a view inlines the view's subqueries, so the
+        // query tree no longer shows that the view's owner reads their tables.
         let readers: Vec<_> = self.perms.iter().filter(|perm| perm.relid == table).map(privileges::through).collect();
         let readers = if readers.is_empty() || readers.contains(&through) { vec![through] } else { readers };
         let wanted: &[_] =
@@ -190,8 +195,8 @@ impl Rewrite<'_> {
         self.conditions(table, &readers, wanted)
     }
 
-    /// Returns whose policies apply to a write's target table: each entry is a view, standing for its owner, or `None`
-    /// for the current user. Also returns whether the write reads the table's columns.
+    /// Returns the roles whose policies apply to a write's target table, and whether the write also reads the table's
+    /// columns. A role is given as the oid of a view that it owns, or as `None` for the current user.
     fn writers(&self, write: &Write, through: Option<u32>) -> (Vec<Option<u32>>, bool) {
         let bits = match write.kind {
             WriteKind::Insert => INSERT.1,
@@ -263,7 +268,8 @@ impl Rewrite<'_> {
         Ok(ctes)
     }
 
-    /// Builds a check query over supplied rows of `table`. Each target is a condition, named by its error message.
+    /// Builds the WITH query that checks a write's rows of `table` against its policies. Each target is one condition,
+    /// and the target's name is the error message for a violation.
     fn check(&self, check: RowCheck, table: u32, targets: Vec<Target>) -> Cte {
         let columns = self.names.catalog().relation(table).into_iter().flat_map(|relation| &relation.columns);
         let columns = columns.map(|known| Column {
@@ -281,8 +287,9 @@ impl Rewrite<'_> {
         self.names.catalog().relation(table).map_or_else(String::new, |relation| relation.name.clone())
     }
 
-    /// Returns the policy conditions on `table`, as relation 0, for each reading role and command: at least one
-    /// permissive policy and all restrictive policies must hold.
+    /// Returns the policy conditions that the rows of `table` must satisfy, for each role in `readers` and each command
+    /// in `wanted`. Permissive policies are joined by OR, and each restrictive policy is a separate condition. The
+    /// conditions refer to the table as relation 0.
     fn conditions(&mut self, table: u32, readers: &[Option<u32>], wanted: &[(Command, Clause)]) -> Result<Conditions> {
         let mut all = Conditions::new();
         for through in readers {
@@ -339,7 +346,7 @@ impl Rewrite<'_> {
     }
 }
 
-/// AND or OR of any number of conditions.
+/// Joins any number of conditions with AND or OR.
 fn combined(op: BoolOp, mut parts: Vec<Expr>) -> Expr {
     match parts.len() {
         0 => Expr::new(ExprKind::Const(Value::Bool(op == BoolOp::And)), BOOL),

@@ -14,7 +14,7 @@ use crate::{
     parse::parsed::parse,
 };
 
-/// The name of a built-in function, and whether PUBLIC may execute it in a new database.
+/// Returns the name of a built-in function, and whether PUBLIC may execute it in a new database.
 pub fn builtin_function(oid: u32) -> Option<(&'static str, bool)> {
     static RESTRICTED: LazyLock<BTreeSet<u32>> = LazyLock::new(|| {
         builtin::owned(Owned::Function).iter().filter(|row| row.acl.is_some()).map(|row| row.oid).collect()
@@ -24,10 +24,11 @@ pub fn builtin_function(oid: u32) -> Option<(&'static str, bool)> {
 }
 
 impl AnalyzerCatalog {
-    /// Resolves the name of a function, type or operator to its oid. 42883, 42704, 42725 and 42809 as in PostgreSQL.
+    /// Resolves the name of a function, type or operator to its oid. Fails like PostgreSQL if the name is unknown
+    /// (42883, 42704), ambiguous (42725) or of another kind of object (42809).
     ///
-    /// rupg exports no such lookup. So this runs GRANT or OWNER TO on a copy of the catalog, and finds the row that
-    /// changed.
+    /// The rupg library exports no such lookup. So this runs GRANT or OWNER TO on a copy of the catalog, and finds the
+    /// row that changed.
     pub fn find(&self, class: Class, name: &TypedName, facts: &SessionSnapshot) -> Result<u32> {
         let lost = || Error::internal("a lookup has marked no object");
         let text = match class {

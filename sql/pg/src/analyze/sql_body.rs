@@ -26,7 +26,8 @@ use crate::{
 pub(crate) struct SqlBody {
     function: u32,
     pub script: Script,
-    /// An analysed statement has a literal such as `'today'`, which PostgreSQL re-evaluates for each client statement.
+    /// True if a statement analysed so far has a time-dependent literal such as `'today'`. PostgreSQL re-evaluates such
+    /// a literal for each client statement, so the analysis must not be cached longer.
     pub has_time_literal: Cell<bool>,
 }
 
@@ -37,7 +38,7 @@ impl SqlBody {
         Ok(SqlBody { function, script, has_time_literal: Cell::new(false) })
     }
 
-    /// Analyses the body's statement number `at` for these argument types. 42501 if a privilege is missing.
+    /// Analyses the body's statement number `at` for these argument types. Fails with 42501 if a privilege is missing.
     pub(crate) fn analyse(&self, at: usize, types: &[u32], runtime: &Runtime<'_>) -> Result<Statement> {
         let (types, is_c) = declared_types(self.function, types, runtime)?;
         runtime.has_read_time.set(false);
@@ -63,8 +64,8 @@ fn declared_types<'a>(function: u32, types: &'a [u32], runtime: &Runtime<'_>) ->
 }
 
 impl Statement {
-    /// Builds a `Statement` from a query that rupg analysed for a function, applying the current user's policies. 42501
-    /// if a privilege is missing.
+    /// Builds a `Statement` from a query that the rupg library analysed for a function, applying the current user's
+    /// policies. Fails with 42501 if a privilege is missing.
     pub(crate) fn of_function(mut query: Query, authorship: &Authorship, runtime: &Runtime<'_>) -> Result<Self> {
         let names = runtime.shared_names()?;
         column_privileges::omit_defaults(&mut query, None, names, runtime);
@@ -73,12 +74,12 @@ impl Statement {
     }
 }
 
-/// Returns the statements of an SQL function. `RETURN x` becomes `SELECT x`, because rupg lists the required privileges
-/// only for statements.
+/// Returns the statements of an SQL function. `RETURN x` becomes `SELECT x`, because the rupg library lists the
+/// required privileges only for statements.
 fn script(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
     let known = runtime.shared_names()?.catalog().function(function).filter(|known| !known.src.is_empty());
     let source = known.and_then(|known| source::sql_body(known, runtime));
-    // A string body must resolve names with the caller's search path, whereas rupg would use the creator's.
+    // A string body must resolve names with the caller's search path, whereas the rupg library would use the creator's.
     let mut path = Vec::from_iter(
         runtime.search_path().into_iter().filter(|schema| *schema != crate::functions::overrides::NAMESPACE),
     );
@@ -112,7 +113,8 @@ fn script(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
     script.ok_or_else(|| Error::internal("a function in SQL without statements"))
 }
 
-/// Returns the statements of a function, with the last one wrapped in an outer query that can cast any column.
+/// Returns the statements of a function, with the last one wrapped in `SELECT * FROM (…)`. The outer query can cast any
+/// result column, even one that the inner query sorts or groups by.
 fn with_outer_query(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
     let mut script = script(runtime, function)?;
     if let Some((last, _)) = script.statements.last_mut()

@@ -1,4 +1,4 @@
-//! The rows of the PostgreSQL system tables that FlareDB takes from rupg.
+//! The rows of the PostgreSQL system tables that FlareDB takes from the rupg library.
 
 use std::sync::Arc;
 
@@ -14,12 +14,13 @@ use crate::{
     runtime::Runtime,
 };
 
-/// Returns the rows of a system table, including the objects of `names`, projected to `columns`. `None` if rupg has no
-/// such table. With `of_users`, returns only the rows whose first column is the oid of a user-defined object.
+/// Returns the rows of a system table, including the objects of `names`, projected to `columns`. `None` if the rupg
+/// library has no such table. With `of_users`, returns only the rows whose first column is the oid of a user-defined
+/// object.
 pub fn of(names: &Arc<AnalyzerCatalog>, table: &str, columns: &[(&str, u32)], of_users: bool) -> Result<Option<Rows>> {
     let Some(known) = rupg_pgcatalog::catalog(table) else { return Ok(None) };
     let column = |(name, oid): &(&str, u32)| match known.column(name) {
-        // ACL columns are left NULL, because rupg does not know FlareDB's privileges.
+        // ACL columns are left NULL, because the rupg library does not know FlareDB's privileges.
         Some(_) if !name.ends_with("acl") => format!("{name}::{}", types::shown(*oid)),
         _ => format!("NULL::{}", types::shown(*oid)),
     };

@@ -18,7 +18,7 @@ use crate::{
 };
 
 impl AnalyzerCatalog {
-    /// Adds a sequence.
+    /// Adds the sequence with this catalog id, so that statements can refer to it.
     pub fn add_sequence(&mut self, id: u32, schema: &str, name: &str) -> Result<()> {
         let namespace = self.namespace(schema)?;
         let columns = [("last_value", oid::INT8), ("log_cnt", oid::INT8), ("is_called", oid::BOOL)];
@@ -91,7 +91,8 @@ impl AnalyzerCatalog {
             self.make(definition)?;
         }
         for unique in uniques.iter().filter(|unique| unique.definition.is_none()) {
-            // rupg first uses one oid per primary key column, for its NOT NULL constraint.
+            // Leave a gap before the index's oid: the rupg library first creates a NOT NULL constraint for each primary
+            // key column, and each takes one oid.
             let before = if unique.primary { unique.columns.len() as u32 } else { 0 };
             self.catalog_mut().set_next_oid(unique.oid - before);
             let of: Vec<String> = unique.columns.iter().map(|at| quoted(&columns[*at].name)).collect();
@@ -119,7 +120,8 @@ impl AnalyzerCatalog {
     /// Adds a key or a default to a table in place. The general path, `make`, copies the catalog, so n tables would
     /// take n² steps.
     fn extend(&mut self, text: &str) -> Result<()> {
-        // The shortcut is not valid with alias schemas, which may refer to a table that `before_tables` lacks.
+        // Skip the fast path if the text refers to objects by id (`pg_object_<id>`). The fast path resolves names in
+        // `before_tables`, which may lack a table that the text refers to.
         if let ([parsed], true) = (&mut parse(text)?[..], aliases::ids(text).is_empty()) {
             c_collation::mark_definition(&mut parsed.node);
             let (before, facts) = (self.before_tables(), SessionSnapshot::without_path());
@@ -131,7 +133,7 @@ impl AnalyzerCatalog {
         self.make(text)
     }
 
-    /// Adds a CHECK of a table; `expr` is its condition.
+    /// Adds a CHECK constraint with this name, condition and oid to a table.
     pub fn add_constraint(
         &mut self,
         (schema, table): (&str, &str),

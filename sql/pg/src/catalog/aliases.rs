@@ -1,5 +1,5 @@
 //! Alias schemas: synthetic schemas with which a stored definition pins one function or operator among all overloads.
-//! PURE.
+//! Pure logic, without I/O.
 //!
 //! ```text
 //!   pg_object_17.valid(v)            the function of object 17
@@ -36,7 +36,7 @@ pub(crate) fn namespace(id: u32) -> u32 {
     FIRST_OID + id.min(MAX_OBJECTS)
 }
 
-/// The reverse of [`namespace`]; `None` for any other schema.
+/// Returns the id in the name of the synthetic schema `pg_object_<id>`, given its oid. `None` for any other schema.
 pub(crate) fn object_of(namespace: u32) -> Option<u32> {
     namespace.checked_sub(FIRST_OID).filter(|id| *id <= MAX_OBJECTS)
 }
@@ -45,7 +45,8 @@ pub(crate) fn object_of(namespace: u32) -> Option<u32> {
 struct Occurrence {
     id: u32,
     is_marker: bool,
-    /// The bytes of the whole comment and the space before it, or of the name and its dot.
+    /// The byte range of this `pg_object_<id>` in the SQL text: the whole comment with its leading space, or the schema
+    /// qualifier with its dot.
     range: Range<usize>,
 }
 

@@ -1,9 +1,9 @@
-//! `AnalyzerCatalog`: the analyser catalog, which holds the relations and objects that a statement can reference in
-//! rupg's format.
+//! `AnalyzerCatalog`: the relations and objects that a statement can reference, in the format that the rupg library's
+//! analyser reads.
 //!
-//! A relation's oid depends only on its id in FlareDB's catalog ([`oid_of`]), and is the oid that clients see. rupg
-//! permanently retains every row type that is registered with it. [`AnalyzerCatalog::relation`] maps an oid back to its
-//! name.
+//! A relation's oid is computed from its id in FlareDB's catalog ([`oid_of`]), and is the oid that clients see.
+//! [`AnalyzerCatalog::relation`] maps an oid back to the relation's name. Note that rupg never frees a row type that is
+//! registered with it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,7 +31,8 @@ pub struct AnalyzerCatalog {
     relations: BTreeMap<u32, (String, String)>,
     /// The catalog's types and functions, computed on first use.
     types: OnceLock<TypeList>,
-    /// A copy of this catalog from before the most recent series of added tables. It is small, so it is cheap to clone.
+    /// A copy of this catalog from before the current batch of tables was added. Their keys and defaults are analysed
+    /// against this small copy, which avoids cloning the full catalog for each one.
     before_tables: Option<Arc<AnalyzerCatalog>>,
     /// The columns with the collation "C" or "POSIX": the table's oid, and the position from 0.
     c_columns: BTreeSet<(u32, usize)>,
@@ -40,11 +41,11 @@ pub struct AnalyzerCatalog {
 /// A column of a new table.
 #[derive(Clone, Debug)]
 pub struct NewColumn {
-    /// Its name.
+    /// The column's name.
     pub name: String,
-    /// `atttypid`.
+    /// The oid of the column's type (`atttypid`).
     pub oid: u32,
-    /// `atttypmod`.
+    /// The column's type modifier (`atttypmod`).
     pub type_mod: i32,
     /// DEFAULT, as SQL text. It may reference sequences that were already added.
     pub default: Option<String>,
@@ -59,21 +60,21 @@ pub struct NewColumn {
 pub struct UniqueKey {
     /// The index's oid. Its constraint has the next oid.
     pub oid: u32,
-    /// Its name.
+    /// The name of the index or constraint.
     pub name: String,
-    /// Positions of its columns.
+    /// The 0-based positions of the key's columns in the table.
     pub columns: Vec<usize>,
-    /// The index belongs to a constraint.
+    /// True for a PRIMARY KEY or UNIQUE constraint, false for a plain unique index.
     pub constraint: bool,
-    /// The primary key.
+    /// True if this key is the table's primary key.
     pub primary: bool,
-    /// DEFERRABLE.
+    /// True if the constraint is DEFERRABLE.
     pub deferrable: bool,
     /// The CREATE INDEX statement of an expression or partial index. If set, all other fields except `oid` are ignored.
     pub definition: Option<String>,
 }
 
-/// Completes a list of types and functions with the aggregates that FlareDB replaces.
+/// Builds a `TypeList` from `types` plus FlareDB's own versions of the two-variable aggregates, such as `corr`.
 pub(crate) fn type_list(mut types: Vec<SessionType>) -> TypeList {
     types.extend(crate::catalog::bivariate::aggregates(crate::oids::OWN_FUNCTIONS));
     types.into()
@@ -85,8 +86,8 @@ impl AnalyzerCatalog {
         static FIRST: LazyLock<Arc<Catalog>> = LazyLock::new(|| AnalyzerCatalog::first().catalog);
         AnalyzerCatalog { catalog: Arc::clone(&FIRST), ..AnalyzerCatalog::default() }
     }
-    /// Builds the objects that every database has but rupg lacks: PL/pgSQL, `information_schema` and the text search
-    /// languages.
+    /// Builds the objects that every database has but the rupg library lacks: PL/pgSQL, `information_schema` and the
+    /// text search languages.
     fn first() -> Self {
         let mut catalog = Catalog::new();
         let others = catalog.next_oid();
@@ -113,7 +114,8 @@ impl AnalyzerCatalog {
         names
     }
 
-    /// Adds the [alias schemas](aliases), `pg_object_<id>`, that a stored SQL text refers to.
+    /// Creates the [synthetic schemas](aliases) `pg_object_<id>` through which a stored SQL text refers to objects by
+    /// id.
     pub fn add_aliases(&mut self, text: &str) -> Result<()> {
         for id in aliases::ids(text) {
             if self.catalog.schema(aliases::namespace(id)).is_none() {
@@ -157,13 +159,15 @@ impl AnalyzerCatalog {
         self.types.take();
     }
 
-    /// Returns this catalog as it was before the most recent uninterrupted series of added tables.
+    /// Returns a copy of this catalog from before the current batch of tables was added. The first call of a batch
+    /// makes the copy.
     pub(crate) fn before_tables(&mut self) -> Arc<AnalyzerCatalog> {
         let known = self.before_tables.clone().unwrap_or_else(|| Arc::new(self.clone()));
         Arc::clone(self.before_tables.insert(known))
     }
 
-    /// Hides types and functions from the analyser, until the next [`AnalyzerCatalog::set_catalog`].
+    /// Hides the types and functions that `is_hidden` selects from the analyser, until the next
+    /// [`AnalyzerCatalog::set_catalog`].
     pub(crate) fn hide_until_changed(&mut self, is_hidden: impl Fn(&SessionType) -> bool) {
         let mut types = session_types::of(&self.catalog, false);
         types.retain(|known| !is_hidden(known));
@@ -174,7 +178,7 @@ impl AnalyzerCatalog {
     pub(crate) fn forget_types(&mut self) {
         self.types.take();
     }
-    /// Returns the types and functions that are not built into rupg.
+    /// Returns the types and functions that are not built into the rupg library.
     pub(crate) fn types(&self) -> &TypeList {
         self.types.get_or_init(|| type_list(session_types::of(&self.catalog, false)))
     }
@@ -198,8 +202,8 @@ impl AnalyzerCatalog {
         oids.chain(catalog.schemas().map(|row| row.oid)).filter_map(object_of).collect()
     }
 
-    /// Returns true if a view or policy may read a relation with this name, which the analyser would confuse with a
-    /// transition table of the same name.
+    /// Returns true if a view or policy may read a relation with this name. The analyser would confuse such a relation
+    /// with a trigger's transition table of the same name.
     pub(crate) fn is_read_by_view(&self, name: &str) -> bool {
         let mut read = self.catalog.depends().iter().filter(|row| row.object.class == rupg_catalog::PG_REWRITE);
         name.starts_with("pg_")

@@ -1,7 +1,7 @@
 //! The `Authority` trait, through which analysis checks the user's privileges. FlareDB's catalog implements it.
 //!
-//! [`crate::AnalyzerCatalog`] holds no owners or privileges. rupg only lists what a statement reads and writes, and
-//! enforces nothing.
+//! [`crate::AnalyzerCatalog`] holds no owners or privileges. The rupg library only lists what a statement reads and
+//! writes, and enforces nothing.
 
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
@@ -10,11 +10,12 @@ use rupg_pgcatalog::roles::{self, Attrs, Role, Roles};
 
 /// The privilege checks for one user. A failed check returns 42501.
 pub trait Authority: fmt::Debug + Send + Sync {
-    /// `current_user`.
+    /// Returns the name of `current_user`.
     fn user_name(&self) -> String;
-    /// `session_user`.
+    /// Returns the name of `session_user`.
     fn session_user_name(&self) -> String;
-    /// Returns the search path schemas that the user may use. `pg_catalog` is included only if it is not the first.
+    /// Returns the schemas of the search path on which the user has USAGE. A leading `pg_catalog` is omitted, because
+    /// it is searched first by default.
     fn schemas(&self) -> Vec<String>;
     /// Returns true if the search path names `pg_catalog` first, in which case [`Authority::schemas`] omits it.
     fn begins_with_builtins(&self) -> bool;
@@ -26,21 +27,21 @@ pub trait Authority: fmt::Debug + Send + Sync {
     fn check_schema_of(&self, oid: u32) -> Result<()>;
     /// Checks EXECUTE on a function.
     fn check_execute(&self, function: u32) -> Result<()>;
-    /// Returns the policies that apply to the reader of a table, ordered by name, or `None` if row security does not
-    /// apply. `through` is as in [`RelationUse::through`].
+    /// Returns the row security policies of `table` that apply to the accessing role, ordered by name, or `None` if row
+    /// security does not apply. That role is the owner of the relation `through`, or else the current user.
     fn policies(&self, table: u32, through: Option<u32>) -> Result<Option<Vec<Policy>>>;
 }
 
 /// One use of a relation by a statement. Columns are counted among the visible columns, from 1; 0 is the whole row.
 #[derive(Debug)]
 pub struct RelationUse<'a> {
-    /// `pg_class.oid`; 0 for a view of the schema `flaredb`.
+    /// The relation's `pg_class.oid`, or 0 for one of FlareDB's own views in the schema `flaredb`.
     pub relation: u32,
     /// The relation's name.
     pub name: &'a str,
     /// The view, or the relation of a rule, whose owner needs the privileges. `None`: the current user needs them.
     pub through: Option<u32>,
-    /// The privileges: INSERT 1, SELECT 2, UPDATE 4, DELETE 8.
+    /// The required privileges, as a bit mask: INSERT 1, SELECT 2, UPDATE 4, DELETE 8.
     pub required: u32,
     /// The columns that are read.
     pub selected: &'a BTreeSet<i16>,
@@ -57,11 +58,11 @@ pub struct Policy {
     pub name: String,
     /// `pg_policy.polcmd`: `r` SELECT, `a` INSERT, `w` UPDATE, `d` DELETE, `*` all.
     pub command: u8,
-    /// PERMISSIVE; otherwise RESTRICTIVE.
+    /// True for a PERMISSIVE policy, false for a RESTRICTIVE one.
     pub permissive: bool,
-    /// The object id of the USING condition.
+    /// The object id of the internal view that stores the USING condition.
     pub using: Option<u32>,
-    /// The object id of the WITH CHECK condition.
+    /// The object id of the internal view that stores the WITH CHECK condition.
     pub check: Option<u32>,
 }
 
@@ -72,7 +73,7 @@ pub struct RoleNames(Arc<Roles>);
 impl RoleNames {
     /// Builds the list from the oid and name of each role.
     pub fn new<'a>(all: impl Iterator<Item = (u32, &'a str)>) -> Self {
-        // Present every role to rupg as a superuser, so that its own checks always pass.
+        // Present every role to the rupg library as a superuser, so that its own checks always pass.
         let attrs = Attrs { superuser: true, ..Attrs::default() };
         let role = |(oid, name): (u32, &str)| Role {
             oid,
@@ -85,7 +86,7 @@ impl RoleNames {
         RoleNames(Arc::new(Roles { roles: all.map(role).collect(), members: Vec::new() }))
     }
 
-    /// Installs the role names in rupg's thread-local state.
+    /// Installs the role names in the rupg library's thread-local state.
     pub(crate) fn install(self) {
         roles::use_roles(self.0);
     }

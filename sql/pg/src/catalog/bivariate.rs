@@ -1,8 +1,8 @@
 //! The two-variable aggregates (`corr`, `covar_…`, `regr_…`), with exactly the results of PostgreSQL 15 (manual, 9.21).
-//! PURE.
+//! Pure logic, without I/O.
 //!
-//! Later versions, which rupg follows, keep two more numbers in the state to special-case equal inputs, and round
-//! `corr` and `regr_r2` differently. So FlareDB defines its own aggregates over the six numbers of version 15.
+//! Later versions, which the rupg library follows, keep two more numbers in the state to special-case equal inputs, and
+//! round `corr` and `regr_r2` differently. So FlareDB defines its own aggregates over the six numbers of version 15.
 
 use std::ops::RangeInclusive;
 
@@ -13,12 +13,12 @@ use rupg_types::{Array, Value};
 
 /// `pg_proc.oid` of the aggregates, from `regr_sxx` to `corr`.
 pub(crate) const AGGREGATES: RangeInclusive<u32> = 2819..=2829;
-/// `pg_proc.oid` of their final functions, in the same order.
+/// The `pg_proc` oids of the aggregates' final functions, in the order of `AGGREGATES`.
 const FINALS: RangeInclusive<u32> = 2807..=2817;
-/// `float8_regr_accum` and `float8_regr_combine`.
+/// The `pg_proc` oids of the transition function `float8_regr_accum` and the combine function `float8_regr_combine`.
 const ACCUMULATE: u32 = 2806;
 const COMBINE: u32 = 3342;
-/// `pg_type.oid` of `float8[]`.
+/// The type of the aggregates' state: the oid of `float8[]`.
 const STATE: u32 = 1022;
 /// The length of the state array: N, Sx, Sxx, Sy, Syy, Sxy.
 const NUMBERS: usize = 6;
@@ -28,7 +28,8 @@ pub(crate) fn has_state(function: u32) -> bool {
     matches!(function, ACCUMULATE | COMBINE) || FINALS.contains(&function)
 }
 
-/// Returns the `pg_aggregate` rows, with `offset` added to all function oids.
+/// Returns the `pg_aggregate` rows of FlareDB's two-variable aggregates. Their function oids are PostgreSQL's plus
+/// `offset`.
 pub(crate) fn aggregates(offset: u32) -> impl Iterator<Item = SessionType> {
     AGGREGATES.zip(FINALS).map(move |(aggregate, last)| {
         SessionType::Aggregate(SessionAggregate {
@@ -45,13 +46,14 @@ pub(crate) fn aggregates(offset: u32) -> impl Iterator<Item = SessionType> {
     })
 }
 
-/// Calls a function for which [`has_state`] holds.
+/// Runs a transition, combine or final function of the two-variable aggregates, on the six-number state of PostgreSQL
+/// 15.
 pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let state = arguments.first().map_or_else(|| Err(malformed()), numbers)?;
     if FINALS.contains(&function) {
         return Ok(result(function, state).map_or(Value::Null, Value::Float8));
     }
-    // Pad the state to rupg's eight numbers. NaN in the last two means that the inputs were not all equal.
+    // Pad the state to the rupg library's eight numbers. NaN in the last two means that the inputs were not all equal.
     let widened = |argument: &Value| match argument {
         Value::Array(_) => Ok(array(numbers(argument)?.into_iter().chain([f64::NAN; 2]))),
         number => Ok(number.clone()),

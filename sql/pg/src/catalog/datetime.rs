@@ -16,7 +16,7 @@ impl Zone {
     pub fn named(name: &str) -> Option<Zone> {
         tz::load(name).filter(|zone| zone.acceptable()).map(Zone)
     }
-    /// UTC.
+    /// Returns the time zone UTC.
     pub fn utc() -> Zone {
         static UTC: OnceLock<Zone> = OnceLock::new();
         UTC.get_or_init(|| Zone::named("UTC").expect("the data has UTC")).clone()

@@ -1,20 +1,20 @@
-//! Substitutes FlareDB's functions into domain checks. rupg evaluates these checks itself, and would otherwise use its
-//! own ASCII-only `lower` and regular expressions.
+//! Substitutes FlareDB's functions into domain checks. The rupg library evaluates these checks itself, and would
+//! otherwise use its own ASCII-only `lower` and regular expressions.
 
 use std::sync::OnceLock;
 
 use rupg_analyze::{Expr, node};
 use rupg_pgcatalog::builtin::SessionType;
 
-/// The hook that replaces rupg's built-in functions in an expression with FlareDB's versions. It is set before the
-/// first statement is analysed, and so before any domain exists.
+/// The hook that replaces the rupg library's built-in functions in an expression with FlareDB's versions. It is set
+/// before the first statement is analysed, and so before any domain exists.
 pub(crate) static REPLACE_CALLS: OnceLock<fn(&mut Expr)> = OnceLock::new();
 
 /// Rewrites a domain's checks to call FlareDB's replacement functions.
 pub(crate) fn use_overrides(known: &mut SessionType) {
     let (SessionType::Domain(domain), Some(replace_calls)) = (known, REPLACE_CALLS.get()) else { return };
     for (_, stored) in &mut domain.checks {
-        // Skip a check that cannot be deserialized; rupg reports the error when it evaluates the check.
+        // Skip a check that cannot be deserialized; the rupg library reports the error when it evaluates the check.
         let Ok(mut check) = node::read(stored) else { continue };
         replace_calls(&mut check);
         if let Ok(replaced) = node::write(&check) {

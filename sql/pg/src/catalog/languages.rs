@@ -1,6 +1,6 @@
 //! The text search dictionaries and configurations for the languages of PostgreSQL 15, as `initdb` creates them.
 //!
-//! The stemmers and stop word lists come from rupg. The oids match those of a PostgreSQL 15 server.
+//! The stemmers and stop word lists come from the rupg library. The oids match those of a PostgreSQL 15 server.
 
 use rupg_catalog::{Catalog, Function, ObjRef, PG_TS_CONFIG, PG_TS_DICT, TsConfig, TsDictionary, TsTemplate};
 use rupg_common::Result;
@@ -8,13 +8,15 @@ use rupg_types::oid;
 
 use crate::oids::{C, OWNER, PG_CATALOG};
 
-/// `pg_proc.oid` of `dsnowball_init`; `dsnowball_lexize`, the template, dictionaries and configurations follow.
+/// The first oid that this module assigns, which is that of `dsnowball_init`. The following oids go to
+/// `dsnowball_lexize`, the Snowball template, and each language's dictionary and configuration.
 const FIRST: u32 = 13_148;
 /// `pg_ts_parser.oid` of `default`.
 const PARSER: u32 = 3722;
 /// `pg_ts_dict.oid` of `simple`.
 const SIMPLE: u32 = 3765;
-/// The default parser's token types: ASCII words, other words, and tokens that are not stemmed.
+/// The token type ids of the default text search parser, in three groups: ASCII words, other words, and tokens that are
+/// not stemmed.
 const ASCII_WORDS: [i32; 3] = [1, 11, 16];
 const WORDS: [i32; 3] = [2, 10, 17];
 const KEPT: [i32; 13] = [3, 4, 5, 6, 7, 8, 9, 15, 18, 19, 20, 21, 22];

@@ -1,4 +1,4 @@
-//! The system relations with the columns of PostgreSQL 15, even where rupg defines them differently.
+//! The system relations with the columns of PostgreSQL 15, even where the rupg library defines them differently.
 //!
 //! ```text
 //!   FROM pg_database                      parsed
@@ -14,15 +14,15 @@ use std::sync::LazyLock;
 /// A system table or view of PostgreSQL 15.
 #[derive(Debug)]
 pub struct SystemRelation {
-    /// `pg_catalog` or `information_schema`.
+    /// The relation's schema: `pg_catalog` or `information_schema`.
     pub schema: &'static str,
-    /// Its name.
+    /// The relation's name, such as `pg_class`.
     pub name: &'static str,
-    /// `pg_class.oid`.
+    /// The relation's oid in PostgreSQL 15.
     pub oid: u32,
     /// The relation is a view.
     pub is_view: bool,
-    /// Names and types of its columns.
+    /// The name and type oid of each column.
     pub columns: Vec<(&'static str, u32)>,
 }
 
@@ -40,7 +40,8 @@ fn read(line: &'static str) -> Option<SystemRelation> {
     let (schema, name) = name.split_once('.').unwrap_or((PG_CATALOG, name));
     let column = |column: &'static str| {
         let (name, oid) = column.rsplit_once(' ')?;
-        // rupg cannot print `anyarray`, so views use `text[]`, which prints the arrays of `pg_stats` the same way.
+        // The rupg library cannot print `anyarray`, so views use `text[]`, which prints the arrays of `pg_stats` the
+        // same way.
         let oid = oid.parse().ok()?;
         Some((name, if is_view && oid == rupg_types::oid::ANYARRAY { rupg_types::oid::TEXT_ARRAY } else { oid }))
     };
@@ -63,15 +64,17 @@ pub fn named(schema: &str, name: &str) -> Option<&'static SystemRelation> {
     place(schema, name).map(|at| &RELATIONS[at])
 }
 
-/// Returns true if rupg's built-in catalog has a table with this name.
+/// Returns true if the rupg library's built-in catalog has a table with this name.
 pub fn is_known(name: &str) -> bool {
     rupg_pgcatalog::catalog(name).is_some()
 }
 
-/// The internal schema for the system tables that rupg defines with other columns. Statements cannot name it.
+/// The internal schema for the system tables that the rupg library defines with other columns. Statements cannot name
+/// it.
 pub(crate) const INSIDE: &str = "pg_catalog 15";
 
-/// Returns the position in `all()` of a `pg_catalog` table that rupg also defines.
+/// Returns the position in `all()` of the `pg_catalog` table with this name, if the rupg library has its own definition
+/// of that table. Statements must then be redirected to the PostgreSQL 15 definition.
 pub(crate) fn place_inside(schema: Option<&str>, name: &str) -> Option<usize> {
     let is_there = schema.is_none_or(|schema| schema == PG_CATALOG) && is_known(name);
     place(PG_CATALOG, name).filter(|_| is_there)

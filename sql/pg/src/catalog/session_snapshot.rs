@@ -21,7 +21,7 @@ pub const VERSION: &str = concat!("PostgreSQL 15.0 (FlareDB ", env!("CARGO_PKG_V
 
 /// The clock of a session. Times are microseconds since 2000-01-01 UTC.
 pub trait SessionClock: std::fmt::Debug + Send + Sync {
-    /// `clock_timestamp()`.
+    /// Returns the current time, for `clock_timestamp()`.
     fn now(&self) -> i64;
     /// The time of the last [`SessionClock::start_statement`].
     fn statement_start(&self) -> i64;
@@ -32,23 +32,24 @@ pub trait SessionClock: std::fmt::Debug + Send + Sync {
 /// A session's settings, user, database and times, as of one statement.
 #[derive(Clone, Debug)]
 pub struct SessionSnapshot {
-    /// `TimeZone`.
+    /// The setting `TimeZone`.
     pub zone: Zone,
-    /// `DateStyle`.
+    /// The setting `DateStyle`.
     pub date_format: DateFormat,
-    /// `IntervalStyle`.
+    /// The setting `IntervalStyle`.
     pub interval_style: IntervalStyle,
     /// `extra_float_digits`. Above 0, floats are shown as the shortest text that round-trips.
     pub extra_float_digits: i32,
-    /// `bytea_output = escape`.
+    /// True if the setting `bytea_output` is `escape` rather than `hex`.
     pub bytea_escape: bool,
-    /// `default_text_search_config`, as [`languages::named`] gives it.
+    /// The setting `default_text_search_config`, as a canonical name such as `pg_catalog.english`.
     pub text_search: &'static str,
-    /// The user.
+    /// The user that runs the statement.
     pub user: User,
-    /// The database.
+    /// The name of the session's database.
     pub database: String,
-    /// The schemas of `search_path` that exist. `pg_catalog` is included only if it is not the first.
+    /// The schemas of `search_path` that exist. A leading `pg_catalog` is omitted, because it is searched first by
+    /// default.
     pub schemas: Vec<String>,
     /// When the transaction began, in microseconds since 2000-01-01 UTC.
     pub transaction_start: i64,
@@ -86,30 +87,31 @@ impl Default for SessionSnapshot {
 /// The settings that control the input and output of values. A function may change them during a statement.
 #[derive(Clone, Debug)]
 pub struct ValueSettings {
-    /// `TimeZone`.
+    /// The setting `TimeZone`.
     pub zone: Zone,
-    /// `DateStyle`.
+    /// The setting `DateStyle`.
     pub date_format: DateFormat,
-    /// `IntervalStyle`.
+    /// The setting `IntervalStyle`.
     pub interval_style: IntervalStyle,
-    /// `extra_float_digits`.
+    /// The setting `extra_float_digits`.
     pub extra_float_digits: i32,
-    /// `bytea_output = escape`.
+    /// True if the setting `bytea_output` is `escape` rather than `hex`.
     pub bytea_escape: bool,
-    /// `default_text_search_config`.
+    /// The setting `default_text_search_config`.
     pub text_search: &'static str,
-    /// See [`SessionSnapshot::extensions`].
+    /// The custom settings (with a dot in their names) that the session has set.
     pub extensions: Arc<BTreeMap<String, String>>,
 }
 
 /// The user of a statement.
 #[derive(Clone, Debug)]
 pub struct User {
-    /// `current_user`.
+    /// The name that `current_user` returns.
     pub current: Arc<str>,
-    /// `session_user`.
+    /// The name that `session_user` returns.
     pub session: Arc<str>,
-    /// Checks the user's privileges. `None` for statements and expressions that FlareDB runs for itself.
+    /// The checker of the user's privileges. `None` for FlareDB's internal statements and expressions, which are not
+    /// checked.
     pub authority: Option<Arc<dyn Authority>>,
     /// True if [`SessionSnapshot::schemas`] is a real session's search path. If false, a function body given as a
     /// string uses the search path from when the function was created.

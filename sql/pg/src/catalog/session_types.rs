@@ -1,4 +1,4 @@
-//! Converts user-defined types, functions and operators to the `SessionType` entries that rupg looks up.
+//! Converts user-defined types, functions and operators to the `SessionType` entries that the rupg library looks up.
 
 use rupg_catalog::{Catalog, FIRST_NORMAL_OID, Function, Operator, RangePart, Type};
 use rupg_pgcatalog::builtin::{self, SessionType};
@@ -9,8 +9,8 @@ use crate::{
     oids::{C, SQL, object_of},
 };
 
-/// Returns the entries for a catalog's types, functions and operators. With `shown`, functions keep their real
-/// language, for display rather than execution.
+/// Converts a catalog's user-defined types, functions and operators to the rupg library's `SessionType` entries. SQL
+/// and C functions are presented as PL/pgSQL, so that rupg calls back into FlareDB to run them, unless `shown` is set.
 pub(crate) fn of(catalog: &Catalog, shown: bool) -> Vec<SessionType> {
     let user = |oid: u32| oid >= FIRST_NORMAL_OID;
     let mut all: Vec<SessionType> =
@@ -44,16 +44,16 @@ pub(crate) fn of(catalog: &Catalog, shown: bool) -> Vec<SessionType> {
     all
 }
 
-/// Adds a second entry for each function and operator, in its [alias schema](aliases), `pg_object_<id>`. A lookup by
-/// oid still finds the entry in the real schema.
+/// Adds a copy of each function and operator entry in its [synthetic schema](aliases) `pg_object_<id>`, through which
+/// stored SQL refers to it. A lookup by oid still finds the entry in the real schema.
 fn add_aliases(all: &mut Vec<SessionType>, catalog: &Catalog, shown: bool) {
     let alias = |oid: u32, real: u32| {
         Some(catalog.schema(aliases::namespace(object_of(oid)?))?.oid).filter(|alias| *alias != real)
     };
     let operators = Vec::from_iter(all.iter().filter_map(|known| {
         let SessionType::Operator(row) = known else { return None };
-        // The comparison operators of a type like `citext` have built-in oids and so no object id. Put them into the
-        // alias schema of the type.
+        // The comparison operators of a type like `citext` have built-in oids, and so no object id. Put them into the
+        // `pg_object_<id>` schema of the type instead.
         let namespace = alias(if row.oid < FIRST_NORMAL_OID { row.left } else { row.oid }, row.namespace)?;
         Some(SessionType::Operator(builtin::SessionOperator { namespace, ..row.clone() }))
     }));
@@ -72,8 +72,8 @@ fn function(catalog: &Catalog, function: &Function, shown: bool) -> builtin::Ses
         oid,
         name: function.name.clone(),
         namespace,
-        // Present SQL functions and C functions (those of extensions) as PL/pgSQL, so that rupg calls back into FlareDB
-        // to run them. rupg's own execution would bypass FlareDB's replacement functions in `overrides`.
+        // Present SQL functions and C functions (those of extensions) as PL/pgSQL, so that the rupg library calls back
+        // into FlareDB to run them. rupg's own execution would bypass FlareDB's replacement functions in `overrides`.
         lang: if matches!(lang, SQL | C) && !shown { rupg_plpgsql::PLPGSQL_LANGUAGE } else { lang },
         strict,
         retset,

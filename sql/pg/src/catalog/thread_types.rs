@@ -1,8 +1,8 @@
-//! Manages rupg's thread-local list of user-defined types and functions.
+//! Manages the rupg library's thread-local list of user-defined types and functions.
 //!
-//! Replacing that list costs time for each entry. A running statement switches for every row between its own list,
-//! those of its functions and stored expressions, and that of the codecs. So while a statement runs, lists that do not
-//! conflict are merged instead of replaced.
+//! Replacing that list takes time proportional to its length. But a running statement may need several lists for each
+//! row: its own, those of its functions and stored expressions, and the one for encoding values. So while a statement
+//! runs, lists that do not conflict are merged instead of replaced.
 
 use std::{
     cell::{Cell, RefCell},
@@ -16,12 +16,13 @@ use rupg_pgcatalog::builtin::{self, SessionType};
 /// A list of types, functions and operators, identified by its address. An entry shadows later ones with the same oid.
 pub(crate) type TypeList = Arc<[SessionType]>;
 
-/// The maximum number of merged lists. A procedure that changes the schema in a loop adds a new list in each iteration.
+/// The maximum number of type lists that are merged on one thread. Without a limit, a procedure that changes the schema
+/// in a loop would add a list in each iteration.
 const MAX_MERGED: usize = 256;
 
 thread_local! {
     static INSTALLED: RefCell<Vec<TypeList>> = const { RefCell::new(Vec::new()) };
-    /// The address of the most recently requested list in [`INSTALLED`].
+    /// The memory address of the most recently requested type list in [`INSTALLED`]. It makes a repeated request cheap.
     static LAST: Cell<usize> = const { Cell::new(0) };
     static RETENTIONS: Cell<usize> = const { Cell::new(0) };
 }
@@ -50,12 +51,12 @@ fn address(list: &TypeList) -> usize {
     list.as_ptr().addr()
 }
 
-/// Returns true if rupg on this thread currently knows the types and functions of `list`.
+/// Returns true if the rupg library on this thread currently knows the types and functions of `list`.
 pub(crate) fn has(list: &TypeList) -> bool {
     INSTALLED.with_borrow(|lists| lists.iter().any(|known| Arc::ptr_eq(known, list)))
 }
 
-/// Makes `list` the only user-defined types and functions that rupg knows on this thread.
+/// Makes `list` the only user-defined types and functions that the rupg library knows on this thread.
 pub(crate) fn replace(list: &TypeList) {
     if !INSTALLED.with_borrow(|lists| matches!(&lists[..], [only] if Arc::ptr_eq(only, list))) {
         builtin::use_session_types(list.to_vec());
@@ -64,7 +65,7 @@ pub(crate) fn replace(list: &TypeList) {
     LAST.set(address(list));
 }
 
-/// Ensures that rupg on this thread knows the types and functions of `list`.
+/// Ensures that the rupg library on this thread knows the types and functions of `list`.
 #[inline]
 pub(crate) fn include(list: &TypeList) {
     if LAST.replace(address(list)) != address(list) && !has(list) {

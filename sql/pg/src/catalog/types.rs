@@ -29,13 +29,13 @@ pub use rupg_pgcatalog::builtin::TypeRow;
 
 /// The user-defined types in one version of one database's catalog.
 pub struct TypeSet {
-    /// A unique id. Always even, so that it cannot equal a value of `GENERATION`, which is used as the same kind of
-    /// cache key.
+    /// The set's unique id. Callers use either this id or the counter `GENERATION` as a cache key, so ids are even and
+    /// the counter is odd.
     id: u64,
     database: u32,
     names: Arc<AnalyzerCatalog>,
-    /// The type entries, without functions and operators. The order matters: an extension type's row shadows a later
-    /// row.
+    /// The set's types, without functions and operators. The order matters: an extension's type has two entries with
+    /// the same oid, and the first shadows the second.
     types: TypeList,
     oids: BTreeSet<u32>,
 }
@@ -56,8 +56,8 @@ pub type SessionLookup = fn() -> Option<Arc<TypeSet>>;
 
 static SESSION_LOOKUP: OnceLock<SessionLookup> = OnceLock::new();
 
-/// A counter that increases with each new `TypeSet` and each change of the registry. Always odd, so that it cannot
-/// equal the id of a set.
+/// A counter that increases with each new `TypeSet` and each change of the registry. It is always odd and set ids are
+/// even, so the two never collide as cache keys.
 static GENERATION: AtomicU64 = AtomicU64::new(1);
 
 thread_local! {
@@ -65,7 +65,8 @@ thread_local! {
     static ALL_LEARNED: RefCell<Option<((u64, u64), TypeList)>> = const { RefCell::new(None) };
 }
 
-/// Installs exactly the types and functions of `names` on this thread.
+/// Makes the types and functions of the catalog `names` the only user-defined ones that the rupg library knows on this
+/// thread.
 pub(crate) fn use_names(names: &AnalyzerCatalog) {
     thread_types::replace(names.types());
 }
@@ -102,12 +103,13 @@ impl TypeSet {
         TypeSet { id: GENERATION.fetch_add(2, Ordering::AcqRel) + 1, database, names: Arc::new(names), types, oids }
     }
 
-    /// Returns true if the set has some version of this type.
+    /// Returns true if the set has a type with the same oid as `known`, even if its definition differs.
     fn contains(&self, known: &SessionType) -> bool {
         identity(known).is_some_and(|(oid, _)| self.oids.contains(&oid))
     }
 
-    /// The rows of the types that the object with this id consists of, each with the name that messages show.
+    /// Returns the `pg_type` rows that belong to object `id`, such as a type and its array type. Each comes with the
+    /// name that error messages show.
     pub fn rows(&self, id: u32) -> Vec<(&'static TypeRow, String)> {
         thread_types::replace(&self.types);
         let rows = oids::of_object(id).filter_map(builtin::type_by_oid);
@@ -156,7 +158,7 @@ pub fn generation() -> u64 {
     session_set().map_or_else(|| GENERATION.load(Ordering::Acquire), |set| set.id)
 }
 
-/// Returns the session's types, followed by all other types of the registry.
+/// Returns the user-defined types of the session's `set`, followed by all other types in the process-wide registry.
 fn all_learned(set: Option<&TypeSet>) -> TypeList {
     let wanted = (GENERATION.load(Ordering::Acquire), set.map_or(0, |set| set.id));
     let collect = || {
@@ -188,14 +190,14 @@ pub fn all() -> impl Iterator<Item = &'static TypeRow> {
     builtin::types().iter().filter(|row| row.kind != b'c' && !pg15::later_type(row.oid))
 }
 
-/// Returns the oid of rupg's row type for the system relation with this oid and name.
+/// Returns the oid of the rupg library's row type for the system relation with this oid and name.
 pub fn row_type_of(relation: u32, name: &str) -> Option<u32> {
     let oid = rupg_pgcatalog::catalog(name)?.rowtype_oid;
     builtin::type_by_oid(oid).filter(|row| row.relid == relation).map(|row| row.oid)
 }
 
-/// Installs on this thread all types that a value of type `of` can contain or name. A running statement keeps its own
-/// types and functions.
+/// Registers with rupg, on this thread, all user-defined types that a value of type `of` can contain or name. The types
+/// and functions of a running statement stay registered.
 pub(crate) fn use_learned_for(of: u32) {
     use rupg_types::oid::{RECORD, RECORD_ARRAY, REGTYPE, REGTYPE_ARRAY};
     if of < rupg_catalog::FIRST_NORMAL_OID && !matches!(of, RECORD | RECORD_ARRAY | REGTYPE | REGTYPE_ARRAY) {
@@ -211,10 +213,11 @@ pub(crate) fn use_learned_for(of: u32) {
     thread_types::include(&all_learned(set.as_deref()));
 }
 
-/// A type's row.
+/// Returns the `pg_type` row of a built-in or user-defined type.
 pub fn row(oid: u32) -> Option<&'static TypeRow> {
     use_learned_for(oid);
-    // Exclude the row types of tables, which rupg knows on this thread only some of the time.
+    // Exclude the row types of tables. They are registered on this thread only while some statement uses them, so the
+    // result would be unpredictable.
     let is_learned = oid < rupg_catalog::FIRST_NORMAL_OID || object_of(oid).is_some();
     builtin::type_by_oid(oid).filter(|row| is_learned && !pg15::later_type(row.oid))
 }
@@ -236,7 +239,7 @@ pub fn is_domain(oid: u32) -> bool {
     object_of(oid).is_some() && below_domains(oid, -1).0 != oid
 }
 
-/// True for a base type of an extension, and for a domain over such a type.
+/// True for an extension-defined type, and for a domain over such a type.
 pub fn is_of_extension(oid: u32) -> bool {
     use_learned_for(oid);
     base_type::below(oid).is_some()
@@ -255,7 +258,7 @@ pub fn is_multirange(oid: u32) -> bool {
     builtin::type_by_oid(element).is_some_and(|row| row.kind == b'm')
 }
 
-/// The name that messages show: `character varying`, `integer[]`.
+/// Returns a type's name as error messages show it, such as `character varying` or `integer[]`.
 pub fn shown(oid: u32) -> String {
     use_learned_for(oid);
     rupg_analyze::types::name(oid)

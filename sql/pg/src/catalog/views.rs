@@ -81,7 +81,7 @@ fn view(relation: &SystemRelation) -> Option<View> {
         Node::RangeVar(range) => {
             let of = |schema| relations::place(schema, range.relname.as_deref().unwrap_or_default());
             let known = of(INFORMATION_SCHEMA_NAME).filter(|_| is_standard).or_else(|| of(relations::PG_CATALOG));
-            // The query may reference a relation that exists only in later PostgreSQL versions.
+            // The query comes from a later PostgreSQL version, and may reference a relation that version 15 lacks.
             is_apart |= known.is_none();
             names.extend(known);
         }
@@ -134,7 +134,7 @@ mod tests {
     use super::*;
     use crate::{AnalyzerCatalog, SessionSnapshot, Statement};
 
-    /// The number of system views that are treated as tables, with rows from the caller or none at all.
+    /// The expected number of system views that FlareDB treats as tables, instead of running their queries.
     const APART: usize = 32;
 
     #[test]

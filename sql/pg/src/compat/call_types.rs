@@ -1,7 +1,8 @@
 //! Resolves the argument and result types of one call of a user-defined function (manual, 38.2.5 and 38.5).
 //!
-//! rupg leaves the default of a polymorphic parameter untyped, and confuses the two polymorphic families in OUT
-//! parameters. It also returns rows without field names and type modifiers, and does not check rows of type `record`.
+//! The rupg library leaves the default of a polymorphic parameter untyped, and confuses the two polymorphic families in
+//! OUT parameters. It also returns rows without field names and type modifiers, and does not check rows of type
+//! `record`.
 
 use std::sync::Arc;
 
@@ -14,7 +15,8 @@ use rupg_types::{Record, Value, oid};
 use super::column_definitions::{self, Field};
 use crate::oids::SQL;
 
-/// The arguments of a polymorphic function, each with its resolved type. `None` if they need no change.
+/// Resolves the argument types of a call of a polymorphic function with defaults, and casts the values to them. Returns
+/// `None` if the arguments need no change.
 pub(crate) fn arguments(
     function: &Function,
     given: &[u32],
@@ -42,7 +44,8 @@ pub(crate) fn arguments(
     Ok(Some((resolved, values)))
 }
 
-/// `pg_proc.proallargtypes`, with the output parameters resolved for arguments of the types `inputs`.
+/// Returns the types of all parameters (`pg_proc.proallargtypes`), with polymorphic output parameters resolved for
+/// arguments of the types `inputs`.
 pub(crate) fn parameters(function: &Function, inputs: &[u32]) -> Result<Vec<u32>> {
     let inputs = inputs.get(..function.argtypes.len()).unwrap_or(inputs);
     let resolved = |(of, mode): (&u32, &u8)| match types::is_polymorphic(*of) && is_output(*mode) {
@@ -84,7 +87,7 @@ pub(crate) fn coerce_results(
     list: Option<Vec<Field>>,
     session: &(impl Env + Session),
 ) -> Result<()> {
-    // For a non-set function with a one-column list, rupg expects the bare column value instead of a row.
+    // For a non-set function with a one-column list, the rupg library expects the bare column value instead of a row.
     let is_bare = !function.retset && list.as_ref().is_some_and(|list| list.len() == 1);
     if function.lang != SQL && values.iter().any(Value::is_null) && types::base(call.1) != call.1 {
         rupg_exec::check_input(call.1, &Value::Null, session)?;

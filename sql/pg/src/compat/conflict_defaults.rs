@@ -1,5 +1,5 @@
-//! Corrects `ON CONFLICT DO UPDATE SET c = DEFAULT` on a view. rupg falls back to the table's default, but PostgreSQL
-//! uses only the default of the view or of the column's type.
+//! Corrects `ON CONFLICT DO UPDATE SET c = DEFAULT` on a view. The rupg library falls back to the table's default, but
+//! PostgreSQL uses only the default of the view or of the column's type.
 
 use rupg_analyze::Env;
 use rupg_sql::nodes::{InsertStmt, Node};
@@ -27,7 +27,8 @@ pub(crate) fn assignments(insert: &InsertStmt) -> Vec<(&str, i32)> {
     found
 }
 
-/// Replaces DEFAULT with the type's default, or NULL, where the view column has no default of its own.
+/// In `DO UPDATE SET c = DEFAULT` on a view whose column has no default, replaces DEFAULT with the default of the
+/// column's type, or with NULL.
 pub(crate) fn correct(insert: &InsertStmt, env: &dyn Env, tokens: &Tokens<'_>, edits: &mut Edits) {
     for (column, location) in assignments(insert) {
         if let (Some(at), Some(value)) = (tokens.at(location), type_default(insert, column, env)) {

@@ -1,4 +1,5 @@
-//! Supports PL/pgSQL's EXECUTE of a string with several statements. PostgreSQL runs them all; rupg runs only the first.
+//! Supports PL/pgSQL's EXECUTE of a string with several statements. PostgreSQL runs them all; the rupg library runs
+//! only the first.
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::Node;
@@ -8,8 +9,8 @@ use crate::parse::parsed::{Kind, ParsedStatement, first_parameter, not_yet, pars
 /// Splits the multi-statement `text` of a PL/pgSQL EXECUTE. Leaves the last statement in `text` for the interpreter,
 /// and returns the statements before it, which the caller runs first.
 ///
-/// 42P11 for a cursor. 0A000 for transaction control, and for a parameter before the last statement, because only the
-/// interpreter has the USING values.
+/// Fails with 42P11 if the EXECUTE opens a cursor, and with 0A000 for transaction control. Also fails with 0A000 for a
+/// parameter before the last statement, because only the interpreter has the USING values.
 pub(crate) fn take_leading(text: &mut String, is_cursor: bool) -> Result<Vec<ParsedStatement>> {
     // Ignore syntax errors here; the interpreter reports them.
     let mut leading = if text.contains(';') { parse(text).unwrap_or_default() } else { Vec::new() };

@@ -1,5 +1,5 @@
-//! Makes the alias of a scalar function in FROM refer to the function's value (manual, 7.2.1.4). rupg instead yields a
-//! one-field row if the column's name differs from the alias.
+//! Makes the alias of a scalar function in FROM refer to the function's value (manual, 7.2.1.4). The rupg library
+//! instead yields a one-field row if the column's name differs from the alias.
 //!
 //! ```text
 //!   SELECT e FROM jsonb_array_elements(j) e      →      SELECT e.value AS e FROM jsonb_array_elements(j) e

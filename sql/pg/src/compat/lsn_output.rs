@@ -1,6 +1,6 @@
-//! rupg pads the second half of a `pg_lsn` with zeros, as versions after PostgreSQL 15 do.
+//! Formats `pg_lsn` values as PostgreSQL 15 does. rupg, like later versions, pads the part after the slash with zeros.
 //!
-//! So a `pg_lsn` is converted to text before rupg formats it, even inside an array or a row.
+//! So each `pg_lsn` is converted to text before rupg can format it, even inside an array or a row.
 
 use std::borrow::Cow;
 
@@ -33,7 +33,8 @@ pub(crate) fn printable(type_oid: u32, value: &Value) -> (u32, Cow<'_, Value>) {
     (substitute(type_oid, &mut value), Cow::Owned(value))
 }
 
-/// Like `printable`, for the arguments of a call. `None` if they contain no `pg_lsn`.
+/// Returns a call's argument types and values with each `pg_lsn` replaced by its text in PostgreSQL 15's format.
+/// Returns `None` if they contain no `pg_lsn`.
 pub(crate) fn printable_arguments(types: &[u32], arguments: &[Value]) -> Option<(Vec<u32>, Vec<Value>)> {
     let typed = || types.iter().zip(arguments);
     let changed = typed().map(|(of, value)| printable(*of, value)).map(|(of, value)| (of, value.into_owned()));

@@ -1,5 +1,5 @@
-//! Works around rupg's deparser, which adds a number to same-named USING columns of two full joins, but not to the
-//! references to them.
+//! Works around a bug in the rupg library's deparser. If two full joins have USING columns of the same name, it adds a
+//! numeric suffix to one column, but not to the references to that column.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,8 @@ fn has_computed_column(item: &FromItem) -> bool {
     (join.alias.is_none() && !join.plain_using) || has_computed_column(&join.left) || has_computed_column(&join.right)
 }
 
-/// Makes the USING columns in `item` unique. `outer` maps the old to the new names for the enclosing joins.
+/// Gives the USING columns in `item` names that are not in `taken`, by adding numeric suffixes. `outer` holds the
+/// renames that the enclosing joins have already made.
 fn number(item: &mut FromItem, mut outer: BTreeMap<String, String>, taken: &mut BTreeSet<String>) {
     let FromItem::Join(join) = item else { return };
     if join.alias.is_some() {

@@ -1,4 +1,4 @@
-//! Workarounds ("corrections") for the differences between rupg and PostgreSQL 15, one per file.
+//! Workarounds ("corrections") for the differences between the rupg library and PostgreSQL 15, one per file.
 //!
 //! rupg parses views, rules and function bodies itself. So a correction that must precede analysis edits the SQL text,
 //! through [`source`]. The other corrections change the analysed tree, or the values of a call.

@@ -1,8 +1,8 @@
 //! Enforces the constraints of domains nested in composite values, arrays and ranges.
 //!
-//! PostgreSQL's input functions check each part of a value (`domain_in`), but rupg's parse the parts as their base
-//! types. So a literal or a cast from text is wrapped in a call that checks all parts. PL/pgSQL does its own casts, so
-//! its values are checked when they leave it, as results or as parameters of a write.
+//! PostgreSQL's input functions check each part of a value (`domain_in`), but the rupg library's do not. So a literal
+//! or a cast from text is wrapped in a call that checks all parts. The PL/pgSQL interpreter does its own casts, so its
+//! values are checked later: when a function returns them, or when they become parameters of a write.
 
 use rupg_analyze::{Expr, ExprKind, Func, FuncForm, Query};
 use rupg_catalog::{Catalog, FIRST_NORMAL_OID};
@@ -15,7 +15,7 @@ use rupg_types::{Range, Value};
 /// and returns that value.
 pub(crate) const CHECK_FUNCTION: u32 = 2290;
 
-/// The types of the fields, elements or bounds of a type.
+/// Returns the types of a type's parts: the fields of a row, the elements of an array, or the bounds of a range.
 fn parts(of: u32, catalog: &Catalog) -> Vec<u32> {
     let of = rupg_func::base_type(of);
     let Some(row) = builtin::type_by_oid(of).filter(|_| of >= FIRST_NORMAL_OID) else { return Vec::new() };
@@ -39,7 +39,8 @@ fn has_constrained_part(of: u32, catalog: &Catalog) -> bool {
             .any(|part| has_constraints(part, catalog) || has_constrained_part(part, catalog))
 }
 
-/// The first constraint that a value of type `of`, or a part of it, violates: 23502 or 23514.
+/// Returns the error (23502 or 23514) for the first domain constraint that a value of type `of`, or a part of it,
+/// violates.
 pub(crate) fn violation(of: u32, value: &Value, session: &dyn Session) -> Result<Option<Error>> {
     if of < FIRST_NORMAL_OID {
         return rupg_exec::input_failure(of, value, session);
@@ -67,8 +68,8 @@ pub(crate) fn check_results<'a>(results: impl Iterator<Item = (u32, &'a Value)>,
         .try_for_each(|(of, value)| violation(of, value, session)?.map_or(Ok(()), Err))
 }
 
-/// Checks a literal during analysis. A constraint that calls a user-defined function cannot run yet, and is left to
-/// [`put_in`].
+/// Checks the domains nested in a literal, during analysis. A constraint that calls a user-defined function cannot run
+/// yet. It is checked at execution instead, by the call that [`put_in`] adds.
 pub(crate) fn check_literal(of: u32, value: &Value, session: &dyn Session) -> Result<()> {
     match check_results(std::iter::once((of, value)), session) {
         Err(error) if error.state() == SqlState::FEATURE_NOT_SUPPORTED => Ok(()),
@@ -86,7 +87,8 @@ pub(crate) fn check(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     violation(call.ret, value, call.session)?.map_or_else(|| Ok(value.clone()), Err)
 }
 
-/// Wraps the literals, text casts and write parameters of a query in domain checks where needed.
+/// Wraps each value whose type has a nested domain in a call that checks the domain's constraints. This applies to
+/// literals, casts from text, and the parameters of a write.
 pub(crate) fn put_in(query: &mut Query, catalog: &Catalog) {
     let writes = query.write.is_some();
     query.each_expr_mut(0, &mut |expr, _| wrap(expr, catalog, writes));

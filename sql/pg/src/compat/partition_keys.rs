@@ -1,4 +1,5 @@
-//! Hashing and comparison of partition keys. rupg has no hash function for enums, and compares `jsonb` bounds as text.
+//! Hashing and comparison of partition keys. The rupg library has no hash function for enums, and compares `jsonb`
+//! bounds as text.
 
 use std::cmp::Ordering;
 
@@ -14,7 +15,8 @@ pub(crate) fn hash(mut key: Vec<(u32, Value)>) -> Result<u64> {
     rupg_func::partition_hash(&key)
 }
 
-/// Returns the type as which a value is hashed, and replaces the field types of nested rows likewise.
+/// Returns the type to hash a value as: `oid` for an enum, and the base type for a domain. The field types of nested
+/// rows are replaced in the same way.
 fn hashed_type(of: u32, value: &mut Value) -> u32 {
     let (of, is_enum) = (base_type(of), |of| builtin::enum_labels(base_type(of)).is_some());
     match value {

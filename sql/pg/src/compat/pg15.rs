@@ -1,4 +1,4 @@
-//! Hides the features and behaviour that rupg takes from PostgreSQL versions after 15.
+//! Hides the features and behaviour that the rupg library takes from PostgreSQL versions after 15.
 //!
 //! The oid lists name the `pg_proc` and `pg_type` rows that a real PostgreSQL 15 server lacks.
 
@@ -47,10 +47,11 @@ pub fn later_function(oid: u32) -> bool {
     LATER_FUNCTIONS.binary_search(&oid).is_ok()
 }
 
-/// Like [`worded`], for a run-time error of a statement that calls `functions`.
+/// Changes a run-time error to match PostgreSQL 15, like [`worded`]. `functions` are the oids of the functions that the
+/// statement calls, on which the SQLSTATE may depend.
 pub(crate) fn raised(error: Error, functions: &[u32]) -> Error {
-    /// `json_object` and `jsonb_object`, which keep rupg's SQLSTATE.
-    /// In PostgreSQL 15 the other JSON builders raise 22023.
+    /// The oids of `json_object` and `jsonb_object`. For a NULL key, PostgreSQL 15 raises 22023 in all JSON builders
+    /// except these, for which the rupg library's SQLSTATE is already right.
     const FROM_ARRAYS: [u32; 4] = [3202, 3203, 3263, 3264];
     if error.message() == "null value not allowed for object key"
         && !FROM_ARRAYS.iter().any(|oid| functions.contains(oid))
@@ -101,14 +102,15 @@ pub(crate) fn worded(error: Error) -> Error {
         let message = format!("JOIN/USING types {left} and {right} cannot be matched");
         return Error::new(SqlState::DATATYPE_MISMATCH, message);
     }
-    // Add the hint only for a function call. An unknown function in CREATE or DROP has no source position.
+    // Add PostgreSQL 15's hint only if the unknown function is being called. One that is named in CREATE or DROP gets
+    // no hint, and its error has no source position.
     let is_call = error.state() == SqlState::UNDEFINED_FUNCTION && error.position().is_some();
     if !is_call || error.hint().is_some_and(|hint| hint.starts_with("No ")) {
         return error;
     }
     let hint = match error.message() {
         message if message.starts_with("function") => UNMATCHED_FUNCTION,
-        // A prefix operator has one operand.
+        // The hint says "argument type" for a prefix operator, and "argument types" for a binary one.
         message if message.starts_with("operator does not exist: ") => {
             match message["operator does not exist: ".len()..].starts_with(|first: char| first.is_ascii_punctuation()) {
                 true => {
@@ -137,7 +139,7 @@ pub fn undefined(oid: u32) -> Error {
     Error::new(SqlState::UNDEFINED_FUNCTION, message).with_hint(UNMATCHED_FUNCTION)
 }
 
-/// Returns 42846 if the query uses a cast added after PostgreSQL 15: between `bytea` and an integer type.
+/// Returns the error 42846 if the query casts between `bytea` and an integer type. PostgreSQL 15 has no such casts.
 pub(crate) fn later_cast(query: &Query) -> Option<Error> {
     let is_later = |expr: &Expr, _| match &expr.kind {
         ExprKind::Func(call) if later_function(call.oid) && matches!(call.form, FuncForm::ExplicitCast) => {
@@ -150,13 +152,13 @@ pub(crate) fn later_cast(query: &Query) -> Option<Error> {
     query.all_exprs(0).into_iter().find_map(|(expr, depth)| expr.find(depth, &mut |expr, depth| is_later(expr, depth)))
 }
 
-/// Returns 42846 if a statement that failed analysis has an earlier cast between `bytea` and an integer, where
-/// PostgreSQL 15 would have stopped.
+/// For a statement whose analysis has failed, returns the error 42846 if an earlier cast is between `bytea` and an
+/// integer. PostgreSQL 15 has no such casts, so it would have reported that error first.
 ///
-/// A failed analysis yields no types. So each candidate cast in turn is redirected to `circle`, and the resulting error
-/// message reveals its source type.
+/// A failed analysis yields no types. So the target of each candidate cast in turn is changed to `circle`, and the
+/// resulting error message reveals the cast's source type.
 pub(crate) fn later_cast_before(node: &Node, fails: impl Fn(&Node) -> Option<Error>) -> Option<Error> {
-    /// Limits the work, because each trial is a full analysis.
+    /// The maximum number of casts to examine. Each one costs a full analysis.
     const MAX_TRIALS: usize = 16;
     const TARGETS: [(&str, &str); 4] =
         [("int2", "smallint"), ("int4", "integer"), ("int8", "bigint"), ("bytea", "bytea")];
@@ -187,10 +189,10 @@ pub(crate) fn later_cast_before(node: &Node, fails: impl Fn(&Node) -> Option<Err
     None
 }
 
-/// Rejects number formats added after PostgreSQL 15, such as `0x1F` and `1_000` (22P02).
+/// Prepares `text` for the input function of type `oid`, so that the rupg library parses it as PostgreSQL 15 would.
 ///
-/// Returns a text that rupg parses as PostgreSQL 15 parses `text`. Later versions read an oid with a leading zero as
-/// octal.
+/// Fails with 22P02 for newer number formats such as `0x1F` and `1_000`. Strips the leading zeros of an `oid` value,
+/// which later versions read as octal.
 pub(crate) fn input_text(oid: u32, text: &str) -> Result<Cow<'_, str>> {
     let word = || text.trim().trim_start_matches(['+', '-']);
     number_syntax::check_number(oid, text)?;
@@ -238,8 +240,8 @@ pub(crate) fn check_json_null(arguments: &[Value], target: &str) -> Result<Optio
     }
 }
 
-/// `width_bucket` as in PostgreSQL 15, which also rejects a NaN operand, and for floats multiplies before dividing, so
-/// that it rounds differently.
+/// Computes `width_bucket` as PostgreSQL 15 does. Unlike later versions, it rejects a NaN operand. For floats it
+/// multiplies before dividing, which rounds differently.
 pub(crate) fn width_bucket(arguments: &[Value]) -> Result<Option<Value>> {
     let [values @ .., Value::Int4(count @ 1..)] = arguments else { return Ok(None) };
     let is_nan = |value: &Value| match value {
@@ -253,7 +255,8 @@ pub(crate) fn width_bucket(arguments: &[Value]) -> Result<Option<Value>> {
     let &[Value::Float8(operand), Value::Float8(from), Value::Float8(to)] = values else { return Ok(None) };
     let is_inside = if from < to { from <= operand && operand < to } else { to < operand && operand <= from };
     let bucket = f64::from(*count) * (operand - from) / (to - from) + 1.0;
-    // If these steps overflow, PostgreSQL 15's result is not a valid bucket, so leave that case to rupg.
+    // Return `None`, to use the rupg library's result, if the arithmetic above overflowed. PostgreSQL 15 returns no
+    // valid bucket in that case.
     Ok((is_inside && (to - from).is_finite() && bucket.is_finite()).then_some(Value::Int4(bucket as i32)))
 }
 
@@ -278,12 +281,12 @@ pub(crate) fn interval_field(arguments: &[Value], exact: bool) -> Result<Option<
     }
 }
 
-/// The maximum number of decimal places that rupg rounds to on either side of the point, and the range of places that
-/// PostgreSQL accepts.
+/// The limits of the `places` argument of `round` and `trunc`: the rupg library's maximum absolute value, and
+/// PostgreSQL's range.
 const THEIR_PLACES: i32 = 2000;
 const PLACES: (i32, i32) = (-131_072, 16_383);
 
-/// Computes `round(numeric, places)` or `trunc` for more places than rupg supports.
+/// Computes `round(numeric, places)` or `trunc` for more places than the rupg library supports.
 pub(crate) fn rescaled(arguments: &[Value], rounds: bool) -> Result<Option<Value>> {
     let [Value::Numeric(value), Value::Int4(places)] = arguments else { return Ok(None) };
     let digits = shown(value).replace('.', "");
@@ -320,13 +323,14 @@ fn decimal(digits: &BigInt, negative: bool, scale: usize) -> Result<Numeric> {
 
 /// The maximum number of digits for which a power is computed exactly.
 const MAX_POWER_DIGITS: u64 = 20_000;
-/// `NUMERIC_MIN_SIG_DIGITS` and `NUMERIC_MAX_DISPLAY_SCALE`.
+/// The minimum and maximum scale of a power's result: PostgreSQL's `NUMERIC_MIN_SIG_DIGITS` and
+/// `NUMERIC_MAX_DISPLAY_SCALE`.
 const POWER_SCALES: (u16, u16) = (16, 1000);
 /// The extra decimal places used for an inexact power, to avoid double rounding of its last place.
 const GUARD_PLACES: u16 = 8;
 
-/// `numeric ^ integer` with the result scale of PostgreSQL 15: that of the base, but at least 16. Later versions choose
-/// it by significant digits.
+/// Computes `numeric ^ integer` with the result scale of PostgreSQL 15: the scale of the base, but at least 16. Later
+/// versions choose the scale by significant digits.
 pub(crate) fn power(arguments: &[Value]) -> Result<Option<Value>> {
     let [Value::Numeric(base), Value::Numeric(exponent)] = arguments else { return Ok(None) };
     let whole = exponent.trunc(0).map_err(rupg_func::type_error)?;
@@ -338,14 +342,16 @@ pub(crate) fn power(arguments: &[Value]) -> Result<Option<Value>> {
         return Ok(None);
     }
     let scale = u32::from(base.dscale().clamp(POWER_SCALES.0, POWER_SCALES.1));
-    // Estimate the digits of the exact power, including the fraction.
+    // If the exact power would have too many digits, compute an approximation instead.
     if digits.len() as u64 * u64::from(times) > MAX_POWER_DIGITS {
-        // rupg's result has at least the scale of the base, so widen the base first.
+        // Give the base extra decimal places, because the rupg library computes the power with at least the scale of
+        // the base.
         let precise = base.round(i32::from(base.dscale().max(POWER_SCALES.0) + GUARD_PLACES))?.power(&whole)?;
         return Ok(Some(Value::Numeric(precise.round(scale.cast_signed())?)));
     }
     let ten = |places: u32| BigInt::from(10).pow(places);
-    // The power is the fraction above ÷ below. (2·above + below) ÷ (2·below) rounds it half away from zero.
+    // The exact power is the fraction `above / below`. To round it half away from zero, compute `(2 * above + below) /
+    // (2 * below)` on the absolute values.
     let (power, places) = (number.pow(times), ten(u32::from(base.dscale()) * times));
     let (above, below) = if exponent < 0 { (places, power) } else { (power, places) };
     let (negative, above, below) =

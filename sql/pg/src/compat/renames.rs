@@ -1,10 +1,10 @@
-//! Allows renaming an object that a rule or a function body references. rupg refuses, because it cannot rewrite their
-//! texts, but [binding](crate::analyze::binding) can.
+//! Allows renaming an object that a rule or a function body references. The rupg library refuses, because it cannot
+//! rewrite their texts, but [binding](crate::analyze::binding) can.
 
 use rupg_catalog::{Catalog, DepKind, NewRule, ObjRef, PG_NAMESPACE, PG_PROC, PG_REWRITE, Rule};
 use rupg_common::Result;
 
-/// Rules and functions, each with the dependencies that were temporarily removed from the catalog.
+/// The dependencies of rules and functions, which are removed from the catalog during a rename and restored afterwards.
 pub(crate) struct DetachedDependencies(Vec<(ObjRef, Vec<ObjRef>)>);
 
 /// Removes the dependencies of rules and functions from the catalog, and returns them.

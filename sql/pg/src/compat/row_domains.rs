@@ -1,12 +1,13 @@
-//! In PostgreSQL, a function in FROM that returns a domain over a composite type has one column per field. rupg gives
-//! it a single column.
+//! In PostgreSQL, a function in FROM that returns a domain over a composite type has one column per field. The rupg
+//! library gives it a single column.
 
 use rupg_analyze::{ExprKind, Query, types};
 use rupg_common::Result;
 
 use crate::parse::parsed::not_yet;
 
-/// Fails with 0A000 if the query outputs that single column, as `SELECT *` does.
+/// Fails with 0A000 if the query outputs the result of a function in FROM that returns a domain over a composite type.
+/// The rupg library would return it as one column instead of one per field.
 pub(crate) fn check(query: &Query) -> Result<()> {
     for target in &query.targets {
         let of = target.expr.ty;

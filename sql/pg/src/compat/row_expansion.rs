@@ -1,5 +1,5 @@
-//! Expands `row.*` in VALUES to the row's fields (manual, 8.16.5). rupg treats it as one value, and also cannot expand
-//! a record variable or an argument of an SQL function.
+//! Expands `row.*` in VALUES to the row's fields (manual, 8.16.5). The rupg library treats it as one value, and also
+//! cannot expand a record variable or an argument of an SQL function.
 //!
 //! ```text
 //!   VALUES (DEFAULT, NEW.*)            →   VALUES (DEFAULT, NEW.a, NEW.b)      the fields are known
@@ -18,7 +18,7 @@ use crate::parse::{
     walk::each_node,
 };
 
-/// The tokens of each item of each row.
+/// The token range of each item, for each row of a VALUES list.
 type RowTokens = Vec<Vec<Range<usize>>>;
 
 /// Expands `variable.*` in a select list or in `ROW()`.
@@ -31,7 +31,7 @@ pub(crate) fn expand_variable(star: &ColumnRef, scope: &Scope<'_>, tokens: &Toke
     }
 }
 
-/// Expands the stars in the rows of one VALUES. `is_inserted`: the rows are the source of an INSERT.
+/// Expands each `row.*` in one VALUES list. `is_inserted` is true if the list is the source of an INSERT.
 pub(crate) fn expand_values(
     rows: &mut [List],
     is_inserted: bool,

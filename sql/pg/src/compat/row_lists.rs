@@ -1,4 +1,5 @@
-//! Makes `(a, b) IN ((1, 2), (3, 4))` compare field by field. rupg compares whole records, for which NULL equals NULL.
+//! Makes `(a, b) IN ((1, 2), (3, 4))` compare field by field. The rupg library compares whole records, for which NULL
+//! equals NULL.
 //!
 //! This is the text-level equivalent of [`crate::parse::in_lists`], for function bodies.
 

@@ -1,5 +1,5 @@
-//! Makes a rule's action evaluate a column of NEW at each reference and nowhere else, as PostgreSQL does. rupg
-//! evaluates the whole row once.
+//! Makes a rule's action evaluate a column of NEW once for each reference to it, and not at all if it is unreferenced,
+//! as PostgreSQL does. The rupg library evaluates the whole row exactly once.
 
 use rupg_analyze::{Expr, ExprKind, Query, Relation};
 use rupg_types::Value;
@@ -18,8 +18,8 @@ pub(crate) fn is_rule_rows(relation: &Relation) -> bool {
 pub(crate) fn compute_where_read(action: &mut Query) {
     visit_mut(action, &mut |query| {
         let Some(at) = query.relations.iter().position(is_rule_rows) else { return };
-        // The rows of an INSERT are wrapped in an outer query for generated columns. UPDATE and DELETE read their table
-        // directly.
+        // If an INSERT fired the rule, the analyser may have nested its rows one level deeper to compute generated
+        // columns. Inline that level too. UPDATE and DELETE read their table directly, so they have no such level.
         let of_insert = |query: &mut Query| {
             if let Some(rows) = query.relations[at].subquery.as_deref_mut()
                 && rows.relations.first().is_some_and(|first| first.oid == 0)

@@ -1,4 +1,5 @@
-//! Allows set-returning functions in the single VALUES row of an INSERT, as PostgreSQL does. rupg fails with 0A000.
+//! Allows set-returning functions in the single VALUES row of an INSERT, as PostgreSQL does. The rupg library fails
+//! with 0A000.
 //!
 //! ```text
 //!   INSERT INTO t VALUES (generate_series(1, 3), 'a')     →     INSERT INTO t SELECT generate_series(1, 3), 'a'
@@ -15,7 +16,8 @@ use crate::parse::{
     tokens::{Edits, Tokens},
 };
 
-/// Returns true if the INSERT's single row calls any function. Whether that returns a set is checked later.
+/// Returns true if the INSERT's single VALUES row calls any function. `correct` later checks whether the function may
+/// be set-returning.
 pub(crate) fn has_call(insert: &mut InsertStmt) -> bool {
     only_row(insert).is_some_and(|row| row.iter_mut().flatten().any(|item| calls(item, |_| true)))
 }

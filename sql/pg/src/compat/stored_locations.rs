@@ -1,5 +1,6 @@
-//! rupg stores defaults and checks with their source locations in the defining statement. Embedded in another
-//! statement, they would look like that statement's own text.
+//! Strips the source locations from stored defaults and checks. The rupg library keeps their offsets in the defining
+//! statement. When another statement embeds such an expression, those offsets would make it look like part of that
+//! statement's text.
 
 use rupg_analyze::node;
 use rupg_catalog::Catalog;

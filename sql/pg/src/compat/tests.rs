@@ -1,5 +1,5 @@
-//! Pins rupg's behaviour without the workarounds. Each test is named after a workaround, and fails once rupg no longer
-//! needs it.
+//! Tests of the rupg library's behaviour without FlareDB's workarounds. Each test is named after a workaround, and
+//! starts to fail once rupg no longer needs that workaround.
 
 use std::{cell::RefCell, sync::Arc};
 
@@ -22,7 +22,7 @@ fn tree(text: &str) -> Node {
     raw.stmt.unwrap()
 }
 
-/// Calls `test` with a catalog that rupg alone has built from `definitions`.
+/// Calls `test` with a catalog that the rupg library alone has built from `definitions`.
 fn with<T>(definitions: &[&str], test: impl FnOnce(&Runtime<'_>) -> Result<T>) -> Result<T> {
     let (mut names, facts) = (AnalyzerCatalog::new(), SessionSnapshot::default());
     for text in definitions {
@@ -31,7 +31,7 @@ fn with<T>(definitions: &[&str], test: impl FnOnce(&Runtime<'_>) -> Result<T>) -
         names.set_catalog(catalog);
     }
     let runtime = Runtime::naming(&facts, &names);
-    // Keep the functions' real languages, so that rupg runs SQL functions itself.
+    // Keep the functions' real languages, so that the rupg library runs SQL functions itself.
     types::use_types(crate::catalog::session_types::of(names.catalog(), true));
     test(&runtime)
 }
@@ -70,8 +70,8 @@ fn interpret(definitions: &[&str], block: &str) -> String {
     }))
 }
 
-/// A minimal host for rupg's PL/pgSQL interpreter, which runs its plans unchanged and logs them. It supports neither
-/// cursors nor transactions.
+/// A minimal host for the rupg library's PL/pgSQL interpreter, which runs its plans unchanged and logs them. It
+/// supports neither cursors nor transactions.
 struct Recorder<'a, 'b> {
     runtime: &'a Runtime<'b>,
     cache: Cache,
@@ -292,13 +292,14 @@ fn text_search() {
     assert_eq!(answer(&[], "SELECT to_tsvector('simple', '«ÉTÉ»')"), "'«ÉtÉ»':1");
 }
 
-/// If rupg adds parameters to `Spi::utility`, [`Recorder`] stops compiling: the workaround is then obsolete.
+/// If the rupg library adds parameters to `Spi::utility`, [`Recorder`] stops compiling: the workaround is then
+/// obsolete.
 #[test]
 fn utility_parameters() {
     assert_eq!(interpret(&[], "DECLARE n int; BEGIN CREATE TABLE t AS SELECT n; END"), "CREATE TABLE t AS SELECT n");
 }
 
-/// rupg's folding replaces a window's sort key with NULL if the outer query does not read that column.
+/// The rupg library's folding replaces a window's sort key with NULL if the outer query does not read that column.
 #[test]
 fn plpgsql_query() {
     let text = "SELECT n FROM (SELECT b, rank() OVER (ORDER BY b) AS n FROM t) AS ranked";

@@ -1,8 +1,8 @@
-//! Preserves explicit casts to `text`, which decide whether a `citext` comparison ignores case: `c IN ('a'::text,
-//! 'b')`. rupg drops such casts.
+//! Preserves explicit casts to `text`, which the rupg library drops. They decide whether a `citext` comparison such as
+//! `c IN ('a'::text, 'b')` ignores case.
 //!
-//! In a function body, the cast is routed through `citext`. Constant folding keeps that detour, because the type has a
-//! constraint.
+//! In a function body, `x::text` is rewritten to `x::text::citext::text`. Constant folding keeps these casts, because
+//! `citext` is emulated as a domain with a constraint.
 
 use rupg_analyze::Env;
 use rupg_sql::token;
@@ -15,8 +15,8 @@ use crate::{
     },
 };
 
-/// Routes the `text` casts of literals and parenthesized expressions through `citext`, so that rupg does not drop them.
-/// Does nothing if `citext` is not installed.
+/// Routes the `text` casts of literals and parenthesized expressions through `citext`, so that the rupg library does
+/// not drop them. Does nothing if `citext` is not installed.
 pub(crate) fn mark(text: &str, env: &dyn Env, edits: &mut Edits) {
     let Some(catalog) = env.catalog() else { return };
     let is_citext = |of: u32| base_type::exactly(of).is_some_and(|base| base.is_text);
@@ -25,7 +25,7 @@ pub(crate) fn mark(text: &str, env: &dyn Env, edits: &mut Edits) {
     let (tokens, detour) = (Tokens::new(text), format!("::{}::text ", qualified(schema, &citext.name)));
     let mut is_definition = false;
     for at in 0..tokens.all.len() {
-        // Skip DDL, whose casts get the same treatment when the session stores the definition.
+        // Skip CREATE and ALTER statements. Their casts are protected separately, when the definition is stored.
         is_definition = tokens.is(at, &["create", "alter"]) || (is_definition && tokens.word(at) != ";");
         let (name, last) = match tokens.word(at) {
             _ if is_definition => continue,

@@ -1,4 +1,5 @@
-//! Text search under `LC_CTYPE` "C.UTF-8". rupg's parser treats every non-ASCII character as a letter without case.
+//! Text search under `LC_CTYPE` "C.UTF-8". The rupg library's parser treats every non-ASCII character as a letter
+//! without case.
 //!
 //! So texts are folded first: letters to lower case, and punctuation to a separator. The original characters are
 //! restored in a headline afterwards.
@@ -20,21 +21,21 @@ const MAX_CANDIDATES: usize = 256;
 /// The kind of text that a text search function takes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Input {
-    /// Documents and queries.
+    /// A document or a query, as for `to_tsvector` and `to_tsquery`.
     Text,
-    /// A document, of which the function returns excerpts.
+    /// A document from which `ts_headline` returns excerpts.
     Headline,
-    /// One word.
+    /// A single word, as for `ts_lexize`.
     Word,
 }
 
 /// Returns the input kind of the function with this oid, or `None` if it uses neither the parser nor a dictionary.
 pub(crate) fn input_of(function: u32) -> Option<Input> {
     match function {
-        // `to_tsvector`, `to_tsquery` and their variants, and `@@` of a text.
+        // The oids of `to_tsvector`, `to_tsquery` and their variants, and of `@@` with a text operand.
         3745..=3747 | 3749..=3751 | 3760 | 3761 | 4209..=4216 | 5001 | 5006 | 5007 | 5009 => Some(Input::Text),
         3743 | 3744 | 3754 | 3755 | 4201..=4208 => Some(Input::Headline),
-        // `ts_lexize`.
+        // The oid of `ts_lexize`.
         3723 => Some(Input::Word),
         _ => None,
     }
@@ -85,8 +86,8 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Resul
     }
 }
 
-/// Returns the rows of `ts_parse`. Tokens keep their case. No separator occurs in two tokens, so the original
-/// characters can be restored in order.
+/// Runs `ts_parse` with non-ASCII punctuation replaced by a separator, and returns its rows. Each separator ends up in
+/// exactly one token, so the original characters can be put back in order. Letters keep their case.
 pub(crate) fn tokens(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Value>> {
     let (Some(kernel), [parser @ (Value::Oid(_) | Value::Text(_)), Value::Text(text)]) =
         (rupg_func::set_kernel(function), arguments)

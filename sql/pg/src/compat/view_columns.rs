@@ -1,5 +1,5 @@
-//! Fixes writes through a view with renamed columns. rupg takes the column names from the view's query, which differ
-//! after `CREATE VIEW v (a)` or RENAME COLUMN.
+//! Fixes writes through a view with renamed columns. The rupg library takes the column names from the view's query,
+//! which differ after `CREATE VIEW v (a)` or RENAME COLUMN.
 
 use rupg_analyze::{Env, Query};
 use rupg_catalog::{Relation, ViewInfo};

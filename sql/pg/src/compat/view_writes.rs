@@ -1,7 +1,7 @@
-//! rupg requires a view to be writable already when a rule or a BEGIN ATOMIC body that writes it is defined. PostgreSQL
-//! checks only when the write runs.
+//! Allows defining a rule or a BEGIN ATOMIC body that writes to a view which is not writable yet. The rupg library
+//! checks writability at definition, but PostgreSQL only when the write runs.
 //!
-//! The view may therefore rely on rules, or get its triggers later, as it does in a dump.
+//! The view may be writable through rules, or get its INSTEAD OF triggers later, as when a dump is restored.
 
 use rupg_catalog::{Catalog, NewTrigger, TRIGGER_DELETE, TRIGGER_INSERT, TRIGGER_INSTEAD, TRIGGER_ROW, TRIGGER_UPDATE};
 use rupg_common::Result;

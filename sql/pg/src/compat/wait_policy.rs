@@ -1,4 +1,4 @@
-//! NOWAIT and SKIP LOCKED, which rupg's analyser drops: its `RowMark` has a strength and no wait policy.
+//! NOWAIT and SKIP LOCKED, which the rupg library's analyser drops: its `RowMark` has a strength and no wait policy.
 //!
 //! After analysis, each row mark is matched to its FROM item in the parse tree of the statement or of the enclosing
 //! view. The policy is stored in the upper bits of the mark's strength, so that it survives all rewrites.
@@ -13,7 +13,7 @@ use crate::parse::{
     walk::{each_node, each_query, visit},
 };
 
-/// The bits of a `LockClauseStrength` that rupg uses.
+/// The number of low bits of a `LockClauseStrength` that hold the lock strength. The wait policy is stored above them.
 const STRENGTH_BITS: i32 = 4;
 
 /// What a locking clause does when another transaction holds the row lock. If several clauses cover a table, the
@@ -22,13 +22,13 @@ const STRENGTH_BITS: i32 = 4;
 pub enum WaitPolicy {
     /// Wait for the lock.
     Block,
-    /// SKIP LOCKED.
+    /// SKIP LOCKED: skip the row.
     Skip,
-    /// NOWAIT.
+    /// NOWAIT: fail at once.
     Error,
 }
 
-/// The strength and the wait policy of a row mark.
+/// Splits a row mark's encoded value into its lock strength and its wait policy.
 pub(crate) fn split(mark: LockClauseStrength) -> (LockClauseStrength, WaitPolicy) {
     (LockClauseStrength(mark.0 & ((1 << STRENGTH_BITS) - 1)), policy_of(LockWaitPolicy(mark.0 >> STRENGTH_BITS)))
 }
@@ -41,8 +41,8 @@ fn policy_of(parsed: LockWaitPolicy) -> WaitPolicy {
     }
 }
 
-/// Copies the wait policies from the parse tree `source` to the row marks of its analysed `query`. 0A000 if two query
-/// blocks of the same shape lock the same name with different policies.
+/// Copies NOWAIT and SKIP LOCKED from the parse tree `source` to the row marks of its analysed `query`. Fails with
+/// 0A000 if two subqueries that cannot be told apart lock the same table name with different policies.
 pub(crate) fn restore(mut query: Query, source: &Node, catalog: &Catalog) -> Result<Query> {
     if has_marks(&query) {
         assign(&mut query, &from_items(source.clone()), None, catalog)?;
@@ -58,14 +58,15 @@ pub(crate) fn has_marks(query: &Query) -> bool {
 
 /// A table or subquery in FROM of a parsed query block.
 struct FromItem {
-    /// Its alias, or else its name.
+    /// The item's alias, or else the table's name.
     name: String,
-    /// The wait policy; `None` if no locking clause of the item's own block covers it.
+    /// The item's wait policy. `None` if no locking clause of the SELECT that lists the item applies to it.
     policy: Option<WaitPolicy>,
     shape: Shape,
 }
 
-/// Whether a query block has LIMIT, ORDER BY, OFFSET and WHERE. This distinguishes blocks that use the same table name.
+/// Four flags that tell whether a SELECT has LIMIT, ORDER BY, OFFSET and WHERE. They help to tell apart two subqueries
+/// that lock the same table name.
 type Shape = [bool; 4];
 
 fn from_items(source: Node) -> Vec<FromItem> {
@@ -119,8 +120,8 @@ fn items_of_view(relation: &rupg_catalog::Relation) -> Vec<FromItem> {
     statements.flat_map(|statement| from_items(statement.node)).collect()
 }
 
-/// Sets the wait policies in a query and all its subqueries. `outer` is the policy of an enclosing clause that covers
-/// it.
+/// Sets the wait policies in a query and all its subqueries. If the query is itself a subquery locked by an enclosing
+/// FOR UPDATE or FOR SHARE, `outer` is the policy of that clause.
 fn assign(query: &mut Query, items: &[FromItem], mut outer: Option<WaitPolicy>, catalog: &Catalog) -> Result<()> {
     let mut result = Ok(());
     each_query(query, &mut |block| {
@@ -162,7 +163,8 @@ fn assign_block(query: &mut Query, items: &[FromItem], outer: Option<WaitPolicy>
     result
 }
 
-/// The policy of the locked FROM item with this name; `None` when there is no such item.
+/// Returns the wait policy of the locked FROM item with this name, or `None` if there is no such item. `shape` decides
+/// between several items of that name.
 fn find_policy(items: &[FromItem], name: &str, shape: Shape, outer: Option<WaitPolicy>) -> Result<Option<WaitPolicy>> {
     for compared in 0..=shape.len() {
         let candidates = items.iter().filter(|item| item.name == name && item.shape[..compared] == shape[..compared]);
@@ -181,8 +183,8 @@ fn find_policy(items: &[FromItem], name: &str, shape: Shape, outer: Option<WaitP
 mod tests {
     use super::*;
 
-    /// A tripwire: this stops compiling when rupg's `RowMark` gets a wait policy field, which makes this module
-    /// obsolete.
+    /// A tripwire: this stops compiling when the rupg library's `RowMark` gets a wait policy field, which makes this
+    /// module obsolete.
     #[test]
     fn a_row_mark_of_rupg_has_no_wait_policy() {
         let mark = rupg_analyze::RowMark { relation: 0, strength: LockClauseStrength::LCS_FORUPDATE };

@@ -62,7 +62,7 @@ const CLASSES: [(Class, ObjectType, &str); 16] = [
 ];
 
 impl Class {
-    /// The command tag of ALTER.
+    /// Returns the command tag of ALTER for this kind of object, such as `ALTER VIEW`.
     pub fn alter_tag(self) -> &'static str {
         CLASSES[self as usize].2
     }
@@ -85,17 +85,17 @@ impl Class {
 /// An object as a statement names it.
 #[derive(Clone, Debug)]
 pub enum ObjectName {
-    /// A relation.
+    /// The name of a table, view, index or sequence.
     Relation(TableName),
-    /// A schema, a database or a language.
+    /// The unqualified name of a schema, a database or a language.
     Plain(String),
     /// A function, a type or an operator; [`crate::AnalyzerCatalog::find`] looks it up.
     Typed(TypedName),
-    /// ALL … IN SCHEMA.
+    /// ALL TABLES IN SCHEMA and the like, with the schema's name.
     AllIn(String),
 }
 
-/// A name that may have argument types.
+/// The unresolved name of a function, type or operator, which may include argument types.
 #[derive(Clone, Debug)]
 pub struct TypedName {
     pub(crate) node: Node,
@@ -106,19 +106,19 @@ pub struct TypedName {
 /// What GRANT or REVOKE does to each of its objects.
 #[derive(Clone, Debug)]
 pub struct AclChange {
-    /// GRANT; otherwise REVOKE.
+    /// True for GRANT, false for REVOKE.
     pub grants: bool,
     /// The kind of object that the statement names.
     pub class: Class,
-    /// Each privilege in lower case, `None` for ALL, with its columns.
+    /// Each privilege's name in lower case (`None` for ALL), with its column list.
     pub privileges: Vec<(Option<String>, Vec<String>)>,
     /// The roles after TO or FROM.
     pub grantees: Vec<RoleName>,
-    /// WITH GRANT OPTION, or GRANT OPTION FOR.
+    /// True for GRANT … WITH GRANT OPTION, or for REVOKE GRANT OPTION FOR.
     pub grant_option: bool,
-    /// GRANTED BY.
+    /// The role after GRANTED BY.
     pub grantor: Option<RoleName>,
-    /// CASCADE.
+    /// True if CASCADE was given.
     pub cascade: bool,
 }
 
@@ -129,9 +129,9 @@ pub enum AccessChange {
     Acl(AclChange, Vec<ObjectName>),
     /// ALTER DEFAULT PRIVILEGES.
     Defaults {
-        /// FOR ROLE.
+        /// The roles after FOR ROLE, whose future objects are affected.
         roles: Vec<RoleName>,
-        /// IN SCHEMA.
+        /// The schemas after IN SCHEMA, to which the defaults are limited.
         schemas: Vec<String>,
         /// The GRANT or REVOKE to apply to the default privileges.
         change: AclChange,
@@ -140,9 +140,9 @@ pub enum AccessChange {
     Owner {
         /// The kind of object that the statement names.
         class: Class,
-        /// The object.
+        /// The object that gets a new owner.
         name: ObjectName,
-        /// IF EXISTS.
+        /// True if IF EXISTS was given.
         if_exists: bool,
         /// The new owner.
         to: RoleName,
@@ -158,24 +158,24 @@ pub enum AccessChange {
 /// A statement about owners, privileges or policies.
 #[derive(Clone, Debug)]
 pub enum AccessStatement {
-    /// A statement that makes a single change.
+    /// Any statement that maps to a single `AccessChange`, such as GRANT or OWNER TO.
     Change(AccessChange),
-    /// DROP OWNED.
+    /// A DROP OWNED statement.
     DropOwned {
-        /// The roles after BY.
+        /// The roles whose objects are dropped.
         roles: Vec<RoleName>,
-        /// CASCADE.
+        /// True if CASCADE was given.
         cascade: bool,
     },
     /// CREATE SCHEMA with AUTHORIZATION or with statements inside.
     CreateSchema {
         /// The schema's name. If `None`, the schema is named after its owner.
         name: Option<String>,
-        /// AUTHORIZATION.
+        /// The schema's owner, given with AUTHORIZATION.
         owner: RoleName,
-        /// IF NOT EXISTS.
+        /// True if IF NOT EXISTS was given.
         if_not_exists: bool,
-        /// The statements inside, in the order in which they run.
+        /// The texts of the CREATE and GRANT statements nested in CREATE SCHEMA, in the order in which they must run.
         elements: Vec<String>,
     },
 }
@@ -193,8 +193,8 @@ fn object_name(node: &Node, statement: &str) -> ObjectName {
 }
 
 impl AccessStatement {
-    /// Converts a parsed statement, or returns `None` if it is of another kind. 0A000 for object kinds that FlareDB
-    /// lacks.
+    /// Converts a parsed statement, or returns `None` if it is of another kind. Fails with 0A000 for object kinds that
+    /// FlareDB lacks.
     pub fn of(parsed: &ParsedStatement) -> Result<Option<Self>> {
         let text = parsed.text();
         let change = match &parsed.node {

@@ -28,16 +28,16 @@ use crate::{
     parse::parsed::not_yet,
 };
 
-/// ALTER of a relation.
+/// An ALTER TABLE, ALTER INDEX, ALTER SEQUENCE or ALTER MATERIALIZED VIEW statement.
 #[derive(Clone, Debug)]
 pub struct AlterTable {
     /// The kind of relation named after ALTER. ALTER TABLE may also be used on other kinds.
     pub class: Class,
-    /// The relation.
+    /// The relation to alter.
     pub name: RelationName,
-    /// IF EXISTS.
+    /// True if IF EXISTS was given.
     pub if_exists: bool,
-    /// ONLY.
+    /// True if ONLY was given, which excludes partitions and inheritance children.
     pub only: bool,
     /// The subcommands, in the order of the text.
     pub actions: Vec<AlterAction>,
@@ -47,29 +47,29 @@ pub struct AlterTable {
 #[derive(Clone, Debug)]
 #[allow(missing_docs, reason = "the variants' fields have the names of their clauses")]
 pub enum AlterAction {
-    /// ADD COLUMN.
+    /// The action ADD COLUMN of ALTER TABLE.
     AddColumn { column: ColumnDefinition, constraints: Vec<Constraint>, if_not_exists: bool },
-    /// DROP COLUMN.
+    /// The action DROP COLUMN of ALTER TABLE.
     DropColumn { name: String, if_exists: bool, cascade: bool },
     /// ALTER COLUMN with the column's name.
     AlterColumn(String, ColumnAction),
-    /// ADD of a table constraint.
+    /// ADD CONSTRAINT, or ADD of an unnamed table constraint.
     AddConstraint { constraint: Constraint, not_valid: bool },
-    /// DROP CONSTRAINT.
+    /// The action DROP CONSTRAINT of ALTER TABLE.
     DropConstraint { name: String, if_exists: bool, cascade: bool },
-    /// VALIDATE CONSTRAINT.
+    /// VALIDATE CONSTRAINT, with the constraint's name.
     ValidateConstraint(String),
-    /// ALTER CONSTRAINT.
+    /// ALTER CONSTRAINT, with the constraint's name and its new deferrability.
     AlterConstraint(String, Deferral),
-    /// RENAME TO.
+    /// RENAME TO, with the relation's new name.
     Rename(String),
-    /// RENAME COLUMN.
+    /// The action RENAME COLUMN of ALTER TABLE.
     RenameColumn { old: String, new: String },
-    /// RENAME CONSTRAINT.
+    /// The action RENAME CONSTRAINT of ALTER TABLE.
     RenameConstraint { old: String, new: String },
-    /// SET SCHEMA.
+    /// SET SCHEMA, with the new schema.
     SetSchema(String),
-    /// OWNER TO.
+    /// The action OWNER TO of ALTER TABLE.
     Owner(RoleName),
     /// ENABLE ROW LEVEL SECURITY, or DISABLE with `false`.
     RowSecurity(bool),
@@ -79,15 +79,15 @@ pub enum AlterAction {
     Attach(RelationName, String),
     /// ALTER INDEX … ATTACH PARTITION.
     AttachIndex(RelationName),
-    /// DETACH PARTITION.
+    /// The action DETACH PARTITION of ALTER TABLE.
     Detach { partition: RelationName, mode: DetachMode },
-    /// INHERIT.
+    /// INHERIT, with the parent table to add.
     Inherit(RelationName),
-    /// NO INHERIT.
+    /// NO INHERIT, with the parent table to remove.
     NoInherit(RelationName),
     /// ENABLE or DISABLE TRIGGER, with the keywords that precede TRIGGER, such as ENABLE REPLICA.
     SwitchTriggers(TriggerSelection, &'static str),
-    /// A subcommand about PostgreSQL's storage or planner.
+    /// A subcommand that tunes PostgreSQL's storage or planner, such as SET STATISTICS.
     Hint(Hint),
 }
 
@@ -95,11 +95,11 @@ pub enum AlterAction {
 #[derive(Clone, Debug)]
 #[allow(missing_docs, reason = "the variants' fields have the names of their clauses")]
 pub enum ColumnAction {
-    /// TYPE.
+    /// SET DATA TYPE, with its COLLATE and USING clauses.
     SetType { type_name: TypeName, collation: Option<RelationName>, using: Option<Expression> },
-    /// SET DEFAULT.
+    /// The action SET DEFAULT of ALTER TABLE … ALTER COLUMN.
     SetDefault(Expression),
-    /// DROP DEFAULT.
+    /// The action DROP DEFAULT of ALTER TABLE … ALTER COLUMN.
     DropDefault,
     /// SET NOT NULL.
     SetNotNull,
@@ -109,16 +109,16 @@ pub enum ColumnAction {
     AddIdentity(Box<IdentityClause>),
     /// SET GENERATED, RESTART, and SET of a sequence option.
     SetIdentity(Box<SequenceOptions>),
-    /// DROP IDENTITY.
+    /// The action DROP IDENTITY of ALTER TABLE … ALTER COLUMN.
     DropIdentity { if_exists: bool },
-    /// DROP EXPRESSION.
+    /// DROP EXPRESSION: turns a generated column into an ordinary one.
     DropExpression { if_exists: bool },
 }
 
-/// A subcommand about PostgreSQL's storage or planner.
+/// An ALTER TABLE subcommand that tunes PostgreSQL's storage or planner, such as SET STATISTICS or CLUSTER ON.
 #[derive(Clone, Debug)]
 pub enum Hint {
-    /// SET (…) or RESET (…).
+    /// SET (…) or RESET (…) of storage parameters, such as `fillfactor`.
     Parameters(Vec<Parameter>),
     /// SET STATISTICS of a column.
     Statistics(String, i32),
@@ -126,18 +126,18 @@ pub enum Hint {
     Storage(String, String),
     /// CLUSTER ON an index, or SET WITHOUT CLUSTER.
     Cluster(Option<String>),
-    /// `relreplident`, and the index of USING INDEX.
+    /// REPLICA IDENTITY, with its code in `pg_class.relreplident` and the index name of USING INDEX.
     ReplicaIdentity(char, Option<String>),
     /// SET UNLOGGED, or SET LOGGED with `false`.
     Unlogged(bool),
-    /// A storage or planner subcommand that the system tables do not show, with its column if it has one.
+    /// A subcommand that is accepted but not recorded, such as SET COMPRESSION. Holds the column's name if it has one.
     Other(Option<String>),
 }
 
 /// The forms of DETACH PARTITION.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DetachMode {
-    /// In one transaction.
+    /// Plain DETACH PARTITION, which completes in one transaction.
     Immediate,
     /// CONCURRENTLY. Its first transaction leaves the detach pending.
     Concurrently,
@@ -145,14 +145,14 @@ pub enum DetachMode {
     Finalize,
 }
 
-/// The triggers that ENABLE or DISABLE names.
+/// The triggers that ALTER TABLE … ENABLE TRIGGER or DISABLE TRIGGER applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TriggerSelection {
-    /// One trigger.
+    /// The trigger with this name.
     Named(String),
-    /// USER.
+    /// USER: all user-defined triggers of the table.
     User,
-    /// ALL: also the enforcement of foreign keys.
+    /// ALL: all user-defined triggers, and also the enforcement of foreign keys.
     All,
 }
 
@@ -192,7 +192,7 @@ impl AlterAction {
         }
     }
 
-    /// The subcommand as PostgreSQL's messages name it.
+    /// Returns the subcommand's keywords as PostgreSQL's error messages show them, such as `ADD COLUMN`.
     pub fn words(&self) -> String {
         let words = match self {
             Self::AddColumn { .. } => "ADD COLUMN",
@@ -352,7 +352,7 @@ fn column_action(command: &AlterTableCmd, tokens: Range<usize>, source: &Source<
     }))
 }
 
-/// Converts a storage or planner subcommand. 0A000 for any other subcommand.
+/// Converts a storage or planner subcommand. Fails with 0A000 for any other subcommand.
 fn hint(command: &AlterTableCmd) -> Result<Hint> {
     let name = owned(&command.name);
     Ok(match (command.subtype, &command.def) {

@@ -19,15 +19,15 @@ use crate::parse::parsed::not_yet;
 /// A column definition of CREATE TABLE or ADD COLUMN, without its key, CHECK and REFERENCES constraints.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ColumnDefinition {
-    /// The name.
+    /// The column's name.
     pub name: String,
     /// The type; `None` in PARTITION OF. A serial type becomes its integer type plus [`ColumnValue::Serial`].
     pub type_name: Option<TypeName>,
-    /// COLLATE.
+    /// The collation after COLLATE.
     pub collation: Option<RelationName>,
-    /// `attstorage` of a column that is copied from a table.
+    /// The storage mode (`attstorage`), for a column that is copied from another table.
     pub storage: Option<String>,
-    /// NOT NULL, also where a serial type or an identity implies it.
+    /// True if the column is NOT NULL, either explicitly or because it is a serial or identity column.
     pub not_null: bool,
     /// The column's default, identity or generation expression.
     pub value: Option<ColumnValue>,
@@ -36,9 +36,9 @@ pub struct ColumnDefinition {
 /// Where a column's value comes from when a statement gives none.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ColumnValue {
-    /// DEFAULT.
+    /// A DEFAULT clause, with its expression.
     Default(Expression),
-    /// The new sequence of a serial type.
+    /// The column has a serial type, so its values come from a new sequence.
     Serial,
     /// GENERATED … AS IDENTITY.
     Identity(Box<IdentityClause>),
@@ -63,7 +63,7 @@ impl IdentityClause {
 }
 
 impl ColumnDefinition {
-    /// Reads a column of `table`, and its constraints. 42601 for clauses that contradict each other.
+    /// Reads a column of `table`, and its constraints. Fails with 42601 for clauses that contradict each other.
     pub(super) fn read(node: &ColumnDef, table: &str, source: &Source<'_>) -> Result<(Self, Vec<Constraint>)> {
         let (mut column, mut constraints) = (Self::read_head(node, source)?, Vec::new());
         let mut not_null = column.value.as_ref().map(|_| true);
@@ -115,7 +115,7 @@ impl ColumnDefinition {
         Ok((column, constraints))
     }
 
-    /// Reads everything of a column definition except its constraints.
+    /// Reads the name, type and collation of a column definition, but not its constraints.
     fn read_head(node: &ColumnDef, source: &Source<'_>) -> Result<Self> {
         let name = required(owned(&node.colname))?;
         storage::check_compression(node.compression.as_deref())?;

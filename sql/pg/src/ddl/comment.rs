@@ -9,11 +9,11 @@ use crate::{ParsedStatement, TableName, ddl::access::Class};
 pub enum CommentTarget {
     /// A table, a materialized view, an index or a sequence.
     Relation(Class, TableName),
-    /// A column of any kind of relation.
+    /// A column, given by its relation and its name.
     Column(TableName, String),
-    /// A constraint of a table.
+    /// A table constraint, given by its table and its name.
     Constraint(TableName, String),
-    /// A schema.
+    /// The schema with this name.
     Schema(String),
 }
 

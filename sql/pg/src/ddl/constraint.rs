@@ -16,45 +16,45 @@ use crate::{ddl::policy::words, parse::parsed::not_yet};
 pub enum Constraint {
     /// PRIMARY KEY or UNIQUE.
     Key(KeyClause),
-    /// CHECK.
+    /// A CHECK constraint.
     Check(CheckClause),
     /// FOREIGN KEY or REFERENCES.
     ForeignKey(ForeignKeyClause),
 }
 
-/// PRIMARY KEY or UNIQUE.
+/// A PRIMARY KEY or UNIQUE constraint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyClause {
     /// The name given with CONSTRAINT.
     pub name: Option<String>,
-    /// PRIMARY KEY.
+    /// True for PRIMARY KEY, false for UNIQUE.
     pub primary: bool,
     /// The key columns; none with USING INDEX.
     pub columns: Vec<String>,
-    /// INCLUDE.
+    /// The non-key columns listed after INCLUDE.
     pub included: Vec<String>,
-    /// NULLS NOT DISTINCT.
+    /// True if NULLS NOT DISTINCT was given.
     pub nulls_not_distinct: bool,
     /// When the constraint is checked.
     pub deferral: Deferral,
     /// The storage parameters of WITH.
     pub parameters: Vec<Parameter>,
-    /// USING INDEX.
+    /// The name of the existing index given with USING INDEX.
     pub using_index: Option<String>,
 }
 
-/// CHECK.
+/// A CHECK constraint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckClause {
     /// The name given with CONSTRAINT.
     pub name: Option<String>,
     /// The source text of the condition.
     pub expr: String,
-    /// NO INHERIT.
+    /// True if NO INHERIT was given.
     pub no_inherit: bool,
 }
 
-/// FOREIGN KEY.
+/// A FOREIGN KEY constraint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForeignKeyClause {
     /// The name given with CONSTRAINT.
@@ -65,13 +65,13 @@ pub struct ForeignKeyClause {
     pub parent: RelationName,
     /// The referenced columns; empty means the primary key.
     pub referenced: Vec<String>,
-    /// MATCH FULL.
+    /// True for MATCH FULL, false for MATCH SIMPLE.
     pub match_full: bool,
-    /// ON UPDATE.
+    /// The ON UPDATE action, taken when the referenced key changes.
     pub on_update: ReferentialAction,
-    /// ON DELETE.
+    /// The ON DELETE action, taken when the referenced row is deleted.
     pub on_delete: ReferentialAction,
-    /// The list of ON DELETE SET NULL or SET DEFAULT.
+    /// The columns listed in ON DELETE SET NULL (…) or SET DEFAULT (…). Empty if there is no list.
     pub set_on_delete: Vec<String>,
     /// When the constraint is checked.
     pub deferral: Deferral,
@@ -81,16 +81,17 @@ pub struct ForeignKeyClause {
 /// the stored format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReferentialAction {
-    /// NO ACTION: when the constraint is checked, the rows must be gone or have another parent.
+    /// NO ACTION: by the time the constraint is checked, each referencing row must be gone or match another referenced
+    /// row.
     #[default]
     NoAction = 0,
     /// RESTRICT: there must be no referencing rows.
     Restrict = 1,
-    /// The rows are deleted or updated, too.
+    /// CASCADE: the referencing rows are deleted or updated too.
     Cascade = 2,
-    /// The referencing columns become NULL.
+    /// SET NULL: the referencing columns become NULL.
     SetNull = 3,
-    /// The referencing columns get their defaults.
+    /// SET DEFAULT: the referencing columns get their defaults.
     SetDefault = 4,
 }
 
@@ -116,12 +117,12 @@ impl ReferentialAction {
 /// When a constraint is checked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Deferral {
-    /// At the end of each statement, always.
+    /// NOT DEFERRABLE: checked at the end of each statement.
     #[default]
     Never = 0,
-    /// At the end of each statement, unless SET CONSTRAINTS says otherwise.
+    /// DEFERRABLE INITIALLY IMMEDIATE: checked at the end of each statement, unless SET CONSTRAINTS defers it.
     Immediate = 1,
-    /// At COMMIT, unless SET CONSTRAINTS says otherwise.
+    /// DEFERRABLE INITIALLY DEFERRED: checked at COMMIT, unless SET CONSTRAINTS makes it immediate.
     Deferred = 2,
 }
 

@@ -1,4 +1,4 @@
-//! CREATE INDEX.
+//! The typed form of CREATE INDEX, converted from the parse tree.
 
 use std::ops::Range;
 
@@ -17,28 +17,28 @@ use super::{
 };
 use crate::parse::parsed::parse;
 
-/// CREATE INDEX.
+/// A CREATE INDEX statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreateIndex {
-    /// `None`: the index gets a generated name.
+    /// The index's name. `None` if the statement gives none, in which case a name is generated.
     pub name: Option<String>,
-    /// The table.
+    /// The table to index.
     pub table: RelationName,
-    /// ON ONLY.
+    /// True for ON ONLY, which does not create the index on the table's partitions.
     pub only: bool,
-    /// UNIQUE.
+    /// True for CREATE UNIQUE INDEX.
     pub unique: bool,
-    /// CONCURRENTLY.
+    /// True if CONCURRENTLY was given.
     pub concurrently: bool,
-    /// IF NOT EXISTS.
+    /// True if IF NOT EXISTS was given.
     pub if_not_exists: bool,
     /// The access method; `btree` without USING.
     pub method: String,
-    /// The keys.
+    /// The indexed columns and expressions, in order.
     pub keys: Vec<IndexKey>,
-    /// INCLUDE.
+    /// The non-key columns listed after INCLUDE.
     pub included: Vec<String>,
-    /// NULLS NOT DISTINCT.
+    /// True if NULLS NOT DISTINCT was given.
     pub nulls_not_distinct: bool,
     /// The storage parameters of WITH.
     pub parameters: Vec<Parameter>,
@@ -51,18 +51,18 @@ pub struct CreateIndex {
 pub struct IndexKey {
     /// The column or the expression. The key's COLLATE is a part of the expression.
     pub expr: Expression,
-    /// The operator class.
+    /// The key's operator class, if the statement names one.
     pub class: Option<RelationName>,
     /// The parameters of the operator class.
     pub class_parameters: Vec<Parameter>,
-    /// DESC.
+    /// True if the key is sorted in descending order (DESC).
     pub descending: bool,
-    /// NULLS FIRST, also where DESC implies it.
+    /// True if NULLs sort first, either explicitly or because DESC implies it.
     pub nulls_first: bool,
 }
 
 impl CreateIndex {
-    /// Parses the index definition that a descriptor stores. 42601 for a syntax error.
+    /// Parses a CREATE INDEX statement that is stored in FlareDB's catalog. Fails with 42601 for a syntax error.
     pub fn parse(definition: &str) -> Result<Self> {
         let parsed = required(parse(definition)?.pop())?;
         let Node::IndexStmt(node) = &parsed.node else { return required(None) };
@@ -129,7 +129,8 @@ fn elements(list: &List) -> impl Iterator<Item = &IndexElem> {
     list.iter().filter_map(|node| if let Some(Node::IndexElem(element)) = node { Some(&**element) } else { None })
 }
 
-/// Returns the name of an INCLUDE column. 0A000 for an expression, 42P17 for clauses that only a key may have.
+/// Returns the name of an INCLUDE column. Fails with 0A000 for an expression, and with 42P17 for clauses that only a
+/// key may have.
 fn included(node: &IndexElem) -> Result<String> {
     let clauses = [
         (!node.collation.is_empty(), "a collation"),

@@ -1,4 +1,4 @@
-//! CREATE TABLE.
+//! The typed form of CREATE TABLE, converted from the parse tree.
 
 use rupg_common::{Result, SqlState};
 use rupg_sql::nodes::{
@@ -15,18 +15,18 @@ use super::{
 };
 use crate::parse::parsed::not_yet;
 
-/// CREATE TABLE.
+/// A CREATE TABLE statement.
 #[derive(Clone, Debug, Default)]
 pub struct CreateTable {
     /// The new table.
     pub name: RelationName,
-    /// TEMPORARY.
+    /// True for CREATE TEMPORARY TABLE.
     pub temporary: bool,
-    /// UNLOGGED.
+    /// True for CREATE UNLOGGED TABLE.
     pub unlogged: bool,
-    /// IF NOT EXISTS.
+    /// True if IF NOT EXISTS was given.
     pub if_not_exists: bool,
-    /// The columns.
+    /// The column definitions, in source order.
     pub columns: Vec<ColumnDefinition>,
     /// The column and table constraints, in source order. NOT VALID is ignored, because a new table has no rows.
     pub constraints: Vec<Constraint>,
@@ -40,18 +40,18 @@ pub struct CreateTable {
     pub partition_key: Option<String>,
     /// The storage parameters of WITH.
     pub parameters: Vec<Parameter>,
-    /// ON COMMIT.
+    /// The ON COMMIT clause of a temporary table.
     pub on_commit: Option<CommitAction>,
 }
 
-/// The clause ON COMMIT.
+/// What happens to a temporary table at the end of each transaction (ON COMMIT).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommitAction {
-    /// PRESERVE ROWS.
+    /// PRESERVE ROWS: the table and its rows are kept.
     PreserveRows,
-    /// DELETE ROWS.
+    /// DELETE ROWS: the table is emptied.
     DeleteRows,
-    /// DROP.
+    /// DROP: the table is dropped.
     Drop,
 }
 
@@ -62,19 +62,19 @@ pub struct LikeClause {
     pub table: RelationName,
     /// The number of column definitions before the clause.
     pub position: usize,
-    /// INCLUDING DEFAULTS.
+    /// INCLUDING DEFAULTS: copy the column defaults.
     pub defaults: bool,
-    /// INCLUDING IDENTITY.
+    /// INCLUDING IDENTITY: copy the definitions of identity columns.
     pub identity: bool,
-    /// INCLUDING GENERATED.
+    /// INCLUDING GENERATED: copy the expressions of generated columns.
     pub generated: bool,
     /// INCLUDING CONSTRAINTS: the CHECK constraints.
     pub constraints: bool,
     /// INCLUDING INDEXES, with PRIMARY KEY and UNIQUE constraints.
     pub indexes: bool,
-    /// INCLUDING STORAGE.
+    /// INCLUDING STORAGE: copy the columns' storage modes.
     pub storage: bool,
-    /// INCLUDING COMMENTS.
+    /// INCLUDING COMMENTS: copy the comments.
     pub comments: bool,
 }
 

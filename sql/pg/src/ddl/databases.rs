@@ -11,49 +11,49 @@ use crate::parse::{
 /// A statement about a database.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DatabaseStatement {
-    /// CREATE.
+    /// A CREATE DATABASE statement.
     Create {
         /// The name of the new database.
         name: String,
-        /// OWNER.
+        /// The role that will own the database (OWNER).
         owner: Option<String>,
-        /// TEMPLATE.
+        /// The database to copy (TEMPLATE).
         template: Option<String>,
-        /// ENCODING.
+        /// The character encoding (ENCODING), as written.
         encoding: Option<String>,
-        /// LOCALE, or LC_COLLATE.
+        /// The collation given with LOCALE or LC_COLLATE.
         collation: Option<String>,
-        /// IS_TEMPLATE.
+        /// True if the database is marked as a template (IS_TEMPLATE).
         is_template: bool,
-        /// CONNECTION LIMIT.
+        /// The CONNECTION LIMIT, if given. −1 means no limit.
         connection_limit: Option<i32>,
     },
-    /// DROP.
+    /// A DROP DATABASE statement.
     Drop {
         /// The database to drop.
         name: String,
-        /// IF EXISTS.
+        /// True if IF EXISTS was given.
         if_exists: bool,
-        /// WITH (FORCE).
+        /// True if WITH (FORCE) was given.
         force: bool,
     },
-    /// RENAME TO.
+    /// ALTER DATABASE … RENAME TO.
     Rename {
         /// The current name.
         name: String,
         /// The new name.
         to: String,
     },
-    /// ALTER with options.
+    /// ALTER DATABASE with options.
     Alter {
         /// The database to alter.
         name: String,
-        /// CONNECTION LIMIT.
+        /// The new CONNECTION LIMIT, if given. −1 means no limit.
         connection_limit: Option<i32>,
     },
-    /// COMMENT.
+    /// COMMENT ON DATABASE.
     Comment {
-        /// The commented database.
+        /// The database to comment on.
         name: String,
         /// The comment; empty for NULL.
         text: String,
@@ -69,8 +69,8 @@ fn word(node: &Option<Node>) -> String {
 }
 
 impl DatabaseStatement {
-    /// Converts a parsed statement, or returns `None` if it is of another kind. 42601 (with a byte position) for an
-    /// invalid option, 0A000 for an unsupported one.
+    /// Converts a parsed statement, or returns `None` if it is of another kind. Fails with 42601 (with a byte position)
+    /// for an invalid option, and with 0A000 for an unsupported one.
     pub fn of(statement: &ParsedStatement) -> Result<Option<Self>> {
         Ok(Some(match &statement.node {
             Node::CreatedbStmt(create) => Self::create(text(&create.dbname), &create.options)?,
@@ -132,7 +132,7 @@ impl DatabaseStatement {
     }
 }
 
-/// Returns the CONNECTION LIMIT if it is given; −1 means no limit. 22023 for a lower value.
+/// Returns the CONNECTION LIMIT if it is given; −1 means no limit. Fails with 22023 for a lower value.
 fn connection_limit(options: &[Option<Node>]) -> Result<Option<i32>> {
     let Some(Node::DefElem(said)) = options.iter().flatten().find(|node| is_named(node, "connection_limit")) else {
         return Ok(None);

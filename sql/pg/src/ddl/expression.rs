@@ -29,9 +29,9 @@ pub enum ExpressionForm {
     ColumnCast(String),
     /// `nextval` of this string constant.
     NextValue(String),
-    /// Another function call.
+    /// A function call other than `nextval` of a string constant.
     Call,
-    /// Anything else.
+    /// Any expression that none of the other variants describes.
     Other,
 }
 
@@ -45,7 +45,7 @@ impl Expression {
         Expression { text: quoted(name), form: ExpressionForm::Column(name.to_owned()) }
     }
 
-    /// Parses the expression text that a descriptor stores. 42601 for a syntax error.
+    /// Parses an expression that is stored as text in FlareDB's catalog. Fails with 42601 for a syntax error.
     pub fn parse(text: &str) -> Result<Self> {
         let target = match parse(&format!("SELECT ({text})"))?.pop().map(|parsed| parsed.node) {
             Some(Node::SelectStmt(mut select)) => select.targetList.pop().flatten(),

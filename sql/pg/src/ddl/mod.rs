@@ -55,9 +55,9 @@ pub enum Utility {
     CreateMaterializedView(Box<CreateTableAs>),
     /// REFRESH MATERIALIZED VIEW.
     Refresh(Refresh),
-    /// LOCK.
+    /// A LOCK TABLE statement.
     Lock(Lock),
-    /// SET CONSTRAINTS.
+    /// A SET CONSTRAINTS statement.
     SetConstraints(SetConstraints),
     /// A DROP, or other DDL that [`crate::AnalyzerCatalog::define`] runs from the parse tree. Holds the command tag.
     Define(&'static str),
@@ -66,23 +66,23 @@ pub enum Utility {
 /// One change of tables, indexes or sequences.
 #[derive(Clone, Debug)]
 pub enum Ddl {
-    /// CREATE TABLE.
+    /// A CREATE TABLE statement.
     CreateTable(CreateTable),
-    /// CREATE INDEX.
+    /// A CREATE INDEX statement.
     CreateIndex(CreateIndex),
     /// ALTER of a table, an index or a materialized view; RENAME and SET SCHEMA of a sequence.
     AlterTable(AlterTable),
-    /// CREATE SEQUENCE.
+    /// A CREATE SEQUENCE statement.
     CreateSequence(CreateSequence),
     /// ALTER SEQUENCE with options.
     AlterSequence(AlterSequence),
-    /// TRUNCATE.
+    /// A TRUNCATE statement.
     Truncate(Truncate),
-    /// DROP COLLATION.
+    /// A DROP COLLATION statement.
     DropCollation {
-        /// The collations.
+        /// The collations to drop.
         names: Vec<RelationName>,
-        /// IF EXISTS.
+        /// True if IF EXISTS was given.
         if_exists: bool,
     },
 }
@@ -90,31 +90,31 @@ pub enum Ddl {
 /// A table in the list of TRUNCATE or LOCK.
 #[derive(Clone, Debug)]
 pub struct TableTarget {
-    /// The table.
+    /// The table's name.
     pub name: RelationName,
-    /// ONLY.
+    /// True if ONLY was given, which excludes partitions and inheritance children.
     pub only: bool,
 }
 
-/// TRUNCATE.
+/// A TRUNCATE statement.
 #[derive(Clone, Debug)]
 pub struct Truncate {
     /// The tables, in the order of the text.
     pub tables: Vec<TableTarget>,
-    /// RESTART IDENTITY.
+    /// True if RESTART IDENTITY was given.
     pub restart_identity: bool,
-    /// CASCADE.
+    /// True if CASCADE was given.
     pub cascade: bool,
 }
 
-/// LOCK.
+/// A LOCK TABLE statement.
 #[derive(Clone, Debug)]
 pub struct Lock {
     /// The tables, in the order of the text.
     pub tables: Vec<TableTarget>,
     /// The lock mode, from 0 for ACCESS SHARE to 7 for ACCESS EXCLUSIVE.
     pub mode: usize,
-    /// NOWAIT.
+    /// True if NOWAIT was given.
     pub nowait: bool,
 }
 
@@ -123,13 +123,13 @@ pub struct Lock {
 pub struct Refresh {
     /// The materialized view.
     pub name: RelationName,
-    /// CONCURRENTLY.
+    /// True if CONCURRENTLY was given.
     pub concurrently: bool,
     /// `false` for WITH NO DATA.
     pub with_data: bool,
 }
 
-/// SET CONSTRAINTS.
+/// A SET CONSTRAINTS statement.
 #[derive(Clone, Debug)]
 pub struct SetConstraints {
     /// The constraints; `None` for ALL.
@@ -139,7 +139,7 @@ pub struct SetConstraints {
 }
 
 impl Ddl {
-    /// The command tag.
+    /// Returns the command tag that the client receives, such as `CREATE TABLE`.
     pub fn tag(&self) -> &'static str {
         match self {
             Ddl::CreateTable(_) => "CREATE TABLE",
@@ -157,7 +157,8 @@ impl Utility {
     /// Converts a parsed DDL, LOCK or SET CONSTRAINTS statement. `database` is the session's database. Returns `None`
     /// for any other kind of statement.
     ///
-    /// 0A000 for a statement or clause that FlareDB lacks. 42601 and other codes for contradictory clauses.
+    /// Fails with 0A000 for a statement or clause that FlareDB lacks, and with 42601 or another code for contradictory
+    /// clauses.
     pub fn of(parsed: &ParsedStatement, database: &str) -> Result<Option<Self>> {
         let source = &Source::new(parsed, database)?;
         let ddl = |ddl| Utility::Ddl(Box::new(ddl));

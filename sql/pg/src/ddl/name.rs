@@ -51,7 +51,7 @@ pub enum TypeName {
     Named {
         /// The type, or the type of the array's elements.
         name: RelationName,
-        /// The constants in parentheses, as SQL.
+        /// The type modifiers as SQL constants, such as the 10 and 2 of `numeric(10, 2)`.
         modifiers: Vec<String>,
         /// The name is followed by brackets or ARRAY.
         is_array: bool,
@@ -65,7 +65,7 @@ fn other_database(name: &str) -> Error {
 }
 
 impl Source<'_> {
-    /// Converts a relation's name. 0A000 if it names another database.
+    /// Converts a relation's name. Fails with 0A000 if it names another database.
     pub fn relation(&self, relation: Option<&RangeVar>) -> Result<RelationName> {
         let relation = required(relation)?;
         let name = RelationName { schema: owned(&relation.schemaname), name: required(owned(&relation.relname))? };
@@ -75,7 +75,8 @@ impl Source<'_> {
         }
     }
 
-    /// Converts a dotted name from its list of parts. 0A000 for another database, 42601 for more than three parts.
+    /// Converts a dotted name from its list of parts. Fails with 0A000 for another database, and with 42601 for more
+    /// than three parts.
     pub fn name(&self, parts: &[Option<Node>]) -> Result<RelationName> {
         match &words(parts)[..] {
             [name] => Ok(RelationName { schema: None, name: name.clone() }),

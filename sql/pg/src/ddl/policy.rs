@@ -18,31 +18,32 @@ pub struct PolicyStatement {
     pub name: String,
     /// The policy's table.
     pub table: TableName,
-    /// What happens to the policy.
+    /// The operation on the policy: create, alter, rename, comment or drop.
     pub action: PolicyAction,
 }
 
-/// What happens to a policy.
+/// The operation of a statement about a row security policy.
 #[derive(Clone, Debug)]
 pub enum PolicyAction {
-    /// CREATE.
+    /// A CREATE POLICY statement.
     Create {
-        /// The `polcmd` character; see [`crate::catalog::authority::Policy::command`].
+        /// The command that the policy applies to, as a `pg_policy.polcmd` character. See
+        /// [`crate::catalog::authority::Policy::command`].
         command: u8,
-        /// PERMISSIVE.
+        /// True for AS PERMISSIVE (the default), false for AS RESTRICTIVE.
         permissive: bool,
-        /// Roles and conditions.
+        /// The policy's TO, USING and WITH CHECK clauses.
         clauses: PolicyClauses,
     },
-    /// ALTER. Omitted clauses keep their current values.
+    /// ALTER POLICY. Omitted clauses keep their current values.
     Alter(PolicyClauses),
-    /// RENAME TO.
+    /// ALTER POLICY … RENAME TO, with the new name.
     Rename(String),
-    /// COMMENT ON.
+    /// COMMENT ON POLICY, with the comment. `None` removes it.
     Comment(Option<String>),
-    /// DROP.
+    /// A DROP POLICY statement.
     Drop {
-        /// IF EXISTS.
+        /// True if IF EXISTS was given.
         if_exists: bool,
     },
 }

@@ -17,7 +17,7 @@ use crate::parse::{parsed::ParsedStatement, settings::Assignment};
 pub enum Password {
     /// PASSWORD NULL, which removes the password.
     Removed,
-    /// The password itself, or a hash of it.
+    /// The password as given in the statement: plain text or an already computed hash.
     Said(String),
 }
 
@@ -31,23 +31,23 @@ impl fmt::Debug for Password {
 /// The options of CREATE ROLE and ALTER ROLE. Omitted options are `None`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RoleOptions {
-    /// SUPERUSER.
+    /// SUPERUSER (true) or NOSUPERUSER (false).
     pub superuser: Option<bool>,
-    /// INHERIT.
+    /// INHERIT (true) or NOINHERIT (false).
     pub inherit: Option<bool>,
-    /// CREATEROLE.
+    /// CREATEROLE (true) or NOCREATEROLE (false).
     pub create_role: Option<bool>,
-    /// CREATEDB.
+    /// CREATEDB (true) or NOCREATEDB (false).
     pub create_db: Option<bool>,
     /// LOGIN. Always set for CREATE: it defaults to true for USER, and to false for ROLE and GROUP.
     pub can_login: Option<bool>,
-    /// REPLICATION.
+    /// REPLICATION (true) or NOREPLICATION (false).
     pub replication: Option<bool>,
-    /// BYPASSRLS.
+    /// BYPASSRLS (true) or NOBYPASSRLS (false).
     pub bypass_rls: Option<bool>,
     /// CONNECTION LIMIT, −1 for none.
     pub connection_limit: Option<i32>,
-    /// PASSWORD.
+    /// The PASSWORD clause.
     pub password: Option<Password>,
     /// VALID UNTIL, a timestamp as text.
     pub valid_until: Option<String>,
@@ -66,72 +66,73 @@ pub struct RoleOptions {
 pub enum RoleName {
     /// A role given by name.
     Named(String),
-    /// CURRENT_ROLE, CURRENT_USER.
+    /// The keyword CURRENT_ROLE or CURRENT_USER, used in place of a role name.
     Current,
-    /// SESSION_USER.
+    /// The keyword SESSION_USER, used in place of a role name.
     Session,
 }
 
 /// GRANT and REVOKE of roles; ALTER GROUP … ADD USER and DROP USER.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MembershipChange {
-    /// GRANT; otherwise REVOKE.
+    /// True for GRANT, false for REVOKE.
     pub grants: bool,
-    /// The roles that get or lose members.
+    /// The roles that are granted or revoked.
     pub roles: Vec<RoleName>,
-    /// The members.
+    /// The roles that gain or lose membership in `roles`.
     pub members: Vec<RoleName>,
-    /// WITH ADMIN OPTION, or ADMIN OPTION FOR.
+    /// True for GRANT … WITH ADMIN OPTION, or for REVOKE ADMIN OPTION FOR.
     pub admin: bool,
-    /// GRANTED BY.
+    /// The role after GRANTED BY.
     pub grantor: Option<RoleName>,
 }
 
 /// A statement about roles.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RoleStatement {
-    /// CREATE ROLE.
+    /// A CREATE ROLE statement.
     Create {
-        /// The new role.
+        /// The name of the new role.
         name: String,
-        /// The role's options.
+        /// The new role's attributes and initial memberships.
         options: RoleOptions,
     },
     /// ALTER ROLE with options.
     Alter {
-        /// The role.
+        /// The role to alter.
         role: RoleName,
         /// The options to change.
         options: RoleOptions,
     },
     /// ALTER ROLE … RENAME TO.
     Rename {
-        /// The role.
+        /// The role's current name.
         role: String,
-        /// Its new name.
+        /// The role's new name.
         to: String,
     },
     /// A change of memberships, and its command tag.
     Membership(MembershipChange, &'static str),
-    /// ALTER ROLE … SET and ALTER DATABASE … SET: a default for new sessions.
+    /// ALTER ROLE … SET or ALTER DATABASE … SET, which changes a setting's default for new sessions.
     Set {
         /// The role; `None` for all roles.
         role: Option<RoleName>,
         /// The database; `None` for all databases.
         database: Option<String>,
-        /// The change.
+        /// The setting and its new default value.
         assignment: Assignment,
-        /// The command tag.
+        /// The command tag: `ALTER ROLE` or `ALTER DATABASE`.
         tag: &'static str,
     },
     /// COMMENT ON ROLE.
     Comment {
-        /// The role.
+        /// The role to comment on.
         role: String,
         /// The comment; `None` removes it.
         text: Option<String>,
     },
-    /// ALTER SYSTEM SET hba: the text of the login rules. `None`: the default rules.
+    /// ALTER SYSTEM SET hba, with the text of the client authentication rules (like `pg_hba.conf`). `None` restores the
+    /// default rules.
     LoginRules(Option<String>),
     /// ALTER SYSTEM SET of a setting other than hba.
     SystemSetting {
@@ -140,20 +141,20 @@ pub enum RoleStatement {
         /// The value; `None` for RESET.
         value: Option<String>,
     },
-    /// DROP ROLE.
+    /// A DROP ROLE statement.
     Drop {
         /// The roles, in the order of the text.
         roles: Vec<String>,
-        /// IF EXISTS.
+        /// True if IF EXISTS was given.
         if_exists: bool,
     },
-    /// GRANT or REVOKE on namespaces of the public KV service. PostgreSQL has no such statement.
+    /// GRANT or REVOKE on namespaces of FlareDB's key-value API. PostgreSQL has no such statement.
     NamespaceGrant {
-        /// GRANT, not REVOKE.
+        /// True for GRANT, false for REVOKE.
         grants: bool,
-        /// The privilege SELECT is named.
+        /// True if the statement grants or revokes SELECT.
         select: bool,
-        /// The privilege UPDATE is named.
+        /// True if the statement grants or revokes UPDATE.
         update: bool,
         /// The namespaces' names.
         namespaces: Vec<String>,
@@ -163,8 +164,8 @@ pub enum RoleStatement {
 }
 
 impl RoleStatement {
-    /// Converts a parsed statement, or returns `None` if it is of another kind. 42601 (with a byte position) for
-    /// conflicting options.
+    /// Converts a parsed statement, or returns `None` if it is of another kind. Fails with 42601 (with a byte position)
+    /// for conflicting options.
     pub fn of(statement: &ParsedStatement) -> Result<Option<Self>> {
         let said = |name: &Option<rupg_sql::nodes::Str>| name.as_deref().unwrap_or_default().to_owned();
         Ok(Some(match &statement.node {
@@ -243,7 +244,7 @@ impl MembershipChange {
                 "column names cannot be included in GRANT/REVOKE ROLE",
             )),
         };
-        // rupg's grammar also accepts the membership options of PostgreSQL 16, which must be rejected.
+        // The rupg library's grammar also accepts the membership options of PostgreSQL 16, which must be rejected.
         let is_admin = |node: &Node| matches!(node, Node::DefElem(said) if said.defname.as_deref() == Some("admin") && said.arg == Some(Node::Boolean(grant.is_grant)));
         if !grant.opt.iter().flatten().all(is_admin) {
             return Err(missing("an option of a membership other than ADMIN OPTION"));

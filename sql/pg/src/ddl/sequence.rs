@@ -9,27 +9,27 @@ use super::{
 };
 use crate::parse::parsed::not_yet;
 
-/// CREATE SEQUENCE.
+/// A CREATE SEQUENCE statement.
 #[derive(Clone, Debug)]
 pub struct CreateSequence {
     /// The new sequence.
     pub name: RelationName,
-    /// TEMPORARY.
+    /// True for CREATE TEMPORARY SEQUENCE.
     pub temporary: bool,
-    /// IF NOT EXISTS.
+    /// True if IF NOT EXISTS was given.
     pub if_not_exists: bool,
-    /// The options.
+    /// The sequence's options, such as INCREMENT and START.
     pub options: SequenceOptions,
 }
 
 /// ALTER SEQUENCE with options.
 #[derive(Clone, Debug)]
 pub struct AlterSequence {
-    /// The sequence.
+    /// The sequence to alter.
     pub name: RelationName,
-    /// IF EXISTS.
+    /// True if IF EXISTS was given.
     pub if_exists: bool,
-    /// The options.
+    /// The options to change.
     pub options: SequenceOptions,
 }
 
@@ -38,19 +38,19 @@ pub struct AlterSequence {
 pub struct SequenceOptions {
     /// The data type after AS.
     pub type_name: Option<TypeName>,
-    /// INCREMENT.
+    /// The step between values (INCREMENT BY).
     pub increment: Option<i64>,
     /// MINVALUE; `Some(None)` for NO MINVALUE.
     pub min: Option<Option<i64>>,
     /// MAXVALUE; `Some(None)` for NO MAXVALUE.
     pub max: Option<Option<i64>>,
-    /// START.
+    /// The first value (START WITH).
     pub start: Option<i64>,
-    /// RESTART; `Some(None)` without a value.
+    /// The value of RESTART WITH. `Some(None)` for a plain RESTART.
     pub restart: Option<Option<i64>>,
-    /// CACHE.
+    /// The number of values to preallocate (CACHE).
     pub cache: Option<i64>,
-    /// CYCLE or NO CYCLE.
+    /// CYCLE (true) or NO CYCLE (false).
     pub cycle: Option<bool>,
     /// The table and the column of OWNED BY; `Some(None)` for NONE.
     pub owner: Option<Option<(RelationName, String)>>,
@@ -84,8 +84,8 @@ impl SequenceOptions {
         Self::read(list, true, source)
     }
 
-    /// Reads sequence options. 42601 for a repeated or misplaced option; 22P02 or 22003 for a number that is not a
-    /// bigint.
+    /// Reads sequence options. Fails with 42601 for a repeated or misplaced option, and with 22P02 or 22003 for a
+    /// number that is not a bigint.
     pub(super) fn read(list: &List, is_new_identity: bool, source: &Source<'_>) -> Result<Self> {
         let (mut options, mut seen) = (SequenceOptions::default(), Vec::from_iter(is_new_identity.then_some("as")));
         for node in list.iter().flatten() {

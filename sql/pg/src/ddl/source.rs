@@ -40,7 +40,7 @@ impl<'a> Source<'a> {
         self.tokens.len()
     }
 
-    /// The token at a location of the parse tree.
+    /// Returns the index of the token at a parse node's location (a byte offset).
     pub fn at(&self, location: i32) -> usize {
         self.tokens.partition_point(|token| token.bytes.start < usize::try_from(location).unwrap_or_default())
     }
@@ -69,7 +69,7 @@ impl<'a> Source<'a> {
         open + 1..self.find(open + 1, |at| self.tokens[at].depth == self.tokens[open].depth)
     }
 
-    /// The comma or the closing parenthesis that ends the list item with the token `from`.
+    /// Returns the index of the comma or closing parenthesis that ends the list item containing token `from`.
     pub fn item_end(&self, from: usize) -> usize {
         self.find(from, |at| {
             let (depth, own) = (self.tokens[at].depth, self.tokens[from].depth);
@@ -77,7 +77,7 @@ impl<'a> Source<'a> {
         })
     }
 
-    /// The items of the list that begins with the token `from`.
+    /// Returns the token range of each item of the comma-separated list that begins at token `from`.
     pub fn items(&self, from: usize) -> impl Iterator<Item = Range<usize>> {
         let next =
             |last: &Range<usize>| self.is_sign(last.end, b',').then(|| last.end + 1..self.item_end(last.end + 1));
@@ -96,12 +96,12 @@ impl<'a> Source<'a> {
     }
 }
 
-/// An error at a location of the parse tree.
+/// Builds an error whose position is a parse node's location.
 pub(super) fn error_at(state: SqlState, message: impl Into<String>, location: i32) -> Error {
     Error::new(state, message).with_position(usize::try_from(location).ok())
 }
 
-/// Unwraps a node that the grammar always sets. An internal error if it is missing.
+/// Unwraps a node that the grammar always sets. Returns an internal error if it is missing.
 pub(super) fn required<T>(node: Option<T>) -> Result<T> {
     node.ok_or_else(|| Error::internal("the parse tree lacks a node"))
 }

@@ -27,7 +27,7 @@ pub(super) fn parameters(list: &List) -> Vec<Parameter> {
     list.iter().flatten().filter_map(parameter).collect()
 }
 
-/// Accepts only the default tablespace. 42704 for an unknown one, 22023 for `pg_global`.
+/// Accepts only the default tablespace. Fails with 42704 for an unknown one, and with 22023 for `pg_global`.
 pub(super) fn check_tablespace(name: Option<&str>) -> Result<()> {
     match name {
         None | Some("pg_default") => Ok(()),
@@ -39,7 +39,7 @@ pub(super) fn check_tablespace(name: Option<&str>) -> Result<()> {
     }
 }
 
-/// Accepts only the table access method `heap`. 42704 for any other.
+/// Accepts only the table access method `heap`. Fails with 42704 for any other.
 pub(super) fn check_access_method(name: Option<&str>) -> Result<()> {
     match name {
         None | Some("heap") => Ok(()),
@@ -47,7 +47,7 @@ pub(super) fn check_access_method(name: Option<&str>) -> Result<()> {
     }
 }
 
-/// Validates a compression method. 22023 for an unknown one.
+/// Validates a compression method. Fails with 22023 for an unknown one.
 pub(super) fn check_compression(name: Option<&str>) -> Result<()> {
     match name {
         None | Some("default" | "pglz" | "lz4") => Ok(()),

@@ -5,7 +5,7 @@ use rupg_sql::nodes::{Node, ObjectType as O, RenameStmt};
 
 use crate::parse::parsed::not_yet;
 
-/// A position in [`Tags`].
+/// The verb of a DDL command tag. Its discriminant is an index into [`Tags`].
 #[derive(Clone, Copy)]
 enum Verb {
     Create,
@@ -66,7 +66,8 @@ const UNSUPPORTED: &[(O, Tags)] = &[
     (O::OBJECT_USER_MAPPING, tags!("USER MAPPING")),
 ];
 
-/// Returns the command tag of a DDL statement, or `None` for any other statement. 0A000 for DDL that FlareDB lacks.
+/// Returns the command tag of a DDL statement, or `None` for any other statement. Fails with 0A000 for DDL that FlareDB
+/// lacks.
 pub(super) fn of_definition(node: &Node) -> Result<Option<&'static str>> {
     let tag = |kinds: &[(O, Tags)]| {
         let (verb, kind) = verb_and_kind(node)?;

@@ -1,5 +1,5 @@
-//! Deparses object definitions from the catalog, for `pg_get_viewdef` and similar functions, and derives the catalog
-//! after a rename.
+//! Deparses object definitions from the catalog, for `pg_get_viewdef` and similar functions. Also builds the catalog as
+//! it will be after ALTER TABLE has renamed a table or its columns.
 
 use rupg_analyze::view_query;
 use rupg_catalog::{Column, RelKind};
@@ -23,31 +23,32 @@ use crate::{
     runtime::Runtime,
 };
 
-/// A function that shows a definition. The discriminant is the `pg_proc.oid` of the overload that takes only an oid.
+/// One of the `pg_get_…` functions that show an object's definition. The discriminant is the `pg_proc.oid` of the
+/// overload that takes only an oid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum DefinitionFunction {
-    /// `pg_get_viewdef`
+    /// The function `pg_get_viewdef`.
     View = 1641,
-    /// `pg_get_ruledef`
+    /// The function `pg_get_ruledef`.
     Rule = 1573,
-    /// `pg_get_triggerdef`
+    /// The function `pg_get_triggerdef`.
     Trigger = 1662,
-    /// `pg_get_functiondef`
+    /// The function `pg_get_functiondef`.
     Function = 2098,
-    /// `pg_get_function_arguments`
+    /// The function `pg_get_function_arguments`.
     Arguments = 2162,
-    /// `pg_get_function_identity_arguments`
+    /// The function `pg_get_function_identity_arguments`.
     IdentityArguments = 2232,
-    /// `pg_get_function_result`
+    /// The function `pg_get_function_result`.
     Result = 2165,
-    /// `pg_get_constraintdef`
+    /// The function `pg_get_constraintdef`.
     Constraint = 1387,
-    /// `pg_get_function_sqlbody`
+    /// The function `pg_get_function_sqlbody`.
     SqlBody = 6197,
-    /// `pg_get_partkeydef`
+    /// The function `pg_get_partkeydef`.
     PartitionKey = 3352,
-    /// `pg_get_partition_constraintdef`
+    /// The function `pg_get_partition_constraintdef`.
     PartitionConstraint = 3408,
 }
 
@@ -67,15 +68,15 @@ pub struct ShownIndex {
 /// A rewrite rule on INSERT, UPDATE or DELETE: a row of `pg_rewrite`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rule {
-    /// Its oid.
+    /// The rule's oid.
     pub oid: u32,
-    /// Its name.
+    /// The rule's name.
     pub name: String,
     /// `pg_class.oid` of the rule's table or view.
     pub relation: u32,
-    /// `ev_type`: `2` UPDATE, `3` INSERT, `4` DELETE.
+    /// The event that fires the rule (`ev_type`): `2` UPDATE, `3` INSERT, `4` DELETE.
     pub event: char,
-    /// DO INSTEAD.
+    /// True for DO INSTEAD, false for DO ALSO.
     pub instead: bool,
 }
 
@@ -97,15 +98,16 @@ pub struct AlteredNames {
     pub name: (String, String),
     /// The new name of each existing visible column, in order; `None` for a dropped column.
     pub columns: Vec<Option<String>>,
-    /// The names of the added columns, which must not change the meaning of USING and NATURAL JOIN.
+    /// The names of the added columns. Stored queries are checked against them, because a new column could change the
+    /// meaning of USING or NATURAL JOIN.
     pub added: Vec<String>,
-    /// Old and new names of its renamed unique constraints.
+    /// The old and new name of each renamed unique constraint of the table.
     pub constraints: Vec<(String, String)>,
 }
 
 impl AnalyzerCatalog {
-    /// Returns the output of the function `what` for the object with this oid, or `None` if there is no such object.
-    /// Names in the search path `schemas` are unqualified. `pretty` is the function's second argument.
+    /// Runs `what`, such as `pg_get_viewdef`, for the object with this oid. Returns `None` if there is no such object.
+    /// Names in the search path `schemas` are left unqualified, and `pretty` selects the pretty-printed form.
     pub fn shown(
         &self,
         what: DefinitionFunction,
@@ -160,7 +162,7 @@ impl AnalyzerCatalog {
         names.shown_expression(&stored, oid, schemas)
     }
 
-    /// Like `shown_check`, for an expression of any type.
+    /// Deparses an expression of any type over a table's columns, given as the SQL text `expr`.
     pub fn shown_value(&self, table: u32, expr: &str, schemas: &[String]) -> Result<ShownExpression> {
         let ShownExpression { plain, pretty } = self.shown_check(table, &format!("num_nulls({expr}) = 0"), schemas)?;
         let argument = |text: &str| {
@@ -204,7 +206,7 @@ impl AnalyzerCatalog {
         })
     }
 
-    /// Deparses an expression of `table`. `stored` is the expression in rupg's serialized node format.
+    /// Deparses an expression of `table`. `stored` is the expression in the rupg library's serialized node format.
     pub(crate) fn shown_expression(&self, stored: &str, table: u32, schemas: &[String]) -> Result<ShownExpression> {
         const PG_GET_EXPR: u32 = 2509;
         let mut display = Display::new(self, schemas);
@@ -219,7 +221,8 @@ impl AnalyzerCatalog {
         Ok(ShownExpression { plain: shown(false)?, pretty: shown(true)? })
     }
 
-    /// `pg_get_function_arg_default`: the default of a function's argument with this number, from 1.
+    /// Implements `pg_get_function_arg_default`: returns the default of a function's argument, given its 1-based
+    /// number.
     pub fn default_of_argument(&self, function: u32, number: i32, schemas: &[String]) -> Result<Option<String>> {
         const SHOWS: u32 = 3808;
         let facts = SessionSnapshot { schemas: schemas.to_vec(), ..SessionSnapshot::default() };
@@ -297,7 +300,7 @@ impl AnalyzerCatalog {
         view.map(|view| view.options.clone()).unwrap_or_default()
     }
 
-    /// `attnum` and name of the columns of a view or of a composite type.
+    /// Returns the `attnum` and name of each column of the view or composite type with this object id.
     pub fn column_names(&self, id: u32) -> Vec<(u32, String)> {
         let room = oids::of_object(id);
         let columns = self.catalog().relations().filter(|own| room.contains(&own.oid)).flat_map(|own| &own.columns);
@@ -376,7 +379,8 @@ impl AnalyzerCatalog {
         let gone = || Error::internal(format!("the condition {id} of a policy is missing"));
         let query = view_query(&runtime, oids::oid_of_relation(id))?.ok_or_else(gone)?;
         let text = rupg_func::view_statement(&query, "v", &[], &runtime)?;
-        // A subquery is indented one level less in an expression than in a query.
+        // Cut the condition out of the deparsed view. Then unindent its subqueries by one level, to match the format of
+        // a standalone expression.
         let condition = text.split_once("\n  WHERE").ok_or_else(gone)?.1;
         Ok(condition.strip_prefix(' ').unwrap_or(condition).replace("\n        ", "\n"))
     }
@@ -391,13 +395,13 @@ impl AnalyzerCatalog {
         Ok(names.query_of_view(oids::system(OWN + place as u32), (&names, &facts))?.map(|query| format!("{query};")))
     }
 
-    /// True for a view whose query the `rupg` crates would show with wrong types or operators.
+    /// Returns true if the rupg library would deparse this view's query incorrectly unless the query is adjusted first.
     fn is_misshown(&self, view: u32, facts: &SessionSnapshot) -> Result<bool> {
         view_query(&Runtime::naming(facts, self), view)?
             .map_or(Ok(false), |query| self.needs_preparation(&query, facts))
     }
 
-    /// Returns true if rupg would deparse this query incorrectly unless the query is adjusted first.
+    /// Returns true if the rupg library would deparse this query incorrectly unless the query is adjusted first.
     pub(super) fn needs_preparation(&self, query: &rupg_analyze::Query, facts: &SessionSnapshot) -> Result<bool> {
         let mut display = Display::new(self, &facts.schemas);
         let mut prepared = query.clone();
@@ -407,7 +411,8 @@ impl AnalyzerCatalog {
         Ok(prepared != *query)
     }
 
-    /// Deparses the query of a view, using the names of the catalog `now`.
+    /// Deparses the query of a view. The query is analysed in `self`, but written with the names that its objects have
+    /// in the catalog `now`.
     pub(crate) fn query_of_view(
         &self,
         oid: u32,
@@ -422,8 +427,8 @@ impl AnalyzerCatalog {
         crate::compat::merged_columns::make_unique(&mut query);
         let now = display.finish()?;
         let only = only::mark(&mut query, &Runtime::naming(facts, &now))?;
-        // In PostgreSQL 15 a view's range table also contains the view itself, so columns are always qualified. Imitate
-        // that.
+        // Add a second range table entry, so that the deparser qualifies every column. PostgreSQL 15 always does that,
+        // because a view's range table also contains the view itself.
         if let [only] = query.relations.as_slice() {
             query.relations.push(only.clone());
         }
@@ -433,7 +438,7 @@ impl AnalyzerCatalog {
         query.map(|query| now.with_aggregates(&query, &facts.schemas)).transpose()
     }
 
-    /// Qualifies the calls of aggregates that are not on the search path. rupg writes them unqualified.
+    /// Qualifies the calls of aggregates that are not on the search path. The rupg library writes them unqualified.
     pub(super) fn with_aggregates(&self, query: &str, schemas: &[String]) -> Result<String> {
         let aggregates = self.catalog().functions().filter(|function| function.kind == b'a');
         let objects = aggregates.filter_map(|function| self.object(object_of(function.oid)?));
@@ -472,7 +477,7 @@ impl AnalyzerCatalog {
                 catalog.rename_constraint(constraint.oid, new)?;
             }
         }
-        // No statement reads the added columns yet, so any type will do for them.
+        // Only the names of the added columns matter, because no stored query reads them yet. So use an arbitrary type.
         for name in &altered.added {
             catalog.add_column(oid, Column::new(name.as_str(), rupg_types::oid::INT4, -1, 0))?;
         }

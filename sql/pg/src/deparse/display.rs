@@ -1,7 +1,7 @@
 //! Prepares expressions for `pg_get_viewdef` and similar functions, so that a dump keeps its meaning when restored.
 //!
-//! rupg writes every operator unqualified, but `pg_dump` restores with an empty search path, where `=` compares
-//! `citext` as `text`. So each operator outside the search path is replaced by a stand-in operator named
+//! The rupg library writes every operator unqualified, but `pg_dump` restores with an empty search path, where `=`
+//! compares `citext` as `text`. So each operator outside the search path is replaced by a stand-in operator named
 //! `OPERATOR(schema.name)`.
 
 use std::borrow::Cow;
@@ -41,19 +41,20 @@ impl<'a> Display<'a> {
         Display { names, schemas, operators: Vec::new() }
     }
 
-    /// Returns false if the catalog has nothing that rupg would deparse incorrectly.
+    /// Returns false if the catalog has nothing that the rupg library would deparse incorrectly.
     pub(crate) fn is_needed(&self) -> bool {
         let catalog = self.names.catalog();
         catalog.operators().next().is_some() || base_type::installed(catalog).next().is_some()
     }
 
-    /// Adjusts the query of a view so that rupg deparses it correctly.
+    /// Adjusts the query of a view so that the rupg library deparses it correctly.
     pub(crate) fn query(&mut self, query: &mut Query) {
         base_type::retype(query, self.names.catalog(), None);
         visit_mut(query, &mut |query| query.exprs_mut().into_iter().for_each(|expr| self.qualify(expr)));
     }
 
-    /// Adjusts a serialized expression, or list of expressions, from the catalog so that rupg deparses it correctly.
+    /// Adjusts a serialized expression, or list of expressions, from the catalog so that the rupg library deparses it
+    /// correctly.
     pub(crate) fn stored(&mut self, stored: &str) -> Result<String> {
         if !self.is_needed() {
             return Ok(stored.to_owned());
@@ -69,7 +70,8 @@ impl<'a> Display<'a> {
         }
     }
 
-    /// Returns the catalog to deparse with: it has the stand-in operators, and all its stored expressions are prepared.
+    /// Returns a catalog for the deparser. It contains the stand-in operators named `OPERATOR(schema.name)`, and its
+    /// stored expressions are rewritten to use them.
     pub(crate) fn finish(mut self) -> Result<Cow<'a, AnalyzerCatalog>> {
         if !self.is_needed() {
             return Ok(Cow::Borrowed(self.names));
@@ -105,7 +107,8 @@ impl<'a> Display<'a> {
                 ExprKind::ScalarArrayOp { func, any, args } => {
                     let behind = if *any { " ANY" } else { " ALL" };
                     if let Some(operator) = of_base_type(*func, args).and_then(|own| self.qualified(own, behind)) {
-                        // COALESCE makes the deparser parenthesize the list; `tidied` then removes the keyword.
+                        // Wrap the array in COALESCE, only to make the deparser put parentheses around it. `tidied`
+                        // removes the keyword from the output.
                         let (mut args, form) = (std::mem::take(args), FuncForm::Operator(operator));
                         args[1].kind = ExprKind::Coalesce(vec![args[1].clone()]);
                         expr.kind = ExprKind::Func(Func { oid: *func, args, form, variadic: false, retset: false });
@@ -154,7 +157,8 @@ fn with_condition(trigger: Trigger, condition: String) -> NewTrigger {
     }
 }
 
-/// The schema and name of an operator that comes with the base type of its left operand.
+/// If the left operand has an extension's type, such as `citext`, that redefines the operator, returns the type's
+/// schema and the operator's name.
 fn of_base_type(function: u32, args: &[Expr]) -> Option<(u32, &'static str)> {
     let (base, _) = base_type::below(args.first()?.ty)?;
     Some((builtin::type_by_oid(base)?.namespace, base_type::own_operator(function)?))

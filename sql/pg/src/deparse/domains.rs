@@ -20,7 +20,7 @@ use crate::{
 pub enum DomainChange {
     /// SET DEFAULT with its expression, or DROP DEFAULT.
     Default(Option<String>),
-    /// SET or DROP NOT NULL.
+    /// SET NOT NULL (true) or DROP NOT NULL (false).
     NotNull(bool),
     /// ADD CONSTRAINT: its name, and its condition in parentheses.
     Add(Option<String>, String),
@@ -31,12 +31,12 @@ pub enum DomainChange {
     Rename(String, String),
 }
 
-/// ALTER DOMAIN.
+/// An ALTER DOMAIN statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlterDomain {
-    /// The domain.
+    /// The name of the domain to alter.
     pub name: TableName,
-    /// The action.
+    /// The change to apply to the domain.
     pub change: DomainChange,
 }
 
@@ -54,7 +54,7 @@ fn behind(text: &str, kind: u16) -> Result<String> {
 }
 
 impl AlterDomain {
-    /// Converts a parsed statement, or returns `None` if it is not ALTER DOMAIN. 0A000 for NOT VALID.
+    /// Converts a parsed statement, or returns `None` if it is not ALTER DOMAIN. Fails with 0A000 for NOT VALID.
     pub fn of(statement: &ParsedStatement) -> Result<Option<Self>> {
         let owned = |name: Option<&str>| name.unwrap_or_default().to_owned();
         let (name, change) = match &statement.node {
@@ -91,8 +91,8 @@ impl AlterDomain {
 }
 
 impl AnalyzerCatalog {
-    /// Adds the base domain's default to a CREATE DOMAIN that has none of its own, because rupg does not inherit it.
-    /// Returns `None` if there is nothing to add.
+    /// Adds the base domain's default to a CREATE DOMAIN that has none of its own, because the rupg library does not
+    /// inherit it. Returns `None` if there is nothing to add.
     pub(crate) fn with_base_default(&self, statement: &Node, facts: &SessionSnapshot) -> Option<Node> {
         let Node::CreateDomainStmt(create) = statement else { return None };
         let is_default =
@@ -125,8 +125,8 @@ impl AnalyzerCatalog {
         own.find_map(|row| row.domain.as_ref()).map(|domain| (domain.base, domain.typmod))
     }
 
-    /// Returns the text after the name in the CREATE DOMAIN of object `id`, with `change` applied. 42809 if it is not a
-    /// domain, 42704 for an unknown constraint.
+    /// Applies `change` to the domain with this object id, and returns its new definition: the part of CREATE DOMAIN
+    /// after the name. Fails with 42809 if the object is not a domain, and with 42704 for an unknown constraint.
     pub fn altered_domain(&self, id: u32, change: &DomainChange) -> Result<String> {
         const FORMAT_TYPE: u32 = 1081;
         // With an empty search path, every name is schema-qualified.

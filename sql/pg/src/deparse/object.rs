@@ -1,5 +1,5 @@
-//! Deparses the statements of an object after a change that [binding](crate::analyze::binding) cannot apply to their
-//! text.
+//! Regenerates an object's stored statements by deparsing. This is the fallback when a schema change cannot be applied
+//! by [rewriting the names](crate::analyze::binding) in their text.
 
 use rupg_catalog::{RangePart, RelKind};
 use rupg_common::{Error, Result};
@@ -16,8 +16,9 @@ use crate::{
 };
 
 impl AnalyzerCatalog {
-    /// Deparses new statements that define object `id` with the names of the catalog `now`, independent of the search
-    /// path. `self` contains the object as built from `stored`. 0A000 for an aggregate or a rule.
+    /// Regenerates the statements that define object `id`, with fully qualified names from the catalog `now`. `self` is
+    /// the older catalog, in which the object was built from the statements `stored`. Fails with 0A000 for an aggregate
+    /// or a rule.
     pub fn restated(&self, id: u32, stored: &[String], now: &AnalyzerCatalog) -> Result<Vec<String>> {
         let found = self.object(id).ok_or_else(|| Error::internal(format!("object {id} has gone")))?;
         let aliased = now.deparsing_aliases(Some(id))?;
@@ -74,8 +75,8 @@ impl AnalyzerCatalog {
         Ok(Some(std::iter::once(text).chain(switch).collect()))
     }
 
-    /// Deparses the CREATE statement of a type. `None` for an enum, which has no dependencies, and for a range with
-    /// functions.
+    /// Deparses the CREATE statement of a type. Returns `None` for an enum, which depends on no other object, and for a
+    /// range type with a canonical or `subtype_diff` function.
     fn type_statement(&self, id: u32) -> Result<Option<String>> {
         let catalog = self.catalog();
         let row = self.addresses(id).first().and_then(|address| catalog.type_by_oid(address.oid));

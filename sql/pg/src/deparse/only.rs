@@ -1,5 +1,5 @@
-//! Preserves ONLY, which rupg's deparser omits. Such a table is deparsed as a WITH query with a placeholder name, which
-//! is then replaced in the text.
+//! Preserves ONLY, which the rupg library's deparser omits. Such a table is deparsed as a WITH query with a placeholder
+//! name, which is then replaced in the text.
 
 use rupg_analyze::{CteRef, Query};
 use rupg_common::Result;
@@ -10,7 +10,8 @@ use crate::{
     runtime::Runtime,
 };
 
-/// The tables with ONLY, by placeholder number: the name to write, and the redundant alias to remove.
+/// The tables that a query reads with ONLY, indexed by placeholder number. Each entry holds the name that replaces the
+/// placeholder, and any alias that the deparser adds needlessly.
 pub(crate) struct OnlyTables(Vec<(String, Option<String>)>);
 
 /// Returns a placeholder name. It contains a NUL, so that it cannot occur in a statement.
@@ -18,8 +19,8 @@ fn stand_in(number: usize) -> String {
     format!("\0{number}")
 }
 
-/// Replaces the ONLY tables of a query with placeholders. If there are any, also drops the subqueries of referenced
-/// views.
+/// Replaces each `ONLY table` in a query with a placeholder that survives deparsing. If it replaces any, it also drops
+/// the expanded queries of referenced views, which are not deparsed.
 pub(crate) fn mark(query: &mut Query, runtime: &Runtime<'_>) -> Result<OnlyTables> {
     let mut marked = Vec::new();
     let mut copy = query.clone();

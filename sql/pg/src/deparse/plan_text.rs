@@ -1,4 +1,5 @@
-//! Formats a plan's expressions for EXPLAIN. rupg's deparser supports neither registers nor FlareDB's own functions.
+//! Formats a plan's expressions for EXPLAIN. The rupg library's deparser cannot do this, because it knows neither the
+//! executor's column references (registers) nor FlareDB's own functions.
 
 use rupg_analyze::{Aggref, BoolOp, BoolTest, Case, Expr, ExprKind, Func, FuncForm, Subscript, node};
 use rupg_pgcatalog::builtin;
@@ -13,7 +14,7 @@ use crate::{
     parse::parsed::quoted,
 };
 
-/// Writes expressions as text.
+/// Formats a plan's expressions as SQL text, for EXPLAIN.
 pub struct ExprPrinter<'a> {
     /// The runtime, for formatting constants and types.
     pub runtime: &'a Runtime<'a>,
@@ -77,7 +78,7 @@ impl ExprPrinter<'_> {
         Vec::from_iter(exprs.into_iter().map(|expr| self.text(expr))).join(separator)
     }
 
-    /// Formats a constant. Falls back to `?::type` for an anonymous record, which rupg cannot serialize.
+    /// Formats a constant. Falls back to `?::type` for an anonymous record, which the rupg library cannot serialize.
     fn constant(&self, expr: &Expr) -> String {
         let text = node::write(expr).and_then(|stored| rupg_func::deparse_expression(&stored, self.runtime));
         text.unwrap_or_else(|_| format!("?::{}", rupg_func::type_message_name(expr.ty, self.runtime)))

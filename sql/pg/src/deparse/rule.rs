@@ -1,4 +1,5 @@
-//! `pg_get_ruledef`. rupg deparses only queries, so the parts of a write are deparsed as a SELECT and then reassembled.
+//! Implements `pg_get_ruledef`. The rupg library deparses only queries, so the clauses of an INSERT, UPDATE or DELETE
+//! action are deparsed as a SELECT and then reassembled.
 //!
 //! ```text
 //!   UPDATE t SET a = 'x' FROM u WHERE c      SELECT 'x'::date AS value FROM t, u WHERE c
@@ -25,7 +26,7 @@ use crate::{
 pub(super) struct RuleDeparser<'a> {
     pub names: &'a AnalyzerCatalog,
     pub rule: &'a Rule,
-    /// The settings with the caller's search path.
+    /// The session settings to deparse under, including the caller's search path.
     pub facts: &'a SessionSnapshot,
     /// Omit unnecessary parentheses.
     pub pretty: bool,
@@ -50,7 +51,7 @@ fn source<'a>(tokens: &Tokens<'a>, range: Range<usize>) -> &'a str {
     &tokens.text[tokens.span(range)]
 }
 
-/// The items of the list that begins at a token.
+/// Returns the token range of each item of the comma-separated list that begins at token `start`.
 fn items(tokens: &Tokens<'_>, start: usize) -> Vec<Range<usize>> {
     let item = |start: usize| start..tokens.target_end(start);
     std::iter::successors(Some(item(start)), |last| (tokens.word(last.end) == ",").then(|| item(last.end + 1)))
@@ -62,7 +63,7 @@ fn is_literal(tokens: &Tokens<'_>, at: usize) -> bool {
     tokens.all.get(at).is_some_and(|own| own.kind == token::SCONST) || tokens.is(at, &["null"])
 }
 
-/// Returns the token of an expression that is a single token, ignoring enclosing parentheses.
+/// If the expression in `range` is a single token, possibly in parentheses, returns that token's index.
 fn only_token(tokens: &Tokens<'_>, range: Range<usize>) -> Option<usize> {
     let depth = range.clone().take_while(|at| tokens.word(*at) == "(").count();
     (range.len() == 2 * depth + 1).then_some(range.start + depth)
@@ -77,7 +78,8 @@ fn append(text: &mut String, expression: &str) {
 }
 
 impl RuleDeparser<'_> {
-    /// Returns the rule's CREATE RULE statement. 0A000 where rupg would omit a clause or an operator's schema.
+    /// Returns the rule's CREATE RULE statement. Fails with 0A000 where the rupg library would omit a clause or an
+    /// operator's schema.
     pub fn definition(&self) -> Result<String> {
         let tokens = Tokens::new(&self.rule.text);
         let locks = |at: usize| tokens.is(at, &["for"]) && tokens.is(at + 1, &["update", "share", "no", "key"]);
@@ -88,7 +90,8 @@ impl RuleDeparser<'_> {
         let head = self.variant(format!("{} DO NOTHING", source(&tokens, 0..keyword)))?;
         let mut at = keyword + 1 + usize::from(tokens.is(keyword + 1, &["also", "instead"]));
         let end = tokens.until(at, &[]);
-        // Parentheses enclose the list of actions, unless they are those of a set operation's first query.
+        // Skip the parenthesis that opens a list of actions, but not one that opens the first query of a set operation,
+        // as in `(SELECT …) UNION …`.
         let first_end = tokens.until(at + 1, &[]);
         at += usize::from(tokens.word(at) == "(" && (tokens.word(first_end) == ";" || first_end + 1 == end));
         let mut actions = Vec::new();
@@ -114,7 +117,8 @@ impl RuleDeparser<'_> {
         }
     }
 
-    /// Returns rupg's deparsed form of this rule with its definition replaced by `text`.
+    /// Deparses a variant of this rule: a copy whose CREATE RULE text is `text`. This lets the rupg library deparse one
+    /// part of the rule at a time.
     fn variant(&self, text: String) -> Result<String> {
         let Rule { oid, name, relation, event, instead, qualified, path, .. } = self.rule.clone();
         let mut names = self.names.clone();
@@ -215,12 +219,13 @@ impl Action<'_> {
         Ok(format!(" {}", source(&tokens, start..tokens.until(start, &[]))))
     }
 
-    /// A column with its subscripts and fields.
+    /// Returns the text of an assignment's target: a column name, with any subscripts and field selections.
     fn target(&self, range: Range<usize>) -> String {
         quoted(&self.tokens.name(range.start)) + source(self.tokens, range.start + 1..range.end)
     }
 
-    /// Appends the columns and the rows of an INSERT. Returns the token after them.
+    /// Deparses the column list and the source rows of an INSERT into `text`. Returns the index of the token after
+    /// them.
     fn insert(&self, mut at: usize, text: &mut String) -> Result<usize> {
         let tokens = self.tokens;
         let mut columns = Vec::from_iter(self.table.columns.iter().map(|column| quoted(&column.name)));
@@ -250,7 +255,7 @@ impl Action<'_> {
         Ok(end)
     }
 
-    /// Appends VALUES. Returns the number of columns.
+    /// Deparses the rows of VALUES into `text`. Returns the number of columns.
     fn rows(&self, rows: &[Range<usize>], columns: &[String], text: &mut String) -> Result<usize> {
         let (keyword, comma) = if rows.len() == 1 { ("\n  VALUES (", ", ") } else { ("VALUES (", ",") };
         let mut width = 0;
@@ -308,7 +313,7 @@ impl Action<'_> {
         self.change(keyword + 2, text)
     }
 
-    /// Appends SET, FROM or USING, and WHERE.
+    /// Deparses the SET, FROM or USING, and WHERE clauses of an UPDATE or DELETE into `text`, starting at token `at`.
     fn change(&mut self, at: usize, text: &mut String) -> Result<()> {
         let tokens = self.tokens;
         let assignments = if tokens.is(at, &["set"]) { items(tokens, at + 1) } else { Vec::new() };

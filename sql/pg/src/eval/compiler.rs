@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{Runtime, functions::overrides, parse::parsed::not_yet, tree::Volatility};
 
-/// The compiler's state for one subexpression.
+/// Compiles expressions into trees of closures. It is cheap to copy, so that a subexpression can use other options.
 #[derive(Clone, Copy)]
 pub(super) struct Compiler<'a> {
     pub runtime: &'a Runtime<'a>,
@@ -97,7 +97,7 @@ impl<'a> Compiler<'a> {
             ExprKind::FieldSelect(row, field) => self.field(row, *field),
             ExprKind::FieldStore(store) => self.field_store(store),
             ExprKind::Xml(xml) => self.xml(xml),
-            // In PostgreSQL 15, `json(x)` is a function-style cast, but rupg parses it as SQL/JSON.
+            // In PostgreSQL 15, `json(x)` is a function-style cast, but the rupg library parses it as SQL/JSON.
             ExprKind::JsonValue(value) => self.compile(&value.formatted),
             ExprKind::JsonCtor(json) if json.kind == JsonCtorKind::Parse && !json.unique && json.args.len() == 1 => {
                 self.compile(&json.args[0])
@@ -116,7 +116,8 @@ impl<'a> Compiler<'a> {
             let message = "set-valued function called in context that cannot accept a set";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
-        // A cast function may return a binary-compatible type: the cast to `oid` uses `int4(int2)`.
+        // A cast function may return a type that is only binary-compatible with the cast's target. For example, the
+        // cast from `int2` to `oid` calls `int4(int2)`.
         let declared = function::catalog_row(call.oid, self.runtime)?.rettype;
         let is_cast = matches!(call.form, FuncForm::ExplicitCast | FuncForm::ImplicitCast);
         let returned = if is_cast && declared == oid::INT4 { declared } else { result };
@@ -157,7 +158,8 @@ fn is_cheap(expr: &Expr) -> bool {
 /// Classifies an expression within one execution: immutable if its value is fixed, stable if only settings can change
 /// it, and volatile otherwise. User-defined functions count as volatile, because their calls are observable.
 fn variability(expr: &Expr, depth: usize) -> Volatility {
-    /// `variability` is called again at each level of an expression. The depth limit keeps the total cost linear.
+    /// The maximum depth to examine. The compiler calls `variability` at each level of an expression, so without a
+    /// limit the total cost would be quadratic.
     const MAX_DEPTH: usize = 8;
     let own_level = match &expr.kind {
         ExprKind::Const(_) | ExprKind::Param(_) => return Volatility::Immutable,
@@ -180,7 +182,7 @@ fn variability(expr: &Expr, depth: usize) -> Volatility {
     expr.children().into_iter().map(|child| variability(child, depth + 1)).fold(own_level, Volatility::max)
 }
 
-/// The functions that SQL writes without parentheses (manual, 9.9.5 and 9.26).
+/// Evaluates an SQL value function, such as CURRENT_DATE or CURRENT_USER (manual, 9.9.5 and 9.26).
 fn sql_value(which: SqlValue, session: &dyn Session) -> Result<Value> {
     let local = || rupg_func::local_time(session, session.transaction_start());
     let timestamp = |micros, digits: Option<i32>| rupg_types::adjust_timestamp(micros, digits.unwrap_or(6));

@@ -104,7 +104,7 @@ impl Compiler<'_> {
         }))
     }
 
-    /// IS DISTINCT FROM, or IS NOT DISTINCT FROM if `wants_equal`.
+    /// Compiles IS DISTINCT FROM, or IS NOT DISTINCT FROM if `wants_equal`.
     pub fn distinct(self, equal: u32, wants_equal: bool, operands: &[Expr]) -> Result<Node> {
         let (equal, pair) = self.operator(equal, operands, oid::BOOL)?;
         Ok(Node::predicate(move |scope| {

@@ -22,8 +22,8 @@ pub fn record_of(types: Vec<u32>, values: Vec<Value>) -> Value {
     Value::Record(Box::new(Record::new(types, values)))
 }
 
-/// Builds the result of `ARRAY(SELECT …)` from values of one type. Array values become subarrays: 22004 for a NULL,
-/// 2202E for different dimensions.
+/// Builds the result of `ARRAY(SELECT …)` from values of one type. If the values are arrays, they become subarrays.
+/// That fails with 22004 if one is NULL, and with 2202E if their dimensions differ.
 pub fn array_of(values: Vec<Value>, type_oid: u32) -> Result<Value> {
     if !builtin::type_by_oid(type_oid).is_some_and(|row| row.elem != 0 && row.array == 0) {
         return Ok(list_of(values));

@@ -1,4 +1,4 @@
-//! Comparisons of rows and arrays that contain values which rupg cannot compare (manual, 9.19 and 9.24.6).
+//! Comparisons of rows and arrays that contain values which the rupg library cannot compare (manual, 9.19 and 9.24.6).
 //!
 //! rupg compares `jsonb` elements as text. It refuses `jsonb` fields, and fields of a row type that are NULL.
 
@@ -10,7 +10,8 @@ use rupg_types::{Value, oid};
 
 use super::key_encoding::KeyEncoding;
 
-/// Returns true if the function only compares its arguments, and these may contain `jsonb` values or rows.
+/// Returns true if the function compares rows or arrays that may contain `jsonb` values or nested rows. Its arguments
+/// must then go through `substitute` first.
 pub(super) fn needs_substitutes(function: &ProcRow, types: &[u32]) -> bool {
     let compares = match function.src.split_once('_') {
         Some(("record" | "array", operation)) => {
@@ -26,8 +27,8 @@ fn has_such_parts(type_oid: u32) -> bool {
     of == oid::JSONB || is_row_type(of) || (element(of) != 0 && has_such_parts(element(of)))
 }
 
-/// Replaces the `jsonb` values nested in `value` with their sort keys, which rupg can compare. Returns the type as
-/// which a row field with this value is compared.
+/// Replaces the `jsonb` values nested in `value` with their sort keys, which the rupg library can compare. Returns the
+/// type that the value must be given if it is a field of a row.
 pub(super) fn substitute(type_oid: u32, value: &mut Value) -> Result<u32> {
     let of = base_type(type_oid);
     match value {

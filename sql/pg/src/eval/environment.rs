@@ -1,4 +1,4 @@
-//! What an expression reads: registers, parameters, subplans and the session.
+//! The inputs of an expression: the current row's columns (registers), parameters, subqueries and the session.
 
 use std::{
     any::Any,
@@ -22,7 +22,7 @@ impl ColumnId {
     }
 }
 
-/// The number of a subquery in an expression.
+/// Identifies a subquery of an expression, by its position among the plan's subplans.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SubplanId(pub u32);
 
@@ -34,13 +34,13 @@ impl SubplanId {
     }
 }
 
-/// The inputs of an expression.
+/// Supplies an expression with its inputs: the current row, the parameters, subquery results and the session.
 pub trait Environment {
-    /// The current row, by [`ColumnId`].
+    /// Returns the values of the current row, indexed by [`ColumnId`].
     fn registers(&self) -> &[Value];
     /// The values of `$1`, `$2`, ….
     fn parameters(&self) -> &[Value];
-    /// The session.
+    /// Returns the evaluation context, which gives access to the session's settings and catalog.
     fn runtime(&self) -> &Runtime<'_>;
     /// The value of a subquery for the current row.
     fn subplan(&mut self, id: SubplanId) -> Result<Value>;
@@ -51,7 +51,7 @@ pub trait Environment {
     }
 }
 
-/// An environment without subplans.
+/// An environment for evaluating an expression over one given row. The expression must have no subqueries.
 pub struct RowEnvironment<'a> {
     registers: &'a [Value],
     parameters: &'a [Value],

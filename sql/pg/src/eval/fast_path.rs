@@ -1,7 +1,7 @@
 //! Fast paths for the common cases of common functions, working on borrowed values.
 //!
 //! A fast path returns `None` for NULL, for any error and for any case that it does not handle. The function's kernel
-//! (its general implementation in rupg) then runs instead.
+//! (its general implementation in the rupg library) then runs instead.
 
 use std::cmp::Ordering;
 
@@ -16,7 +16,7 @@ use super::{decimal::Decimal, jsonb, regex_match};
 /// A fast implementation of a function. The last parameter of `Unary` and `Binary` is the result type's oid.
 #[derive(Clone, Copy)]
 pub(crate) enum FastPath {
-    /// A comparison operator, as its results when [`compare`] returns less, equal and greater.
+    /// A comparison operator. Holds the operator's result for each outcome of [`compare`]: less, equal and greater.
     Comparison([bool; 3]),
     Unary(fn(&Value, u32) -> Option<Value>),
     Binary(fn(&Value, &Value, u32) -> Option<Value>),
@@ -69,7 +69,8 @@ fn of_function(function: &ProcRow) -> Option<FastPath> {
         ("int2" | "int4" | "int8", [INT2 | INT4 | INT8]) => |a, to| integer(a.as_i64()?, to),
         ("numeric", [INT2 | INT4 | INT8]) => |a, _| Some(Decimal::of(a)?.into()),
         ("float8", [INT2 | INT4 | INT8 | NUMERIC]) => |a, _| Decimal::of(a)?.to_f64().map(Value::Float8),
-        // FlareDB's replacement for `int4in` casts text to any numeric type.
+        // FlareDB reuses the function `int4in` for casts from text to any numeric type, so the result type decides the
+        // width.
         ("int4in", _) => |a, to| integer(a.as_str()?.parse().ok()?, to),
         ("lower", [TEXT]) => |a, _| Some(Value::Text(ascii(a)?.to_ascii_lowercase())),
         ("upper", [TEXT]) => |a, _| Some(Value::Text(ascii(a)?.to_ascii_uppercase())),
@@ -136,8 +137,8 @@ fn integer(number: i64, type_oid: u32) -> Option<Value> {
     }
 }
 
-/// Accepts only a normal float result: zero may be an underflow and infinity an overflow, which rupg's general
-/// implementation must report.
+/// Accepts only a normal float result: zero may be an underflow and infinity an overflow, which the rupg library's
+/// general implementation must report.
 fn normal(number: f64) -> Option<Value> {
     number.is_normal().then_some(Value::Float8(number))
 }

@@ -31,11 +31,12 @@ enum Body {
     /// A built-in comparison whose arguments first go through [`container::substitute`], to handle nested `jsonb`.
     Comparison(Kernel),
     SetKernel(SetKernel),
-    /// A function that needs the session to run, by oid: a user-defined one, an extension's, or one of [`overrides`].
+    /// The oid of a function that needs the session: a user-defined function, an extension's function, or one of
+    /// FlareDB's [`overrides`] of built-in functions.
     Routine(u32),
     /// A built-in function whose body is an SQL expression.
     Expression(Scalar),
-    /// A built-in function whose body is a query over rupg's own catalog, such as `ts_debug`.
+    /// A built-in function whose body is a query over the rupg library's own catalog, such as `ts_debug`.
     Query(Box<Query>),
     Missing,
 }
@@ -50,7 +51,7 @@ pub(crate) struct Function {
     /// The result may contain the text of a `pg_lsn`; see [`lsn_output::applies`].
     may_show_lsn: bool,
     body: Body,
-    /// The types and names of its OUT parameters, if it has several.
+    /// A template row with the types and names of the function's OUT parameters, if it has several.
     result_row: Option<Record>,
 }
 
@@ -116,7 +117,8 @@ impl Function {
         let arguments = rupg_analyze::expand_arguments(call)?;
         let mut function = Function::new(call.oid, arguments.iter().map(|it| it.ty).collect(), result, runtime)?;
         function.is_variadic = call.variadic;
-        // Use rupg's implementation (kernel) for a VARIADIC call, because only it learns that the keyword was used.
+        // For a call with the keyword VARIADIC, use the rupg library's implementation. FlareDB's replacements are not
+        // told about the keyword, so they would misread the array argument.
         if call.variadic
             && !overrides::is_own(call.oid)
             && let Some(kernel) = NativeCode::of(row).kernel
@@ -245,8 +247,8 @@ impl Function {
 
     /// Returns true if the call can be skipped, because the function is strict and an argument is NULL.
     pub fn skips(&self, arguments: &[Value]) -> bool {
-        // An unimplemented function must fail even for NULL arguments, because the list of unimplemented functions is
-        // found by calling each function with NULLs.
+        // Never skip an unimplemented function. The list of unimplemented functions is compiled by calling each
+        // function with NULLs, so such a call must still fail.
         self.row.strict
             && arguments.iter().any(|argument| matches!(argument, Value::Null))
             && !matches!(self.body, Body::Missing)
@@ -267,7 +269,8 @@ impl Function {
 /// loop.
 #[inline]
 fn reserve_copies(value: &Value, runtime: &Runtime<'_>) -> Result<()> {
-    /// The copies that may be live at once: `x || x` copies both operands and builds a result of twice the size.
+    /// The number of copies of a value that may be in memory at once: `x || x` copies both operands and builds a result
+    /// of twice the size.
     const COPIES: usize = 4;
     let bytes = match value {
         Value::Text(_) | Value::Bytea(_) | Value::Array(_) => super::value_bytes(value),
@@ -293,7 +296,7 @@ fn sql_body(function: u32, types: &[u32], runtime: &Runtime<'_>) -> Result<Body>
     })
 }
 
-/// A function as messages show it: `lower(text)`.
+/// Returns a function's signature as error messages show it, such as `lower(text)`.
 pub(crate) fn signature(row: &ProcRow) -> String {
     format!("{}({})", row.name, Vec::from_iter(row.argtypes.iter().map(|of| rupg_types::format_type(*of))).join(", "))
 }

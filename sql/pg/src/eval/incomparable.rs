@@ -59,16 +59,16 @@ pub(super) fn is_anonymous(type_oid: u32) -> bool {
     matches!(type_oid, oid::RECORD | oid::RECORD_ARRAY)
 }
 
-/// The field types of the first anonymous row (`record`) seen at each key position, to detect later rows whose field
-/// types differ.
+/// Remembers the field types of the first anonymous row (`record`) seen in each sort or grouping key. A later row with
+/// other field types cannot be compared with it.
 #[derive(Default)]
 pub struct RowShapes(Vec<(u64, Vec<u32>)>);
 
 impl RowShapes {
-    /// Returns true if all anonymous rows in `value` have the same field types as those seen before. `place` is the
-    /// key's number.
+    /// Returns true if all anonymous rows in `value` have the same field types as the rows seen earlier for the same
+    /// key. `place` identifies the key.
     pub fn agrees(&mut self, place: u64, value: &Value) -> bool {
-        /// Greater than the maximum number of fields in a row.
+        /// A multiplier that gives each nested field its own `place`. It exceeds the maximum number of fields in a row.
         const PLACES: u64 = 2048;
         match value {
             Value::Array(array) => array.values.iter().flatten().all(|element| self.agrees(place, element)),

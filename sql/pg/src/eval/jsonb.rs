@@ -1,6 +1,6 @@
 //! Operations on `jsonb` without parsing. A `jsonb` value is its normalised text: `{"a": 1, "b": [2, 3]}`.
 //!
-//! The operators are fast paths: `None` leaves the case to rupg's general implementation.
+//! The operators are fast paths: `None` leaves the case to the rupg library's general implementation.
 
 use rupg_common::Result;
 use rupg_func::{Call, Session};
@@ -12,7 +12,7 @@ use super::node::malformed;
 /// `pg_proc.oid` of [`to_jsonb`].
 pub(super) const TO_JSONB: u32 = 3787;
 
-/// A faster implementation of `to_jsonb`. rupg's version builds a `json` text and parses it again.
+/// A faster implementation of `to_jsonb`. The rupg library's version builds a `json` text and parses it again.
 pub(super) fn to_jsonb(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let ([of], [value]) = (call.args, arguments) else { return Err(malformed("to_jsonb without its argument")) };
     let mut text = String::new();
@@ -70,12 +70,12 @@ fn needs_escapes(text: &str) -> bool {
     text.bytes().fold(false, |found, byte| found | (byte < b' ') | (byte == b'"') | (byte == b'\\'))
 }
 
-/// The operator `->`.
+/// The fast path of `jsonb -> text`. Returns `None` if the general implementation must handle the case.
 pub(super) fn field(document: &str, key: &str) -> Option<Value> {
     Some(find(document, key)?.map_or(Value::Null, Value::text))
 }
 
-/// The operator `->>`.
+/// The fast path of `jsonb ->> text`. Returns `None` if the general implementation must handle the case.
 pub(super) fn field_text(document: &str, key: &str) -> Option<Value> {
     match find(document, key)? {
         None | Some("null") => Some(Value::Null),
@@ -103,7 +103,7 @@ fn find<'a>(document: &'a str, key: &str) -> Option<Option<&'a str>> {
     Some(None)
 }
 
-/// Splits the text within an object after its first key or value.
+/// Splits off the first key or value from `text`, which is the inside of a JSON object. Returns it and the rest.
 fn split_value(text: &str) -> Option<(&str, &str)> {
     let (mut bytes, mut depth, mut in_string) = (text.bytes().enumerate(), 0_isize, false);
     while let Some((at, byte)) = bytes.next() {

@@ -23,8 +23,8 @@ const END: u8 = 0;
 const ITEM: u8 = 1;
 const NULL: u8 = 2;
 
-/// The type-specific ordering rule that the [`Value`] variant alone does not convey. Arrays and ranges use that of
-/// their elements.
+/// How to encode a value as a sort key, where the [`Value`] variant alone does not determine the order. An array or
+/// range uses the encoding of its elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum KeyEncoding {
     Plain,
@@ -35,12 +35,12 @@ pub(super) enum KeyEncoding {
     Jsonb,
     /// `oidvector`: the length is compared first.
     OidVector,
-    /// The base type of an extension, with its oid.
+    /// A type defined by an extension, such as `citext`, with its oid.
     Extension(u32),
 }
 
-/// Returns true if a non-unique index may store values of this type as only their sort keys. The type must not be a
-/// domain.
+/// Returns true if a non-unique index may store just the sort key for values of this type, without the value itself.
+/// The type must not be a domain.
 pub fn has_stored_sort_key(type_oid: u32) -> bool {
     let is_built_in =
         |row: &&builtin::TypeRow| row.oid < rupg_catalog::FIRST_NORMAL_OID && matches!(row.kind, b'b' | b'r' | b'm');
@@ -74,8 +74,8 @@ pub fn key_prefix(type_oid: u32, binary: &[u8]) -> Vec<u8> {
     if !KeyEncoding::of(type_oid).is_stable() || has_binary_order(type_oid) {
         return Vec::new();
     }
-    // Decode as the base type, and `cidr` as `inet`: a scan bound need not fit a domain's modifier or be a valid
-    // network.
+    // Decode a domain as its base type, and `cidr` as `inet`. The bytes may be a scan bound, which need not fit the
+    // domain's modifier or be a valid network.
     let of = match rupg_func::base_type(type_oid) {
         oid::CIDR => oid::INET,
         base => base,
@@ -238,8 +238,8 @@ impl KeyEncoding {
     }
 }
 
-/// Encodes an integer as one byte for the sign and length, then the significant bytes. Short keys then fit in the
-/// prefix that a sort compares first.
+/// Encodes an integer as one byte for the sign and length, followed by its significant bytes. Small numbers thus get
+/// short keys, which fit in the fixed-size prefix that a sort compares first.
 #[inline]
 fn integer(number: i64, out: &mut Vec<u8>) {
     let unused = (if number < 0 { !number } else { number }).leading_zeros() / 8;
@@ -280,8 +280,8 @@ fn inet(address: &Inet, out: &mut Vec<u8>) {
     out.extend_from_slice(&address.addr[..usize::from(address.family.max_bits() / 8)]);
 }
 
-/// Encodes `jsonb` in the order of the manual's section 8.14.4. A top-level scalar sorts as a one-element array, before
-/// real ones.
+/// Encodes `jsonb` so that it sorts as in PostgreSQL (manual, 8.14.4). A top-level scalar sorts like a one-element
+/// array, just before the real one-element arrays.
 fn jsonb(text: &str, out: &mut Vec<u8>) -> Result<()> {
     let tree = JsonTree::parse(text)?;
     let container = |rank, count, is_real: bool, out: &mut Vec<u8>| {
@@ -313,7 +313,8 @@ fn jsonb(text: &str, out: &mut Vec<u8>) -> Result<()> {
     Ok(())
 }
 
-/// PostgreSQL's `silly_cmp_tsvector`: the stored size, then the lexemes, with their positions in descending order.
+/// Encodes a `tsvector` so that it sorts as under PostgreSQL's `silly_cmp_tsvector`: by stored size, then by lexemes,
+/// whose positions compare in descending order.
 fn tsvector(lexemes: &[Lexeme], out: &mut Vec<u8>) {
     length(rupg_types::tsvector_size(lexemes), out);
     length(lexemes.len(), out);
@@ -326,12 +327,14 @@ fn tsvector(lexemes: &[Lexeme], out: &mut Vec<u8>) {
     }
 }
 
-/// PostgreSQL's `CompareTSQ`: the sizes, then the items in prefix order. A distance is compared after its operands.
+/// Encodes a `tsquery` so that it sorts as under PostgreSQL's `CompareTSQ`: by size, then by its items in prefix order.
+/// The distance of a phrase operator is compared after the operands.
 fn tsquery(items: &[QueryItem], out: &mut Vec<u8>) {
     let stored_bytes = |item: &QueryItem| if let QueryItem::Operand { word, .. } = item { word.len() + 1 } else { 0 };
     length(items.len(), out);
     length(items.iter().map(stored_bytes).sum(), out);
-    // For each open operator: whether its last operand has begun, and its distance.
+    // The stack of operators whose operands are still being encoded. Each entry tells whether the operator's last
+    // operand has begun, and holds its phrase distance.
     let mut open: Vec<(bool, u16)> = Vec::new();
     for item in items {
         match item {

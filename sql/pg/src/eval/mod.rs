@@ -2,7 +2,7 @@
 //!
 //! An expression is compiled once into a tree of closures, with its functions and domains looked up. Operands that are
 //! registers, parameters or constants are borrowed. Common operators have fast paths, and leave every error and rare
-//! case to rupg's kernels.
+//! case to the rupg library's kernels.
 //!
 //! In a plan's expression, `Var` is a register and `SubColumn` is a subplan.
 
@@ -56,7 +56,7 @@ pub fn column(id: ColumnId, type_oid: u32, typmod: i32) -> Expr {
     Expr { typmod, ..Expr::new(ExprKind::Var(Var { relation: id.index(), attnum: 1, levels_up: 0 }), type_oid) }
 }
 
-/// Returns the register if the expression is a plain register reference.
+/// Returns the column's id if the expression is a plain reference to one column of the executor's current row.
 #[inline]
 pub fn as_column(expr: &Expr) -> Option<ColumnId> {
     match &expr.kind {
@@ -65,7 +65,7 @@ pub fn as_column(expr: &Expr) -> Option<ColumnId> {
     }
 }
 
-/// The expression that gives the value of a subplan.
+/// Builds the expression that reads the result of a planned subquery.
 pub fn subplan(id: SubplanId, type_oid: u32, typmod: i32) -> Expr {
     Expr { typmod, ..Expr::new(ExprKind::SubColumn(id.index()), type_oid) }
 }
@@ -126,7 +126,7 @@ impl Scalar {
         Scalar(LazyProgram::new(expr))
     }
 
-    /// The source expression.
+    /// Returns the uncompiled expression.
     #[inline]
     pub fn expr(&self) -> &Expr {
         self.0.expr()

@@ -8,7 +8,7 @@ use rupg_types::Value;
 use super::environment::{Environment, MemoKey};
 use crate::Runtime;
 
-/// The state of one evaluation.
+/// The state of one evaluation of an expression: its inputs, and the current value of the `CaseTest` placeholder.
 pub(super) struct Scope<'a> {
     pub environment: &'a mut dyn Environment,
     /// The value of `CaseTest`: the operand of CASE, an array element being cast, or the old value in an assignment.
@@ -52,7 +52,7 @@ impl<'a> Scope<'a> {
 
 type Closure<T> = Box<dyn Fn(&mut Scope<'_>) -> Result<T> + Send + Sync>;
 
-/// A compiled expression. Positions count from 0.
+/// A compiled expression. The positions in `Register` and `Parameter` are 0-based.
 pub(super) enum Node {
     Constant(Value),
     Register(usize),
@@ -89,7 +89,8 @@ impl Node {
         }
     }
 
-    /// The first step of a copy-free evaluation: computes the value, or returns `None` if it can be borrowed.
+    /// The first of two steps that evaluate a node without copying its value. Returns the computed value, or `None` for
+    /// a constant, column or parameter, which `read` can borrow in place.
     #[inline]
     pub fn compute(&self, scope: &mut Scope<'_>) -> Result<Option<Value>> {
         match self {

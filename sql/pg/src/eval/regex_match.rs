@@ -2,17 +2,17 @@
 //!
 //! Whether a pattern matches does not depend on which match an engine prefers. So the common part of PostgreSQL's
 //! syntax (manual, 9.7.3) is translated, for ASCII patterns and subjects. Everything else, and every invalid pattern,
-//! is left to rupg's implementation.
+//! is left to the rupg library's implementation.
 
 use std::{cell::RefCell, collections::VecDeque, fmt::Write};
 
 use regex::bytes::{Regex, RegexBuilder};
 
-/// A pattern is compiled after this many uses. That many matches in rupg cost about as much as compiling.
+/// A pattern is compiled after this many uses. That many matches in the rupg library cost about as much as compiling.
 const USES_BEFORE_COMPILING: u32 = 32;
 /// The number of patterns cached per thread.
 const CACHED_PATTERNS: usize = 8;
-/// Longer patterns are left to rupg's regex engine, so that the cache stays small.
+/// Longer patterns are left to the rupg library's regex engine, so that the cache stays small.
 const MAX_PATTERN_BYTES: usize = 1024;
 /// The memory limit for a compiled pattern, and separately for its DFA cache.
 const MAX_COMPILED_BYTES: usize = 256 << 10;
@@ -33,7 +33,7 @@ thread_local! {
     static PATTERNS: RefCell<VecDeque<CachedPattern>> = const { RefCell::new(VecDeque::new()) };
 }
 
-/// Returns whether `pattern` matches somewhere in `subject`, or `None` if rupg's regex engine must decide.
+/// Returns whether `pattern` matches somewhere in `subject`, or `None` if the rupg library's regex engine must decide.
 pub(super) fn is_match(subject: &str, pattern: &str, ignores_case: bool) -> Option<bool> {
     if !subject.is_ascii() || pattern.len() > MAX_PATTERN_BYTES {
         return None;
@@ -59,7 +59,8 @@ fn compile(pattern: &str, ignores_case: bool) -> Option<Regex> {
     builder.size_limit(MAX_COMPILED_BYTES).dfa_size_limit(MAX_COMPILED_BYTES).build().ok()
 }
 
-/// Translates a pattern to the syntax of the crate `regex`, which is left to reject unbalanced parentheses.
+/// Translates a pattern to the syntax of the crate `regex`. Returns `None` for unsupported syntax. Unbalanced
+/// parentheses are not detected here, because that crate rejects them.
 fn translate(pattern: &str) -> Option<String> {
     let (mut written, mut rest, mut follows_atom) = (String::new(), pattern.as_bytes(), false);
     while let Some((&first, behind)) = rest.split_first() {

@@ -1,18 +1,18 @@
-//! A lossless, self-describing encoding of values, for rows that operators buffer or spill. The bytes never outlive the
-//! process.
+//! A lossless, self-describing encoding of values, for rows that the executor buffers in memory or spills to temporary
+//! files. The bytes never outlive the process.
 
 use rupg_common::{Error, Result};
 use rupg_types::{
     Array, ArrayDim, Inet, Interval, JsonPath, Lexeme, NetFamily, Numeric, QueryItem, Range, Record, Value,
 };
 
-/// Appends the bytes of a value.
+/// Appends the encoding of a value to `bytes`.
 #[inline]
 pub fn serialize(value: &Value, bytes: &mut Vec<u8>) {
     value.write(bytes);
 }
 
-/// Decodes a value written by [`serialize`], and advances `bytes`. XX000 for invalid bytes.
+/// Decodes a value written by [`serialize`], and advances `bytes`. Fails with XX000 for invalid bytes.
 #[inline]
 pub fn deserialize(bytes: &mut &[u8]) -> Result<Value> {
     Value::read(bytes).ok_or_else(|| Error::internal("a temporary row is damaged"))

@@ -16,7 +16,7 @@ use crate::{
     runtime::ValueStream,
 };
 
-/// The number of values of a timestamp or numeric `generate_series` that one call into rupg computes.
+/// The number of values of a timestamp or numeric `generate_series` that one call into the rupg library computes.
 const SERIES_BATCH: usize = 64;
 /// The batch size for a function in FROM. Each batch has the overhead of setting up the function's settings and result
 /// casts.
@@ -28,7 +28,7 @@ const STRING_TO_TABLE: [u32; 2] = [6160, 6161];
 #[derive(Clone, Debug, PartialEq)]
 pub struct SetCall {
     program: LazyProgram<Program>,
-    /// The number of columns, if the fields of each value become columns.
+    /// The number of output columns, if each returned row is expanded into columns. `None` if each value is one column.
     width: Option<usize>,
     /// The call is in FROM, where PostgreSQL runs a function to completion.
     is_in_from: bool,
@@ -51,7 +51,7 @@ impl SetCall {
         SetCall { program: LazyProgram::new(expr), width: (!is_scalar).then_some(columns.len()), is_in_from: true }
     }
 
-    /// The call.
+    /// Returns the function call as an expression.
     pub fn expr(&self) -> &Expr {
         self.program.expr()
     }
@@ -87,7 +87,7 @@ impl SetCall {
     }
 }
 
-/// The remaining rows of a call.
+/// An iterator over the rows that a set-returning call has yet to return.
 pub struct SetRows {
     /// The rows come from a user-defined function in FROM. The caller must read and store all of them before using any.
     pub must_be_stored: bool,
@@ -127,7 +127,8 @@ enum Source {
         step: i64,
         is_int4: bool,
     },
-    /// A series computed in batches: `arguments` describe the part after `batch`.
+    /// A `generate_series` that is computed in batches. `batch` holds the next values, and `arguments` generate the
+    /// rest.
     Series {
         kernel: SetKernel,
         arguments: Option<Vec<Value>>,
@@ -200,7 +201,7 @@ impl Source {
     }
 }
 
-/// The remaining values of `string_to_table`.
+/// An iterator over the remaining fields of a `string_to_table` call.
 struct TextFields {
     text: String,
     /// The delimiter. With `None`, each character is a field.

@@ -12,7 +12,8 @@ use rupg_types::{Value, oid};
 use super::{fast_path, function::Function, incomparable::is_anonymous, key_encoding::KeyEncoding};
 use crate::Runtime;
 
-/// How the values of a key compare. Types that compare alike, such as all integers, have equal orders.
+/// The order of one sort or grouping key. Two types that compare alike, such as `int4` and `int8`, have equal
+/// `SortOrder`s.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SortOrder {
     /// The greatest value comes first.
@@ -94,7 +95,8 @@ impl SortOrder {
         }
         if matches!(value, Value::Oid(_) | Value::Array(_) | Value::Record(_) | Value::Range(_) | Value::Multirange(_))
         {
-            // Encoding these values may look up user-defined types, so register the statement's types with rupg first.
+            // Encoding these values may look up user-defined types, so register the statement's types with the rupg
+            // library first.
             runtime.activate();
         }
         bytes.push(1);

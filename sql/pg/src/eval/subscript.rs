@@ -13,7 +13,8 @@ use super::{
 };
 use crate::parse::parsed::not_yet;
 
-/// One bound for each dimension; `None` where a slice leaves it out.
+/// The subscripts of an array access, with one bound per dimension. A bound is `None` where a slice omits it, as in
+/// `a[:3]`.
 struct Bounds<T> {
     upper: Vec<Option<T>>,
     /// The lower bounds of a slice; `None` for a single element.
@@ -78,7 +79,8 @@ impl Bounds<i32> {
     }
 }
 
-/// Converts a fixed-length value to an array. Geometric values are big-endian doubles, and four doubles are two points.
+/// Converts a subscriptable fixed-length value, such as a `name` or a `point`, to an array. A geometric value is stored
+/// as big-endian doubles. One of 32 bytes (`lseg` or `box`) becomes an array of two points.
 fn unpack(value: &Value) -> Array<Value> {
     let elements: Vec<Value> = match value {
         Value::Text(name) => {

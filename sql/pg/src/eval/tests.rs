@@ -1,5 +1,5 @@
-//! Compares FlareDB's evaluator with rupg's, which interprets the same trees with the same function implementations but
-//! has no fast paths.
+//! Compares FlareDB's evaluator with the rupg library's, which interprets the same trees with the same function
+//! implementations but has no fast paths.
 
 use std::sync::Arc;
 
@@ -21,7 +21,8 @@ const SAMPLES: &[(&str, &str)] = &[
     ("bpchar", ";a;a ;a\t;b"),
     ("bytea", "\\x;\\x00;\\x0000;\\x0001;\\x01;\\xff"),
     ("oid", "0;1;4294967295"),
-    // The samples have eight digits in the low half, because rupg pads it to that length and PostgreSQL 15 does not.
+    // These samples have eight digits after the slash, so that rupg, which pads to that length, formats them like
+    // PostgreSQL 15.
     ("pg_lsn", "0/10000000;0/10000001;FFFFFFFF/10000000"),
     ("date", "1999-12-31;2000-01-01;infinity"),
     ("timestamp", "1999-12-31 23:00;2000-01-01;-infinity"),
@@ -41,7 +42,8 @@ const SAMPLES: &[(&str, &str)] = &[
     ),
 ];
 
-/// Types of the parameters, and expressions over them.
+/// The test cases: parameter type signatures separated by commas, and the expressions to evaluate for them, separated
+/// by semicolons.
 const EXPRESSIONS: &[(&str, &str)] = &[
     ("bool bool", "$1 AND $2;$1 OR NOT $2;$1 IS TRUE OR $2 IS UNKNOWN;$1 IS NOT FALSE AND $2 IS NOT NULL"),
     ("int2 int2,int2 int4,int4 int4,int4 int8,int8 int8,numeric numeric", "$1 + $2;$1 - $2;$1 * $2;$1 / $2;$1 % $2"),
@@ -57,7 +59,7 @@ const EXPRESSIONS: &[(&str, &str)] = &[
     ("int4 int4", "CASE $1 WHEN CASE $2 WHEN 1 THEN 2 END THEN 5 WHEN $2 THEN 1 / $1 ELSE $2 END;ROW($1, $2)"),
 ];
 
-/// Expressions over two values of any type.
+/// The expressions that are tested for every sample type, separated by semicolons. `$1` and `$2` have that type.
 const FOR_ALL_TYPES: &str = "$1 = $2;$1 <> $2;$1 <= $2;$1 > $2;$1 IS DISTINCT FROM $2;nullif($1, $2);greatest($1, $2);\
     least($1, $2);coalesce($1, $2);ARRAY[$1, $2];ROW($1, $2) IS NULL;ROW($1, $2) IS NOT NULL;to_jsonb($1)";
 

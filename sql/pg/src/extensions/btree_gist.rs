@@ -17,7 +17,7 @@ pub(super) const EXTENSION: Extension = Extension {
     ..Extension::EMPTY
 };
 
-/// The greater value minus the smaller one.
+/// Implements `<->`: returns the greater value minus the smaller one.
 fn distance(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let ([left, right], [of, _]) = (arguments, call.args) else { return Err(invalid("a distance needs two values")) };
     if let (Value::Oid(left), Value::Oid(right)) = (left, right) {

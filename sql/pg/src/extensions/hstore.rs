@@ -112,7 +112,7 @@ impl Pairs {
         Value::Text(self.output())
     }
 
-    /// Parses `key => value, …`. 42601 for a syntax error.
+    /// Parses `key => value, …`. Fails with 42601 for a syntax error.
     fn parse(text: &str) -> Result<Self> {
         let (mut reader, mut pairs) = (Reader { rest: text.chars().peekable(), length: text.len() }, Pairs::default());
         while let Some(first) = reader.skip_blanks() {
@@ -204,7 +204,8 @@ fn send(text: &str) -> Result<Vec<u8>> {
     Ok(out)
 }
 
-/// PostgreSQL orders by all keys and values as one text, then by the number of pairs, then by the length of each part.
+/// Returns a text that sorts as PostgreSQL sorts the hstore: by all keys and values concatenated, then by the number of
+/// pairs, then by the length of each key and value.
 fn sort_key(text: &str) -> Result<String> {
     let pairs = Pairs::parse(text)?;
     let parts = || pairs.iter().flat_map(|(key, value)| [Some(key), value]);
@@ -311,7 +312,7 @@ fn json(arguments: &[Value], gives: u32, loose: bool) -> Result<Value> {
 }
 
 /// Returns the first argument as a row, with the name and type modifier of each field. NULL yields a row of NULLs.
-/// 42804 for a non-row.
+/// Fails with 42804 for a non-row.
 fn row(call: &Call<'_>, arguments: &[Value]) -> Result<(Record, Vec<(String, i32)>)> {
     let of = call.args.first().and_then(|of| builtin::type_by_oid(rupg_func::base_type(*of)));
     let relation = of.and_then(|of| call.session.catalog()?.relation(of.relid));

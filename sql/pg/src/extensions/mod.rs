@@ -41,12 +41,13 @@ use crate::{
 /// set as an array.
 type Body = fn(&Call<'_>, &[Value]) -> Result<Value>;
 
-/// A distance function over the binary forms of two values. Columnar plans call it directly on the stored bytes.
+/// A vector distance function that takes both values in their binary format. The columnar engine calls it directly on
+/// the stored bytes, without decoding them first.
 pub type Distance = fn(&[u8], &[u8]) -> Result<f64>;
 
 /// An index access method whose indexes exist only in the catalog and store no entries.
 pub struct IndexMethod {
-    /// The name after USING.
+    /// The access method's name, as in CREATE INDEX … USING.
     pub name: &'static str,
     /// Names of the method's operator classes.
     pub classes: &'static [&'static str],
@@ -132,15 +133,15 @@ pub(crate) fn available() -> Vec<Value> {
 /// A statement about an extension.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Statement {
-    /// CREATE EXTENSION.
+    /// A CREATE EXTENSION statement.
     Create(CreateExtension),
-    /// DROP EXTENSION.
+    /// A DROP EXTENSION statement.
     Drop {
         /// The names of the extensions.
         names: Vec<String>,
-        /// IF EXISTS.
+        /// True if IF EXISTS was given.
         if_exists: bool,
-        /// CASCADE.
+        /// True if CASCADE was given.
         cascade: bool,
     },
     /// ALTER EXTENSION … UPDATE.
@@ -159,16 +160,16 @@ pub enum Statement {
     },
 }
 
-/// CREATE EXTENSION.
+/// A CREATE EXTENSION statement.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CreateExtension {
     /// The extension's name.
     pub name: String,
-    /// IF NOT EXISTS.
+    /// True if IF NOT EXISTS was given.
     pub if_not_exists: bool,
-    /// SCHEMA.
+    /// The schema to install the extension's objects into, if the statement names one.
     pub schema: Option<String>,
-    /// VERSION.
+    /// The requested version, if the statement names one.
     pub version: Option<String>,
 }
 
@@ -187,7 +188,8 @@ fn said(options: &[Option<Node>], wanted: &str) -> Option<String> {
 }
 
 impl Statement {
-    /// Converts a parsed statement, or returns `None` if it is not about an extension. 0A000 for unsupported forms.
+    /// Converts a parsed statement, or returns `None` if it is not about an extension. Fails with 0A000 for unsupported
+    /// forms.
     pub fn of(parsed: &ParsedStatement) -> Result<Option<Self>> {
         let named = |name: &Option<rupg_sql::nodes::Str>| name.as_deref().unwrap_or_default().to_owned();
         Ok(Some(match &parsed.node {
@@ -223,10 +225,10 @@ impl Statement {
     }
 }
 
-/// The definition of an extension's C function or base type. rupg supports neither, so it is given an internal function
-/// or a domain to create, and [`LinkedMember::mend`] then corrects the catalog entry.
+/// A statement of an extension script that creates a C function or a base type. The rupg library supports neither, so
+/// it creates an internal function or a domain instead. [`LinkedMember::mend`] then corrects the catalog entry.
 pub(crate) struct LinkedMember {
-    /// The rewritten statement that rupg executes.
+    /// The rewritten statement that the rupg library executes.
     pub node: Node,
     member: Member,
 }
@@ -374,8 +376,8 @@ mod tests {
 
     #[test]
     fn scripts_name_the_functions_that_there_are() {
-        // The oids of base types stay registered for the whole process, so each extension gets its own range of ids.
-        // `pg_stat_statements` is skipped, because its view needs a cluster.
+        // Give each extension its own range of object ids, because the oids of their types stay registered for the
+        // whole process. Skip `pg_stat_statements`, whose view needs a running cluster.
         for (first, extension) in
             (1000..).step_by(100).zip(ALL.iter().filter(|known| known.name != "pg_stat_statements"))
         {

@@ -145,15 +145,16 @@ fn of_words(arguments: &[Value], strict: bool, swapped: bool) -> f32 {
     Extent::new(&word, &placed(text), strict).greatest()
 }
 
-/// A sliding window over a text's trigrams, as in PostgreSQL. Its end advances one trigram at a time, and its start
-/// advances whenever that increases the similarity to the word.
+/// A sliding window over a text's trigrams, which finds the part most similar to a searched word, as PostgreSQL does.
+/// The window's end advances one trigram at a time. Its start advances whenever that increases the similarity.
 struct Extent<'a> {
     word: &'a BTreeSet<Trigram>,
     text: &'a [PositionedTrigram],
     strict: bool,
-    /// The start of the window; `None` until the window has been opened.
+    /// The position of the window's first trigram. `None` while the window is still empty.
     begin: Option<usize>,
-    /// For each distinct trigram, indexed by its first position in the text: its last position in the window.
+    /// The last position of each distinct trigram within the window. A trigram is indexed by its first position in the
+    /// text.
     inside: Vec<Option<usize>>,
     /// For each position in the text, the first position of the same trigram.
     same: Vec<usize>,

@@ -123,7 +123,7 @@ fn fit(count: usize, wanted: i32) -> Result<()> {
     if count == wanted as usize { Ok(()) } else { Err(bad_data(format!("expected {wanted} dimensions, not {count}"))) }
 }
 
-/// Parses a vector such as `[1, 2.5]`. 22P02 for bad syntax, 22003 for an element out of range.
+/// Parses a vector such as `[1, 2.5]`. Fails with 22P02 for bad syntax, and with 22003 for an element out of range.
 fn parse(text: &str) -> Result<Vec<f32>> {
     let malformed = || {
         Error::new(SqlState::INVALID_TEXT_REPRESENTATION, format!("invalid input syntax for type vector: \"{text}\""))
@@ -147,7 +147,8 @@ fn parse(text: &str) -> Result<Vec<f32>> {
     }
 }
 
-/// Formats a vector. 22000 if it is empty or has a non-finite element, 54000 if it has too many dimensions.
+/// Formats a vector. Fails with 22000 if it is empty or has a non-finite element, and with 54000 if it has too many
+/// dimensions.
 fn output(elements: &[f32]) -> Result<String> {
     if elements.is_empty() {
         return Err(bad_data("vector must have at least 1 dimension"));
@@ -168,7 +169,7 @@ fn output(elements: &[f32]) -> Result<String> {
     Ok(format!("{}]", String::from_utf8_lossy(&out)))
 }
 
-/// The binary form is the number of elements and a zero, of 16 bits each, then the elements.
+/// Decodes a vector's binary format: the number of elements and a zero, of 16 bits each, followed by the elements.
 fn receive(bytes: &mut Recv<'_>) -> Result<Vec<f32>> {
     let (count, unused) = (usize::try_from(bytes.i16()?).unwrap_or_default(), bytes.i16()?);
     if unused != 0 {
@@ -183,7 +184,7 @@ fn send(text: &str) -> Result<Vec<u8>> {
     Ok(head.chain(elements.into_iter().flat_map(f32::to_be_bytes)).collect())
 }
 
-/// Eight hexadecimal digits for each element, which compare as the numbers do.
+/// Returns a vector's sort key: eight hexadecimal digits per element, which compare in the same order as the numbers.
 fn sort_key(text: &str) -> Result<String> {
     let bits = |element: f32| if element < 0.0 { !element.to_bits() } else { element.to_bits() | 1 << 31 };
     Ok(parse(text)?.into_iter().map(|element| format!("{:08x}", bits(element))).collect())
@@ -251,7 +252,7 @@ fn count_bits(arguments: &[Value], counts: fn(bool, bool) -> bool) -> Result<f64
     Ok(left.iter().zip(right).filter(|(a, b)| counts(**a == b'1', **b == b'1')).count() as f64)
 }
 
-/// The state of `avg`: the number of vectors, then the sum of each element.
+/// Reads the state of the aggregate `avg(vector)`: the number of vectors, followed by the sum for each dimension.
 fn state(arguments: &[Value]) -> Vec<f64> {
     let Some(Value::Array(array)) = arguments.first() else { return Vec::new() };
     array.values.iter().map(|value| if let Some(Value::Float8(number)) = value { *number } else { 0.0 }).collect()

@@ -1,5 +1,5 @@
-//! Support for the collations "C" and "POSIX", under which only ASCII letters have a case and a character class. rupg's
-//! analysed tree does not record collations.
+//! Support for the collations "C" and "POSIX", under which only ASCII letters have a case and a character class. The
+//! rupg library's analysed tree does not record collations.
 //!
 //! A COLLATE clause is therefore encoded as a "mark" in the upper bits of its operand's source location. Collations are
 //! then derived bottom-up (manual, 24.2.2), and a call under "C" gets that collation as an extra last argument. A SQL
@@ -64,7 +64,8 @@ fn location(operand: &mut Node) -> Option<&mut i32> {
         Node::CoalesceExpr(it) => &mut it.location,
         Node::MinMaxExpr(it) => &mut it.location,
         Node::SubLink(it) => &mut it.location,
-        // These may produce no node of their own in the analysed tree, so use their argument's location.
+        // A cast, subscript or COLLATE may produce no node of its own in the analysed tree, so use its argument's
+        // location.
         Node::TypeCast(it) => location(it.arg.as_mut()?)?,
         Node::A_Indirection(it) => location(it.arg.as_mut()?)?,
         Node::CollateClause(it) => location(it.arg.as_mut()?)?,
@@ -87,8 +88,8 @@ pub(crate) fn mark(statement: &mut Node) -> Vec<usize> {
     marked
 }
 
-/// Like `mark`, for the expressions that a definition stores: defaults, generated columns, domain checks and trigger
-/// conditions.
+/// Records the COLLATE clauses in a DDL statement's defaults, generated columns, domain checks and trigger conditions,
+/// as flag bits in their source locations (see `mark`).
 pub(crate) fn mark_definition(definition: &mut Node) {
     let parts = match definition {
         Node::CreateStmt(table) => &mut table.tableElts[..],
@@ -107,8 +108,8 @@ pub(crate) fn mark_definition(definition: &mut Node) {
     parts.iter_mut().flatten().for_each(mark_definition);
 }
 
-/// Returns the flagged source locations that record the COLLATE clauses of a rule's text. rupg parses rules internally,
-/// so their trees cannot be flagged before analysis.
+/// Returns the flagged source locations that record the COLLATE clauses of a rule's text. The rupg library parses rules
+/// internally, so their trees cannot be flagged before analysis.
 pub(crate) fn marks_of_rule(text: &str) -> Vec<usize> {
     match parse(text).ok().and_then(|mut all| all.pop()).map(|parsed| parsed.node) {
         Some(Node::RuleStmt(rule)) => mark(&mut Node::List([rule.actions, vec![rule.whereClause]].concat())),
@@ -116,7 +117,8 @@ pub(crate) fn marks_of_rule(text: &str) -> Vec<usize> {
     }
 }
 
-/// Sets the COLLATE flag bits from `marks` in the source locations of a query that was analysed without them.
+/// Records COLLATE clauses in a query that is already analysed. `marks` holds the source locations of their operands,
+/// with the collation flag bits set.
 pub(crate) fn restore(query: &mut Query, marks: &[usize]) {
     if !marks.is_empty() {
         each_own_expr(query, &mut |expr| {
@@ -167,8 +169,8 @@ pub(crate) fn locate(error: Error) -> Error {
     error.with_position(position)
 }
 
-/// Returns the arguments of a call without the collation argument that [`put_in`] added, and whether the collation is
-/// "C".
+/// Splits a call's arguments into those that the user wrote and a flag that is true under the collation "C". [`put_in`]
+/// passes that collation as an extra last argument.
 pub(crate) fn of_call(function: u32, arguments: &[Value]) -> (&[Value], bool) {
     match arguments {
         [rest @ .., Value::Oid(C)] if overrides::uses_collation(function) => (rest, true),
@@ -194,7 +196,8 @@ pub(crate) fn put_in(query: &mut Query, names: &AnalyzerCatalog) {
     });
 }
 
-/// Like `put_in`, for a stand-alone expression, which may read the old and the new row of the table with this oid.
+/// Appends an extra argument to the calls in a standalone expression that run under the collation "C". The expression
+/// may read the old and the new row of `table`.
 pub(crate) fn put_into_expression(expr: &mut Expr, table: Option<(u32, &AnalyzerCatalog)>) {
     let no_names = AnalyzerCatalog::new();
     let (table, names) = table.unwrap_or((0, &no_names));
@@ -207,10 +210,11 @@ struct Derivation<'a> {
     names: &'a AnalyzerCatalog,
     /// The names and oids of the tables that the statement writes.
     targets: &'a [(String, u32)],
-    /// For each query level, the innermost last: for each relation, which columns have the collation "C".
+    /// Whether each column in scope has the collation "C", indexed by query level (innermost last), relation and
+    /// column.
     levels: Vec<Vec<Vec<bool>>>,
-    /// The flagged source locations that record the COLLATE clauses of the view being visited. rupg parses views
-    /// internally, so their trees carry no such flags.
+    /// The flagged source locations that record the COLLATE clauses of the view being visited. The rupg library parses
+    /// views internally, so their trees carry no such flags.
     view_marks: Vec<usize>,
 }
 
@@ -235,8 +239,8 @@ impl Derivation<'_> {
         };
         if relation.oid == 0 {
             let columns = self.query(inner);
-            // Generated columns read the new row from a subquery with the table's name. The row has the table's
-            // collations.
+            // To compute generated columns, the analyser wraps the new row in a subquery with the table's name. Give
+            // that subquery's columns the collations of the table's columns.
             let is_new_row = relation.alias.is_none() && relation.cte.is_none();
             return match self.targets.iter().rfind(|(name, _)| is_new_row && *name == relation.name) {
                 Some((_, table)) => (0..columns.len()).map(|at| self.names.has_c_collation(*table, at)).collect(),
@@ -253,7 +257,7 @@ impl Derivation<'_> {
     /// Adds the "C" collation argument to a call, unless the function ignores collations or already has the argument.
     fn add_argument(&self, call: &mut Func) {
         let position = match string_body_parameters(call.oid, self.names) {
-            // A column definition list stays the last argument.
+            // Insert the collation right after the declared arguments, so that a column definition list stays last.
             Some(count) if call.args.get(count).is_none_or(|added| added.ty != oid::OID) => {
                 let Ok(arguments) = rupg_analyze::expand_arguments(call) else { return };
                 call.args = arguments.into_owned();

@@ -10,10 +10,11 @@ use std::{
 
 use rupg_common::{Error, Result, SqlState};
 
-/// The functions and triggers around a statement. The default is the scope of a client's statement.
+/// The context that a statement inherits from the functions and triggers that it runs in. The default value is that of
+/// a statement sent by the client.
 #[derive(Clone, Debug, Default)]
 pub struct CallScope {
-    /// `pg_trigger_depth()`
+    /// The number of enclosing triggers, as `pg_trigger_depth()` reports it.
     pub(crate) depth: i32,
     /// The transition tables. Only the trigger function's own statements see them.
     pub(crate) tables: Vec<TransitionTable>,
@@ -25,11 +26,11 @@ pub struct CallScope {
 /// The rows of a transition table, whose type only the executor knows.
 pub type TransitionRows = Arc<dyn Any + Send + Sync>;
 
-/// OLD TABLE or NEW TABLE.
+/// A trigger's transition table (OLD TABLE or NEW TABLE).
 #[derive(Clone, Debug)]
 pub(crate) struct TransitionTable {
     pub name: String,
-    /// The oid of the table that defines the columns.
+    /// The oid of the trigger's table, whose columns the transition table has.
     pub relation: u32,
     pub rows: TransitionRows,
 }
@@ -37,13 +38,13 @@ pub(crate) struct TransitionTable {
 /// The snapshot that the statements of a function read at.
 #[derive(Clone, Debug, Default)]
 pub enum SnapshotChoice {
-    /// The snapshot of the running statement.
+    /// Use the snapshot of the calling statement.
     #[default]
     Statement,
     /// A new snapshot for each statement, because the function is VOLATILE.
     Fresh,
-    /// One shared snapshot, taken by the first statement. Used when an expression in a VOLATILE function calls a
-    /// non-volatile function.
+    /// All statements share one snapshot, which the first of them takes. This applies to a non-volatile function that
+    /// an expression in a VOLATILE function calls.
     Shared(Arc<OnceLock<Box<dyn Any + Send + Sync>>>),
 }
 
@@ -61,7 +62,8 @@ impl CallScope {
         &TOP
     }
 
-    /// Returns the scope for the expressions of a statement that is run by a function in this scope.
+    /// Returns the scope for the expressions inside one statement of a function. Non-volatile functions that they call
+    /// read at that statement's snapshot.
     pub fn of_statement(&self) -> Self {
         CallScope { snapshot: SnapshotChoice::Statement, ..self.clone() }
     }

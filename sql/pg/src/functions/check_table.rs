@@ -41,7 +41,8 @@ pub(crate) fn row(offset: u32, lang: u32) -> ProcRow {
     }
 }
 
-/// Runs the check through the session, and returns one row for each fault.
+/// Asks the session to check the consistency of the table given in `arguments`, and returns one row for each fault
+/// found.
 pub(crate) fn faults(arguments: &[Value], host: &dyn Host) -> Result<Vec<Value>> {
     let Value::Array(fields) = host.call(NAME, &[oid::OID], arguments, oid::TEXT_ARRAY)? else { return Ok(Vec::new()) };
     let row = |fields: &[Option<Value>]| {

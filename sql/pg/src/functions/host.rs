@@ -21,16 +21,17 @@ pub struct NestedStatement {
     pub plans: OnceCell<Box<dyn Any>>,
 }
 
-/// A query that has started and waits for its next fetch. Only the session knows its type.
+/// A query that has started and is waiting for its next fetch. The contents are opaque here, and only the session
+/// downcasts them.
 pub struct SuspendedQuery(pub Box<dyn Any + Send>);
 
-/// The session's interface for the statements of functions (PostgreSQL's SPI).
+/// The interface through which user-defined functions run SQL statements in their session, like PostgreSQL's SPI.
 pub trait StatementHost {
     /// Returns an up-to-date version of `names`, extended with every object that its function bodies and `texts` can
     /// refer to.
     fn routine_names(&self, names: &AnalyzerCatalog, texts: &[String]) -> Result<Arc<AnalyzerCatalog>>;
-    /// Locks the tables of a dynamic statement. Returns the names of the other objects that it needs, to be passed to
-    /// [`StatementHost::routine_names`].
+    /// Locks the tables of a statement given as text, as in PL/pgSQL's EXECUTE. Returns the names of the other objects
+    /// that the statement needs, to be passed to [`StatementHost::routine_names`].
     fn lock_dynamic(&self, text: &str) -> Result<Vec<String>>;
     /// Takes a statement's table locks. Returns `false` if the catalog has changed, so that the statement must be
     /// analysed again.
@@ -50,13 +51,13 @@ pub trait StatementHost {
     fn resume(&self, query: &mut SuspendedQuery) -> Result<Option<Vec<Value>>>;
     /// Runs an EXPLAIN without parameters, and returns the text of its rows.
     fn explain(&self, text: &str) -> Result<Vec<String>>;
-    /// Runs a statement that is neither a query nor a change of rows. Returns the count of its command tag.
+    /// Runs a utility statement, such as DDL. Returns the row count of its command tag.
     fn utility(&self, text: &str) -> Result<u64>;
     /// Starts a subtransaction for a PL/pgSQL block with an EXCEPTION clause. Returns a handle that identifies it.
     fn begin_subtransaction(&self) -> Result<usize>;
     /// Ends the subtransaction with the handle `mark`, and keeps or undoes its changes.
     fn end_subtransaction(&self, mark: usize, keep: bool) -> Result<()>;
-    /// COMMIT or ROLLBACK in a procedure. 2D000 where that is not allowed.
+    /// Runs COMMIT or ROLLBACK for a procedure. Fails with 2D000 where that is not allowed.
     fn end_transaction(&self, commit: bool, chain: bool) -> Result<()>;
     /// Generates a name for an unnamed cursor.
     fn new_cursor_name(&self) -> String;
@@ -70,11 +71,12 @@ pub trait StatementHost {
         scope: &CallScope,
         scroll: Option<bool>,
     ) -> Result<()>;
-    /// Returns the columns of a cursor. 34000 if it does not exist.
+    /// Returns the columns of a cursor. Fails with 34000 if it does not exist.
     fn cursor_columns(&self, name: &str) -> Result<Vec<Column>>;
-    /// FETCH, or MOVE without `keep_rows`. Returns the rows and their count. 34000, 55000.
+    /// Runs FETCH, or MOVE if `keep_rows` is false. Returns the rows and their count. Fails with 34000 if the cursor
+    /// does not exist, and with 55000 if it cannot move that way.
     fn fetch_cursor(&self, name: &str, motion: CursorMotion, keep_rows: bool) -> Result<(Rows, u64)>;
-    /// Closes a cursor. 34000 if it does not exist.
+    /// Closes a cursor. Fails with 34000 if it does not exist.
     fn close_cursor(&self, name: &str) -> Result<()>;
     /// Pins or unpins a cursor. A pinned cursor belongs to a running loop, and outlives its transaction.
     fn pin_cursor(&self, name: &str, is_pinned: bool);
@@ -94,7 +96,8 @@ pub trait Host {
     }
     /// Returns the session's current user and search path, or `None` if there is no session.
     fn authority(&self) -> Option<Arc<dyn Authority>>;
-    /// Returns the session's current settings. `None` means that those in [`crate::SessionSnapshot`] apply.
+    /// Returns the session's current settings for parsing and formatting values. If `None`, the caller uses those in
+    /// its [`crate::SessionSnapshot`].
     fn value_settings(&self) -> Option<ValueSettings> {
         None
     }
@@ -107,19 +110,19 @@ pub trait Host {
     fn enter_function(&self, settings: &[String], definer: Option<u32>) -> Result<()>;
     /// Called on exit from the function of the last [`Host::enter_function`].
     fn leave_function(&self) -> Result<()>;
-    /// nextval of the sequence with this schema and name.
+    /// Runs `nextval` on the sequence with this schema and name.
     fn next_value(&self, schema: &str, sequence: &str) -> Result<i64>;
-    /// `currval` of the sequence with this schema and name, or `lastval` for `None`.
+    /// Returns `currval` of the sequence with this schema and name, or `lastval` if `sequence` is `None`.
     fn current_value(&self, sequence: Option<(&str, &str)>) -> Result<i64>;
-    /// `setval`. If `called` is set, the next `nextval` advances before it returns a value.
+    /// Runs `setval` on a sequence. If `called` is set, the next `nextval` advances before it returns a value.
     fn set_value(&self, schema: &str, sequence: &str, value: i64, called: bool) -> Result<i64>;
-    /// 57014 when the statement was cancelled.
+    /// Fails with 57014 if the statement has been cancelled.
     fn interrupted(&self) -> Result<()>;
     /// Sends a notice or warning to the client.
     fn notice(&self, notice: Error);
     /// Fails with 53200 if a value of this many bytes would exceed the memory limit.
     fn reserve(&self, bytes: usize) -> Result<()>;
-    /// The functions and triggers that the statement runs in.
+    /// Returns the context that the statement inherits from the functions and triggers that it runs in.
     fn call_scope(&self) -> &CallScope;
     /// Calls a function that the session implements. `types` are the argument types, and `gives` is the result type.
     fn call(&self, name: &str, types: &[u32], arguments: &[Value], gives: u32) -> Result<Value>;

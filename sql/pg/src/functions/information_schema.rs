@@ -10,7 +10,7 @@ use rupg_types::{Record, Value, oid};
 
 use crate::{catalog::types, oids::INFORMATION_SCHEMA};
 
-/// A function of a type's oid and modifier.
+/// The implementation of a helper such as `_pg_char_max_length`, which takes a type's oid and modifier.
 type OfType = fn(u32, i32, &dyn Session) -> Option<Value>;
 
 /// For each function: its `pg_proc.oid` in PostgreSQL 15.18, name, result type and implementation.

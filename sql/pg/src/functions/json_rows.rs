@@ -15,12 +15,12 @@ use crate::compat::column_definitions::{self, Field};
 /// The signature of a function that converts JSON to rows, such as `json_populate_record`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Signature {
-    /// `pg_proc.oid`.
+    /// The function's `pg_proc.oid`.
     pub oid: u32,
     name: &'static str,
     /// The first argument is a base row, which supplies the columns that the object lacks.
     has_base: bool,
-    /// The function takes an array of objects and returns a set.
+    /// True for the `…_recordset` functions, which take a JSON array of objects and return a set of rows.
     set: bool,
 }
 
@@ -45,7 +45,8 @@ pub(crate) fn rows(form: Signature, call: &Call<'_>, arguments: &[Value], env: &
     let base = arguments.first().filter(|_| form.has_base);
     let base = if let Some(Value::Record(base)) = base { Some(&**base) } else { None };
     let said = column_definitions::of_call(form.oid, arguments);
-    // With a single-column definition list, rupg expects the column's value rather than a row.
+    // If the column definition list has only one column, the rupg library expects that column's value rather than a
+    // row.
     let bare = !form.set && said.as_ref().is_some_and(|said| said.len() == 1);
     let fields = match (row_type_fields(env, rupg_func::base_type(call.ret)), base, said) {
         (Some(fields), ..) => fields.into_iter().map(|(name, oid, type_mod)| Field { name, oid, type_mod }).collect(),
@@ -149,7 +150,7 @@ impl RecordPopulator<'_> {
         self.checked(row, Value::Record(Box::new(record)))
     }
 
-    /// Checks the constraints of a domain type, and returns the value. 23514 or 23502 on a violation.
+    /// Checks the constraints of a domain type, and returns the value. Fails with 23514 or 23502 on a violation.
     fn checked(&self, of: u32, value: Value) -> Result<Value> {
         match self.session.input_checks(of, &value)? {
             Some(error) => Err(error),

@@ -73,7 +73,7 @@ impl Strategy {
 #[derive(Clone, Copy, Debug)]
 pub struct Operator {
     row: &'static OperatorRow,
-    /// Its B-tree operator family, or 0.
+    /// The oid of the operator's B-tree operator family, or 0 if it has none.
     family: u32,
     /// The B-tree strategy; `None` if the operator is not a comparison of a default operator class.
     pub strategy: Option<Strategy>,
@@ -115,17 +115,18 @@ impl Operator {
         Some((Operator::of_function(call.oid)?, left, right))
     }
 
-    /// `pg_operator.oprname`.
+    /// Returns the operator's name, such as `<=`.
     pub fn name(self) -> &'static str {
         self.row.name
     }
 
-    /// The operator for swapped operands.
+    /// Returns the commutator: the operator that gives the same result with its operands swapped.
     pub fn commuted(self) -> Option<Operator> {
         Operator::of_function(builtin::operator_by_oid(self.row.commutator)?.code)
     }
 
-    /// Returns the [`order_class`] in which the operator compares a left and a right operand of these types.
+    /// Returns the types in whose sort order the operator compares a left and a right operand of these types. Each is
+    /// an [`order_class`], such as `int8` for any integer type.
     pub fn classes(self, left: u32, right: u32) -> (u32, u32) {
         let class = |declared, actual| order_class(if is_pseudo_type(declared) { actual } else { declared });
         (class(self.row.left, left), class(self.row.right, right))
@@ -205,9 +206,11 @@ pub fn compare(class: u32, left: &Value, right: &Value) -> Option<Ordering> {
     }
 }
 
-/// Converts `value` to a bound of type `to`, for a comparison between two of date, timestamp and timestamptz.
-/// The bound is inclusive, and may admit more rows than the comparison. Evaluating it fails with 22008 near the limits
-/// of the type's range.
+/// Builds a scan bound of type `to` from `value`, for a comparison between two different types among date, timestamp
+/// and timestamptz.
+///
+/// The bound is inclusive, and may admit more rows than the comparison does. Evaluating it fails with 22008 near the
+/// limits of the type's range.
 pub fn datetime_bound(value: &Expr, to: u32, is_lower: bool) -> Option<Expr> {
     const TIMESTAMPTZ_MI_INTERVAL: u32 = 1190;
     const TIMESTAMP_PL_INTERVAL: u32 = 2032;
@@ -240,7 +243,7 @@ pub fn network_bounds(value: &Expr) -> [Expr; 2] {
     [of_value(NETWORK), call(SET_MASKLEN, FuncForm::Call, vec![of_value(BROADCAST), longest_mask], oid::INET)]
 }
 
-/// `left(text, count)`.
+/// Builds the call `left(text, count)`.
 pub fn first_characters(text: Expr, count: usize) -> Expr {
     const LEFT: u32 = 3060;
     let count = Expr::new(ExprKind::Const(Value::Int4(count.try_into().unwrap_or(i32::MAX))), oid::INT4);

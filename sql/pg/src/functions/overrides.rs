@@ -1,5 +1,5 @@
-//! FlareDB's replacements for built-in functions: those for which rupg differs from PostgreSQL 15 (including its
-//! collation), and those that need the session.
+//! FlareDB's replacements for built-in functions: those for which the rupg library differs from PostgreSQL 15
+//! (including its collation), and those that need the session.
 //!
 //! A call of PostgreSQL's function is rewritten to call the replacement, which has its own oid in `pg_proc` and is run
 //! by `call`. To add a replacement, add a line to `FUNCTIONS`.
@@ -33,59 +33,64 @@ use crate::{
 /// The oid of the schema with the replacements of built-in functions that are resolved by name. Function lookup
 /// searches it before `pg_catalog`.
 pub(crate) const NAMESPACE: u32 = 3_050_000_000;
-/// `pg_language.oid` of PL/pgSQL. rupg does not run functions of this language itself, but calls back into FlareDB.
+/// `pg_language.oid` of PL/pgSQL. The rupg library does not run functions of this language itself, but calls back into
+/// FlareDB.
 const HANDED_OUT: u32 = 13708;
 
 /// How a replacement function is implemented.
 #[derive(Clone, Copy)]
 enum Implementation {
-    /// A function from text to text.
+    /// Runs a FlareDB function that maps one text to another.
     Text(fn(&str) -> String),
-    /// A function that calls the session.
+    /// Runs a FlareDB function that needs the client's session.
     Session(fn(&[Value], &CallEnvironment<'_>) -> Result<Value>),
-    /// A set-returning function that calls the session.
+    /// Runs a set-returning FlareDB function that needs the client's session.
     SessionSet(fn(&[Value], &dyn Host) -> Result<Vec<Value>>),
-    /// A set-returning function.
+    /// Runs a set-returning FlareDB function that needs only its arguments.
     Set(fn(&[Value]) -> Result<Vec<Value>>),
-    /// Returns PostgreSQL 15's result where it differs from newer versions, or `None` to use rupg's result.
+    /// Runs a function that returns PostgreSQL 15's result where newer versions differ. If that function returns
+    /// `None`, the rupg library's implementation is used.
     Pg15(fn(&[Value]) -> Result<Option<Value>>),
-    /// Converts rupg's result, which follows newer PostgreSQL versions, to that of PostgreSQL 15.
+    /// Converts the rupg library's result, which follows newer PostgreSQL versions, to that of PostgreSQL 15.
     Amended(fn(Value) -> Value),
-    /// Calls rupg with the text arguments in lower case, because rupg folds only ASCII letters.
+    /// Lower-cases the text arguments and then calls the rupg library's implementation, whose own case folding handles
+    /// only ASCII letters.
     Caseless,
-    /// Calls rupg with a rewritten pattern: see [`regex_locale`].
+    /// Adapts the regular expression to non-ASCII text (see [`regex_locale`]), and then calls the rupg library's
+    /// implementation.
     Regex,
-    /// Calls rupg with case-folded texts: see [`text_search`].
+    /// Calls the rupg library with case-folded texts: see [`text_search`].
     TextSearch,
-    /// Implemented by [`text_search::tokens`].
+    /// A function that splits a text into text search tokens. Implemented by [`text_search::tokens`].
     TextTokens,
-    /// Implemented by [`match_array`].
+    /// Matches a text against an array of patterns (`ANY` or `ALL`). Implemented by [`match_array`].
     MatchArray,
-    /// A function of the argument values, their types and the session's settings.
+    /// Runs a FlareDB function that receives the argument values, their types and the session's settings.
     Called(fn(&Call<'_>, &[Value]) -> Result<Value>),
     /// A two-variable statistical aggregate, or one of its support functions.
     Regression,
     /// A function that converts JSON to rows.
     JsonRows(Signature),
-    /// Calls rupg after reserving memory for the estimated size of the result.
+    /// Calls the rupg library after reserving memory for the estimated size of the result.
     Sized(sizes::Estimate),
 }
 
-/// `current_setting(text)` and `current_setting(text, boolean)`.
+/// The `pg_proc.oid` of `current_setting(text)` and of `current_setting(text, boolean)`.
 const CURRENT_SETTING: [u32; 2] = [2077, 3294];
-/// `current_schema()`.
+/// The `pg_proc.oid` of `current_schema()`.
 const CURRENT_SCHEMA: u32 = 1402;
-/// `int4in`. Its replacement also parses the other numeric types.
+/// The `pg_proc.oid` of `int4in`. FlareDB's replacement for it also parses the other numeric types.
 const NUMBER_INPUT: u32 = 42;
-/// `substring(text, text, text)`, and the two functions of its body.
+/// The `pg_proc.oid` of `substring(text, text, text)`, followed by those of the two functions that its SQL body calls.
 const SUBSTRING_SIMILAR: u32 = 2074;
 const SUBSTRING_REGEX: u32 = 2073;
 const SIMILAR_TO_ESCAPE: u32 = 1986;
-/// `ts_debug(text)`, and the two functions of its body. rupg would run that body without the replacements.
+/// The `pg_proc.oid` of `ts_debug(text)`, followed by those of the two functions that its SQL body calls. The body is
+/// inlined, because the rupg library would run it without FlareDB's replacement functions.
 const TS_DEBUG_DEFAULT: u32 = 6184;
 pub(crate) const TS_DEBUG: u32 = 6183;
 const CURRENT_TS_CONFIG: u32 = 3759;
-/// `unnest(anyarray)`.
+/// The `pg_proc.oid` of `unnest(anyarray)`.
 pub(crate) const UNNEST: u32 = 2331;
 
 /// The `pg_proc.oid` of each replaced function, and its replacement.
@@ -154,14 +159,16 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     ),
 ];
 
-/// The number of copies of a large result that rupg may hold at once, before its memory use can be checked again.
+/// The number of copies of a large result that the rupg library may hold at once, before its memory use can be checked
+/// again.
 const COPIES: f64 = 3.0;
 
-/// ILIKE and NOT ILIKE, for text and character. The type `name` has the collation C.
+/// The `pg_proc.oid` of the functions behind ILIKE and NOT ILIKE, for `text` and `character`. Those for `name` need no
+/// replacement, because that type has the collation C.
 const ILIKE: [u32; 4] = [1633, 1634, 1660, 1661];
-/// The function number of [`match_array`]. PostgreSQL has no function with this oid.
+/// The made-up `pg_proc.oid` of FlareDB's internal function [`match_array`]. PostgreSQL has no function with this oid.
 const MATCH_ARRAY: u32 = 9989;
-/// `lower(text)`.
+/// The `pg_proc.oid` of `lower(text)`.
 const LOWER: u32 = 870;
 
 /// Returns the replacement for PostgreSQL's function with this oid.
@@ -278,14 +285,16 @@ pub(crate) fn register() {
         crate::catalog::domain_checks::REPLACE_CALLS.get_or_init(|| replace_in_check);
         let replaced = builtin::procs().iter().map(|row| row.oid).filter(|oid| is_replaced(*oid));
         for row in Vec::from_iter(replaced.filter_map(builtin::proc_by_oid)) {
-            // A call by name resolves to PostgreSQL's function if rupg implements it, and otherwise to the replacement.
+            // If the rupg library implements the function, name lookup finds the original, and the call is redirected
+            // to FlareDB's replacement later. Otherwise name lookup must find the replacement directly.
             let is_known = rupg_func::kernel(row.oid).is_some()
                 || matches!(
                     replacement(row.oid),
                     Some(Implementation::Sized(_) | Implementation::Regex | Implementation::Regression)
                 );
-            // PL/pgSQL folds constants before `put_in` substitutes the replacements. So a replacement whose result
-            // differs from rupg's must already be found by name lookup.
+            // The PL/pgSQL interpreter folds constants before `put_in` redirects calls to FlareDB's replacement
+            // functions. So if a replacement's result differs from the rupg library's, name lookup must find the
+            // replacement directly.
             let differs = matches!(
                 replacement(row.oid),
                 Some(
@@ -322,7 +331,8 @@ pub(crate) fn register() {
 /// Rewrites the calls in a query to use the replacement functions.
 pub(crate) fn put_in(query: &mut Query) {
     query.each_expr_mut(0, &mut |expr, _| replace_calls(expr));
-    // Under a small LIMIT keep rupg's own `generate_series`, which can stop early. FlareDB's replacement cannot.
+    // Under a small LIMIT, use the rupg library's `generate_series`, which can stop early. FlareDB's replacement always
+    // computes the whole series.
     walk::visit_mut(query, &mut |query| {
         sizes::each_limited(query, false, &mut |expr| {
             expr.each_mut(0, &mut |expr, depth| {
@@ -346,7 +356,8 @@ fn replace_in_check(check: &mut Expr) {
 /// Rewrites the calls in an expression to use the replacement functions.
 pub(crate) fn replace_calls(expr: &mut Expr) {
     expr.each_mut(0, &mut |expr, _| {
-        // In FROM, rupg expands a row result into columns only for functions that it calls back into FlareDB for.
+        // Note whether the result is a row. In FROM, the rupg library expands a row into columns only if FlareDB runs
+        // the function.
         let gives_rows = expr.ty == RECORD || builtin::type_by_oid(expr.ty).is_some_and(|row| row.kind == b'c');
         if expr.kind == ExprKind::SqlValue(SqlValue::CurrentSchema) {
             expr.kind = ExprKind::Func(plain_call(CURRENT_SCHEMA, Vec::new()));
@@ -373,12 +384,14 @@ pub(crate) fn replace_calls(expr: &mut Expr) {
         }
         let function = match &mut expr.kind {
             ExprKind::Func(call) if call.oid == UNNEST && !gives_rows => return false,
-            // rupg does not tell a replacement function that the call used VARIADIC.
+            // Leave a VARIADIC call to rupg, because FlareDB's replacement function would not learn that the call used
+            // VARIADIC.
             ExprKind::Func(call) if call.variadic && sizes::estimate(call.oid).is_some() => return false,
             ExprKind::Func(call) => &mut call.oid,
             ExprKind::Agg(call) => &mut call.oid,
             ExprKind::Window(call) => &mut call.oid,
-            // In ANY and ALL, rupg can call only its own functions, so rewrite the whole expression to `match_array`.
+            // For an operator with ANY or ALL, the rupg library cannot call FlareDB's replacement functions. So turn
+            // the whole expression into a call of FlareDB's `match_array`.
             ExprKind::ScalarArrayOp { func, args, any }
                 if ILIKE.contains(func) || regex_locale::takes_pattern(*func) =>
             {
@@ -509,7 +522,7 @@ fn value(function: u32, arguments: &[Value], around: &CallEnvironment<'_>) -> Re
     }
 }
 
-/// `satisfies_hash_partition(parent, modulus, remainder, key …)`.
+/// Implements `satisfies_hash_partition(parent, modulus, remainder, key …)`.
 fn in_hash_partition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let number = |at: usize| arguments.get(at).and_then(Value::as_i64).and_then(|number| u64::try_from(number).ok());
     let (Some(modulus), Some(remainder)) = (number(1).filter(|modulus| *modulus > 0), number(2)) else {
@@ -529,12 +542,12 @@ fn lowered(value: &Value) -> Value {
     )
 }
 
-/// Returns the search path without a leading temporary schema.
+/// Returns the schemas of the search path, without the session's temporary schema if that comes first.
 fn said_schemas(call: &Call<'_>) -> Vec<String> {
     call.session.schemas().into_iter().skip_while(|schema| schema.starts_with("pg_temp_")).collect()
 }
 
-/// `current_schema`.
+/// Implements `current_schema`: returns the first schema of the search path that is not temporary, or NULL.
 pub(crate) fn current_schema(session: &dyn rupg_func::Session) -> Value {
     session.schemas().into_iter().find(|schema| !schema.starts_with("pg_temp_")).map_or(Value::Null, Value::Text)
 }
@@ -554,7 +567,7 @@ fn is_custom(arguments: &[Value]) -> bool {
     arguments.first().and_then(Value::as_str).is_some_and(|name| name.contains('.') && !name.starts_with("flaredb."))
 }
 
-/// `acldefault` without the privilege MAINTAIN, which came with PostgreSQL 17.
+/// Removes the privilege MAINTAIN, which PostgreSQL 15 lacks, from a result of `acldefault`.
 fn without_maintain(mut acl: Value) -> Value {
     if let Value::Array(items) = &mut acl {
         for item in items.values.iter_mut().flatten() {
@@ -564,7 +577,7 @@ fn without_maintain(mut acl: Value) -> Value {
     acl
 }
 
-/// `unnest` for an array of rows.
+/// Implements `unnest` for an array of rows.
 fn elements(arguments: &[Value]) -> Result<Vec<Value>> {
     let Some(Value::Array(array)) = arguments.first() else { return Ok(Vec::new()) };
     let list = column_definitions::of_call(UNNEST, arguments);
@@ -577,7 +590,8 @@ fn elements(arguments: &[Value]) -> Result<Vec<Value>> {
     array.values.iter().map(element).collect()
 }
 
-/// `text op ANY (patterns)` or `ALL`. The arguments are both operands, the operator's function, and true for ANY.
+/// Evaluates `text op ANY (patterns)` or `text op ALL (patterns)`. The arguments are the text, the pattern array, the
+/// oid of the operator's function, and a flag that is true for ANY.
 fn match_array(call: &Call<'_>, arguments: &[Value], is_c: bool) -> Result<Value> {
     let [text, Value::Array(patterns), Value::Oid(function), Value::Bool(any)] = arguments else {
         return Ok(Value::Null);

@@ -11,8 +11,9 @@ use crate::Host;
 /// The name of an internal function, implemented by the session, that returns a table's parent: 0 for the root, NULL if
 /// the table is not in a partition tree.
 pub const PARENT: &str = "partition_parent";
-/// The name of an internal function, implemented by the session, that returns a table's partition at a 0-based index: 0
-/// past the last one, NULL if the table is not partitioned.
+/// The name of an internal function, implemented by the session, that takes a table and a 0-based index and returns the
+/// oid of that partition. It returns 0 if the index is past the last partition, and NULL if the table is not
+/// partitioned.
 pub const CHILD: &str = "partition_child";
 
 fn ask(host: &dyn Host, name: &str, arguments: &[u32]) -> Result<Option<u32>> {

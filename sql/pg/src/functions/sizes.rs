@@ -14,7 +14,7 @@ pub(crate) type Estimate = fn(&[Value], TrialCall<'_>) -> Option<f64>;
 
 /// PostgreSQL's `MaxAllocSize`. From this size on, some functions raise their own error.
 const MAX_VALUE_BYTES: f64 = (1 << 30) as f64;
-/// PostgreSQL's `MaxArraySize`.
+/// The maximum number of elements in an array (PostgreSQL's `MaxArraySize`).
 const MAX_ELEMENTS: f64 = (1 << 27) as f64;
 /// If a rough upper bound is below this size, no better estimate is computed.
 const SMALL_BYTES: f64 = (1 << 20) as f64;
@@ -41,7 +41,8 @@ pub(crate) fn is_series(function: u32) -> bool {
     matches!(function, 938 | 939 | 1066..=1069 | 3259 | 3260)
 }
 
-/// Calls `see` for each select-list expression whose set-returning functions rupg stops early because of a small LIMIT.
+/// Calls `see` for each select-list expression of a query that a small LIMIT stops early. Set-returning functions in
+/// such an expression produce only a few rows.
 pub(crate) fn each_limited(query: &mut Query, is_limited: bool, see: &mut impl FnMut(&mut Expr)) {
     let reads_all = query.grouped || !query.sort.is_empty() || !query.distinct.is_empty() || !query.windows.is_empty();
     if reads_all || !query.offset.iter().all(is_few) || !(is_limited || query.limit.as_ref().is_some_and(is_few)) {
@@ -54,7 +55,7 @@ pub(crate) fn each_limited(query: &mut Query, is_limited: bool, see: &mut impl F
 }
 
 fn is_few(count: &Expr) -> bool {
-    /// `int8(int4)`
+    /// The `pg_proc.oid` of the cast from `int4` to `int8`.
     const WIDEN: u32 = 481;
     match &count.kind {
         ExprKind::Const(count) => count.as_i64().is_some_and(|count| count <= FEW_ROWS),

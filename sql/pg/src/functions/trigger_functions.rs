@@ -13,8 +13,8 @@ const TO_TSVECTOR: u32 = 3745;
 const TSVECTOR_UPDATE: u32 = 3752;
 const TSVECTOR_UPDATE_COLUMN: u32 = 3753;
 
-/// Runs a built-in trigger function. Returns the row to write, or `None` to skip it. 39P01 for a trigger of the wrong
-/// kind, 0A000 for another function.
+/// Runs a built-in trigger function. Returns the row to write, or `None` to skip it. Fails with 39P01 if the trigger is
+/// of the wrong kind for the function, and with 0A000 for an unsupported function.
 pub(crate) fn call(session: &dyn Session, call: TriggerCall<'_>) -> Result<Option<Vec<Value>>> {
     match (call.trigger.function, call.when, &call.old, &call.new) {
         (SUPPRESS_REDUNDANT_UPDATES, "BEFORE", Some(old), Some(new)) => {
@@ -35,7 +35,8 @@ pub(crate) fn call(session: &dyn Session, call: TriggerCall<'_>) -> Result<Optio
     }
 }
 
-/// The trigger's arguments are the `tsvector` column, the configuration or its column, and the text columns.
+/// Implements `tsvector_update_trigger`: returns the row with its `tsvector` column recomputed. The trigger's arguments
+/// name that column, the text search configuration (or a column holding it), and the source text columns.
 fn with_vector(session: &dyn Session, call: &TriggerCall<'_>, mut row: Vec<Value>) -> Result<Vec<Value>> {
     let [vector, configuration, texts @ ..] = call.trigger.args.as_slice() else {
         let message = "tsvector_update_trigger needs a tsvector column, a configuration and text columns";

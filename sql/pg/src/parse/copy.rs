@@ -22,7 +22,7 @@ pub struct Copy {
     pub query_at: usize,
     /// The text of WHERE.
     pub condition: Option<String>,
-    /// COPY … FROM.
+    /// True for COPY … FROM, false for COPY … TO.
     pub from: bool,
     /// The source or target is a file or program on the server, not the client.
     pub on_server: bool,
@@ -48,14 +48,14 @@ pub enum CopyOptionValue {
     Nothing,
     /// A word, string or number.
     Text(String),
-    /// `*`.
+    /// An asterisk, meaning all columns.
     All,
-    /// `(a, b)`.
+    /// A parenthesised list of column names, such as `(a, b)`.
     Names(Vec<String>),
 }
 
 impl Copy {
-    /// Parses a text that holds exactly one COPY. A syntax error is 42601, with the position in bytes.
+    /// Parses a text that holds exactly one COPY. Fails with 42601 on a syntax error, whose position is in bytes.
     pub fn parse(text: &str) -> Result<Self> {
         let mut statements = parse(text)?;
         let (Some(statement), true) = (statements.pop(), statements.is_empty()) else {

@@ -11,7 +11,7 @@ use rupg_sql::{
 
 use crate::parse::parsed::parse;
 
-/// DECLARE … CURSOR.
+/// A parsed DECLARE … CURSOR statement.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeclareCursor {
     /// The cursor's name.
@@ -20,15 +20,15 @@ pub struct DeclareCursor {
     pub binary: bool,
     /// SCROLL or NO SCROLL, if either was given.
     pub scroll: Option<bool>,
-    /// WITH HOLD.
+    /// True if WITH HOLD was given: the cursor outlives its transaction.
     pub hold: bool,
-    /// The text of its query.
+    /// The SQL text of the cursor's query.
     pub query: String,
     /// The number of characters before the query in the statement.
     pub query_at: usize,
 }
 
-/// FETCH or MOVE.
+/// A parsed FETCH or MOVE statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fetch {
     /// The cursor's name.
@@ -59,7 +59,7 @@ fn one(text: &str) -> Result<Node> {
 }
 
 impl DeclareCursor {
-    /// Parses a text that holds exactly one DECLARE. A syntax error is 42601, with the position in bytes.
+    /// Parses a text that holds exactly one DECLARE. Fails with 42601 on a syntax error, whose position is in bytes.
     pub fn parse(text: &str) -> Result<Self> {
         let Node::DeclareCursorStmt(declare) = one(text)? else { return Err(Error::internal("no DECLARE")) };
         let is = |option: i32| declare.options & option != 0;
@@ -96,7 +96,8 @@ impl CursorMotion {
 }
 
 impl Fetch {
-    /// Parses a text that holds exactly one FETCH or MOVE. A syntax error is 42601, with the position in bytes.
+    /// Parses a text that holds exactly one FETCH or MOVE. Fails with 42601 on a syntax error, whose position is in
+    /// bytes.
     pub fn parse(text: &str) -> Result<Self> {
         let Node::FetchStmt(fetch) = one(text)? else { return Err(Error::internal("no FETCH")) };
         let FetchStmt { direction, howMany: count, portalname, ismove, .. } = &*fetch;

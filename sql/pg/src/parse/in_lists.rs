@@ -1,4 +1,4 @@
-//! Rewrites `x IN (…)` where rupg's interpretation differs from PostgreSQL 15's.
+//! Rewrites `x IN (…)` as explicit comparisons where the rupg library would evaluate it differently from PostgreSQL 15.
 //!
 //! ```text
 //!   (a, b) IN ((1, 2), (3, 4))     (a, b) = (1, 2) OR (a, b) = (3, 4)     rows are compared field by field
@@ -12,7 +12,8 @@ use rupg_sql::nodes::{
     A_Expr, A_Expr_Kind, Alias, BoolExpr, BoolExprType, ColumnRef, List, Node, RowExpr, SelectStmt, WithClause,
 };
 
-/// Rewrites the IN lists of a statement as explicit comparisons, where rupg's handling differs from PostgreSQL's.
+/// Rewrites the IN lists of a statement as explicit comparisons, where the rupg library's handling differs from
+/// PostgreSQL's.
 pub(crate) fn spell_out(node: &mut Node) {
     let mut inner = Vec::new();
     children(node, &mut inner);
@@ -25,7 +26,7 @@ pub(crate) fn spell_out(node: &mut Node) {
     }
 }
 
-/// Returns the comparisons that replace an IN list, or `None` if rupg already handles the list correctly.
+/// Returns the comparisons that replace an IN list, or `None` if the rupg library already handles the list correctly.
 fn compared(list: &A_Expr) -> Option<Node> {
     let Some(Node::List(items)) = &list.rexpr else { return None };
     let of_rows = matches!(list.lexpr, Some(Node::RowExpr(_)));
@@ -62,8 +63,9 @@ fn compared(list: &A_Expr) -> Option<Node> {
     Some(Node::BoolExpr(Box::new(BoolExpr { boolop, args, location: list.location })))
 }
 
-/// PostgreSQL analyses all items of an IN list before it compares any. So if `error` comes from a comparison of a
-/// rewritten list, returns the error of a faulty item, which takes precedence.
+/// Picks the error that PostgreSQL would report for an IN list that was rewritten as comparisons. PostgreSQL analyses
+/// all list items before it compares any. So if `error` comes from a comparison and some item has an error of its own,
+/// this returns the item's error.
 pub(crate) fn error_of_item(statement: &Node, error: &Error, fails: impl Fn(&Node) -> Option<Error>) -> Option<Error> {
     /// A sentinel position beyond the end of any statement.
     const BEHIND_ITEMS: i32 = i32::MAX;
@@ -88,7 +90,7 @@ pub(crate) fn error_of_item(statement: &Node, error: &Error, fails: impl Fn(&Nod
     fails(&statement).filter(|error| error.position() != usize::try_from(BEHIND_ITEMS).ok())
 }
 
-/// Returns the list items in one comparison of a rewritten IN list.
+/// Returns the IN list items on the right side of one of the comparisons that replaced the list.
 fn items_of(comparison: &Node) -> List {
     match comparison {
         Node::A_Expr(compared) => match &compared.rexpr {
@@ -213,7 +215,7 @@ pub(crate) fn children<'a>(node: &'a mut Node, out: &mut Vec<&'a mut Node>) {
     }
 }
 
-/// Like `children`, for INSERT, UPDATE, DELETE and MERGE.
+/// Appends the children of an INSERT, UPDATE, DELETE or MERGE node that may contain expressions.
 fn change<'a>(node: &'a mut Node, out: &mut Vec<&'a mut Node>) {
     match node {
         Node::InsertStmt(insert) => {

@@ -13,11 +13,11 @@ use crate::parse::{
 pub struct Inner {
     /// The text of the nested statement.
     pub text: String,
-    /// The number of characters before it in the outer statement.
+    /// The number of characters that precede the nested statement in the outer statement.
     pub at: usize,
 }
 
-/// EXPLAIN.
+/// A parsed EXPLAIN statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Explain {
     /// The options in the order written, including ANALYZE and VERBOSE given without parentheses.
@@ -26,7 +26,7 @@ pub struct Explain {
     pub statement: Inner,
 }
 
-/// PREPARE.
+/// A parsed PREPARE statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Prepare {
     /// The statement's name.
@@ -76,7 +76,7 @@ fn closed(lexer: &mut Lexer<'_>) -> Result<(usize, usize, Vec<usize>)> {
 }
 
 impl Explain {
-    /// Parses a text that holds exactly one EXPLAIN. A syntax error is 42601, with the position in bytes.
+    /// Parses a text that holds exactly one EXPLAIN. Fails with 42601 on a syntax error, whose position is in bytes.
     pub fn parse(text: &str) -> Result<Self> {
         let Node::ExplainStmt(explain) = one(text)? else { return Err(Error::internal("no EXPLAIN")) };
         let options: Vec<RawCopyOption> = explain.options.iter().flatten().filter_map(option).collect();
@@ -95,7 +95,7 @@ impl Explain {
 }
 
 impl Prepare {
-    /// Parses a text that holds exactly one PREPARE. A syntax error is 42601, with the position in bytes.
+    /// Parses a text that holds exactly one PREPARE. Fails with 42601 on a syntax error, whose position is in bytes.
     pub fn parse(text: &str) -> Result<Self> {
         let Node::PrepareStmt(prepare) = one(text)? else { return Err(Error::internal("no PREPARE")) };
         let (mut lexer, mut types) = (Lexer::new(text), Vec::new());

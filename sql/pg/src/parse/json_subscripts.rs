@@ -1,5 +1,5 @@
-//! Subscripts of jsonb, such as `value['key'][0]` (PostgreSQL's manual, 8.14.5). rupg does not support them, so they
-//! are rewritten to function calls in the parse tree.
+//! Subscripts of jsonb, such as `value['key'][0]` (PostgreSQL's manual, 8.14.5). The rupg library does not support
+//! them, so they are rewritten to function calls in the parse tree.
 //!
 //! ```text
 //!   j['a'][0]              jsonb_extract_path(j, 'a', '0')
@@ -24,7 +24,7 @@ const SET_ELEMENT: &str = "jsonb_set_element";
 pub(crate) const SET_ELEMENT_OID: u32 = 9990;
 const PG_CATALOG: u32 = 11;
 
-/// If the error is rupg's rejection of jsonb subscripts, returns the position of the subscripted value.
+/// If the error is the rupg library's rejection of jsonb subscripts, returns the position of the subscripted value.
 pub(crate) fn refused(error: &Error) -> Option<usize> {
     let is_ours = error.state() == SqlState::FEATURE_NOT_SUPPORTED
         && error.message() == "subscripts of type jsonb are not supported yet";
@@ -134,7 +134,8 @@ fn assign(targets: &mut List, table: &str, place: usize) -> bool {
     true
 }
 
-/// Returns the `pg_proc` row of `jsonb_set_element`, which implements assignments to jsonb subscripts.
+/// Returns the `pg_proc` row of FlareDB's function `jsonb_set_element`, which implements `SET j['key'] = …`. `offset`
+/// is added to the function's oid, and `lang` is its `prolang`.
 pub(crate) fn row(offset: u32, lang: u32) -> ProcRow {
     ProcRow {
         oid: offset + SET_ELEMENT_OID,
@@ -232,7 +233,7 @@ impl PathAssignment<'_> {
     }
 }
 
-/// `JB_MAX_ELEMS`.
+/// The maximum number of elements in a jsonb array (PostgreSQL's `JB_MAX_ELEMS`).
 const MAX_ELEMENTS: usize = 0x0FFF_FFFF / 16;
 
 fn member(name: &str, value: &str) -> String {

@@ -1,4 +1,4 @@
-//! Collects every name that a SQL text may refer to, using PostgreSQL's lexer. PURE.
+//! Collects every name that a SQL text may refer to, using PostgreSQL's lexer. Pure logic, without I/O.
 //!
 //! The analyser catalog must contain these objects before analysis. A parse tree is not enough, because function
 //! bodies, dynamic statements and `regclass` constants have names inside strings. A superfluous name only makes that
@@ -58,7 +58,8 @@ fn add(name: &str, found: &mut BTreeSet<String>) {
 }
 
 fn collect(text: &str, depth: usize, found: &mut BTreeSet<String>) {
-    // A string need not be valid SQL, so treat every run of letters as a possible name.
+    // The text may be the content of a string literal, which need not be valid SQL. So treat every run of letters as a
+    // possible object name.
     for word in text.split(|letter| !is_word_letter(letter)) {
         add(word, found);
         if word.bytes().any(|letter| letter.is_ascii_uppercase()) {
@@ -73,7 +74,8 @@ fn collect(text: &str, depth: usize, found: &mut BTreeSet<String>) {
         match (next.kind, next.text()) {
             (token::IDENT, Some(name)) => add(name, found),
             (token::SCONST, Some(content)) => {
-                // A `regclass` constant may contain any characters without quotes.
+                // The string may be a `regclass` constant, in which an unquoted name can contain any characters. So
+                // take its last dot-separated part as a possible name.
                 let name = content.rsplit('.').next().filter(|name| name.len() <= MAX_NAME_BYTES);
                 add(&name.unwrap_or_default().trim().to_ascii_lowercase(), found);
                 let is_verbatim = next.end - next.start == content.len() + 2;

@@ -32,7 +32,7 @@ pub enum ReindexScope {
     System(Option<String>),
 }
 
-/// REINDEX.
+/// A parsed REINDEX statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reindex {
     /// The indexes to rebuild.
@@ -50,7 +50,8 @@ fn is_on(value: Option<&Node>) -> bool {
 }
 
 impl Reindex {
-    /// Reads a text that begins with REINDEX. 42601 with the position in bytes, 0A000 for the option TABLESPACE.
+    /// Parses a REINDEX statement. Fails with 42601 (with a byte position) on a syntax error, and with 0A000 for the
+    /// option TABLESPACE.
     pub fn parse(text: &str) -> Result<Self> {
         let Some(Node::ReindexStmt(reindex)) = parse(text)?.pop().map(|statement| statement.node) else {
             return Err(Error::internal("not a REINDEX statement"));
@@ -80,7 +81,7 @@ impl Reindex {
     }
 }
 
-/// VACUUM, ANALYZE, CLUSTER or CHECKPOINT.
+/// A parsed VACUUM, ANALYZE, CLUSTER or CHECKPOINT statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Maintenance {
     /// The command tag.
@@ -89,15 +90,15 @@ pub struct Maintenance {
     pub alone: Option<&'static str>,
     /// The named tables; empty for the whole database.
     pub kept: Vec<MaintenanceTarget>,
-    /// ANALYZE, or VACUUM with that option.
+    /// True for ANALYZE, and for VACUUM with the option ANALYZE.
     pub analyzes: bool,
-    /// The option FULL.
+    /// True if the option FULL was given.
     pub full: bool,
-    /// The option SKIP_LOCKED.
+    /// True if the option SKIP_LOCKED was given.
     pub skip_locked: bool,
 }
 
-/// The tables of VACUUM and ANALYZE.
+/// Returns the tables, with their column lists, that a VACUUM or ANALYZE statement names.
 fn tables(relations: &[Option<Node>]) -> Vec<MaintenanceTarget> {
     let column = |node: &Option<Node>| match node {
         Some(Node::String(column)) => Some(column.to_string()),
@@ -114,7 +115,8 @@ fn tables(relations: &[Option<Node>]) -> Vec<MaintenanceTarget> {
 }
 
 impl Maintenance {
-    /// Parses a text that holds exactly one maintenance statement. A syntax error is 42601, with the position in bytes.
+    /// Parses a text that holds exactly one maintenance statement. Fails with 42601 on a syntax error, whose position
+    /// is in bytes.
     pub fn parse(text: &str) -> Result<Self> {
         let mut statements = parse(text)?;
         let (Some(statement), true) = (statements.pop(), statements.is_empty()) else {

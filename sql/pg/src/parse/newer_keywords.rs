@@ -1,11 +1,11 @@
-//! Words that became keywords after PostgreSQL 15. rupg's grammar accepts them as names only if quoted, so this module
-//! quotes them.
+//! Words that became keywords after PostgreSQL 15. The rupg library's grammar accepts them as names only if quoted, so
+//! this module quotes them.
 
 use super::tokens::{Edits, Tokens};
 
-/// A word that is reserved in rupg's grammar, but is an ordinary name in PostgreSQL 15.
+/// A word that is reserved in the rupg library's grammar, but is an ordinary name in PostgreSQL 15.
 const SYSTEM_USER: &str = "system_user";
-/// Keywords that rupg accepts as any name except a function name.
+/// Keywords that the rupg library accepts as any name except a function name.
 const FUNCTIONS: [&str; 11] = [
     "json_array",
     "json_arrayagg",

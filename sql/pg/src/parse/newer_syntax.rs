@@ -1,5 +1,5 @@
-//! Rejects syntax that rupg accepts but PostgreSQL 15 does not: subqueries without an alias, SQL/JSON, and the newer
-//! `jsonpath` methods.
+//! Rejects syntax that the rupg library accepts but PostgreSQL 15 does not: subqueries without an alias, SQL/JSON, and
+//! the newer `jsonpath` methods.
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::Node;

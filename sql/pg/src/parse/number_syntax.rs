@@ -1,5 +1,5 @@
-//! Rejects numbers with underscores or in other bases (`1_000`, `0x1F`). PostgreSQL 16 added them and rupg accepts
-//! them, but PostgreSQL 15 does not.
+//! Rejects numbers with underscores or in other bases (`1_000`, `0x1F`). PostgreSQL 16 added them and the rupg library
+//! accepts them, but PostgreSQL 15 does not.
 //!
 //! Also rejects infinite intervals, and `+infinity` as a date or a timestamp.
 
@@ -49,8 +49,8 @@ pub(crate) fn may_contain_numbers(of: u32) -> bool {
     is_number(of) || of == oid::INTERVAL || types::is_complex(of) || part_type(of).is_some_and(may_contain_numbers)
 }
 
-/// Checks the text input of one scalar: 22P02 for a number in the newer syntax, 22007 for an infinity that PostgreSQL
-/// 15 rejects.
+/// Checks the text input of one scalar value. Fails with 22P02 for a number in PostgreSQL 16's syntax, and with 22007
+/// for an infinity that PostgreSQL 15 rejects.
 pub(crate) fn check_number(of: u32, text: &str) -> Result<()> {
     if is_number(of) && has_later_form(text) {
         let message = format!("invalid input syntax for type {}: \"{text}\"", rupg_types::format_type(of));

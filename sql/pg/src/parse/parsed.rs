@@ -12,37 +12,39 @@ pub use rupg_analyze::WriteKind;
 /// A relation's schema, if the statement names one, and its name.
 pub type TableName = (Option<String>, String);
 
-/// One statement of a text.
+/// One parsed statement of a SQL text that may contain several.
 #[derive(Clone, Debug)]
 pub struct ParsedStatement {
     pub(crate) node: Node,
     pub(crate) text: Arc<str>,
     pub(crate) range: Range<usize>,
-    /// The workarounds in `compat::source` have been applied to the text.
+    /// True if the text has already been rewritten by `compat::source`, which works around the rupg library's
+    /// deviations from PostgreSQL 15.
     pub(crate) is_corrected: bool,
     /// Some expression has a COLLATE clause.
     pub(crate) has_collate: bool,
     /// The error to raise if the statement has syntax that PostgreSQL 15 lacks. It is not raised at parse time, because
     /// stored definitions may have such syntax.
     pub(crate) later_syntax: Option<Error>,
-    /// The quotes that [`newer_keywords`] has added to the client's text.
+    /// The edits by which [`newer_keywords`] quoted names in the client's text. They map error positions back to that
+    /// text.
     pub(crate) quotes: Option<Arc<Edits>>,
 }
 
 /// The category of a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Reads or writes rows.
+    /// A query, a CALL, or a statement that writes rows (INSERT, UPDATE, DELETE, MERGE).
     Rows,
     /// DO: a block of code.
     Code,
-    /// Creates, alters or drops an object.
+    /// DDL: a statement that creates, alters or drops an object.
     Definition,
-    /// Transactions, settings and the like.
+    /// Any other statement, such as transaction control or SET.
     Other,
 }
 
-/// Parses a text into its statements. A syntax error is 42601, with the position in bytes.
+/// Parses a text into its statements. Fails with 42601 on a syntax error, whose position is in bytes.
 pub fn parse(text: &str) -> Result<Vec<ParsedStatement>> {
     let quotes = newer_keywords::quotes(text);
     let Some(quoted) = quotes.apply(text) else { return parse_verbatim(text) };

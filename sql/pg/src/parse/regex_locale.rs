@@ -1,4 +1,4 @@
-//! Regular expressions under `LC_CTYPE` "C.UTF-8". rupg knows case and character classes only for ASCII.
+//! Regular expressions under `LC_CTYPE` "C.UTF-8". The rupg library knows case and character classes only for ASCII.
 //!
 //! So each pattern is extended with those non-ASCII characters of the subject string that it should match.
 //!
@@ -16,7 +16,7 @@ use crate::parse::parsed::not_yet;
 /// Where a regular expression function gets its flags from.
 enum Flags {
     Fixed(&'static str),
-    /// The flags are the first text argument at or after this position.
+    /// The regex flags are in the function's first text argument at or after this 0-based position.
     Argument(usize),
 }
 
@@ -24,11 +24,11 @@ enum Flags {
 /// because that type has the collation C.
 fn flags_of(function: u32) -> Option<Flags> {
     Some(match function {
-        // `~*` and `!~*`.
+        // The case-insensitive operators `~*` and `!~*`.
         1238 | 1239 | 1656 | 1657 => Flags::Fixed("i"),
-        // `~`, `!~` and `substring`.
+        // The case-sensitive operators `~` and `!~`, and the function `substring`.
         1254 | 1256 | 1658 | 1659 | 2073 => Flags::Fixed(""),
-        // `regexp_replace`.
+        // The variants of `regexp_replace`.
         2284 | 2285 | 6251..=6253 => Flags::Argument(3),
         // The other `regexp_…` functions.
         2763..=2768 | 3396 | 3397 | 6254..=6269 => Flags::Argument(2),
@@ -41,8 +41,9 @@ pub(crate) fn takes_pattern(function: u32) -> bool {
     flags_of(function).is_some()
 }
 
-/// Returns a regex function's arguments with the pattern extended by the non-ASCII characters that it should match.
-/// Other functions' arguments are unchanged. 0A000 if no equivalent pattern exists.
+/// Returns the arguments of a regex function, with the pattern rewritten so that it also matches the right non-ASCII
+/// characters of the subject string. The arguments of other functions are returned unchanged. Fails with 0A000 if the
+/// pattern cannot be rewritten.
 pub(crate) fn arguments(function: u32, arguments: &[Value]) -> Result<Cow<'_, [Value]>> {
     if takes_path(function) {
         return path_arguments(arguments);
@@ -207,7 +208,8 @@ struct Extension {
 }
 
 impl Extension {
-    /// Returns the subject's letters that the range `first..=last` matches only because case is ignored.
+    /// For a case-insensitive match, returns the non-ASCII letters of the searched string whose other case lies in the
+    /// range `first..=last`.
     fn other_cases(&self, first: char, last: char) -> String {
         let is_inside = |letter: &&char| other_case(**letter).is_some_and(|other| (first..=last).contains(&other));
         self.letters.iter().filter(|_| self.ignores_case).filter(is_inside).collect()
@@ -247,7 +249,7 @@ impl Extension {
     }
 
     /// Returns a class escape as members of a bracket expression. A complement such as `\W` lists its members
-    /// explicitly, because in rupg it matches every non-ASCII letter.
+    /// explicitly, because in the rupg library it matches every non-ASCII letter.
     fn class_escape(&self, letter: char) -> String {
         let members = self.class(letter.encode_utf8(&mut [0; 4]));
         let others = || String::from_iter(self.letters.iter().filter(|letter| !members.contains(**letter)));

@@ -1,5 +1,5 @@
-//! The forms of SET and RESET that sqlparser cannot parse: those in definitions of roles, databases and functions, and
-//! those that set the session's role.
+//! Parses the forms of SET and RESET that the `sqlparser` crate cannot parse: SET clauses in the definitions of roles,
+//! databases and functions, and statements that set the session's role.
 
 use rupg_common::Result;
 use rupg_sql::nodes::{Node, TransactionStmtKind, VariableSetKind, VariableSetStmt};
@@ -9,14 +9,14 @@ use crate::parse::parsed::{ParsedStatement, not_yet, parse, quoted};
 /// A new value for a setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
-    /// The setting, in lower case. `None`: RESET ALL.
+    /// The setting's name in lower case, or `None` for RESET ALL.
     pub name: Option<String>,
-    /// The value. `None`: the default.
+    /// The setting's new value, or `None` to restore its default.
     pub value: Option<String>,
 }
 
 impl Assignment {
-    /// Converts a parsed SET or RESET. 0A000 for FROM CURRENT.
+    /// Converts a parsed SET or RESET. Fails with 0A000 for FROM CURRENT.
     pub(crate) fn of(set: &VariableSetStmt) -> Result<Self> {
         if set.kind == VariableSetKind::VAR_SET_CURRENT {
             return Err(not_yet("SET … FROM CURRENT"));
@@ -52,9 +52,9 @@ pub(crate) fn schemas_of(text: &str) -> Vec<String> {
 pub struct SetRole {
     /// `role` or `session_authorization`.
     pub setting: String,
-    /// The role. `None`: the default.
+    /// The role to switch to, or `None` to return to the default role.
     pub role: Option<String>,
-    /// SET LOCAL.
+    /// True for SET LOCAL, which lasts only until the transaction ends.
     pub local: bool,
     /// The command tag.
     pub tag: &'static str,
@@ -82,16 +82,17 @@ pub enum ModeScope {
     Session,
 }
 
-/// A statement with transaction modes.
+/// The transaction modes (isolation level, read only, deferrable) given in BEGIN, SET TRANSACTION or SET SESSION
+/// CHARACTERISTICS.
 #[derive(Clone, Debug)]
 pub struct TransactionModes {
     /// The kind of statement, which determines the transactions affected.
     pub scope: ModeScope,
-    /// ISOLATION LEVEL, in lower case.
+    /// The isolation level in lower case, if one was given.
     pub isolation: Option<String>,
-    /// READ ONLY, or READ WRITE with `false`.
+    /// `Some(true)` for READ ONLY, `Some(false)` for READ WRITE.
     pub read_only: Option<bool>,
-    /// DEFERRABLE, or NOT DEFERRABLE with `false`.
+    /// `Some(true)` for DEFERRABLE, `Some(false)` for NOT DEFERRABLE.
     pub deferrable: Option<bool>,
 }
 

@@ -30,7 +30,7 @@ impl<'a> Tokens<'a> {
             && !(word.starts_with(char::is_alphabetic) && (before == "." || before.eq_ignore_ascii_case("as")))
     }
 
-    /// Token `at` as an identifier.
+    /// Returns the token at index `at` as an identifier: without its quotes, or in lower case if it is unquoted.
     pub(crate) fn name(&self, at: usize) -> String {
         let identifier = self.all.get(at).filter(|found| found.kind == token::IDENT).and_then(Token::text);
         identifier.map_or_else(|| self.word(at).to_ascii_lowercase(), str::to_owned)

@@ -13,8 +13,8 @@ pub(crate) fn each_node(node: &mut Node, see: &mut impl FnMut(&mut Node)) {
     inner.into_iter().for_each(|inner| each_node(inner, see));
 }
 
-/// Calls `change` for a query, its WITH queries and the clauses of its write. Does not descend into expressions or
-/// FROM.
+/// Calls `change` for a query, its WITH queries, and the clauses of its INSERT, UPDATE, DELETE or MERGE (such as
+/// RETURNING). Does not descend into subqueries in expressions or in FROM.
 pub(crate) fn each_query(query: &mut Query, change: &mut impl FnMut(&mut Query)) {
     change(query);
     for cte in &mut query.ctes {
@@ -31,15 +31,15 @@ pub(crate) fn clauses_mut(write: &mut Write) -> impl Iterator<Item = &mut Query>
     write.returning.as_deref_mut().into_iter().chain(update).chain(when).chain(check)
 }
 
-/// Returns the named queries that check a write's rows against row security policies. Each is represented as a write
-/// that never runs and has a single clause.
+/// Returns the queries that check written rows against row security policies, each with its name. They are stored as
+/// dummy data-modifying WITH queries that never run, with the conditions in their RETURNING clause.
 pub(crate) fn row_checks(query: &Query) -> impl Iterator<Item = (&str, &Query)> {
     let checks = query.ctes.iter().filter(|cte| cte.write.is_none() && cte.query.write.is_some());
     checks.map(|cte| (cte.name.as_str(), &*cte.query))
 }
 
-/// Returns the queries of a write's clauses: RETURNING, ON CONFLICT DO UPDATE, WHEN of MERGE, and WITH CHECK OPTION.
-/// Their relations represent rows that the write supplies.
+/// Returns the queries that represent the clauses of a data-modifying statement: RETURNING, ON CONFLICT DO UPDATE, WHEN
+/// of MERGE, and WITH CHECK OPTION. These queries read the rows being written rather than a table.
 pub fn clauses(query: &Query) -> impl Iterator<Item = &Query> {
     let write = query.write.iter();
     write.flat_map(|write| {
@@ -108,8 +108,8 @@ pub(crate) fn each_relation(query: &mut Query, change: &mut impl FnMut(&mut Rela
     visit_mut(query, &mut |query| query.relations.iter_mut().for_each(&mut *change));
 }
 
-/// Calls `change` for every node of a query's expressions, except those inside views, whose locations refer to other
-/// texts.
+/// Calls `change` for every expression node of a query. Skips the expressions of expanded views, because their source
+/// positions refer to the view's text, not the statement's.
 pub(crate) fn each_own_expr(query: &mut Query, change: &mut dyn FnMut(&mut Expr)) {
     each_query(query, &mut |query| {
         let subqueries = query.relations.iter_mut().filter(|relation| relation.oid == 0);

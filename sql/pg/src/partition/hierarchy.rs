@@ -21,15 +21,16 @@ use crate::{
 /// The partition key of a table: a row of `pg_partitioned_table`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionKey {
-    /// `partstrat`: `h`, `l` or `r`.
+    /// The partitioning strategy (`partstrat`): `h` for hash, `l` for list, `r` for range.
     pub strategy: char,
-    /// `partattrs`: numbers of visible columns from 1, 0 for an expression.
+    /// The key's columns (`partattrs`), as 1-based positions among the table's visible columns. 0 denotes an
+    /// expression.
     pub columns: Vec<i16>,
-    /// `partclass`
+    /// The operator class oid of each key column (`partclass`).
     pub classes: Vec<u32>,
-    /// `partcollation`
+    /// The collation oid of each key column (`partcollation`).
     pub collations: Vec<u32>,
-    /// `partexprs`
+    /// The key's expressions (`partexprs`), if it has any.
     pub exprs: Option<String>,
 }
 
@@ -48,7 +49,7 @@ impl AnalyzerCatalog {
         self.catalog_mut().attach_partition(oid_of(id), oid_of(parent), bound)
     }
 
-    /// Detaches a partition from its parent. It keeps the triggers that it inherited.
+    /// Detaches a partition from its parent. The detached table keeps the triggers that it inherited from the parent.
     pub fn detach(&mut self, id: u32) -> Result<()> {
         self.catalog_mut().detach_partition(oid_of(id))
     }
@@ -108,7 +109,7 @@ impl AnalyzerCatalog {
         all
     }
 
-    /// Parses a stored bound into the form that rupg's catalog uses.
+    /// Parses a stored bound into the form that the rupg library's catalog uses.
     fn bound(&self, parent: u32, text: &str) -> Result<PartitionBound> {
         let unknown = || Error::internal(format!("{text} is no bound of a partition"));
         let said = parse(&format!("ALTER TABLE p ATTACH PARTITION c {text}"))?.pop().ok_or_else(unknown)?;
@@ -116,7 +117,8 @@ impl AnalyzerCatalog {
         let parent = self.catalog().relation(parent).ok_or_else(unknown)?;
         let types = key_types(parent)?;
         let facts = SessionSnapshot::default();
-        // Avoid registering all row types for built-in key types: that would make loading n bounds take n³ steps.
+        // If the key has only built-in types, do not register the catalog's row types on this thread. Doing that for
+        // each bound would make loading n partitions take O(n³) time.
         let is_builtin = types.iter().all(|(oid, _)| *oid < rupg_catalog::FIRST_NORMAL_OID);
         let runtime = if is_builtin { Runtime::about(&facts, 0) } else { Runtime::naming(&facts, self) };
         let constant = |node: &Option<Node>, (oid, type_mod): (u32, i32)| {

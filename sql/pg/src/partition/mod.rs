@@ -1,4 +1,4 @@
-//! Partitions and inheritance: members, routing and pruning.
+//! Partitioning and inheritance: the table hierarchy, routing of new rows to partitions, and partition pruning.
 
 pub mod hierarchy;
 pub mod partition_bounds;

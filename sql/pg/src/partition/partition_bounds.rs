@@ -23,7 +23,7 @@ pub struct PartitionBounds {
     pub partitions: Vec<u32>,
     /// The bound of each entry of `partitions`.
     bounds: Vec<Bound>,
-    /// The [`order_class`] of each key.
+    /// For each key column, the type whose sort order is used to compare its values (see [`order_class`]).
     classes: Vec<u32>,
     /// The keys use their types' default operator classes, so the bounds follow the default sort order.
     is_comparable: bool,
@@ -44,7 +44,8 @@ enum Bound {
     Default,
 }
 
-/// One column of a range bound. Missing trailing columns count as [`Edge::Min`].
+/// One column's value in a range partition's bound: MINVALUE, a constant or MAXVALUE. Missing trailing columns count as
+/// [`Edge::Min`].
 #[derive(Clone, Debug)]
 enum Edge {
     Min,
@@ -55,7 +56,7 @@ enum Edge {
 /// A test of one key of a partitioned table. With a NULL value, `=` means IS NULL and `<>` means IS NOT NULL.
 #[derive(Clone, Debug)]
 pub struct KeyTest {
-    /// Position in [`PartitionBounds::keys`].
+    /// The tested key column, as an index into [`PartitionBounds::keys`].
     pub key: usize,
     /// How the key compares with `value`.
     pub strategy: Strategy,
@@ -143,7 +144,8 @@ impl PartitionBounds {
         }
     }
 
-    /// The position of the partition that takes a row with this key. 42883 for a type without a hash function.
+    /// Returns the index of the partition that accepts a row with this key. Fails with 42883 if hash partitioning meets
+    /// a type without a hash function.
     pub(super) fn find(&self, key: &[Value]) -> Result<Option<usize>> {
         let found = match self.bounds.first() {
             Some(Bound::Hash { .. }) => {
@@ -196,7 +198,8 @@ impl PartitionBounds {
                 high = place;
             }
         }
-        // All keys from `low` up to `covered` belong to range partitions, not to the default partition.
+        // Track how far the range partitions cover the searched keys without a gap: from `low` up to `covered`. If they
+        // cover all of them, the default partition can be pruned.
         let mut covered = &low;
         let mut matches = Vec::with_capacity(self.bounds.len());
         for bound in &self.bounds {

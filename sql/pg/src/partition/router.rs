@@ -63,8 +63,8 @@ impl Level {
 }
 
 impl PartitionRouter {
-    /// Returns the oid of the leaf partition for a row of `table`, and the row in that partition's column order. 23514
-    /// if no partition accepts it.
+    /// Returns the oid of the leaf partition for a row of `table`, and the row in that partition's column order. Fails
+    /// with 23514 if no partition accepts the row.
     pub fn route(&mut self, table: u32, mut row: Vec<Value>, runtime: &Runtime<'_>) -> Result<(u32, Vec<Value>)> {
         runtime.activate();
         let mut table = relation(table, runtime)?;

@@ -6,8 +6,8 @@ use rupg_types::Value;
 use crate::{parse::walk::visit_mut, query::statement::Statement};
 
 impl Statement {
-    /// Returns whether this statement equals `other` once `values` are substituted for its first parameters. The tokens
-    /// of both texts must start at the same offsets.
+    /// Returns whether this statement, with `values` substituted for its first parameters, equals `other`. Source
+    /// positions are compared too, so corresponding tokens must start at the same offsets in both SQL texts.
     pub fn is_instance(&self, values: &[Value], other: &Statement) -> bool {
         with_values(self.query().clone(), values) == with_values(other.query().clone(), &[])
     }

@@ -1,4 +1,4 @@
-//! Analysed statements as data.
+//! The representation of analysed statements, in which all names and types are resolved.
 
 pub(crate) mod instance;
 pub mod statement;

@@ -15,7 +15,7 @@ use crate::{
     },
 };
 
-/// Rows of values.
+/// A list of rows, each holding one value per column.
 pub type Rows = Vec<Vec<Value>>;
 
 /// An analysed statement: every name resolved, every type decided.
@@ -27,7 +27,7 @@ pub struct Statement {
     pub(crate) refusal: Option<Error>,
 }
 
-/// A check of rows against the policies of their table.
+/// A kind of row security check, named after the rows that are tested against the table's policies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RowCheck {
     /// The new rows of an insert.
@@ -41,8 +41,9 @@ pub enum RowCheck {
 }
 
 impl RowCheck {
-    /// Returns the query for this check of a write. Its relation 0 is the row, each target is a condition, and the
-    /// target's name is the message of the 42501 error.
+    /// Returns the query that performs this row security check for a data-modifying statement, if there is one. The
+    /// query's relation 0 is the checked row. Each output column is a condition, and is named with the message of the
+    /// 42501 error to raise if the condition fails.
     pub fn of(self, write: &Query) -> Option<&Query> {
         row_checks(write).find(|(name, _)| *name == self.name())?.1.write.as_ref()?.returning.as_deref()
     }
@@ -62,26 +63,26 @@ impl RowCheck {
 pub struct Column {
     /// The name that the client sees.
     pub name: String,
-    /// `pg_type.oid`.
+    /// The column's type, as a `pg_type.oid`.
     pub oid: u32,
-    /// `atttypmod`, or −1 if there is none.
+    /// The column's type modifier (`atttypmod`), or −1 if there is none.
     pub type_mod: i32,
     /// For a plain table column: the table's oid in [`AnalyzerCatalog`], and the column's position from 0.
     pub origin: Option<(u32, usize)>,
 }
 
 impl Statement {
-    /// 42501 when the user that the statement was analysed for may not run it.
+    /// Fails with 42501 if the user for whom the statement was analysed lacks a privilege to run it.
     pub fn check_privileges(&self) -> Result<()> {
         self.refusal.clone().map_or(Ok(()), Err)
     }
 
-    /// The query tree.
+    /// Returns the statement's analysed query tree.
     pub fn query(&self) -> &Query {
         &self.query
     }
 
-    /// Types of the parameters.
+    /// Returns the type oids of the statement's parameters.
     pub fn parameters(&self) -> &[u32] {
         &self.query.params
     }
@@ -104,7 +105,7 @@ impl Statement {
         targets.iter().filter(|target| !target.junk).map(column).collect()
     }
 
-    /// Types of the columns of its result.
+    /// Returns the type oids of the statement's result columns.
     pub fn types(&self) -> impl Iterator<Item = u32> {
         self.columns().into_iter().map(|column| column.oid)
     }
@@ -135,7 +136,8 @@ impl Statement {
         !self.locked_tables().is_empty()
     }
 
-    /// The oids of the relations that its locking clauses cover; 0 for a subquery.
+    /// Returns the oids of the relations that the statement locks with FOR UPDATE, FOR SHARE and the like. A locked
+    /// subquery appears as 0.
     pub fn locked_tables(&self) -> Vec<u32> {
         let mut tables = Vec::new();
         visit(&self.query, &mut |query| {
@@ -144,7 +146,7 @@ impl Statement {
         tables
     }
 
-    /// Oids of the relations whose rows it writes or locks.
+    /// Returns the oids of the relations whose rows the statement writes or locks.
     pub fn written_or_locked(&self) -> BTreeSet<u32> {
         let mut found = BTreeSet::new();
         visit(&self.query, &mut |query| {
@@ -155,7 +157,7 @@ impl Statement {
         found
     }
 
-    /// Names of the functions that it calls.
+    /// Returns the names of the functions that the statement calls.
     pub fn functions(&self) -> impl Iterator<Item = &'static str> {
         let name = |oid: &u32| rupg_pgcatalog::builtin::proc_by_oid(*oid).map(|row| row.name);
         self.query.funcs.iter().filter_map(name)

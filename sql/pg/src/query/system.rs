@@ -1,8 +1,8 @@
 //! System catalog tables in analysed statements.
 //!
-//! rupg has its own rows for `pg_class` and the other catalogs, which know nothing about FlareDB's objects. So each
-//! catalog table in an analysed statement is replaced by an ordinary table with the same columns, whose rows the
-//! executor supplies.
+//! The rupg library has its own rows for `pg_class` and the other catalogs, which know nothing about FlareDB's objects.
+//! So each catalog table in an analysed statement is replaced by an ordinary table with the same columns, whose rows
+//! the executor supplies.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -58,8 +58,8 @@ fn table_oids(query: &mut Query) {
                     && (var.attnum, var.levels_up) == (TABLE_OID, depth)
                     && let Some(oid) = oids.get(var.relation).filter(|oid| is_system(**oid))
                 {
-                    // `oidsmaller` picks PostgreSQL's oid, as the internal one is greater, and stays NULL for an
-                    // unmatched row of an outer join.
+                    // Wrap `tableoid` in `oidsmaller`, which always picks PostgreSQL's oid because the internal oid is
+                    // greater. Unlike a constant, the call yields NULL for an unmatched row of an outer join.
                     let shown = Expr { kind: ExprKind::Const(Value::Oid(shown_oid(*oid))), ..expr.clone() };
                     let (oid, args) = (OID_SMALLER, vec![expr.clone(), shown]);
                     expr.kind =
@@ -85,7 +85,8 @@ fn table_oids(query: &mut Query) {
     }
 }
 
-/// Functions in FROM for which rupg returns the wrong rows or columns, each with the query that replaces it.
+/// Functions in FROM for which the rupg library returns the wrong rows or columns, each with the query that replaces
+/// it.
 const AS_QUERIES: [(&str, &str); 3] = [
     ("pg_show_all_settings", "TABLE pg_catalog.pg_settings"),
     ("pg_available_extensions", "SELECT name, default_version, comment FROM pg_catalog.pg_available_extensions"),
@@ -147,8 +148,8 @@ pub(crate) fn put_into_text(node: &mut Node, names: Arc<AnalyzerCatalog>) -> Res
     Ok(Arc::new(names))
 }
 
-/// Replaces rupg's built-in catalog tables in a query with ordinary tables whose rows the executor supplies. Returns
-/// `names` extended with those tables.
+/// Replaces the rupg library's built-in catalog tables in a query with ordinary tables whose rows the executor
+/// supplies. Returns `names` extended with those tables.
 pub(crate) fn put_in(query: &mut Query, names: &Arc<AnalyzerCatalog>) -> Result<Arc<AnalyzerCatalog>> {
     let mut found: Vec<(u32, Vec<Column>)> = Vec::new();
     each_relation(query, &mut |relation| {
@@ -172,7 +173,7 @@ pub(crate) fn put_in(query: &mut Query, names: &Arc<AnalyzerCatalog>) -> Result<
     Ok(Arc::new(names))
 }
 
-/// A schema that no statement can name.
+/// The name of a hidden schema for the stand-ins of system tables. Statements cannot refer to it.
 const APART: &str = "system tables";
 
 fn column((name, oid): &(&str, u32)) -> Column {
@@ -180,7 +181,7 @@ fn column((name, oid): &(&str, u32)) -> Column {
 }
 
 impl AnalyzerCatalog {
-    /// Adds one of FlareDB's own system views, as a table.
+    /// Adds one of FlareDB's own system views to this catalog. The analyser sees it as a table with these columns.
     pub fn add_view(&mut self, schema: &str, name: &str, columns: &[(&str, u32)]) -> Result<()> {
         let oid = oids::system(FIRST_NORMAL_OID + self.system_views());
         self.add_system(oid, (schema, schema, name), columns.iter().map(column).collect())
@@ -195,8 +196,8 @@ impl AnalyzerCatalog {
         Ok(())
     }
 
-    /// Adds a PostgreSQL 15 system relation that rupg lacks, and the relations that it depends on. Does nothing for an
-    /// unknown name.
+    /// Adds a PostgreSQL 15 system relation that the rupg library lacks, and the relations that it depends on. Does
+    /// nothing for an unknown name.
     pub fn add_relation(&mut self, schema: &str, name: &str) -> Result<()> {
         relations::place(schema, name).map_or(Ok(()), |place| self.add_own(place))
     }
@@ -217,7 +218,8 @@ impl AnalyzerCatalog {
         let inside = if relations::is_known(name) { relations::INSIDE } else { schema };
         let Some(view) = views::at(place) else { return self.add_system(oid, (inside, schema, name), columns) };
         view.names.iter().try_for_each(|needed| self.add_own(*needed))?;
-        // Resolve system relations to their PostgreSQL 15 definitions first, and to rupg's newer ones only after that.
+        // Resolve system relations to their PostgreSQL 15 definitions first, and to the rupg library's newer ones only
+        // after that.
         let path = [relations::INSIDE, INFORMATION_SCHEMA_NAME, relations::PG_CATALOG];
         let path: Vec<u32> = path.iter().map(|schema| self.system_schema(schema)).collect::<Result<_>>()?;
         let namespace = self.system_schema(inside)?;

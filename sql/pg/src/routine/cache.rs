@@ -1,4 +1,4 @@
-//! A session's cache for user-defined functions: compiled bodies, and analysed statements with their plans.
+//! A session's cache of compiled user-defined functions, and of the analysed and planned statements in their bodies.
 //!
 //! Each session has its own thread, so the cache is thread-local. It holds one [`Routines`] for the `AnalyzerCatalog`
 //! of each recent calling statement.
@@ -27,15 +27,16 @@ use crate::{
     tree,
 };
 
-/// The maximum number of calling statements whose functions are cached. Statements that name the same objects count as
-/// one.
+/// The maximum number of function caches per session. There is one for each calling statement, but statements that
+/// refer to the same objects share one.
 const MAX_ROUTINES: usize = 64;
 /// The maximum number of cached combinations of catalog version, user and search path per calling statement. Functions
 /// with SECURITY DEFINER or SET clauses switch between a few of them.
 const MAX_VIEWS: usize = 6;
 /// The maximum number of cached statements per `CatalogView`. EXECUTE may produce a new one each time.
 const MAX_STATEMENTS: usize = 512;
-/// The number of nested calls that share one call stack of rupg's interpreter, which allows at most 100.
+/// The number of nested PL/pgSQL calls that share one call stack of the rupg library's interpreter. Such a stack holds
+/// at most 100 calls, so deeper recursion starts a new one.
 const CALLS_PER_STACK: usize = 64;
 
 thread_local! {
@@ -49,11 +50,12 @@ pub fn clear_function_cache() {
     drop(RECENT.take());
 }
 
-/// The cached functions that are called, directly or indirectly, by statements with the same `AnalyzerCatalog`.
+/// A cache of the user-defined functions that a statement calls, directly or indirectly. Statements with the same
+/// `AnalyzerCatalog` share one such cache.
 pub(super) struct Routines {
     callers_names: Arc<AnalyzerCatalog>,
-    /// Further SQL texts, beyond the function bodies, whose objects the analyser catalog must contain: the code of DO,
-    /// and the names used by dynamic statements.
+    /// Extra SQL texts whose objects must be loaded into the analyser's catalog, besides those that the function bodies
+    /// name. These are the code of DO blocks and the names used by dynamic statements (EXECUTE).
     texts: RefCell<BTreeSet<String>>,
     /// The cached statements for each combination of catalog version, user and search path, most recently used first.
     views: RefCell<Vec<Rc<CatalogView>>>,
@@ -72,10 +74,10 @@ pub(super) struct CatalogView {
     pub sql_functions: RefCell<Vec<Rc<SqlFunction>>>,
 }
 
-/// The cache key of a `CatalogView`.
+/// Identifies the catalog version, user and search path for which a `CatalogView` is valid.
 enum CatalogViewKey {
     Session(Arc<dyn Authority>),
-    /// The search path, where there is no session.
+    /// Without a session, only the search path serves as the key.
     Path(Vec<String>),
 }
 
@@ -83,8 +85,8 @@ enum CatalogViewKey {
 /// can be reused, so the entry also keeps the data to verify that the plan is the same.
 pub(super) struct PlpgsqlStatement {
     pub query: Query,
-    /// The interpreter's call stack, whose statement text shows NOWAIT, SKIP LOCKED and the kind of statement, all of
-    /// which `query` lacks. `None` if they do not matter.
+    /// The PL/pgSQL call stack, which includes the statement's text. It tells apart statements that have the same
+    /// `query` but differ in NOWAIT, SKIP LOCKED or the kind of statement. `None` if no such difference matters.
     pub call_stack: Option<String>,
     /// The maximum number of rows that the interpreter will use.
     pub row_limit: Option<u64>,
@@ -96,7 +98,7 @@ pub(super) struct SqlFunction {
     pub oid: u32,
     pub types: Vec<u32>,
     pub body: SqlBody,
-    /// `statement_timestamp()` of its first call.
+    /// The `statement_timestamp()` of the client statement that first called this function.
     pub statement_start: i64,
     /// The statements of the body. Each is analysed when it first runs.
     pub statements: Vec<OnceCell<Rc<PreparedStatement>>>,
@@ -170,7 +172,8 @@ impl Routines {
         })
     }
 
-    /// Returns whether this cache belongs to `names`. The statements inside a function share that function's cache.
+    /// Returns whether this cache serves statements analysed with the catalog `names`. That includes the statements
+    /// inside the cached functions.
     fn serve(&self, names: &Arc<AnalyzerCatalog>) -> bool {
         Arc::ptr_eq(&self.callers_names, names)
             || self.views.borrow().iter().any(|view| Arc::ptr_eq(&view.names, names))
@@ -202,7 +205,8 @@ impl Routines {
         if let (Some(session), CatalogViewKey::Session(authority)) = (runtime.host().statements(), &viewer) {
             names = self.current_names(session)?;
             authority.role_names().install();
-            // Reset the thread's registered types, so that dropped objects disappear.
+            // Replace the types registered on this thread with those of the new catalog, so that dropped types are
+            // forgotten.
             types::use_names(&names);
         }
         let generation = GENERATION.replace(GENERATION.get() + 1);
@@ -217,8 +221,9 @@ impl Routines {
         Ok(view)
     }
 
-    /// Returns an up-to-date `AnalyzerCatalog` for the function bodies. A function that accepts any type also needs the
-    /// caller's system row types, and the relation names for its `regclass` values.
+    /// Returns an up-to-date `AnalyzerCatalog` for analysing the function bodies. If a function takes polymorphic or
+    /// `record` arguments, the catalog also gets what the caller might pass in: row types of system tables, and the
+    /// relation names that `regclass` values need.
     fn current_names(&self, session: &dyn StatementHost) -> Result<Arc<AnalyzerCatalog>> {
         let (callers, mut texts) = (self.callers_names.catalog(), Vec::from_iter(self.texts.borrow().iter().cloned()));
         let is_open = |of: &u32| *of == rupg_types::oid::RECORD || rupg_analyze::types::is_polymorphic(*of);
@@ -236,7 +241,8 @@ impl Routines {
         Ok(names)
     }
 
-    /// Returns the cache of compiled PL/pgSQL functions for a call at this depth.
+    /// Returns the cache of compiled PL/pgSQL functions to use at this call nesting depth. Every `CALLS_PER_STACK`
+    /// levels have their own cache, because the cache also holds the interpreter's call stack.
     pub(super) fn compiled(&self, depth: usize) -> Rc<rupg_plpgsql::Cache> {
         Rc::clone(self.compiled.borrow_mut().entry(depth / CALLS_PER_STACK).or_default())
     }

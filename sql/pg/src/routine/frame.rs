@@ -22,8 +22,8 @@ pub(super) struct Frame<'a> {
     runtimes: RuntimeChain<'a>,
 }
 
-/// A linked list with one `Runtime` for each version of the analyser catalog that a call has used. rupg's PL/pgSQL
-/// interpreter borrows them, so all live until the call ends.
+/// A linked list with one `Runtime` for each version of the analyser catalog that a call has used. The rupg library's
+/// PL/pgSQL interpreter borrows them, so all live until the call ends.
 struct RuntimeChain<'a> {
     runtime: Runtime<'a>,
     next: OnceCell<Box<RuntimeChain<'a>>>,
@@ -54,7 +54,7 @@ impl<'a> Frame<'a> {
         Rc::clone(&self.view.borrow())
     }
 
-    /// Returns the session's statement interface. 0A000 if there is no session.
+    /// Returns the session's statement interface. Fails with 0A000 if there is no session.
     pub(super) fn session(&self) -> Result<&'a dyn StatementHost> {
         self.runtimes
             .runtime
@@ -116,8 +116,8 @@ impl<'a> Frame<'a> {
             let mut environment = RowEnvironment::new(&[], parameters, runtime);
             (vec![expressions.iter().map(|expression| expression.eval(&mut environment)).collect::<Result<_>>()?], 1)
         } else if runtime.host().statements().is_none() && statement.relations().is_empty() {
-            // FlareDB's executor needs a session, and there is none while a domain's check runs during value input. Use
-            // rupg's executor instead.
+            // FlareDB's executor needs a session, but a domain's CHECK constraint that runs while a value is parsed has
+            // none. In that case run the query with the rupg library's executor.
             let rows = rupg_exec::prepare(statement.query().clone(), runtime)?.run(parameters, runtime)?;
             let count = rows.len() as u64;
             (rows, count)

@@ -171,8 +171,8 @@ pub(crate) fn call_trigger(
     with_settings(runtime, function, || Interpreter::new(&Frame::new(runtime, scope, None)?).trigger(call, row_type))
 }
 
-/// Runs a body with its function's settings, and as the function's owner under SECURITY DEFINER. 54001 if calls nest
-/// too deeply.
+/// Runs a body with its function's settings, and as the function's owner under SECURITY DEFINER. Fails with 54001 if
+/// calls nest too deeply.
 fn with_settings<T>(runtime: &Runtime<'_>, function: &Function, body: impl FnOnce() -> Result<T>) -> Result<T> {
     let result = if function.secdef || !function.config.is_empty() {
         runtime.check_function_settings(&function.config)?;

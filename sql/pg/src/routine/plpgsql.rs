@@ -1,4 +1,4 @@
-//! PL/pgSQL functions: connects rupg's interpreter to FlareDB.
+//! PL/pgSQL functions: connects the rupg library's interpreter to FlareDB.
 
 use std::{
     cell::{Cell, RefCell},
@@ -42,7 +42,7 @@ use crate::{
     },
 };
 
-/// The environment that rupg's PL/pgSQL interpreter calls back into during one function call.
+/// The environment that the rupg library's PL/pgSQL interpreter calls back into during one function call.
 pub(super) struct Interpreter<'a, 'b> {
     frame: &'a Frame<'b>,
     compiled: Rc<Cache>,
@@ -59,7 +59,7 @@ pub(super) struct Interpreter<'a, 'b> {
     using: RefCell<Vec<Argument>>,
     /// The last probe query (inserted before a CREATE TABLE AS to capture the variables it uses), and its parameters.
     probe: RefCell<Option<(Box<Query>, Vec<Value>)>>,
-    /// The cursors of the running FOR loops.
+    /// The cursor names of the running FOR loops, innermost last.
     pinned: RefCell<Vec<Option<String>>>,
 }
 
@@ -67,12 +67,12 @@ pub(super) struct Interpreter<'a, 'b> {
 #[derive(Default)]
 struct Callee {
     function: u32,
-    /// `pg_proc.proallargtypes` for this call.
+    /// The types of all parameters (`pg_proc.proallargtypes`), with polymorphic types resolved for this call.
     parameters: Vec<u32>,
     /// The type of NEW and OLD.
     trigger_row: Option<u32>,
-    /// The interpreter has requested the catalog once, to validate its cache of compiled functions. A second request
-    /// means that it is about to compile the function.
+    /// True once the interpreter has asked for the catalog during this call. Its first request only validates its cache
+    /// of compiled functions, so a second one means that it is about to compile the function.
     is_cache_checked: Cell<bool>,
 }
 
@@ -126,8 +126,9 @@ impl<'a, 'b> Interpreter<'a, 'b> {
         self.check_failure().map(|()| row)
     }
 
-    /// If the interpreter is about to compile a function that needs a workaround, returns a catalog with the rewritten
-    /// function.
+    /// Returns a copy of the catalog in which the called function is rewritten to avoid the rupg library's deviations
+    /// from PostgreSQL. Returns `None` unless the interpreter is about to compile that function and a rewrite is
+    /// needed.
     fn for_compilation(&self, catalog: &Catalog) -> Option<Catalog> {
         let callee = self.callee.as_ref().filter(|callee| callee.is_cache_checked.replace(true))?;
         let known = catalog.function(callee.function)?;
@@ -154,7 +155,8 @@ impl<'a, 'b> Interpreter<'a, 'b> {
         }
     }
 
-    /// Returns the prepared statement for a plan with its tables locked, and the number of rows needed from it.
+    /// Prepares the statement of an interpreter plan and locks its tables. Also returns the maximum number of rows that
+    /// the interpreter will read, if that is known.
     fn lock(&self, plan: &Plan, parameters: &[Value]) -> Result<(Rc<PreparedStatement>, Option<u64>)> {
         let is_new = self.planning.take();
         self.check_failure()?;
@@ -206,8 +208,9 @@ impl<'a, 'b> Interpreter<'a, 'b> {
         plpgsql_query::call_stack(&Interpreter::new(self.frame))
     }
 
-    /// Recovers the query as it was before the interpreter's constant folding, if the folding removed something that
-    /// FlareDB needs. 40001 if the query predates a schema change and its columns have changed.
+    /// Returns the query as it was before the PL/pgSQL interpreter folded its constants, which can remove parts that
+    /// FlareDB needs. Fails with 40001 if a concurrent schema change has altered the query's columns since it was
+    /// analysed.
     fn original(&self, folded: &Query, source: Option<plpgsql_query::Source>, is_stale: bool) -> Result<Query> {
         let query = match source
             .as_ref()
@@ -237,8 +240,9 @@ impl<'a, 'b> Interpreter<'a, 'b> {
         PreparedStatement::new(Statement::of_function(query, &Authorship::User, runtime)?, runtime)
     }
 
-    /// Runs all but the last statement of an EXECUTE, and applies the workarounds to the last one. `types` are the
-    /// known types of its parameters.
+    /// Prepares the text of a PL/pgSQL EXECUTE, which may hold several statements. Runs all but the last, and leaves
+    /// the last in `text`, rewritten so that the rupg library's interpreter handles it correctly. `types` are the known
+    /// types of its parameters.
     fn begin_dynamic(&self, text: &mut String, is_cursor: bool, types: &[u32]) -> Result<()> {
         self.using.take();
         for statement in dynamic_script::take_leading(text, is_cursor)? {

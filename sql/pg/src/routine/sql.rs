@@ -24,9 +24,9 @@ use crate::{
 #[derive(Default)]
 pub(super) struct ResultRows {
     rows: std::vec::IntoIter<Vec<Value>>,
-    /// The suspended query, if rows are computed on demand, and its line for an error's CONTEXT.
+    /// If rows are computed on demand: the suspended query, and the CONTEXT line to add to its errors.
     query: Option<(SuspendedQuery, String)>,
-    /// The column types, if each row becomes one composite value.
+    /// If each row must be packed into one composite value: the types of its fields.
     fields: Option<Vec<u32>>,
 }
 

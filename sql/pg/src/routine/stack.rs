@@ -19,7 +19,7 @@ pub fn user_function_calls() -> u64 {
     STARTED.get()
 }
 
-/// A guard for one running call.
+/// Counts one running call of a user-defined function, and restores the nesting count when dropped.
 pub(super) struct StackGuard {
     outer: (usize, usize),
     /// Remains false if the call panics.
@@ -27,7 +27,8 @@ pub(super) struct StackGuard {
 }
 
 impl StackGuard {
-    /// Runs a call. 54001 if the nested calls have exceeded their stack limit.
+    /// Runs `call` as a nested function call. Fails with 54001 if the nested calls already use more than
+    /// `CALL_STACK_BYTES` of stack.
     pub(super) fn run<T>(call: impl FnOnce() -> Result<T>) -> Result<T> {
         let outer = CALLS.get();
         let address = std::ptr::from_ref(std::hint::black_box(&outer)).addr();
@@ -43,7 +44,7 @@ impl StackGuard {
         result
     }
 
-    /// The number of running calls.
+    /// Returns the number of nested user-defined function calls that are running on this thread.
     pub(super) fn depth() -> usize {
         CALLS.get().0
     }

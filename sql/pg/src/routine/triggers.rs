@@ -30,17 +30,17 @@ use crate::{
     runtime::Runtime,
 };
 
-/// `TG_OP`. The values are the bits of `pg_trigger.tgtype`.
+/// The kind of statement that fires a trigger (`TG_OP`). The values are the bits of `pg_trigger.tgtype`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i16)]
 pub enum Operation {
     /// INSERT and COPY FROM.
     Insert = TRIGGER_INSERT,
-    /// UPDATE.
+    /// An UPDATE of rows.
     Update = TRIGGER_UPDATE,
-    /// DELETE.
+    /// A DELETE of rows.
     Delete = TRIGGER_DELETE,
-    /// TRUNCATE.
+    /// A TRUNCATE of the table.
     Truncate = TRIGGER_TRUNCATE,
 }
 
@@ -54,7 +54,8 @@ impl From<WriteKind> for Operation {
     }
 }
 
-/// `TG_WHEN` with `TG_LEVEL`. The values are the bits of `pg_trigger.tgtype`.
+/// When a trigger fires (`TG_WHEN`), and whether per row or per statement (`TG_LEVEL`). The values are the bits of
+/// `pg_trigger.tgtype`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i16)]
 pub enum Timing {
@@ -91,7 +92,7 @@ pub struct Trigger {
     condition: Option<Arc<Condition>>,
 }
 
-/// A WHEN clause.
+/// The compiled WHEN condition of a trigger.
 #[derive(Debug)]
 struct Condition {
     test: Scalar,
@@ -104,7 +105,7 @@ struct Condition {
 pub struct DeferrableTrigger {
     /// The trigger's object id.
     pub id: u32,
-    /// INITIALLY DEFERRED.
+    /// True if the trigger is INITIALLY DEFERRED, so that by default it fires at commit.
     pub initially_deferred: bool,
 }
 
@@ -140,7 +141,8 @@ impl AnalyzerCatalog {
         (trigger.constraint != 0).then_some(trigger.deferrable)
     }
 
-    /// The triggers of an event with this timing that are not disabled, in the order in which they fire.
+    /// Returns the triggers that fire for an event at this timing, in firing order (by name). Disabled triggers are
+    /// omitted.
     pub fn triggers(self: &Arc<Self>, event: &Event, timing: Timing) -> Result<Vec<Trigger>> {
         let mut rows = Vec::from_iter(self.triggers_at(event, timing));
         rows.sort_by(|a, b| a.name.cmp(&b.name));
@@ -197,12 +199,12 @@ impl Trigger {
         self.timing
     }
 
-    /// `TG_NAME`.
+    /// Returns the trigger's name (`TG_NAME`).
     pub fn name(&self) -> &str {
         &self.row.name
     }
 
-    /// The oid of its table or view.
+    /// Returns the oid of the table or view on which the trigger is defined.
     pub fn relation(&self) -> u32 {
         self.row.relation
     }
@@ -227,7 +229,8 @@ impl Trigger {
         self.names.catalog().relation(self.row.relation).ok_or_else(|| Error::internal("a trigger's table has gone"))
     }
 
-    /// Whether WHEN is absent or true. Rows have the visible columns of the trigger's table.
+    /// Returns whether the trigger's WHEN condition is true, or the trigger has none. `old` and `new` hold the visible
+    /// columns of the trigger's table.
     pub fn condition_holds(&self, old: Option<&[Value]>, new: Option<&[Value]>, runtime: &Runtime<'_>) -> Result<bool> {
         let Some(condition) = &self.condition else { return Ok(true) };
         let value = |&(is_new, attnum): &(bool, i16)| match (if is_new { new } else { old }, attnum) {

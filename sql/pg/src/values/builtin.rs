@@ -1,7 +1,8 @@
-//! PostgreSQL's operators and casts outside of a statement: resolved once for their types, then called for each row.
+//! Built-in operators and casts that can be called without an analysed statement. Each is resolved once for its operand
+//! types, then called for each row.
 //!
-//! Key plans (the fast path for simple statements by key) use them, so that an operator has the same semantics there as
-//! in the executor (manual, 10.2 and 10.4).
+//! The fast path for simple statements that address rows by key uses them. An operator therefore has the same semantics
+//! there as in the general executor (PostgreSQL manual, 10.2 and 10.4).
 
 use std::{
     collections::BTreeMap,
@@ -45,7 +46,7 @@ pub struct Builtin {
     pub takes: Vec<u32>,
     /// `pg_type.oid` of the result.
     pub gives: u32,
-    /// The result depends on no setting, and not on the time.
+    /// True if the result depends only on the arguments, not on session settings or the current time.
     pub is_immutable: bool,
     /// The chain of calls and casts. The first step takes the arguments, and each later step the previous result.
     steps: Vec<Step>,
@@ -57,7 +58,7 @@ enum Step {
     Function(&'static ProcRow, Kernel, Vec<Value>),
     /// A binary-compatible cast to this type.
     Relabel(u32),
-    /// The output function of one type, then the input function of the other.
+    /// A cast through text: calls the first type's output function, then the second type's input function.
     ViaText(u32, u32),
 }
 
@@ -122,8 +123,9 @@ impl Builtin {
 }
 
 impl Step {
-    /// Builds a call step, passing as many of `constants` as the function takes. Returns `None` if FlareDB replaces the
-    /// function or it is not strict.
+    /// Builds the step that calls the built-in function `oid`, with as many of `constants` as it takes after its first
+    /// argument. Returns `None` if the function is not strict, or if FlareDB overrides the rupg library's
+    /// implementation of it.
     fn function(oid: u32, constants: &[Value]) -> Option<Step> {
         let row = builtin::proc_by_oid(oid).filter(|row| row.strict && !overrides::is_replaced(oid))?;
         let constants = constants.iter().take(row.argtypes.len() - 1).cloned().collect();

@@ -21,7 +21,7 @@ pub fn shown_with(oid: u32, type_mod: i32) -> String {
 }
 
 /// Parses a built-in type's name, such as `varchar(10)`, `interval day to second` or `int[]`, into its oid and
-/// modifier. 42704 for an unknown type, 42601 for bad syntax.
+/// modifier. Fails with 42704 for an unknown type, and with 42601 for bad syntax.
 pub fn named(text: &str, facts: &SessionSnapshot) -> Result<(u32, i32)> {
     named_among(text, &AnalyzerCatalog::new(), facts)
 }
@@ -57,8 +57,8 @@ pub fn plain_input(of: u32, text: &str) -> Result<Value> {
     value.map_err(rupg_func::type_error)
 }
 
-/// Rejects a value of an extension's type that does not fit the modifier. PL/pgSQL does not check that for the fields
-/// of rows.
+/// Checks a value of an extension-defined type against its type modifier, and fails if it does not fit. PL/pgSQL omits
+/// this check for the fields of rows.
 pub fn fitting(oid: u32, type_mod: i32, value: Value) -> Result<Value> {
     if type_mod < 0 || crate::oids::object_of(oid).is_none() {
         return Ok(value);
@@ -67,7 +67,8 @@ pub fn fitting(oid: u32, type_mod: i32, value: Value) -> Result<Value> {
     forms::fit(oid, value, type_mod)
 }
 
-/// Checks the domain constraints of a value and of its nested values. 23514 or 23502 on a violation.
+/// Checks the domain constraints of a value and of its nested values. Fails with 23514 if a CHECK is violated, and with
+/// 23502 if NOT NULL is.
 pub fn check_domain(oid: u32, value: &Value, facts: &SessionSnapshot) -> Result<()> {
     if crate::oids::object_of(oid).is_none() {
         return Ok(());
@@ -86,7 +87,7 @@ pub fn check_domain(oid: u32, value: &Value, facts: &SessionSnapshot) -> Result<
     })
 }
 
-/// The output function; `None` for NULL.
+/// Returns a value's text form, using its type's output function. Returns `None` for NULL.
 pub fn output(oid: u32, value: &Value, facts: &SessionSnapshot) -> Result<Option<String>> {
     if value.is_null() {
         return Ok(None);
@@ -111,7 +112,7 @@ const EMPTY_QUERY: &[u8] = &[0; 4];
 /// The length of the binary form of an `oidvector` or `int2vector` without elements.
 const EMPTY_VECTOR_BYTES: usize = 20;
 
-/// Decodes a value's binary form with the type's receive function. 22P03 for malformed bytes.
+/// Decodes a value's binary form with the type's receive function. Fails with 22P03 for malformed bytes.
 pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], facts: &SessionSnapshot) -> Result<Value> {
     // A fast path, because scans read many numerics and these need no type lookup.
     if oid == oid::NUMERIC {
@@ -182,7 +183,7 @@ fn far_zone(bytes: &[u8]) -> Option<Value> {
     (is_far && (0..=DAY_US).contains(&time)).then_some(Value::TimeTz(time, zone))
 }
 
-/// `range_recv` of a range over rows.
+/// Decodes the binary form of a range whose bounds are rows, like PostgreSQL's `range_recv`.
 fn receive_range(oid: u32, bytes: &[u8], facts: &SessionSnapshot) -> Result<Value> {
     let (flags, lower, upper) = range_recv(&mut Recv::new(bytes)).map_err(rupg_func::type_error)?;
     let subtype = builtin::range_subtype(oid).unwrap_or_default();
@@ -190,7 +191,8 @@ fn receive_range(oid: u32, bytes: &[u8], facts: &SessionSnapshot) -> Result<Valu
     Ok(Value::Range(Box::new(Range { flags, lower: bound(lower)?, upper: bound(upper)? })))
 }
 
-/// `record_recv`: the number of fields, then type, length and bytes of each.
+/// Decodes the binary form of a row, like PostgreSQL's `record_recv`: the number of fields, then the type, length and
+/// bytes of each field.
 fn receive_row(bytes: &mut Recv<'_>, facts: &SessionSnapshot) -> Result<Value> {
     let count = usize::try_from(bytes.i32()?).unwrap_or(0);
     let (mut types, mut values) = (Vec::new(), Vec::new());
@@ -205,7 +207,7 @@ fn receive_row(bytes: &mut Recv<'_>, facts: &SessionSnapshot) -> Result<Value> {
     Ok(Value::Record(Box::new(Record::new(types, values))))
 }
 
-/// The send function; the value must not be NULL.
+/// Returns the binary form of a non-NULL value, using its type's send function.
 pub fn send(oid: u32, value: &Value) -> Result<Vec<u8>> {
     use_learned_for(oid);
     let mut out = Vec::new();
@@ -214,8 +216,8 @@ pub fn send(oid: u32, value: &Value) -> Result<Vec<u8>> {
 }
 
 impl AnalyzerCatalog {
-    /// The input function for `regclass` and the other `reg*` types, whose values are names. 42P01, 42704 or 42883 for
-    /// an unknown name.
+    /// Parses a value of `regclass` or another `reg*` type, by looking up the name in this catalog. Fails with 42P01,
+    /// 42704 or 42883 for an unknown name.
     pub fn input(&self, oid: u32, text: &str, facts: &SessionSnapshot) -> Result<Value> {
         rupg_func::input(oid, text, -1, &Runtime::naming(facts, self))
     }

@@ -1,5 +1,5 @@
 //! Key encodings whose byte order matches PostgreSQL's order of the values. Equal values have equal bytes (1.0 and
-//! 1.00, `1 month` and `30 days`). PURE.
+//! 1.00, `1 month` and `30 days`). Pure logic, without I/O.
 
 use rupg_common::Result;
 use rupg_pgcatalog::builtin;
@@ -68,7 +68,7 @@ pub fn is_ordered(oid: u32) -> bool {
     rupg_analyze::sort_operators(oid).0 != 0
 }
 
-/// Returns a canonical binary form, which is the same for all equal values. 22P03 for malformed bytes.
+/// Returns a canonical binary form, which is the same for all equal values. Fails with 22P03 for malformed bytes.
 pub fn canonical(oid: u32, binary: &[u8]) -> Result<Vec<u8>> {
     let mut value = io::receive(oid, -1, binary, &SessionSnapshot::default())?;
     make_canonical(oid, &mut value)?;

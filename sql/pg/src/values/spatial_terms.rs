@@ -1,4 +1,5 @@
-//! Index terms of points and network addresses, for GiST and SP-GiST indexes. A search scans a range of terms. PURE.
+//! Index terms of points and network addresses, for GiST and SP-GiST indexes. A search scans a range of terms. Pure
+//! logic, without I/O.
 //!
 //! ```text
 //!   point   two terms:  'x' ‖ the coordinate      'y' ‖ the coordinate      (8 order-preserving bytes each)

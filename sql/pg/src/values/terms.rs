@@ -1,4 +1,5 @@
-//! The terms of inverted indexes: extracts them from values, and turns operators into searches for them. PURE.
+//! The terms of inverted indexes: extracts them from values, and turns operators into searches for them. Pure logic,
+//! without I/O.
 //!
 //! | type | terms | operators |
 //! | --- | --- | --- |
@@ -31,9 +32,9 @@ pub enum TermQuery {
     Prefix(Vec<u8>),
     /// The value has a term in this inclusive range.
     Between(Vec<u8>, Vec<u8>),
-    /// All of these hold. An empty list matches every value.
+    /// The value satisfies all of these searches. An empty list matches every value.
     All(Vec<TermQuery>),
-    /// One of these holds.
+    /// The value satisfies at least one of these searches.
     Any(Vec<TermQuery>),
 }
 

@@ -21,10 +21,10 @@ use crate::{
 pub(super) struct IndexClause<'a> {
     pub expr: &'a Expr,
     pub predicate: Option<Predicate<'a>>,
-    /// For a row comparison: its leading field comparisons, as long as each compares a column of the scanned relation
-    /// with a value that does not depend on that relation.
+    /// For a row comparison such as `(a, b) > (x, y)`: the comparisons of its leading fields. The list ends at the
+    /// first field that does not compare a column of the scanned relation with an outside value.
     fields: Vec<Predicate<'a>>,
-    /// See [`keyset_arms`].
+    /// For a keyset pagination condition `a > x OR (a = x AND …)`: its predicates on `a`, from [`keyset_arms`].
     arms: Vec<Predicate<'a>>,
 }
 
@@ -57,7 +57,7 @@ fn keyset_arms<'a>(expr: &'a Expr, reads_row: &dyn Fn(&Expr) -> bool) -> Option<
     [Some(first.clone())].into_iter().chain(ties).collect()
 }
 
-/// The bounds that conditions put on an index.
+/// The result of matching a scan's conditions to one index: the bounds on the index's leading columns.
 #[derive(Default)]
 pub(super) struct IndexMatch<'a> {
     equal: Vec<KeyValues>,
@@ -113,12 +113,12 @@ impl<'a> IndexMatch<'a> {
         all
     }
 
-    /// Returns whether the first index key is restricted to a list of values.
+    /// Returns whether the first index column is restricted by an equality, an IN list or IS NULL.
     pub fn has_equality(&self) -> bool {
         !self.equal.is_empty()
     }
 
-    /// Converts a result of [`IndexMatch::of_later_keys`] into the bounds of the key at position `at`.
+    /// Converts a result of [`IndexMatch::of_later_keys`] into bounds on the single index column at position `at`.
     pub fn into_later_bounds(self, index: &Index, at: usize) -> IndexBounds {
         let bounds = self.into_bounds(index);
         IndexBounds { columns: bounds.columns[at..=at].into(), ..bounds }
@@ -132,15 +132,16 @@ impl<'a> IndexMatch<'a> {
         }
     }
 
-    /// Returns the number of leading index keys in which an enum can be scanned in label order, by ordering the key
-    /// ranges.
+    /// Returns how many leading index columns can be scanned in enum order, should they be enums. Keys store an enum's
+    /// label text, so that order needs a separate key range for each label.
     pub fn listed_keys(&self, index: &Index) -> usize {
         let lists = self.equal.iter().filter(|values| !values.is_single()).count();
         let listed = if lists <= 1 { self.equal.len() + 1 } else { 1 };
         listed.min(if index.is_unique { index.own_keys } else { index.keys.len() })
     }
 
-    /// Arranges the spans so that the scan delivers the order that [`Index::presorted`] has promised.
+    /// Switches to one key range per enum label if `order` sorts by the enum column that follows the equality columns.
+    /// The scan then delivers the order that [`Index::presorted`] reported.
     pub fn follow_order(&mut self, index: &Index, order: &[(Expr, SortOrder)]) {
         if let Some(next) = index.keys[..self.listed_keys(index)].get(self.equal.len())
             && order.iter().any(|(expr, _)| next.has(expr, next.key_type.class))
@@ -218,7 +219,8 @@ impl<'a> IndexMatch<'a> {
     }
 
     fn note(&mut self, condition: &'a Expr, is_exact: bool) {
-        // At run time a second value list and all later bounds may be ignored, so their conditions need a recheck.
+        // If several IN lists multiply to too many key ranges, the executor ignores the later lists and bounds. So from
+        // the second list on, a condition does not count as enforced by the index.
         let lists = self.equal.iter().filter(|values| !values.is_single()).count();
         self.used.push(condition);
         self.enforced.extend((is_exact && lists <= 1).then_some(condition));

@@ -146,7 +146,7 @@ impl PathGoal {
         cost::for_rows(finished, self.rows)
     }
 
-    /// Returns the goal's leading sort keys, as far as they are plain registers in `columns`.
+    /// Returns the longest prefix of the wanted sort order whose keys are plain references to registers in `columns`.
     pub(crate) fn sort_keys(&self, columns: &BTreeSet<ColumnId>) -> Vec<SortKey> {
         Vec::from_iter(self.order.iter().map_while(|(expr, order)| {
             let column =

@@ -37,7 +37,8 @@ struct Hierarchy {
     relation: TableRelation,
     /// The security conditions, grouped by security level. Empty levels are left out.
     security: Vec<Vec<Rc<Condition>>>,
-    /// Whether the statement also reads a large table; see [`LEAST_ROWS`].
+    /// Whether the join includes a table of at least [`LEAST_ROWS`] rows. Only then are automatically collected
+    /// statistics used for smaller tables.
     is_beside_large_table: bool,
 }
 
@@ -50,15 +51,15 @@ enum Member {
 
 struct Partitions {
     bounds: Arc<PartitionBounds>,
-    /// The partition key, over registers.
+    /// The partition key expressions, rewritten to read the scan's registers.
     keys: Vec<Expr>,
     /// The partitions that some plan has needed so far, by their positions in `bounds`.
     members: BTreeMap<usize, Member>,
 }
 
 impl TableAccess {
-    /// Prepares a table for planning. With `is_beside_large_table`, the automatic statistics of small tables are used
-    /// too.
+    /// Prepares a table for planning. Automatically collected statistics of a small table are ignored, unless
+    /// `is_beside_large_table` says that the join also includes a large table.
     pub fn new(
         catalog: &mut dyn AccessCatalog,
         relation: TableRelation,

@@ -37,8 +37,7 @@ fn by_values(fact: &Expr, claim: &Expr, reads_row: &dyn Fn(&Expr) -> bool) -> Op
             let all = [Ordering::Less, Ordering::Equal, Ordering::Greater];
             match compare(claim.class, value.as_const()?, bound.as_const()?)? {
                 Ordering::Equal => all.into_iter().all(|order| !known.accepts(order) || wanted.accepts(order)),
-                // The known condition must restrict the column to `value` or beyond, on a side of `bound` that the
-                // index predicate accepts.
+                // The known range must lie within the wanted one: `a > 5` implies `a > 3`, but `a < 5` does not.
                 order => !known.accepts(order.reverse()) && wanted.accepts(order),
             }
         }

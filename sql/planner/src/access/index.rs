@@ -20,7 +20,7 @@ use crate::{
     predicate::{Predicate, Test},
 };
 
-/// An index whose entries are sorted by values.
+/// The planner's description of an ordered (not inverted) index, or of the primary key.
 pub(super) struct Index {
     /// The index's codec; `None` for the primary key.
     pub codec: Option<Arc<IndexCodec>>,
@@ -28,7 +28,7 @@ pub(super) struct Index {
     pub shards: Shards,
     /// The index's declared keys, then the primary key columns, which order entries with equal declared keys.
     pub keys: Vec<IndexKey>,
-    /// The number of leading `keys` that the index definition declares.
+    /// The number of leading `keys` that come from the index definition. The rest are primary key columns.
     pub own_keys: usize,
     /// Whether no two rows have the same non-NULL key values.
     pub is_unique: bool,
@@ -41,7 +41,7 @@ pub(super) struct Index {
 pub(super) struct InvertedIndex {
     pub codec: Arc<IndexCodec>,
     pub keys: Vec<Expr>,
-    /// For each key, the kind of its terms, if it has any.
+    /// For each index key, the kind of search terms extracted from its values; `None` if it has no terms.
     pub terms: Vec<Option<TermKind>>,
     pub predicate: Option<Expr>,
 }
@@ -55,7 +55,7 @@ pub(super) struct IndexKey {
     pub is_nullable: bool,
 }
 
-/// How much of a wanted order an index scan delivers.
+/// The part of a wanted sort order that an index scan delivers without a sort.
 #[derive(Clone, Copy, Default)]
 pub(super) struct IndexOrder {
     /// The number of leading sort keys that are delivered.
@@ -65,7 +65,8 @@ pub(super) struct IndexOrder {
 }
 
 impl IndexKey {
-    /// Returns whether this key indexes `subject`, compared by the order class `class`.
+    /// Returns whether this index key can answer comparisons on the expression `subject`. `class` identifies the
+    /// comparison's sort order (see `order_class`), and must be the key's own.
     pub fn has(&self, subject: &Expr, class: u32) -> bool {
         let subject = if ignores_case(self.expr.ty) { case_folded(without_relabeling(subject)) } else { Some(subject) };
         class == self.key_type.class
@@ -140,7 +141,7 @@ pub(super) fn of_table(
             sorted.push(secondary(codec, keys, predicate));
         }
     }
-    // Restore the statement's catalog as the thread's active one: analysing the index expressions has replaced it.
+    // Analysing the index expressions has overwritten the thread-local type catalog, so restore the statement's.
     runtime.activate();
     (sorted, inverted)
 }
@@ -189,8 +190,8 @@ impl Index {
         self.is_unique && !self.has_dead_rows && self.keys[..self.own_keys].iter().all(is_fixed)
     }
 
-    /// Returns how many leading keys of `order` a scan of this index delivers, for rows that satisfy `predicates`. An
-    /// enum key counts only among the first `listed_keys` keys of the index.
+    /// Returns how many leading keys of `order` a scan of this index delivers, for rows that satisfy `predicates`. Enum
+    /// columns can be scanned in enum order only within the first `listed_keys` index columns.
     pub fn presorted(
         &self,
         order: &[(Expr, SortOrder)],

@@ -25,7 +25,7 @@ use crate::{
 /// The number of terms that a search in an inverted index is expected to read.
 const TERMS: f64 = 3.0;
 
-/// A set of row keys with its estimates.
+/// A candidate bitmap scan: the indexes that find a set of row keys, with the estimated row count and cost.
 pub(super) struct KeySetPath<'a> {
     pub set: KeySet,
     pub rows: f64,
@@ -35,13 +35,13 @@ pub(super) struct KeySetPath<'a> {
 }
 
 impl<'a> ScanPlanner<'a> {
-    /// Returns the cheapest key set that contains all rows of the scan, if any index applies.
+    /// Returns the cheapest index combination (bitmap scan) that finds all wanted rows; `None` if no index applies.
     pub(super) fn key_set(&self) -> Option<KeySetPath<'a>> {
         self.intersection(&self.clauses, &[])
     }
 
-    /// Returns a key set for the rows that satisfy `clauses`. The enclosing conditions `around` may give further
-    /// bounds.
+    /// Chooses indexes whose intersection contains all rows that satisfy `clauses`. If `clauses` are one arm of an OR,
+    /// `around` has the conditions outside that OR, which may narrow the index bounds further.
     fn intersection(&self, clauses: &[IndexClause<'a>], around: &[IndexClause<'a>]) -> Option<KeySetPath<'a>> {
         let all = [clauses, around].concat();
         let mut parts = Vec::from_iter(self.table.indexes.iter().filter_map(|index| self.by_index(index, &all)));
@@ -130,8 +130,8 @@ impl<'a> ScanPlanner<'a> {
         let predicate = clause.predicate.as_ref()?;
         let is_ctid = self.table.columns.contains(&(as_column(predicate.subject)?, ScanColumn::Ctid));
         let one = |value: &Expr| KeySet::Ctid(Scalar::new(value.clone()));
-        // A hashed `ctid` cannot be decoded to a row key, but the executor remembers the keys of those that the
-        // statement has read.
+        // Unless the primary key is one integer, `ctid` is a hash that cannot be converted back to a row key. A lookup
+        // is still cheap if the value comes from a column or subquery: the executor remembers the `ctid`s it computed.
         let is_read = |value: &Expr| {
             value
                 .find(0, &mut |part, _| {

@@ -13,7 +13,7 @@ use crate::{
 
 /// The catalog and the statistics of the statement that is being planned.
 pub trait AccessCatalog {
-    /// The analyser's catalog.
+    /// Returns the relations, types and functions that the SQL analyser resolved for this statement.
     fn names(&self) -> &pg::AnalyzerCatalog;
     /// The runtime for evaluating constants, and conditions on table samples.
     fn runtime(&self) -> &pg::Runtime<'_>;
@@ -25,7 +25,8 @@ pub trait AccessCatalog {
     fn check_interrupts(&self) -> SqlResult<()>;
     /// Allocates a register (a value slot of the executor) for a computed value.
     fn new_column(&mut self, type_oid: u32) -> ColumnId;
-    /// Returns whether the snapshot may contain several rows with the same unique key.
+    /// Returns whether scans may return several rows with the same unique key. That happens if the transaction has
+    /// reused a key whose old row its snapshot still sees (see `table::dead_rows`).
     fn has_dead_rows(&self) -> bool;
     /// The estimator that the whole statement shares.
     fn estimator(&self) -> &Estimator;
@@ -34,7 +35,7 @@ pub trait AccessCatalog {
 /// A stored table in FROM.
 #[derive(Clone, Debug)]
 pub struct TableRelation {
-    /// The named table.
+    /// The descriptor of the table that the FROM item names.
     pub table: Table,
     /// The relation's name in the statement.
     pub alias: String,
@@ -63,7 +64,7 @@ pub struct PathGoal {
 /// A plan for a [`PathGoal`].
 #[derive(Clone, Debug)]
 pub struct Path {
-    /// The top node.
+    /// The root node of the plan.
     pub node: Node,
     /// The number of the goal's leading keys by which the rows are sorted.
     pub presorted: usize,

@@ -1,4 +1,4 @@
-//! The cheapest scan of one stored table.
+//! Chooses the cheapest way to scan one stored table: by primary key, by a secondary index or by several indexes.
 
 use std::{rc::Rc, sync::Arc};
 
@@ -31,8 +31,8 @@ use crate::{
 
 /// A cost added to unbounded scans, so that a usable index wins even on a table that is small now but may grow.
 const FULL_SCAN_PENALTY: f64 = 2.5 * ROUND_TRIP;
-/// The extra fraction of a scan's non-matching rows that is expected before its first match. Matches tend to cluster,
-/// so assuming an even spread would be too optimistic.
+/// The fraction of a scan's non-matching rows that is charged to its startup cost. Matching rows tend to cluster, so
+/// the first one usually comes later than an even spread would suggest.
 const CLUSTERING: f64 = 0.002;
 /// The assumed size of a secondary index entry, in bytes.
 const ENTRY_BYTES: f64 = 40.0;
@@ -130,7 +130,8 @@ impl StoredTable {
     }
 }
 
-/// Adds an incremental sort above an index scan whose last sort key is ordered by only its first `kept` characters.
+/// Completes the order of an index scan whose last sort key is a text. The index orders that text by its first `kept`
+/// characters only, so this adds an incremental sort by the whole text.
 fn sort_long_texts(catalog: &mut dyn AccessCatalog, input: Node, order: &[(Expr, SortOrder)], kept: usize) -> Node {
     let Some(((text, text_order), first)) = order.split_last() else { return input };
     let texts = [first_characters(text.clone(), kept), text.clone()].map(|expr| (expr, text_order.clone()));
@@ -195,8 +196,8 @@ impl<'a> ScanPlanner<'a> {
         })
     }
 
-    /// Returns the estimated number of index entries within the bounds, and the cost of reading them without round
-    /// trips.
+    /// Returns the estimated number of index entries within the bounds `found`, and the cost of reading them. The cost
+    /// excludes network round trips.
     pub fn entries(&self, index: &Index, found: &IndexMatch) -> (f64, f64) {
         let bytes = if index.codec.is_some() { ENTRY_BYTES } else { self.table.estimate.row_bytes };
         if found.is_whole_key {
@@ -221,7 +222,8 @@ impl<'a> ScanPlanner<'a> {
         self.table.columns.iter().copied().filter(move |(id, _)| is_read(id))
     }
 
-    /// See [`Scan::depends_on_values`].
+    /// Returns whether a generic plan with `access` may read much of a large table, although an index would suit some
+    /// parameter values. See [`Scan::depends_on_values`].
     fn depends_on_values(&self, access: &Access) -> bool {
         let has_index = |clause: &IndexClause| {
             let Some(own) = clause.predicate.as_ref().filter(|own| own.is_list() && has_parameter(clause.expr)) else {
@@ -256,9 +258,9 @@ impl<'a> ScanPlanner<'a> {
         best.filter(|best| rank(best) < rank(&primary)).unwrap_or(primary)
     }
 
-    /// Returns whether `other` has the primary key scan's prefix conditions, plus further bounds or the order for a
-    /// LIMIT. It is then preferred: one prefix value, such as a tenant, may have far more rows than the average, and a
-    /// generic plan must serve that value too.
+    /// Returns whether the scan `other` should be favoured over a scan of a primary key prefix, such as a tenant id.
+    /// `other` must use the same conditions, and also have more bounds or deliver the order for a LIMIT. One tenant may
+    /// have far more rows than the average, and a generic plan must serve that tenant too.
     fn refines(&self, other: &Candidate, primary: &Candidate) -> bool {
         let Access::Index(IndexScan { bounds: prefix, .. }) = &primary.access else { return false };
         if prefix.equal.is_empty() || prefix.is_whole_key || self.table.estimate.rows <= LEAST_ROWS as f64 {

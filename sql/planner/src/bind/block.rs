@@ -15,7 +15,7 @@ use crate::{
     plan::{ColumnId, GroupingSets, SortKey},
 };
 
-/// PostgreSQL's limit, which the analyser has checked.
+/// PostgreSQL's limit on the number of grouping sets. The SQL analyser has already enforced it.
 const MAX_GROUPING_SETS: usize = 4096;
 /// Queries nested deeper than this are not offered separately to the columnar engine, because each level would copy all
 /// levels below it.
@@ -40,7 +40,8 @@ impl Binder<'_, '_> {
             grouping.having = self.exprs(&query.having)?;
             grouping.calls = mem::take(&mut self.level.aggregates);
             grouping.sets = self.grouping_sets(query)?;
-            // Without keys and aggregates the result does not depend on the rows, so read none, like PostgreSQL.
+            // Without group keys and aggregates the result does not depend on the input rows. So, like PostgreSQL, skip
+            // reading them by adding WHERE false.
             if grouping.keys.is_empty() && grouping.calls.is_empty() {
                 block.tree = inner_join([block.tree], vec![boolean(false)]);
             }
@@ -56,8 +57,8 @@ impl Binder<'_, '_> {
         Ok(block)
     }
 
-    /// Assigns each target to a register. Volatile targets are evaluated from left to right, even those that are sort
-    /// keys.
+    /// Assigns each select list expression to a register. Volatile ones are evaluated from left to right, even if they
+    /// are also sort keys.
     fn project(&mut self, query: &Query, targets: &mut [Expr], block: &mut Block) {
         let own_key = |at: usize| query.sort.iter().chain(&query.distinct).find(|item| item.target == at);
         // As in PostgreSQL, a volatile target that equals a key of ORDER BY has that key's value.
@@ -177,8 +178,8 @@ fn has_grouping_sets(query: &Query) -> bool {
     !query.grouping_sets.is_empty()
 }
 
-/// Returns the part of a target that a key's operators apply to. It may lie below implicit casts, which the analyser
-/// (rupg) adds to the targets of a set operation's inputs.
+/// Returns the subexpression of a select list entry that a sort or group key's operators apply to. In the input of a
+/// set operation the entry may be wrapped in implicit casts, which are skipped.
 fn key_operand<'e>(target: &'e mut Expr, item: &SortGroup) -> &'e mut Expr {
     fn has_operand(expr: &mut Expr, type_oid: u32) -> bool {
         let operand_type = cast_operand(expr).ty;
@@ -199,8 +200,8 @@ fn cast_operand(expr: &mut Expr) -> &mut Expr {
     }
 }
 
-/// The windows in PostgreSQL's order (`select_active_windows`). Windows with a common prefix of keys share a sort, and those that
-/// agree with ORDER BY come last.
+/// Returns the indexes of the query's windows in PostgreSQL's evaluation order (`select_active_windows`). Windows with
+/// a common key prefix are adjacent and share a sort. Windows that match ORDER BY come last.
 fn window_order(query: &Query) -> Vec<usize> {
     let mentions = || {
         let of_windows = query.windows.iter().flat_map(|window| window.order.iter().chain(&window.partition));

@@ -1,8 +1,8 @@
-//! Binds WITH queries (manual, 7.8.3). One with a single reference and no side effects is inlined as a subquery. Any
-//! other is computed once.
+//! Binds WITH queries (PostgreSQL manual, 7.8.3). A WITH query with a single reference and no side effects is inlined
+//! as a subquery. Any other is materialized, and so computed once.
 //!
-//! The analyser (rupg) puts a copy of the query at each reference, and applies SEARCH and CYCLE only to these copies.
-//! So the first copy is the one that is planned.
+//! The SQL analyser (rupg) puts a copy of the WITH query at each reference, and expands SEARCH and CYCLE only in these
+//! copies. So a materialized query is planned from its first copy, not from the WITH list.
 
 use catalog::error::{SqlError, SqlResult};
 use pg::tree::{self, CteRef, Expr, ExprKind, Query, Relation};
@@ -15,7 +15,8 @@ use crate::{
     plan::{Branch, CtePlan, CteScan, Estimate, Node, NodeKind, TransitionScan, WorkTableScan},
 };
 
-/// The expected rows of a work table or a transition table. Most hold few, so lookups should win over full scans.
+/// The assumed row count of a recursive query's work table or a trigger's transition table. It is small because most
+/// hold few rows, and a join with them should then use index lookups instead of full scans.
 const UNKNOWN_ROWS: f64 = 10.0;
 
 /// A WITH query in scope.

@@ -1,4 +1,5 @@
-//! Expressions. Columns, keys of GROUP BY, and calls of aggregate and window functions become registers.
+//! Binds expressions: references to columns, GROUP BY keys, aggregates and window functions are replaced by references
+//! to registers (the executor's value slots).
 
 use std::mem;
 
@@ -27,11 +28,12 @@ impl Binder<'_, '_> {
         source.as_ref().map(|source| self.expr(source)).transpose()
     }
 
-    /// Binds an expression that may be a subquery's ANY or ALL test, and may then read the subquery's `output`.
+    /// Binds an expression. For the comparison of an ANY or ALL subquery, `output` has the registers of the subquery's
+    /// result columns; otherwise it is empty.
     pub(super) fn test(&mut self, source: &Expr, output: &[ColumnId]) -> SqlResult<Expr> {
         let mut expr = source.clone();
         try_walk::<SqlError>(&mut expr, |part| {
-            // Without their locations, equal expressions compare as equal.
+            // Clear the position in the SQL text, so that two occurrences of one expression compare as equal.
             part.location = None;
             Ok(self.replacement(part, output)?.map(|value| *part = value).is_some())
         })?;
@@ -122,8 +124,8 @@ impl Binder<'_, '_> {
         column
     }
 
-    /// Returns a register of this query that holds `value`. Registers of outer queries are copied, because nodes store
-    /// and overwrite the registers of their own query.
+    /// Returns a register of this query level that holds `value`, allocating one if needed. A value of an outer query
+    /// gets a copy, because plan nodes may overwrite the registers of their own level.
     pub(super) fn register(&mut self, value: Expr, assignments: &mut Assignments) -> ColumnId {
         let is_own = |column: &ColumnId| *column >= self.level.start && !self.outer_aggregates.contains(column);
         let is_typed = |column: &ColumnId| self.state.columns[column.index()].type_oid == value.ty;
@@ -134,8 +136,8 @@ impl Binder<'_, '_> {
     }
 }
 
-/// Returns the innermost query level whose columns an aggregate call reads. The call's own level is unreliable: in a
-/// copy of a WITH query, the analyser adjusts only the levels of columns.
+/// Returns the innermost query level whose columns an aggregate call reads. The call's `levels_up` cannot be trusted:
+/// when the analyser copies a WITH query, it adjusts `levels_up` only in column references.
 fn nearest_level(call: &Expr) -> Option<usize> {
     let mut levels = Vec::new();
     call.find(0, &mut |part, depth| {

@@ -16,7 +16,8 @@ use crate::{
 pub(super) struct Position {
     /// Whether an outer join can make the item's columns NULL.
     pub is_nullable: bool,
-    /// The lowest register of this query that a LATERAL item's conditions may read and still become join conditions.
+    /// Limits the pull-up of a LATERAL subquery: its conditions may read this query's registers only from this id on.
+    /// Lower registers belong to FROM items outside the enclosing outer join.
     pub reach: ColumnId,
 }
 
@@ -26,7 +27,8 @@ impl Binder<'_, '_> {
         let mut items =
             query.from.iter().map(|item| self.item(query, item, position)).collect::<SqlResult<Vec<_>>>()?;
         let mut conditions = query.filter.iter().flat_map(conjuncts);
-        // In a write through `security_barrier` views, the first conjuncts are the views' conditions.
+        // In a write through `security_barrier` views, WHERE starts with the views' own conditions. Move those to the
+        // table's security conditions, so that they are tested before the user's.
         if let Some(JoinTree::Table(table)) = items.first_mut() {
             for count in &query.barrier {
                 table.security.push(conjunction(self.exprs(conditions.by_ref().take(*count))?));

@@ -36,7 +36,7 @@ struct Binder<'s, 'a> {
     outer_levels: Vec<Level>,
     /// The visible WITH queries, the innermost last.
     ctes: Vec<CteScope>,
-    /// The analyser's numbers of the work tables in scope, with their registers.
+    /// The work tables of the enclosing recursive WITH queries: the analyser's id for each, and its register.
     work_tables: Vec<(usize, ColumnId)>,
     /// The registers of aggregate calls that appear in a subquery but belong to an outer query.
     outer_aggregates: Vec<ColumnId>,

@@ -1,4 +1,4 @@
-//! The relations of FROM.
+//! Binds the individual relations in FROM: tables, subqueries, WITH references, VALUES and functions.
 
 use std::rc::Rc;
 
@@ -32,7 +32,7 @@ const FROZEN_TRANSACTION: u32 = 2;
 pub(super) enum Source {
     /// A subquery, which may be pulled up.
     Block(Block),
-    /// A leaf of the join tree, with its registers.
+    /// A relation that is never pulled up, such as a function call, with the registers of its columns.
     Leaf(JoinTree, Vec<ColumnId>),
 }
 

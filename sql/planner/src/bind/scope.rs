@@ -31,11 +31,11 @@ pub(super) struct Level {
     /// The GROUP BY keys, in target order. Empty while binding expressions that read the rows before grouping.
     pub group_keys: Vec<GroupKey>,
     pub aggregates: Assignments,
-    /// The calls of GROUPING, with their arguments as positions among the targets.
+    /// The `GROUPING(…)` calls: the register of each result, and the arguments as positions in the target list.
     pub groupings: Vec<(ColumnId, Vec<usize>)>,
     pub window_calls: Assignments,
     pub row_marks: Vec<RowMark>,
-    /// The subqueries of `SET (a, b) = (SELECT …)`, by the analyser's numbers.
+    /// The subplan of each `SET (a, b) = (SELECT …)`, keyed by the id that the analyser gave the subquery.
     pub row_subqueries: BTreeMap<u32, SubplanId>,
 }
 
@@ -51,10 +51,10 @@ pub(super) struct GroupKey {
 pub(super) struct RelationScope {
     /// The bound expression of each column, by attribute number.
     pub columns: BTreeMap<i16, Expr>,
-    /// The attribute numbers and names of the whole row's fields.
+    /// The attribute number and name of each field of a whole-row reference such as `t.*`.
     fields: Vec<(i16, String)>,
-    /// An expression that is NULL exactly where an outer join has no row of the relation; `None` if it cannot be
-    /// NULL-extended.
+    /// An expression that is NULL exactly when an outer join has NULL-extended this relation. `None` if the relation is
+    /// not on the nullable side of an outer join.
     pub presence: Option<Expr>,
     /// The table, if the relation is a stored table.
     pub table: Option<TableRelation>,
@@ -77,7 +77,8 @@ pub(super) fn column_name(relation: &Relation, at: usize) -> &str {
 
 impl RelationScope {
     pub fn new(relation: &Relation, columns: impl IntoIterator<Item = (i16, Expr)>) -> Self {
-        // A named row type keeps the names of its fields under any alias. A dropped column has the type 0.
+        // The row type of a table or view keeps its field names despite column aliases. Dropped columns have type OID
+        // 0.
         let name = |at: usize| if relation.oid == 0 { column_name(relation, at) } else { &relation.columns[at].name };
         let live = (0..relation.columns.len()).filter(|at| relation.columns[*at].ty != 0);
         let fields = live.map(|at| (at as i16 + 1, name(at).to_owned())).collect();
@@ -87,7 +88,8 @@ impl RelationScope {
     /// Returns the column with this attribute number, or the whole row for 0. Fails with 0A000 for a missing system
     /// column.
     pub fn attribute(&self, number: i16, type_oid: u32) -> SqlResult<Expr> {
-        // The analyser (rupg) represents a row version's id as a `ctid` of a type other than `tid`.
+        // For a write, the analyser identifies the old row by a `ctid` whose type is not `tid`. Substitute the row's
+        // key.
         let is_version = number == CTID && type_oid != oid::TID;
         match self.columns.get(&ROW_KEY).filter(|_| is_version).or_else(|| self.columns.get(&number)) {
             Some(value) if number < 0 && value.as_const().is_some() => Ok(self.if_present(value.clone())),

@@ -18,7 +18,8 @@ use crate::{
 };
 
 impl Binder<'_, '_> {
-    /// Binds a query's set operation. The analyser's targets refer to its result as the columns of its leftmost input.
+    /// Binds a query's set operation. The analysed target list refers to the result as if it were the leftmost input,
+    /// so the result is put in scope in place of that input.
     pub(super) fn set_query(&mut self, query: &Query, operation: &SetOp) -> SqlResult<JoinTree> {
         let Block { tree, output, .. } = self.set_operation(query, operation)?;
         let leftmost = operation.left.leftmost();

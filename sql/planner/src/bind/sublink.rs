@@ -1,5 +1,5 @@
-//! Subqueries in expressions. EXISTS, NOT EXISTS and IN at the top of a condition become joins where PostgreSQL's
-//! `pull_up_sublinks` makes them joins. All others become subplans.
+//! Binds subqueries in expressions. EXISTS, NOT EXISTS and IN at the top level of a condition become semi or anti
+//! joins, by the rules of PostgreSQL's `pull_up_sublinks`. All other subqueries become subplans.
 
 use catalog::error::SqlResult;
 use pg::{
@@ -53,8 +53,8 @@ impl Binder<'_, '_> {
         Ok(inner_join(items, conditions))
     }
 
-    /// Returns whether a subquery can become a semi or anti join. It may reference this query only in the part that
-    /// becomes the join condition, and only the columns in `left`.
+    /// Returns whether a subquery can become a semi or anti join. Its references to the enclosing query must all be in
+    /// the future join condition, and must read only the registers in `left`.
     fn can_join(&self, SubQuery { block, test, .. }: &SubQuery, left: &Columns) -> bool {
         let (items, conditions) = items_of(&block.tree);
         let (mut right, mut on) = (self.usage(), self.usage());
@@ -72,7 +72,7 @@ impl Binder<'_, '_> {
             && !on.is_volatile
     }
 
-    /// The right side and the conditions of a semi or anti join.
+    /// Converts an EXISTS or IN subquery into the right side and the join conditions of a semi or anti join.
     fn join_input(&mut self, SubQuery { mut block, test, .. }: SubQuery, left: &Columns) -> (JoinTree, Vec<Expr>) {
         let Some(mut test) = test else {
             let conditions = self.take_lateral_conditions(&mut block.tree, left);
@@ -85,7 +85,8 @@ impl Binder<'_, '_> {
         (tree, vec![test])
     }
 
-    /// Marks the subqueries of a condition that has moved up to this query as correlated with this query's rows.
+    /// After `condition` was pulled up from a subquery into this query, updates the subqueries nested in it. Their
+    /// references to this query then count as references to their direct parent.
     fn adopt_sublinks(&mut self, condition: &Expr) {
         condition.find(0, &mut |part, _| {
             if let SubLink::Unplanned(subquery) = &mut self.state.sublinks[as_subplan(part)?.index()] {
@@ -95,7 +96,7 @@ impl Binder<'_, '_> {
         });
     }
 
-    /// The expression that runs a subquery as a subplan.
+    /// Binds a subquery in an expression, and returns an expression that runs it as a subplan.
     pub(super) fn sublink(&mut self, link: &tree::SubLink, source: &Expr) -> SqlResult<Expr> {
         let SubLinkKind::Multi { id: number, column } = link.kind else {
             let subquery = self.sublink_query(link)?;
@@ -121,14 +122,15 @@ impl Binder<'_, '_> {
             block = Block::new(block.tree, Vec::new());
         }
         let test = link.test.as_ref().map(|test| self.test(test, &block.output)).transpose()?;
-        // If the containing query has no FROM, it evaluates the subquery once per row of the queries around it, so
-        // their registers count as its own.
+        // A parent query without FROM runs this subquery once per row of the queries further out. So the registers of
+        // those queries count as the parent's.
         let has_level_rows = !self.level.relations.is_empty();
         let level_start = if has_level_rows { self.level.start } else { ColumnId(0) };
         Ok(SubQuery { kind: link.kind, block, test, level_start, has_level_rows, updated_row: Vec::new() })
     }
 
-    /// Returns whether the block has a row exactly if its FROM and WHERE do (PostgreSQL's `simplify_EXISTS_query`).
+    /// Returns whether EXISTS over `block` depends only on its FROM and WHERE, so that the other clauses can be dropped
+    /// (PostgreSQL's `simplify_EXISTS_query`).
     fn has_rows_of_from(&mut self, block: &mut Block) -> SqlResult<bool> {
         let aggregates = block.grouping.as_ref().is_some_and(|grouping| {
             grouping.keys.is_empty()

@@ -1,4 +1,4 @@
-//! Binds and plans the parts of a write statement on behalf of `modify`.
+//! Binds and plans the source rows and clauses of INSERT, UPDATE, DELETE and MERGE, for the `modify` module.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +42,8 @@ impl<'a> QueryPlanner<'a> for Binder<'_, 'a> {
 
     fn plan_clause(&mut self, clause: &Query, rows: Vec<BTreeMap<i16, Expr>>) -> SqlResult<Clause> {
         self.in_level(clause, |binder| {
-            // Treat the registers of `rows` as belonging to this query level, although they were allocated before it.
+            // The registers in `rows` were allocated before this query level began. Without this reset they would count
+            // as references to an outer query.
             binder.level.start = crate::plan::ColumnId(0);
             let relations = clause.relations.iter().zip(rows);
             binder.level.relations = relations.map(|(relation, row)| RelationScope::new(relation, row)).collect();

@@ -14,8 +14,8 @@ use crate::{
     state::PlannerState,
 };
 
-/// The maximum number of relations or branches in one query level. The engine plans them as a tree of that depth, in
-/// superlinear time.
+/// The maximum number of relations or set operation inputs in one query level for the columnar engine. It plans them as
+/// a tree of that depth, which takes superlinear time.
 const MAX_RELATIONS: usize = 101;
 
 /// Returns the columnar block for a query, and its arguments; `None` if the query must stay in the row executor.
@@ -77,10 +77,10 @@ fn add_relation(
     true
 }
 
-/// Replaces an expression that is constant within a run, such as `$1` or `now() - interval '1 day'`, with a parameter
-/// of the block. Returns whether the walk must skip its operands.
+/// If `expr` is constant during one execution, such as `$1` or `now() - interval '1 day'`, moves it to `arguments` and
+/// leaves a parameter in its place. Returns `true` if the caller must not visit the operands of `expr`.
 fn take_argument(expr: &mut Expr, arguments: &mut Vec<Expr>) -> bool {
-    // The field comparisons of a row comparison must stay in place. Only their operands can become arguments.
+    // A row comparison must keep one operator call per field, so only the operands of those calls are replaced.
     if let ExprKind::RowCompare(rows) = &mut expr.kind {
         for comparison in &mut rows.ops {
             let mut is_root = true;
@@ -99,7 +99,8 @@ fn take_argument(expr: &mut Expr, arguments: &mut Vec<Expr>) -> bool {
     true
 }
 
-/// Returns whether `expr` reads no row and calls no user-defined function, whose number of calls could be observed.
+/// Returns whether `expr` can be evaluated once in advance: it reads no row, and calls no user-defined function that
+/// might notice how often it is called.
 fn is_invariant(expr: &Expr) -> bool {
     use ExprKind::{Agg, CaseTest, CurrentOf, Grouping, SubColumn, SubLink, Var, Window};
     let varies = match &expr.kind {

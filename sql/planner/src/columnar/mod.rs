@@ -25,7 +25,7 @@ use crate::{
 const STARTUP: f64 = 500.0;
 /// The additional startup cost of each scan and its join, in microseconds.
 const SCAN_STARTUP: f64 = 300.0;
-/// Microseconds to read one row of a column block, and to filter, join or aggregate it.
+/// The columnar engine's cost to read one row, and to filter, join or aggregate it, in microseconds.
 const INPUT_ROW: f64 = 0.025;
 /// The value width in bytes that `INPUT_ROW` covers. It is also the assumed width of a column without statistics.
 const NARROW_BYTES: f64 = 32.0;
@@ -42,14 +42,14 @@ const MAX_OUTPUT_BYTES: f64 = 256e6;
 /// The consumer's requirements on a block that is offered to the columnar engine.
 #[derive(Clone, Copy)]
 pub(crate) struct BlockRequirements<'a> {
-    /// One register for each column of the offered query.
+    /// The registers that receive the result, one for each column of the query.
     pub columns: &'a [ColumnId],
     /// The approximate number of rows after which the consumer stops; `None` if it reads all.
     pub wanted_rows: Option<f64>,
     /// Whether the consumer would have to sort the columnar engine's rows, while the row plan delivers them in order.
     pub loses_order: bool,
-    /// Whether the block only adds a projection to its FROM and WHERE. The row executor computes a projection without
-    /// converting values to and from Arrow.
+    /// Whether the query block adds only a projection to its FROM and WHERE. The columnar engine is then not
+    /// worthwhile, because it would have to convert the values to and from Arrow.
     pub only_projects: bool,
 }
 
@@ -89,8 +89,8 @@ pub(crate) fn choose(
     Some(Node::new(NodeKind::Columnar(leaf), estimate))
 }
 
-/// Returns a risk factor for the row plan's cost. Without table samples its join sizes are guesses, whereas the
-/// engine's cost does not depend on them.
+/// Returns the factor by which the row plan's cost is inflated for uncertainty. Without table samples its join sizes
+/// are guesses, whereas the columnar engine's cost does not depend on join sizes.
 fn risk(state: &PlannerState, scans: &[&Scan]) -> f64 {
     let is_guessed = |scan: &&Scan| {
         (state.request.statistics)(&scan.table).is_some_and(|known| known.drawn == 0 && known.summary.rows > 0)
@@ -123,16 +123,16 @@ fn scans_below<'p>(state: &'p PlannerState, root: &'p Node) -> (Vec<&'p Scan>, f
     (scans, init_cost)
 }
 
-/// Returns the engine's cost for one scan. Wide columns cost extra: they have no column blocks until a scan builds them
-/// from the rows, and they evict other blocks from the stores' memory.
+/// Returns the columnar engine's cost for one scan. Wide columns cost extra: the stores must first decode them from
+/// rows into their column cache, where they evict other data.
 fn scan_cost(state: &PlannerState, scan: &Scan) -> f64 {
     let widths = scan.columns.iter().map(|(column, _)| state.estimator.width([*column]));
     let wide_bytes: f64 = widths.filter(|bytes| *bytes > NARROW_BYTES).sum();
     SCAN_STARTUP + input_rows(state, scan) * (INPUT_ROW + wide_bytes * cost::BYTE)
 }
 
-/// Returns the number of rows that the engine reads for a scan. Only constant bounds on the first primary key column
-/// reduce it.
+/// Returns the estimated number of rows that the columnar engine reads for a scan. That is the whole table, unless the
+/// first primary key column has constant bounds.
 fn input_rows(state: &PlannerState, scan: &Scan) -> f64 {
     let first = scan.table.key.first().filter(|at| !scan.table.columns[**at].column_type.is_opaque());
     let key = scan.columns.iter().find(|(_, column)| Some(*column) == first.copied().map(ScanColumn::Column));
@@ -142,8 +142,8 @@ fn input_rows(state: &PlannerState, scan: &Scan) -> f64 {
     rows as f64 * state.estimator.selectivity(&bounds)
 }
 
-/// Returns whether the scan is the inner side of a join without an equality, for which the engine would compare all
-/// pairs.
+/// Returns whether the scan is the inner side of a join that has index bounds but no equality. The columnar engine
+/// could not hash such a join, and would compare every pair of rows.
 fn joins_by_range(scan: &Scan) -> bool {
     let reads_row = |expr: &Expr| expr.find(0, &mut |part, _| as_column(part)).is_some();
     let bounds = match &scan.access {

@@ -45,7 +45,7 @@ pub struct SubplanSummary {
     pub cost: f64,
 }
 
-/// Estimates over the registers of one statement.
+/// Estimates selectivities, row widths and expression costs for one statement, from the statistics of its columns.
 #[derive(Debug, Default)]
 pub struct Estimator {
     columns: RefCell<BTreeMap<ColumnId, ColumnEstimate>>,
@@ -74,7 +74,8 @@ impl Estimator {
         self.sources.borrow_mut().extend(self.only_column(expr).map(|source| (column, source)));
     }
 
-    /// Sets the statistics of a register. If it has some already, merges in those of one more partition.
+    /// Sets the statistics of a register. All partitions of a table share their registers, so a repeated call merges
+    /// the new statistics into the existing ones.
     pub(crate) fn add_column(&self, column: ColumnId, added: ColumnEstimate) {
         let merge = |known: &mut ColumnEstimate| {
             let grows = added.distinct * 10.0 > added.table_rows;
@@ -164,8 +165,8 @@ impl Estimator {
         clamp_rows((self.combinations(columns, UNKNOWN_DISTINCT) * (truths.len() as f64).exp2()).min(rows))
     }
 
-    /// Returns the number of distinct value combinations of `columns`. A column without statistics has `unknown`
-    /// values.
+    /// Returns the estimated number of distinct value combinations of `columns`. `unknown` is the number of distinct
+    /// values to assume for a column without statistics.
     pub(crate) fn combinations(&self, columns: impl IntoIterator<Item = ColumnId>, unknown: f64) -> f64 {
         columns.into_iter().map(|column| self.column(column).map_or(unknown, |known| known.distinct)).product()
     }
@@ -180,7 +181,7 @@ impl Estimator {
         self.selectivity_for(&Vec::from_iter(conditions), &|_| true)
     }
 
-    /// Like `selectivity`, but registers that `is_own` rejects count as constants.
+    /// Like `selectivity`, for one relation: `is_own` selects its registers, and all others count as constants.
     pub(crate) fn selectivity_for(&self, conditions: &[&Expr], is_own: &dyn Fn(ColumnId) -> bool) -> f64 {
         let reads_row = |expr: &Expr| self.reads(expr, is_own);
         selectivity::Model { reads_row: &reads_row, origin: &|expr| self.origin(expr) }.all(conditions)

@@ -1,7 +1,7 @@
-//! Decides whether a statement's generic plan can replace its custom plans (manual, PREPARE).
+//! Decides whether a statement's generic plan can replace its custom plans (PostgreSQL manual, PREPARE).
 //!
-//! Costs alone cannot decide that. The cost of a range between two parameters is a guess, and a generic plan that
-//! cannot use a partial index does not know how rare the matching rows are.
+//! Comparing costs is not enough, because a generic plan's estimates can be far off. For example, the size of a range
+//! between two parameters is a guess. So the indexes, joins and sorts of the plans are compared too.
 
 use std::{
     collections::BTreeSet,
@@ -15,7 +15,7 @@ use crate::plan::{Access, IndexBounds, KeySet, Node, NodeKind, Plan};
 
 /// The planning cost per scan, in microseconds.
 const PLANNING: f64 = 100.0;
-/// A statement that runs this many times longer than its planning takes always gets a custom plan.
+/// If the estimated run time exceeds the planning time by this factor, the statement always gets a custom plan.
 const LONG_RUN: f64 = 50.0;
 
 /// The features of a plan that determine its speed.
@@ -23,7 +23,7 @@ const LONG_RUN: f64 = 50.0;
 struct Shape {
     /// The ids of each table and index that is read, and how many of its columns have bounds.
     indexes: BTreeSet<(u32, u32, usize)>,
-    /// The joins and sorts, in a fixed order.
+    /// The kinds of the plan's join and sort nodes, in traversal order.
     operators: Vec<Discriminant<NodeKind>>,
     has_columnar: bool,
 }

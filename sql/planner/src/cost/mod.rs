@@ -50,7 +50,8 @@ pub fn per_row(input: Estimate, cost: f64, rows: f64) -> Estimate {
     Estimate { rows: clamp_rows(rows), total: input.total + input.rows * cost, ..input }
 }
 
-/// Like `per_row`, for a node that reads its whole input before it returns a row.
+/// Estimates a node that reads its whole input before it returns a row. It spends `cost` on each input row, and returns
+/// `rows` rows.
 pub fn blocking(input: Estimate, cost: f64, rows: f64) -> Estimate {
     let startup = input.total + input.rows * cost;
     Estimate { rows: clamp_rows(rows), startup, total: startup + rows * ROW, ..input }

@@ -34,10 +34,10 @@ const SLOW_WIDTH: f64 = 100.0;
 /// Whether each of the sample's first rows meets a condition.
 type SampleMatches = Rc<[bool]>;
 
-/// The statistics of a table, over the registers of one relation.
+/// The row count and column statistics of one scanned table, with the columns identified by their registers.
 pub(crate) struct TableEstimate {
     pub rows: f64,
-    /// Stored bytes of a row.
+    /// The average stored size of a row, in bytes.
     pub row_bytes: f64,
     table: Table,
     statistics: Option<Arc<TableStatistics>>,
@@ -99,10 +99,11 @@ impl TableEstimate {
         let Some(drawn) = matches.iter().map(|found| found.len()).min() else { return model.all(&others) };
         let hits = (0..drawn).filter(|row| matches.iter().all(|found| found[*row])).count() as f64;
         let expected = model.all(&sampled) * drawn as f64;
-        // Ignore a difference from the model that is within the sampling error, so that chance does not change a plan.
+        // If the sample differs from the statistics-based estimate by no more than the sampling error, keep the
+        // estimate. Otherwise a random sample could change the plan.
         let is_chance = (drawn as f64) < self.rows && (hits - expected).abs() <= 2.0 * expected.sqrt() + 1.0;
-        // The example parameter values of a generic plan may lower the estimate but not raise it: a plan made for many
-        // rows does far worse on few rows than the reverse.
+        // A generic plan is estimated with the parameter values of one execution. These may lower the estimate but not
+        // raise it: a plan made for many rows does far worse on few rows than the reverse.
         let is_wide_example = hits > expected && sampled.iter().copied().any(has_parameter);
         model.all(&others) * if is_chance || is_wide_example { expected } else { hits.max(0.5) } / drawn as f64
     }
@@ -117,7 +118,7 @@ impl TableEstimate {
             return None;
         }
         let found = self.run(condition, statistics, estimator, runtime);
-        // Decoding sample values has replaced the thread's active type catalog, so restore the statement's.
+        // Decoding sample values has overwritten the thread-local type catalog, so restore the statement's.
         runtime.activate();
         known.push((condition.clone(), found.clone()));
         found
@@ -134,7 +135,7 @@ impl TableEstimate {
         let is_unknown = |expr: &Expr| match expr.kind {
             ExprKind::Param(number) => !is_range || number > estimator.example_parameters.len(),
             ExprKind::SubColumn(_) | ExprKind::CoerceToDomain(..) | ExprKind::CurrentOf(_) => true,
-            // `behaviour` does not check the functions of these operators, which may be user-defined.
+            // These operators may be user-defined, which the call of `behaviour` below would not detect.
             ExprKind::ScalarArrayOp { func, .. }
             | ExprKind::Distinct { equal: func, .. }
             | ExprKind::NullIf { equal: func, .. } => pg::oids::object_of(func).is_some(),
@@ -180,7 +181,8 @@ impl TableEstimate {
     }
 }
 
-/// Returns a stride that visits each row of the sorted sample once, and spreads the first visits over all of it.
+/// Returns a step size, coprime to `rows`, for walking the sample modulo `rows`. The sample is sorted, so this keeps a
+/// partial walk representative.
 fn coprime_stride(rows: usize) -> usize {
     const PRIME: usize = 617;
     if rows.is_multiple_of(PRIME) { 1 } else { PRIME }

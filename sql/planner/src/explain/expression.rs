@@ -1,4 +1,4 @@
-//! Registers and expressions as text. A computed register is shown as its expression.
+//! Formats expressions for EXPLAIN. A reference to a computed column is shown as the expression that computes it.
 
 use std::{cell::Cell, collections::BTreeMap};
 
@@ -13,13 +13,13 @@ use pg::{
 use super::Property;
 use crate::plan::{ColumnId, JoinKey, NodeKind, Plan, Scalar, SortKey, SubplanKind};
 
-/// The maximum number of computed registers expanded in one expression. Each may read another twice, so the text could
-/// otherwise grow exponentially.
+/// The maximum number of references to computed columns that EXPLAIN expands in one expression. Each expansion may
+/// contain two more references, so the text could otherwise grow exponentially.
 const MAX_EXPANSIONS: usize = 64;
 
 enum Definition<'a> {
     Expr(&'a Expr),
-    /// A column of a set operation is shown as that of its first branch.
+    /// An output column of a set operation. It is shown as the given column of the operation's first input.
     Copy(ColumnId),
 }
 

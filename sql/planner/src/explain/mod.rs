@@ -18,16 +18,16 @@ pub use tree::PlanExplainer;
 
 use crate::plan::{Estimate, Instrumentation};
 
-/// The option FORMAT.
+/// The output format of EXPLAIN (its FORMAT option).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// One row for each line.
+    /// FORMAT TEXT: one result row for each line of the plan.
     Text,
-    /// One row of type `json`.
+    /// FORMAT JSON: a single result row of type `json`.
     Json,
-    /// One row of type `text`.
+    /// FORMAT YAML: a single result row of type `text`.
     Yaml,
-    /// One row of type `xml`.
+    /// FORMAT XML: a single result row of type `xml`.
     Xml,
 }
 
@@ -44,7 +44,7 @@ pub struct Options {
     pub timing: bool,
     /// SUMMARY: append the planning and execution times.
     pub summary: bool,
-    /// The form of the result.
+    /// FORMAT: whether the output is text, JSON, YAML or XML.
     pub format: Format,
 }
 
@@ -57,9 +57,9 @@ pub enum Property {
     Number(f64, usize),
     /// A truth value.
     Bool(bool),
-    /// Shown in milliseconds.
+    /// A duration, shown in milliseconds.
     Time(Duration),
-    /// Strings that FORMAT TEXT puts on one line.
+    /// A list of strings, which FORMAT TEXT shows on one line, separated by commas.
     List(Vec<String>),
     /// Strings that FORMAT TEXT shows as lines, without the key.
     Lines(Vec<String>),
@@ -90,7 +90,7 @@ pub struct ExplainNode {
 /// The EXPLAIN output of one query: its plan and its summary.
 #[derive(Clone, Debug)]
 pub struct ExplainQuery {
-    /// The top node.
+    /// The root of the query's plan tree.
     pub plan: ExplainNode,
     /// The properties of the whole query, such as its execution time.
     pub summary: Properties,

@@ -1,4 +1,4 @@
-//! FORMAT JSON, YAML and XML, laid out as PostgreSQL does.
+//! Renders EXPLAIN output as JSON, YAML or XML, with PostgreSQL's layout.
 
 use super::{ExplainNode, ExplainQuery, Format, Options, Properties, Property};
 

@@ -1,4 +1,4 @@
-//! FORMAT TEXT.
+//! Renders EXPLAIN output in the default text format: one indented line per node and per property.
 
 use super::{ExplainNode, ExplainQuery, Options, Properties, Property};
 

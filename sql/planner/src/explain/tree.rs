@@ -15,9 +15,9 @@ use crate::plan::{ColumnId, Filter, Instrumentation, Node, NodeKind, Plan};
 /// A plan together with everything that EXPLAIN needs to describe it.
 #[derive(Clone, Copy)]
 pub struct PlanExplainer<'a> {
-    /// The plan.
+    /// The plan to explain.
     pub plan: &'a Plan,
-    /// The statement's options.
+    /// The options of the EXPLAIN statement.
     pub options: Options,
     /// The runtime used to format constants.
     pub runtime: &'a Runtime<'a>,

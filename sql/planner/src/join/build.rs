@@ -1,4 +1,4 @@
-//! Makes the nodes of the chosen joins.
+//! Builds the plan nodes for the join order and join methods that the search has chosen.
 
 use std::{collections::BTreeSet, rc::Rc};
 

@@ -29,7 +29,7 @@ pub(super) struct Equivalence {
     links: Vec<Rc<Condition>>,
 }
 
-/// The operator and the sides of an equality within one order class.
+/// If `condition` is an equality between types that share one sort order, returns its operator and its two operands.
 pub(super) fn equality(condition: &Condition) -> Option<(Operator, [&Expr; 2])> {
     let (operator, left, right) = Operator::of_call(condition.expr()).filter(|_| !condition.is_volatile)?;
     let class = order_class(left.ty);
@@ -75,8 +75,9 @@ impl Equivalence {
         classes
     }
 
-    /// Removes this class's `links` from `conditions`, and returns their replacement: an equality of each member with
-    /// the constant, or else with each other member. Changes nothing if a needed operator does not exist.
+    /// Replaces the equalities between this class's members: removes them from `conditions`, and returns the new ones.
+    /// These equate each member with the class's constant or, without a constant, with every other member. Changes
+    /// nothing if a needed operator does not exist.
     pub fn expand(&self, conditions: &mut Vec<Rc<Condition>>, estimator: &Estimator) -> Vec<Rc<Condition>> {
         let says = |condition: &Condition, left: &Expr, right: &Expr| {
             equality(condition).is_some_and(|(_, [a, b])| {

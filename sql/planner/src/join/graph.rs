@@ -1,4 +1,4 @@
-//! The join graph: where each condition of a join list can be tested, and which items must be joined before which.
+//! The join graph: where each condition can be tested, and which relations (items) must be joined before which.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,7 +18,7 @@ use crate::{
     predicate::{combine, operands},
 };
 
-/// The items of a join list and the conditions between them.
+/// The relations (items) of one join, and the conditions that connect them.
 #[derive(Default)]
 pub(super) struct JoinGraph {
     /// One vertex for each item of the join list.
@@ -29,34 +29,34 @@ pub(super) struct JoinGraph {
     /// The registers that the relations' own plans must output, because a join or a node above reads them.
     pub needed: BTreeSet<ColumnId>,
     equivalences: Vec<Equivalence>,
-    /// The index of the item that assigns each register.
+    /// For each register, the index of the joined relation that outputs it.
     owners: BTreeMap<ColumnId, usize>,
 }
 
 pub(super) struct Vertex {
     pub join_type: JoinType,
-    /// The conditions that the item's own plan tests.
+    /// The conditions on this relation alone, which its own plan tests before any join.
     pub restrictions: Vec<Rc<Condition>>,
-    /// The other items that this item references laterally.
+    /// The other joined relations that this one references through LATERAL.
     pub lateral: ItemSet,
-    /// The indexes in `clauses` of the join clauses that need this item.
+    /// The indexes in `JoinGraph::clauses` of the join conditions that involve this relation.
     pub clauses: Vec<usize>,
 }
 
-/// A condition that is tested at a join, or above it.
+/// A condition that cannot be tested on a single relation's scan, and so is tested by a join or on its result.
 pub(super) struct JoinClause {
     pub condition: Rc<Condition>,
-    /// The items that must be joined before the clause can be tested.
+    /// The relations that must be joined before the condition can be tested.
     pub items: ItemSet,
-    /// The item whose ON condition contains the clause, for an outer, semi or anti join.
+    /// If the condition is in the ON clause of an outer, semi or anti join: the index of that join's right side.
     pub on_of: Option<usize>,
     /// The equivalence class whose members the clause compares. A join needs only one clause per class.
     pub equivalence: Option<usize>,
-    /// The items that each side of a hashable equality reads.
+    /// For a hashable equality: the relations that each of its two operands reads.
     pub sides: Option<[ItemSet; 2]>,
 }
 
-/// The sides of a hashable equality, and how both are encoded.
+/// If `condition` is a hashable equality, returns its two operands and their common hash key encoding.
 pub(super) fn hash_equality(condition: &Condition) -> Option<([&Expr; 2], SortOrder)> {
     let ExprKind::Func(call) = &condition.expr().kind else { return None };
     let ([left, right], false) = (&call.args[..], condition.is_volatile) else { return None };
@@ -64,7 +64,8 @@ pub(super) fn hash_equality(condition: &Condition) -> Option<([&Expr; 2], SortOr
 }
 
 impl JoinClause {
-    /// Returns which operand of a hashable equality reads only `item`, provided that the other reads only other items.
+    /// Returns which operand (0 or 1) of a hashable equality reads only the relation `item`. The other operand must
+    /// read only other relations.
     pub fn side_of(&self, item: usize) -> Option<usize> {
         let sides = self.sides.as_ref()?;
         (0..2).find(|&at| sides[at].only() == Some(item) && !sides[1 - at].is_empty() && !sides[1 - at].contains(item))
@@ -138,8 +139,8 @@ impl JoinGraph {
         self.clauses.push(JoinClause { condition, items, on_of, equivalence, sides });
     }
 
-    /// Derives a restriction on one item from an OR: `(a.x = 1 AND b.y = 2) OR (a.x = 3 AND b.y = 4)` implies `a.x = 1
-    /// OR a.x = 3`.
+    /// Derives a condition on the single relation `item` from an OR over several relations. For example,
+    /// `(a.x = 1 AND b.y = 2) OR (a.x = 3 AND b.y = 4)` implies `a.x = 1 OR a.x = 3`.
     fn restriction_in(&self, condition: &Condition, item: usize, estimator: &Estimator) -> Option<Rc<Condition>> {
         let (ExprKind::Bool(BoolOp::Or, arms), false) = (&condition.expr().kind, condition.is_volatile) else {
             return None;
@@ -152,9 +153,11 @@ impl JoinGraph {
         Some(Condition::new(combine(BoolOp::Or, arms.iter().map(own_part).collect::<Option<_>>()?), estimator))
     }
 
-    /// Returns the part of `goal` that one join item can provide: the leading sort keys, without the constant ones.
-    /// Element `n` of the returned list is the number of `goal`'s keys that are satisfied if the item delivers `n`
-    /// keys.
+    /// Returns the part of the wanted order `goal` that the joined relation `item` can deliver by itself: the leading
+    /// sort keys on that relation, minus the constant ones.
+    ///
+    /// Also returns a list that translates back: if the relation is sorted by `n` of these keys, element `n` is the
+    /// number of `goal`'s keys that are satisfied.
     pub fn goal_for(&self, item: usize, goal: &PathGoal, estimator: &Estimator) -> (PathGoal, Vec<usize>) {
         let (mut order, mut reach, mut end) = (Vec::new(), Vec::new(), 0);
         for (expr, wanted) in goal.order.iter().take_while(|(expr, _)| !estimator.is_volatile(expr)) {
@@ -170,7 +173,7 @@ impl JoinGraph {
         }
         reach.push(end);
         let rows = goal.rows.filter(|_| end == goal.order.len() || !order.is_empty());
-        // Leading constant keys alone do not count as presorted, unless they are the whole order.
+        // If the relation delivers no sort key, count none as sorted, unless all wanted keys are constant.
         reach[0] = if reach[0] == goal.order.len() { end } else { 0 };
         (PathGoal { order, can_hash: goal.can_hash, rows }, reach)
     }

@@ -1,4 +1,4 @@
-//! Sets of the items of one join list.
+//! Bit sets of the relations (items) of one join, for the join order search.
 
 use smallvec::SmallVec;
 

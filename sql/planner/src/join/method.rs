@@ -15,8 +15,8 @@ use crate::{
 const BATCH_ROWS: f64 = 512.0;
 /// Memoizing pays off from this many outer rows per distinct key.
 const MEMOIZE_FROM_REPEATS: f64 = 4.0;
-/// A loop over materialized rows is costed with at least this many rescans, because its cost explodes if the row
-/// estimate is too low.
+/// A nested loop over a materialized inner side is costed for at least this many outer rows. Its real cost explodes if
+/// the outer row estimate is too low.
 const LEAST_RESCANS: f64 = 4.0;
 
 #[derive(Clone)]
@@ -34,7 +34,7 @@ pub(super) enum Method {
     HashOuter,
 }
 
-/// The cached result of planning an item as the inner side of a join, for one set of clauses.
+/// The cached result of planning a relation as the inner side of a nested loop, for one set of join clauses.
 pub(super) struct Lookup {
     /// Whether an outer row has at most one match.
     is_unique: bool,
@@ -45,11 +45,12 @@ pub(super) struct Lookup {
     outer_values: f64,
 }
 
-/// A sorted inner plan for a join with a single outer row. Its order is then the order of the whole join.
+/// An inner plan that returns its rows in the wanted order. If the outer side has only one row, the join's result is in
+/// that order too.
 struct SortedLookup {
     plan: Rc<Node>,
     pushed: Rc<[usize]>,
-    /// The number of the goal's leading keys by which the plan is sorted.
+    /// The number of leading keys of the wanted order by which the plan is sorted.
     presorted: usize,
 }
 
@@ -60,8 +61,10 @@ pub(super) fn hash_join(probe: Estimate, build: Estimate) -> Estimate {
     Estimate { rows: probe.rows, width: probe.width + build.width, startup: built + probe.startup, total }
 }
 
-/// Returns the number of row pairs to charge for a loop over materialized rows. It is biased to give cross joins
-/// PostgreSQL's order: the shorter of two functions is the outer side, but the longer of two other relations.
+/// Returns the number of row pairs to charge for a nested loop over a materialized inner side.
+///
+/// The count is biased so that cross joins return rows in PostgreSQL's order. Of two functions, the one with fewer rows
+/// becomes the outer side. Of two other relations, the one with more rows does.
 fn stored_pairs(outer_rows: f64, inner: &Node, step: &Step) -> f64 {
     match *inner.kind {
         NodeKind::FunctionScan(_) if step.on.is_empty() => outer_rows * (inner.estimate.rows + 1.0),
@@ -77,7 +80,7 @@ impl Step {
 }
 
 impl Search<'_> {
-    /// Returns all candidate plans that join the step's item to the set `outer`.
+    /// Returns all candidate plans that join the relation of `step` to the already joined set `outer`.
     pub(super) fn join(&mut self, outer: &JoinSet, step: Rc<Step>) -> SqlResult<JoinSet> {
         let sorted = if outer.is_single { self.sorted_lookup(&step)? } else { None };
         let (lookup, base) = (self.lookup(&step)?, &self.bases[step.item]);
@@ -148,8 +151,8 @@ impl Search<'_> {
         (method, shared * (1.0 + runs / BATCH_ROWS) + runs * each + cache)
     }
 
-    /// Plans the relation that `step` joins so that it delivers the wanted sort order; `None` unless the goal has a row
-    /// limit and the relation is a table that can deliver that order.
+    /// Plans an index lookup into the table that `step` joins, such that it returns its rows in the wanted order.
+    /// Returns `None` if there is no row limit, or if the relation is not a table with a suitable index.
     fn sorted_lookup(&mut self, step: &Step) -> SqlResult<Option<SortedLookup>> {
         let relation = &self.list.items[step.item].relation;
         if self.goal.rows.is_none() || step.wanted_rows().is_some() || !relation.is_table() {
@@ -179,8 +182,8 @@ impl Search<'_> {
         pushed.retain(|at| relation.can_use(&self.graph.clauses[*at].condition));
         let mut plan = None;
         if !pushed.is_empty() && self.may_plan_again(item) {
-            // Pushed-down join clauses make a table scan cheaper only through an index. A subquery also gets cheaper
-            // through a mere filter, so demand that its cost halves, or it might be read whole for each outer row.
+            // Keep the parameterized plan only if it is cheaper than reading the whole relation. A subquery's cost must
+            // halve: a mere filter also lowers its cost, but would still read it whole for each outer row.
             let gain = if relation.is_table() { 1.0 } else { 2.0 };
             let node =
                 self.plan_item(item, &pushed, &PathGoal { rows: step.wanted_rows(), ..PathGoal::default() })?.node;

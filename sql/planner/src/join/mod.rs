@@ -1,4 +1,4 @@
-//! The choice of the order and the methods of joins.
+//! Chooses the join order and the join methods for one query block.
 //!
 //! ```text
 //!   JoinTree ─► relation ─► graph ──────────► search ─────► build ─► Node
@@ -7,8 +7,8 @@
 //! ```
 //!
 //! A plan joins one relation at a time. The right side of an outer, semi or anti join counts as one relation, which may
-//! be joined as soon as everything that its ON reads is available. That covers the identities by which such joins
-//! commute with inner joins and with each other.
+//! be joined as soon as all relations that its ON condition reads have been joined. This one rule lets such joins be
+//! reordered with inner joins and with each other.
 
 mod build;
 mod equivalence;

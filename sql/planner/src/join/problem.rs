@@ -15,7 +15,7 @@ use crate::{
 /// FROM and WHERE of a query block, with the columns and the order that the block needs from them.
 #[derive(Clone, Debug)]
 pub struct JoinProblem {
-    /// The relations and conditions.
+    /// The relations to join, with their WHERE and ON conditions.
     pub tree: JoinTree,
     /// The registers that are read above the joins.
     pub needed: BTreeSet<ColumnId>,
@@ -23,31 +23,31 @@ pub struct JoinProblem {
     pub goal: PathGoal,
 }
 
-/// Relations and conditions, nested as the statement nests them. A condition may be an AND.
+/// The FROM and WHERE clauses as a tree, nested as in the statement. A condition may still contain ANDs.
 #[derive(Clone, Debug)]
 pub enum JoinTree {
     /// A stored table, with its partitions or inheritance children.
     Table(TableRelation),
-    /// A system table or a sequence, without key and filter.
+    /// A system table or a sequence. The scan's `key` and `filter` are still empty, and are chosen during planning.
     System(SystemScan),
-    /// Any other relation.
+    /// A subquery, a function, VALUES or a WITH query.
     Derived(DerivedRelation),
-    /// An inner join. Without items it has one empty row.
+    /// An inner join of any number of inputs. With no inputs it yields one row without columns.
     Inner {
         /// The joined relations; any number of them.
         items: Vec<JoinTree>,
-        /// WHERE or ON.
+        /// The conditions from WHERE or ON that the joined rows must satisfy.
         conditions: Vec<Expr>,
     },
-    /// Any other join.
+    /// An outer, semi or anti join.
     Outer {
-        /// Left, full, semi or anti. Nothing above a semi join reads `right`.
+        /// The join type: left, full, semi or anti. The columns of a semi join's `right` side are never read above it.
         join_type: JoinType,
-        /// The preserved side.
+        /// The left input. A left, full or anti join keeps its rows that have no match.
         left: Box<JoinTree>,
-        /// The other side, which is NULL-extended in a left join. It may read registers of the relations before it.
+        /// The right input, which is NULL-extended in a left join. It may reference the relations before it (LATERAL).
         right: Box<JoinTree>,
-        /// ON.
+        /// The join conditions (the ON clause).
         conditions: Vec<Expr>,
     },
     /// Computes expressions below an outer join, which may then make them NULL (PostgreSQL's PlaceHolderVar).
@@ -80,19 +80,21 @@ pub struct DerivedRelation {
 pub enum DerivedSource {
     /// A finished plan. Conditions are tested above it.
     Node(crate::plan::Node),
-    /// A subquery that [`JoinHost::plan_subquery`] plans for given conditions, perhaps several times.
+    /// A subquery that is not planned yet. [`JoinHost::plan_subquery`] may plan it several times, with different
+    /// conditions pushed down.
     Subquery {
         /// The id by which the `JoinHost` knows the subquery.
         id: usize,
-        /// The columns whose conditions can be pushed into the subquery. Only these justify a plan per outer row.
+        /// The output columns on which conditions can be pushed down into the subquery. Only a join condition on one of
+        /// them makes it worthwhile to rerun the subquery for each outer row.
         pushable: Vec<ColumnId>,
     },
 }
 
-/// What join planning needs from the planner of query blocks.
+/// The callback through which join planning has subqueries in FROM planned.
 pub trait JoinHost: AccessCatalog {
-    /// Plans a [`DerivedSource::Subquery`]. The plan assigns at least those of the relation's columns that are in `needed`, and its
-    /// rows meet all `conditions`.
+    /// Plans the [`DerivedSource::Subquery`] `id`, filtered by `conditions`. The plan outputs at least those of the
+    /// subquery's columns that are in `needed`.
     fn plan_subquery(
         &mut self,
         id: usize,

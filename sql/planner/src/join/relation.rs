@@ -1,4 +1,4 @@
-//! A join tree as nested lists whose items may be reordered.
+//! Flattens a join tree into lists of relations that may be joined in any order. A list can be nested in another.
 
 use std::{collections::BTreeSet, rc::Rc};
 
@@ -34,17 +34,17 @@ enum Source {
     Project(Box<Relation>, Vec<(ColumnId, Expr)>),
 }
 
-/// Relations that may be joined in any valid order. The first item is inner-joined.
+/// Relations that may be joined in any valid order. The first one is never the right side of an outer join.
 #[derive(Default)]
 pub(super) struct JoinList {
     pub items: Vec<Item>,
-    /// WHERE, and ON of the inner joins.
+    /// The conditions of WHERE and of the inner joins' ON clauses.
     pub conditions: Vec<Rc<Condition>>,
 }
 
 pub(super) struct Item {
     pub relation: Relation,
-    /// Inner, left, semi or anti.
+    /// How the relation is joined to the others: by an inner, left, semi or anti join.
     pub join_type: JoinType,
     /// The ON conditions of an outer, semi or anti join; empty for an inner-joined item.
     pub on: Vec<Rc<Condition>>,
@@ -134,8 +134,8 @@ impl Flattener<'_> {
         Condition::split(conditions, self.host.estimator())
     }
 
-    /// Builds the item for the right side of a non-inner join. That side's WHERE moves into ON, where it means the same
-    /// and a correlated equality can be hashed.
+    /// Builds the join list item for the right side of an outer, semi or anti join. That side's WHERE conditions move
+    /// into ON. They mean the same there, and a correlated equality can then become a hash key.
     fn right_side(&mut self, join_type: JoinType, tree: JoinTree, on: &[Expr]) -> SqlResult<Item> {
         let mut list = JoinList::default();
         self.add(tree, &mut list)?;
@@ -199,12 +199,12 @@ impl Relation {
         Footprint::of(list.items.iter().map(|item| &item.relation), conditions).relation(Source::List(list))
     }
 
-    /// Returns whether this is a plain table, whose planning time does not multiply with nesting.
+    /// Returns whether this is a stored or system table. Unlike a subquery or nested join, a table is cheap to replan.
     pub fn is_table(&self) -> bool {
         matches!(self.source, Source::Table(_) | Source::System(_))
     }
 
-    /// Returns whether the relation's plan may depend on the wanted order and row count (the `PathGoal`).
+    /// Returns whether asking for a sort order or a row limit (a `PathGoal`) can change the relation's plan.
     pub fn follows_goals(&self) -> bool {
         match &self.source {
             Source::Derived(derived) => matches!(derived.source, DerivedSource::Subquery { .. }),
@@ -221,9 +221,9 @@ impl Relation {
             && self.admits(condition)
     }
 
-    /// Returns whether a join condition can be pushed below the grouping of every subquery that it reads. It must
-    /// compare a column using the ordering of that column's type: any other condition might distinguish equal group
-    /// keys, or fail on a row that the subquery rejects.
+    /// Returns whether a join condition is safe to push into every subquery that it reads. It must compare a pushable
+    /// column using the ordering of that column's type. Any other condition might distinguish equal GROUP BY keys, or
+    /// fail on a row that the subquery filters out.
     fn admits(&self, condition: &Condition) -> bool {
         match &self.source {
             _ if condition.columns.is_disjoint(&self.columns) => true,
@@ -244,7 +244,7 @@ impl Relation {
         }
     }
 
-    /// Returns whether the source tests `condition` itself, so that no Filter node is needed above it.
+    /// Returns whether the relation's own plan can test `condition`, so that no Filter node is needed above it.
     fn takes(&self, condition: &Condition) -> bool {
         match &self.source {
             Source::Table(_) | Source::System(_) | Source::List(_) => true,

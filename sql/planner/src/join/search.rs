@@ -1,4 +1,4 @@
-//! The search for a join order: dynamic programming over sets of items (Selinger et al., 1979).
+//! The search for a join order: dynamic programming over sets of relations, called items (Selinger et al., 1979).
 //!
 //! With up to eight items, the search is exhaustive. With more, only the cheapest sets of each size are kept, down to a
 //! single one, which makes the search greedy.
@@ -21,8 +21,8 @@ use crate::{
     plan::{Estimate, Filter, JoinType, Node, NodeKind, Sort},
 };
 
-/// Limits the join search: for each set size, this number divided by the squared number of relations is how many sets
-/// of relations are kept. For eight relations that is all 70.
+/// Limits the join order search. With `n` relations, it keeps the `SEARCH_EFFORT / n²` cheapest relation sets of each
+/// size. For eight relations that is 70, which is still exhaustive.
 const SEARCH_EFFORT: usize = 4500;
 /// Costs within this factor count as equal; the join order written in the statement then wins.
 const FUZZ: f64 = 1.01;
@@ -35,20 +35,20 @@ pub(super) struct Search<'a> {
     pub list: &'a mut JoinList,
     pub graph: JoinGraph,
     pub goal: &'a PathGoal,
-    /// The base plans of each item.
+    /// For each joined relation (item), its plans before any join.
     pub bases: Vec<Base>,
     /// The estimate of each join clause.
     statistics: Vec<ClauseEstimate>,
-    /// The cached inner-side plans, by item and join clauses.
+    /// A cache of the plans for a relation as the inner side of a join, keyed by the relation and the join clauses.
     pub lookups: BTreeMap<(usize, Vec<usize>), Rc<Lookup>>,
 }
 
-/// The plans of one item with only its own restrictions, before any join.
+/// The plans for reading one relation (item) before any join, with only the conditions on that relation.
 pub(super) struct Base {
-    /// The cheapest plan for reading all rows, then plans for the wanted order and row limit. Each comes with the
-    /// number of wanted sort keys that it delivers.
+    /// The candidate plans. The first is the cheapest for reading all rows; any others serve the wanted order and row
+    /// limit. Each comes with the number of wanted sort keys that it delivers.
     pub plans: Vec<(Rc<Node>, usize)>,
-    /// Whether the item has at most one row.
+    /// Whether the relation is known to yield at most one row.
     pub is_single: bool,
     pub is_volatile: bool,
 }
@@ -57,32 +57,33 @@ struct ClauseEstimate {
     selectivity: f64,
     /// The numbers of distinct values of the two sides of a hashable equality.
     distinct: [f64; 2],
-    /// The row count of the smaller of the two sides' tables.
+    /// For a hashable equality: the row count of the smaller of the two tables whose columns it compares.
     table_rows: f64,
 }
 
-/// The join of one more item to a set of items, independent of the join method.
+/// One step of a join order: adds the relation `item` to those joined so far, by a method that is chosen separately.
 pub(super) struct Step {
     pub item: usize,
     pub join_type: JoinType,
-    /// The positions of the clauses that a match must meet.
+    /// The join conditions of this step, as indexes into the graph's clauses.
     pub on: Vec<usize>,
-    /// The positions of the clauses that are tested above an outer join.
+    /// The conditions that filter the result of an outer join afterwards, as indexes into the graph's clauses.
     pub after: Vec<usize>,
 }
 
-/// One plan of a set of items.
+/// A candidate plan that joins one set of relations (items).
 #[derive(Clone)]
 pub(super) struct Candidate {
     /// The outer plan, the step and the method of the last join; `None` for a single item.
     pub join: Option<(Rc<Candidate>, Rc<Step>, Method)>,
-    /// The plan of the last item.
+    /// The plan of the relation that is joined last.
     pub inner: Rc<Node>,
     pub estimate: Estimate,
     pub presorted: usize,
 }
 
-/// The candidate plans for a set of items. None is worse than another in every respect.
+/// The candidate plans for joining one set of relations. A plan is kept only if no other is at least as good in both
+/// cost and sort order.
 pub(super) struct JoinSet {
     pub rows: f64,
     pub is_single: bool,
@@ -133,7 +134,7 @@ impl Search<'_> {
             .plan(self.host, Request { conditions: &conditions, needed: &self.graph.needed, goal })
     }
 
-    /// Returns whether at most one row of `item` satisfies its restrictions and `clauses`.
+    /// Returns whether at most one row of the relation `item` satisfies its own conditions and the join `clauses`.
     pub fn is_unique(&self, item: usize, clauses: &[usize]) -> bool {
         let conditions = [self.graph.vertices[item].restrictions.clone(), self.conditions(clauses)].concat();
         self.list.items[item].relation.is_unique_for(&conditions, self.host.estimator())
@@ -180,7 +181,7 @@ impl Search<'_> {
         if follows_goal {
             let Path { node, presorted } = self.plan_item(item, &[], &goal)?;
             plans.push((Rc::new(node), reach[presorted.min(goal.order.len())]));
-            // Below a LIMIT, a sort before the joins saves most of their lookups.
+            // With a LIMIT, also try sorting this relation before the joins. They can then stop after the first rows.
             let keys = goal.sort_keys(&self.graph.needed);
             if presorted == 0 && goal.rows.is_some() && !keys.is_empty() {
                 let (input, sorted) = (Node::clone(&plans[0].0), reach[keys.len()]);
@@ -195,7 +196,7 @@ impl Search<'_> {
         cost::clamp_rows(self.bases[item].plans[0].0.estimate.rows)
     }
 
-    /// Estimates a join clause. An expression without statistics counts as unique within its item.
+    /// Estimates a join clause's selectivity. An operand without statistics is assumed to be unique in its relation.
     fn clause_estimate(&self, clause: &JoinClause) -> ClauseEstimate {
         let (estimator, expr) = (self.host.estimator(), clause.condition.expr());
         let Some(sides) = clause.sides.as_ref().filter(|sides| sides.iter().all(|side| !side.is_empty())) else {
@@ -215,8 +216,8 @@ impl Search<'_> {
         }
     }
 
-    /// Returns the plans that start with `item`, if it may come first. The right side of a semi join may, once it is
-    /// deduplicated.
+    /// Returns the plans whose join order starts with the relation `item`; `None` if it cannot come first. The right
+    /// side of a semi join can come first if it is deduplicated.
     fn first(&mut self, item: usize) -> Option<JoinSet> {
         let (vertex, Base { is_single, is_volatile, .. }) = (&self.graph.vertices[item], &self.bases[item]);
         let mut set = JoinSet { rows: 1.0, is_single: *is_single, is_volatile: *is_volatile, candidates: Vec::new() };
@@ -239,7 +240,8 @@ impl Search<'_> {
         Some(set)
     }
 
-    /// Returns the step that joins `item` to `outer`; `None` if it is already joined or needs other items first.
+    /// Returns the step that joins the relation `item` to the set `outer`; `None` if it is already in that set, or if
+    /// other relations must be joined first.
     fn step(&self, outer: &ItemSet, item: usize) -> Option<Step> {
         let (vertex, all) = (&self.graph.vertices[item], outer.clone().with(item));
         if outer.contains(item) || !vertex.lateral.is_subset(outer) {
@@ -260,8 +262,8 @@ impl Search<'_> {
         Some(step)
     }
 
-    /// Adds to `next` the joins of a set with each further item. A cross join of two multi-row sides is postponed until
-    /// no other join is possible.
+    /// Joins the relation set `items` with each remaining relation, and adds the plans to `next`. A cross join of two
+    /// multi-row sides is postponed until no other join is possible.
     fn extend(&mut self, items: &ItemSet, outer: &JoinSet, next: &mut Level) -> SqlResult<()> {
         self.host.check_interrupts()?;
         let mut steps = Vec::from_iter((0..self.bases.len()).filter_map(|item| self.step(items, item)));
@@ -294,7 +296,8 @@ impl Search<'_> {
             (rarest, table_rows) = (rarest.min(known.selectivity), table_rows.min(known.table_rows));
             matched = matched.min(known.distinct[side] / known.distinct[1 - side]);
         }
-        // Several equalities are usually one foreign key, which has at most as many values as its parent has rows.
+        // Several equalities usually form one multi-column foreign key, and so are not independent. Assume no more
+        // distinct combinations than the referenced table has rows.
         let matches = self.base_rows(step.item) * of_keys.max(rarest.min(1.0 / table_rows)) * of_others;
         let matches = if is_unique { matches.min(1.0) } else { matches };
         let joined = match step.join_type {
@@ -316,7 +319,8 @@ impl Search<'_> {
         }
         let mut sets = Vec::from_iter(level);
         sets.sort_by_cached_key(|(_, set)| {
-            // Charge each row a lookup in a later join. The bit patterns of positive floats sort like their values.
+            // Add one key lookup per row as the cost of later joins, so that small results rank first. `to_bits` gives
+            // a sortable key, because positive floats sort like their bit patterns.
             let cost = |own: &Candidate| {
                 self.goal.cost(cost::per_row(own.estimate, cost::GET, set.rows), own.presorted, self.host.estimator())
             };

@@ -28,7 +28,7 @@ use crate::{
 /// One SELECT. The fields are in the order in which SQL applies the clauses.
 #[derive(Clone, Debug)]
 pub(crate) struct Block {
-    /// FROM and WHERE.
+    /// The FROM and WHERE clauses, as a join tree.
     pub tree: JoinTree,
     pub grouping: Option<Grouping>,
     /// The PARTITION BY and ORDER BY expressions of `windows` that must be computed first.
@@ -50,7 +50,7 @@ pub(crate) struct Block {
     pub origin: Option<Rc<BlockOrigin>>,
 }
 
-/// GROUP BY, aggregate calls and HAVING.
+/// The aggregation step of a query block: its GROUP BY keys, aggregate calls and HAVING conditions.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Grouping {
     /// The group keys that are expressions, and so must be computed before grouping.
@@ -61,7 +61,7 @@ pub(crate) struct Grouping {
     pub having: Vec<Expr>,
 }
 
-/// One window with its calls.
+/// One window definition (an OVER clause), with the window function calls that use it.
 #[derive(Clone, Debug)]
 pub(crate) struct WindowClause {
     pub partition: Vec<SortKey>,
@@ -70,7 +70,7 @@ pub(crate) struct WindowClause {
     pub calls: Assignments,
 }
 
-/// OFFSET and LIMIT.
+/// The OFFSET and LIMIT clauses of a query block.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LimitClause {
     pub offset: Option<Expr>,
@@ -93,12 +93,12 @@ pub(crate) struct RowMark {
 pub(crate) enum DerivedTable {
     Block(Block),
     Set(SetOperation),
-    /// The registers and the rows.
+    /// A VALUES list: the registers of its columns, and its rows of expressions.
     Values(Vec<ColumnId>, Vec<Vec<Expr>>),
     Functions(FunctionCalls),
 }
 
-/// UNION, INTERSECT or EXCEPT.
+/// A UNION, INTERSECT or EXCEPT over query blocks.
 #[derive(Clone, Debug)]
 pub(crate) struct SetOperation {
     pub kind: SetOperator,
@@ -115,15 +115,15 @@ pub(crate) enum SetOperator {
     Union,
     Intersect,
     Except,
-    /// The UNION of WITH RECURSIVE, with the register of its work table.
+    /// The UNION between the two terms of a recursive WITH query. The register identifies the query's work table.
     Recursive(ColumnId),
 }
 
-/// Functions in FROM.
+/// A FROM item that calls a function, or several functions with ROWS FROM.
 #[derive(Clone, Debug)]
 pub(crate) struct FunctionCalls {
     pub alias: String,
-    /// Each call with the definitions of its columns.
+    /// Each function call, with the names and types of the columns that it returns.
     pub calls: Vec<(Expr, Vec<Column>)>,
     /// The columns of all calls, then that of WITH ORDINALITY.
     pub columns: Vec<ColumnId>,
@@ -138,13 +138,13 @@ pub(crate) enum SubLink {
     Unplanned(SubQuery),
     Planned {
         plan: Subplan,
-        /// Whether the plan answers EXISTS with a hash table, so that a NULL result means false.
+        /// Whether an EXISTS was planned as a hashed IN. That can yield NULL, which must be converted to false.
         is_hashed_exists: bool,
-        /// The number of expressions that run the plan. Each use of a pulled-up column has its own copy of the
-        /// expression.
+        /// The number of expressions that run this subplan. There can be several if the subquery defines a column of a
+        /// pulled-up view, because each use of that column gets a copy of its expression.
         readers: usize,
     },
-    /// A placeholder while the subquery is being planned.
+    /// A placeholder that is left while the subquery is moved out to be planned.
     Taken,
 }
 
@@ -156,7 +156,7 @@ pub(crate) struct SubQuery {
     pub test: Option<Expr>,
     /// The first register of the query that contains the subquery. Lower registers belong to queries further out.
     pub level_start: ColumnId,
-    /// Whether the query that contains the expression has a FROM clause.
+    /// Whether the subquery's parent query has a FROM clause.
     pub has_level_rows: bool,
     /// For `SET (a, b) = (SELECT …)`: the registers of the updated row.
     pub updated_row: Vec<ColumnId>,
@@ -171,7 +171,7 @@ pub(crate) struct DerivedPath {
 }
 
 impl Block {
-    /// A block without clauses.
+    /// Creates a query block that outputs the registers `output` of `tree`, with no grouping, sorting or other clause.
     pub fn new(tree: JoinTree, output: Vec<ColumnId>) -> Self {
         Block {
             tree,
@@ -232,7 +232,7 @@ impl Default for DerivedTable {
     }
 }
 
-/// A relation without rows.
+/// Returns a plan node that has the given columns and yields no rows.
 pub(crate) fn no_rows(columns: Vec<ColumnId>) -> Node {
     Node::new(crate::plan::NodeKind::Values(crate::plan::Values { columns, rows: Vec::new() }), Default::default())
 }

@@ -13,10 +13,10 @@ use crate::{
     plan::ColumnId,
 };
 
-/// For one relation: the register of each column, if it has one, and the origin of its subquery, if any.
+/// For one FROM item: the register of each column (if it has one), and the item's own origin if it is a subquery.
 type RelationOrigin = (Vec<Option<ColumnId>>, Option<Rc<BlockOrigin>>);
 
-/// A query with the registers that stand for its columns.
+/// The analysed query that a query block was built from, with the registers that correspond to its columns.
 #[derive(Debug)]
 pub(crate) struct BlockOrigin {
     pub query: Query,
@@ -27,8 +27,8 @@ pub(crate) struct BlockOrigin {
 }
 
 impl BlockOrigin {
-    /// Returns a query for `columns` of the result rows that satisfy `conditions`; `None` if the conditions read
-    /// anything else.
+    /// Returns this query narrowed to the output `columns` and filtered by `conditions`. Returns `None` if a condition
+    /// contains a subquery or reads a register outside `columns`.
     pub fn result_query(&self, columns: &[ColumnId], conditions: &[Expr]) -> Option<Query> {
         let mut query = Query { write: None, ..self.query.clone() };
         let mut wanted = columns.iter().peekable();
@@ -65,8 +65,8 @@ impl BlockOrigin {
         })
     }
 
-    /// Returns a query for `columns` of the rows of FROM and WHERE; `None` if one is a system column or an outer
-    /// register.
+    /// Returns a query that selects `columns` from this query's FROM and WHERE, without the later clauses. Returns
+    /// `None` if one of the columns is a system column or belongs to an outer query.
     pub fn join_query(&self, columns: &[ColumnId]) -> Option<Query> {
         let Query { mut relations, from, filter, set_op: None, .. } = self.query.clone() else { return None };
         let targets = columns
@@ -76,7 +76,8 @@ impl BlockOrigin {
         Some(Query { relations, from, filter, targets, ..Query::default() })
     }
 
-    /// Returns the column reference for a register. A register inside a pulled-up subquery becomes a new column of it.
+    /// Converts a register back to a column reference of the analysed query. If the register belongs inside a pulled-up
+    /// subquery, a target for it is added to that subquery.
     fn expose(&self, relations: &mut [Relation], column: ColumnId) -> Option<Expr> {
         self.relations.iter().zip(relations).enumerate().find_map(|(at, ((registers, inner), relation))| {
             if let Some(place) = registers.iter().position(|own| *own == Some(column)) {

@@ -18,13 +18,14 @@ use crate::{
     plan::{ColumnId, JoinType},
 };
 
-/// Reduces the joins of a tree whose conditions are folded and split at AND.
+/// Turns outer joins into inner or anti joins where the conditions allow it. The conditions must already be
+/// constant-folded and split into conjuncts.
 pub(crate) fn reduce_outer_joins(tree: JoinTree) -> JoinTree {
     reduce(tree, &[], &[])
 }
 
-/// Reduces the outer joins in `tree`. Its rows only matter if they satisfy the conditions `strict`. `exact` are those
-/// of the conditions that have no outer join between them and the tree.
+/// Simplifies the outer joins in `tree`. `strict` are the conditions above the tree that its rows must satisfy to reach
+/// the result. `exact` is the subset of `strict` that no outer join separates from the tree.
 fn reduce(tree: JoinTree, strict: &[&Expr], exact: &[&Expr]) -> JoinTree {
     match tree {
         JoinTree::Inner { items, mut conditions } => {
@@ -70,14 +71,16 @@ fn is_required(side: &JoinTree, conditions: &[&Expr]) -> bool {
     conditions.iter().any(|condition| rejects_null(condition, &|column| columns.contains(&column)))
 }
 
-/// Returns whether `conditions` reject every row in which `side` has matched the join condition `on`.
+/// Returns whether `conditions` keep only the left join's unmatched rows, which makes it an anti join. One of them must
+/// be an IS NULL test on a column of `side` that `on` requires to be non-NULL.
 fn is_excluded(side: &JoinTree, on: &[Expr], conditions: &[&Expr]) -> bool {
     conditions.iter().filter_map(|condition| tested_for_null(condition)).any(|tested| {
         on.iter().any(|on| rejects_null(on, &|column| column == tested)) && tree_columns(side).contains(&tested)
     })
 }
 
-/// Returns the register of `register IS NULL`. Row types are excluded: a row of NULLs passes without being NULL.
+/// If `condition` is `column IS NULL`, returns the column's register. Row types are excluded, because a non-NULL row
+/// whose fields are all NULL also passes IS NULL.
 fn tested_for_null(condition: &Expr) -> Option<ColumnId> {
     match &condition.kind {
         ExprKind::NullTest(operand, true) if !pg::operators::is_row_type(operand.ty) => as_column(operand),

@@ -28,7 +28,7 @@ pub(crate) fn into_items(tree: JoinTree) -> (Vec<JoinTree>, Vec<Expr>) {
     }
 }
 
-/// [`into_items`] by reference.
+/// Returns the items and conditions of an inner join, like [`into_items`] but without consuming the tree.
 pub(crate) fn items_of(tree: &JoinTree) -> (&[JoinTree], &[Expr]) {
     match tree {
         JoinTree::Inner { items, conditions } => (items, conditions),

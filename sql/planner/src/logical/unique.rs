@@ -10,7 +10,7 @@ use crate::{
 
 /// Returns the registers of a unique key, given its column positions; `None` if child tables may repeat a key.
 fn key_columns(relation: &TableRelation, positions: impl Iterator<Item = usize>) -> Option<Vec<ColumnId>> {
-    // A partitioned table's key may have been created with ONLY, in which case no partition enforces it.
+    // Inheritance children may repeat a key. So may partitions, if the parent's key was created with ONLY.
     if !relation.only && relation.table.family.has_others_rows() {
         return None;
     }

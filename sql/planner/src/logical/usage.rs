@@ -1,4 +1,4 @@
-//! Which registers a part of a statement reads and assigns.
+//! Collects the registers (column slots) that a part of a statement reads and assigns, to find its outer references.
 
 use pg::tree::Expr;
 

@@ -42,8 +42,9 @@ fn attributes_read(clause: &Query, relation: usize) -> BTreeSet<i16> {
 }
 
 impl WritePlanner<'_, '_> {
-    /// Allocates registers for the columns that a clause reads from one of its relations. Also returns them as
-    /// expressions by attribute number. `table_oid` is the attribute number under which the clause reads `tableoid`.
+    /// Allocates registers for the columns that `clause` reads from its relation number `relation`. Returns the
+    /// registers, and an expression that reads each one, keyed by attribute number. `table_oid` is the attribute number
+    /// by which the clause refers to `tableoid`.
     fn row(&mut self, clause: &Query, relation: usize, table_oid: i16) -> (RowRegisters, BTreeMap<i16, Expr>) {
         let (read, columns) = (attributes_read(clause, relation), &clause.relations[relation].columns);
         let own = (1..).zip(columns).map(|(attnum, column)| {
@@ -66,8 +67,8 @@ impl WritePlanner<'_, '_> {
         (registers, exprs)
     }
 
-    /// Plans RETURNING. The analyser numbers `tableoid` and the `carried` values of other relations like extra columns
-    /// of the written row.
+    /// Plans the RETURNING clause. `carried` are the values that it reads from other joined relations. The analysed
+    /// clause refers to them, and to `tableoid`, as extra columns after those of the written row.
     pub(super) fn returning(&mut self, carried: Vec<Expr>) -> SqlResult<Option<Returning>> {
         let Some(clause) = self.write.returning.as_deref() else { return Ok(None) };
         let next = clause.relations[0].columns.len() as i16 + 1;

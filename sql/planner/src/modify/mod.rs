@@ -1,10 +1,10 @@
 //! Plans writes and row locks. The joins below them are planned like those of any query.
 //!
-//! The analyser (rupg) describes a write as a query with these targets, in this order:
+//! The SQL analyser (rupg) represents a write as a query with the target list below. Brackets mark optional parts.
 //!
 //! ```text
 //!   INSERT   new row
-//!   UPDATE   new row, what RETURNING reads of other relations, [tableoid], row id        a view has its old row for the last two
+//!   UPDATE   new row, what RETURNING reads of other relations, [tableoid], row id   (a view ends with its old row)
 //!   DELETE   [old row, what RETURNING reads of other relations], [tableoid], row id
 //!   MERGE    old row, [tableoid], row id, a marker, what the WHEN clauses read of the source
 //! ```
@@ -100,7 +100,7 @@ impl WritePlanner<'_, '_> {
         }
     }
 
-    /// Returns whether the analyser's targets include `tableoid`, as they do for inheritance and partitioned tables.
+    /// Returns whether the analysed write query selects `tableoid`. It does so for inheritance and partitioned tables.
     fn has_table_oid(&self) -> bool {
         self.write.inherit || self.relation.table.as_ref().is_some_and(|table| table.family.partitioned_by.is_some())
     }

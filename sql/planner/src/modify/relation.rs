@@ -1,4 +1,5 @@
-//! Resolves the tables and triggers of a write, and works out which functions can observe it.
+//! Resolves the target tables and triggers of a write statement. Also determines whether a function or trigger can see
+//! the statement's rows while they are being written.
 
 use std::sync::{Arc, OnceLock};
 

@@ -27,7 +27,7 @@ pub enum ColumnarMode {
 }
 
 impl ColumnarMode {
-    /// The mode with this name, in any case.
+    /// Parses a value of the setting, ignoring case; `None` if it is unknown.
     pub fn parse(name: &str) -> Option<Self> {
         let all = [("auto", ColumnarMode::Auto), ("force", ColumnarMode::Force), ("off", ColumnarMode::Off)];
         all.into_iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, mode)| mode)
@@ -54,7 +54,7 @@ pub struct ColumnarBlock {
     pub query: Query,
     /// The tables that the query reads, by OID.
     pub tables: BTreeMap<u32, ColumnarTable>,
-    /// The analyser's catalog.
+    /// The relations, types and functions that the SQL analyser resolved for the statement.
     pub names: Arc<pg::AnalyzerCatalog>,
 }
 
@@ -78,7 +78,8 @@ pub trait ColumnarEngine: Debug + Send + Sync {
 
 /// The engine's plan of one block. Any number of sessions may run it at a time.
 pub trait ColumnarPlan: Debug + Send + Sync {
-    /// Creates the operators of one run without reading anything; `None` if the engine has no plan for these arguments.
+    /// Prepares one execution without reading any rows. Returns `None` if the engine cannot plan the query with the
+    /// given arguments.
     fn open(&self, input: ColumnarInput) -> BoxFuture<'_, Option<Box<dyn ColumnarRun>>>;
 }
 
@@ -86,9 +87,9 @@ pub trait ColumnarPlan: Debug + Send + Sync {
 pub struct ColumnarInput {
     /// The values of [`ColumnarScan::arguments`].
     pub arguments: Vec<Value>,
-    /// The statement's view of the tables.
+    /// Reads the tables at the statement's snapshot.
     pub reader: Reader,
-    /// The session's settings, for stable functions.
+    /// A snapshot of the session's settings, such as the time zone, which stable functions read.
     pub facts: Arc<pg::SessionSnapshot>,
     /// The memory pool and spill files that all statements share.
     pub space: SpillSpace,

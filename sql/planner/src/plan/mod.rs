@@ -21,7 +21,7 @@ pub use scan::*;
 /// The plan of one statement.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The top node.
+    /// The root node of the statement's plan tree.
     pub root: Node,
     /// The registers of the result's columns, in order. Empty for a write without RETURNING.
     pub output: Vec<ColumnId>,
@@ -35,23 +35,23 @@ pub struct Plan {
     pub node_count: usize,
 }
 
-/// The description of a register.
+/// The type and name of one register (a value slot of the executor).
 #[derive(Clone, Debug)]
 pub struct PlanColumn {
-    /// `pg_type.oid` of its values.
+    /// The `pg_type.oid` of the column's type.
     pub type_oid: u32,
-    /// The alias of its relation; empty for a computed value.
+    /// The alias of the relation that the column belongs to; empty for a computed value.
     pub relation: String,
     /// The column's name; empty for a computed value, which EXPLAIN shows as its expression.
     pub name: String,
 }
 
-/// A subquery of an expression.
+/// The plan of a subquery that appears in an expression.
 #[derive(Clone, Debug)]
 pub struct Subplan {
     /// How the subquery's rows become one value.
     pub kind: SubplanKind,
-    /// The top node.
+    /// The root node of the subquery's plan.
     pub root: Node,
     /// The registers of the subquery's result columns.
     pub output: Vec<ColumnId>,
@@ -61,8 +61,8 @@ pub struct Subplan {
     /// Whether the subquery must run at every evaluation, because it is volatile and correlated with its own query
     /// level.
     pub reruns: bool,
-    /// For a volatile subquery: the registers that it reads from the directly enclosing query. They count as changed at
-    /// each run, so that no cached result is reused.
+    /// For a volatile subquery: the registers that it reads from its parent query. They are treated as changed at each
+    /// run, so that nodes inside the subquery do not reuse results cached for an earlier row.
     pub row_columns: Vec<ColumnId>,
 }
 
@@ -83,13 +83,13 @@ impl Subplan {
 /// How the rows of a subquery become one value (manual, 9.23).
 #[derive(Clone, Debug)]
 pub enum SubplanKind {
-    /// EXISTS.
+    /// `EXISTS (SELECT …)`: true if the subquery returns a row.
     Exists,
-    /// The first column of at most one row; 21000 for more.
+    /// A scalar subquery: the value of its only row, or NULL if it has none. Fails with 21000 for several rows.
     Scalar,
-    /// At most one row as a record, for `SET (a, b) = (SELECT …)`; NULL without a row.
+    /// The subquery of `SET (a, b) = (SELECT …)`: its only row as a record, or NULL if it has none.
     Row,
-    /// `ARRAY(SELECT …)`.
+    /// `ARRAY(SELECT …)`: the values of all rows, collected into an array.
     Array,
     /// ANY: true if the test is true for some row. The test reads [`Subplan::output`].
     Any(Scalar),
@@ -97,7 +97,7 @@ pub enum SubplanKind {
     All(Scalar),
     /// A row comparison with the subquery's only row, if any.
     RowCompare(Scalar),
-    /// `(left, …) IN (SELECT right, …)` by a hash table of the right sides, with SQL's rules for NULL.
+    /// `(a, …) IN (SELECT …)`, answered from a hash table of the subquery's rows, with SQL's rules for NULL.
     Hashed(Vec<JoinKey>),
 }
 
@@ -106,11 +106,12 @@ pub enum SubplanKind {
 pub struct CtePlan {
     /// The query's name in the statement.
     pub name: String,
-    /// The top node.
+    /// The root node of the WITH query's plan.
     pub root: Node,
     /// The registers of the query's result columns.
     pub output: Vec<ColumnId>,
-    /// The outer registers that the query reads. It restarts when a reader starts and one of them has changed.
+    /// The registers of outer queries that this query reads. If one has changed when a scan of it starts, the query is
+    /// recomputed.
     pub outer_columns: Vec<ColumnId>,
     /// Whether the query modifies data, and so must run to completion when the statement ends.
     pub writes: bool,

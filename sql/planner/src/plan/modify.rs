@@ -1,4 +1,4 @@
-//! The nodes that lock and write rows.
+//! The plan nodes that lock rows (`LockRows`) and write rows (`ModifyTable`).
 
 mod result_relation;
 
@@ -17,21 +17,22 @@ use super::{Node, RecheckStep, ScanColumn};
 /// The registers that identify one table's row within a joined row.
 #[derive(Clone, Debug)]
 pub struct RowIdentity {
-    /// The table that the statement names. [`ScanColumn::Column`] positions refer to its columns.
+    /// The table as named in the statement, not the partition or child that stores the row. [`ScanColumn::Column`]
+    /// positions refer to this table's columns.
     pub table: Table,
-    /// The row's key. NULL where an outer join has found no row.
+    /// The register that holds the row's storage key. It is NULL if an outer join found no row of this table.
     pub key: ColumnId,
-    /// The oid of the partition or inheritance child that has the row.
+    /// The register that holds the OID of the table, partition or inheritance child that stores the row.
     pub table_oid: ColumnId,
     /// All registers of the table. They are reloaded if locking finds a newer version of the row.
     pub columns: Vec<(ColumnId, ScanColumn)>,
 }
 
-/// FOR UPDATE, FOR SHARE and their variants. Locks the table rows of each input row, and rechecks the conditions if one
-/// has changed.
+/// The plan node for FOR UPDATE, FOR SHARE and their variants. It locks the table rows behind each input row. If one of
+/// them was changed concurrently, it rechecks the query's conditions on the new version.
 #[derive(Clone, Debug)]
 pub struct LockRows {
-    /// The input plan.
+    /// The plan that yields the rows to lock.
     pub input: Node,
     /// The tables to lock, in locking order.
     pub tables: Vec<LockedTable>,
@@ -42,26 +43,26 @@ pub struct LockRows {
     pub is_batched: bool,
 }
 
-/// A table of a locking clause.
+/// A table whose rows a locking clause such as FOR UPDATE locks.
 #[derive(Clone, Debug)]
 pub struct LockedTable {
-    /// The table's registers.
+    /// The registers that identify this table's row in each input row.
     pub row: RowIdentity,
     /// The tables that store this table's rows (itself, or its partitions or children), by OID.
     pub members: BTreeMap<u32, Table>,
-    /// The lock's mode.
+    /// The row lock strength, from FOR KEY SHARE to FOR UPDATE.
     pub strength: LockStrength,
     /// Whether to wait for a locked row, fail (NOWAIT) or skip it (SKIP LOCKED).
     pub wait: WaitPolicy,
 }
 
 impl LockRows {
-    /// All expressions that an execution computes.
+    /// Returns all expressions that this node evaluates.
     pub fn scalars(&self) -> Vec<&Scalar> {
         self.recheck.iter().map(RecheckStep::scalar).collect()
     }
 
-    /// The registers that the node reads outside of expressions.
+    /// Returns the registers that the node reads directly, not through an expression: each locked row's key and table.
     pub fn reads(&self) -> Vec<ColumnId> {
         self.tables.iter().flat_map(|table| [table.row.key, table.row.table_oid]).collect()
     }
@@ -83,13 +84,14 @@ pub struct ModifyTable {
     pub recheck: Vec<RecheckStep>,
     /// The possible actions; the first that applies to a row is taken. Only MERGE has several.
     pub actions: Vec<WriteAction>,
-    /// ON CONFLICT.
+    /// The ON CONFLICT clause of an INSERT, if any.
     pub on_conflict: Option<OnConflict>,
-    /// The row security checks. The name of each condition is its error message.
+    /// The row-level security checks, by the kind of row that they apply to. Each condition is paired with its error
+    /// message.
     pub policies: Vec<(RowCheck, RowConditions)>,
-    /// WITH CHECK OPTION. The name of each condition is that of its view.
+    /// The WITH CHECK OPTION conditions of a write through views. Each is paired with the name of its view.
     pub view_checks: Option<RowConditions>,
-    /// RETURNING. Without it the node yields no row.
+    /// The RETURNING clause. Without one, the node yields no rows.
     pub returning: Option<Returning>,
     /// What the statement's functions and triggers can do and observe.
     pub effects: Effects,
@@ -102,18 +104,19 @@ pub enum OldRow {
     None,
     /// A row of a table.
     Stored {
-        /// The row's registers.
+        /// The registers that identify the row in the input.
         row: RowIdentity,
         /// The register of the row's stored (encoded) value.
         value: ColumnId,
-        /// Whether a join may return the same row more than once.
+        /// Whether the input is a join, and so may yield the same target row more than once.
         may_repeat: bool,
     },
     /// A row of a view, in these registers.
     View(Vec<ColumnId>),
 }
 
-/// What the functions and triggers of a writing statement can do, which limits how far its row writes can be batched.
+/// The side effects that a write statement's functions and triggers may have. They limit how far its row locks and
+/// unique checks can be batched.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Effects {
     /// Whether the statement calls a volatile function.
@@ -147,26 +150,26 @@ pub enum WriteCommand {
     Insert(Vec<Scalar>),
     /// UPDATE, with the assigned columns and their new values.
     Update(Vec<(usize, Scalar)>),
-    /// DELETE.
+    /// Deletes the matched row.
     Delete,
-    /// DO NOTHING.
+    /// MERGE's DO NOTHING: skips the input row.
     Nothing,
 }
 
-/// ON CONFLICT. The arbiters are in [`ResultRelation::arbiters`].
+/// The action of an ON CONFLICT clause. Its arbiter indexes are in [`ResultRelation::arbiters`].
 #[derive(Clone, Debug)]
 pub enum OnConflict {
-    /// DO NOTHING.
+    /// DO NOTHING: skips the proposed row.
     Nothing,
-    /// DO UPDATE.
+    /// DO UPDATE: updates the existing row that conflicts with the proposed one.
     Update {
         /// The registers of the existing row.
         existing: RowRegisters,
         /// The registers of EXCLUDED.
         excluded: RowRegisters,
-        /// WHERE.
+        /// The WHERE condition of DO UPDATE. The existing row is updated only if it holds.
         condition: Option<Scalar>,
-        /// As in [`WriteCommand::Update`].
+        /// The SET list: the assigned columns and their new values, as in [`WriteCommand::Update`].
         assignments: Vec<(usize, Scalar)>,
     },
 }
@@ -174,14 +177,14 @@ pub enum OnConflict {
 /// The registers that are loaded from a written row before a clause such as RETURNING is evaluated.
 pub type RowRegisters = Vec<(ColumnId, RowColumn)>;
 
-/// What a clause can read of a written row.
+/// A value of a written row that a clause such as RETURNING can read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RowColumn {
     /// A visible column of the statement's target relation, counted from 0.
     Column(usize),
-    /// `tableoid`.
+    /// The system column `tableoid`.
     TableOid,
-    /// `ctid`.
+    /// The system column `ctid`.
     Ctid,
     /// `xmax`: 1 for a row that was deleted or that ON CONFLICT has updated, otherwise 0.
     Xmax,
@@ -190,18 +193,18 @@ pub enum RowColumn {
 /// Conditions that a written row must meet.
 #[derive(Clone, Debug)]
 pub struct RowConditions {
-    /// The registers of the written row that the conditions read.
+    /// The registers that must be loaded from the written row before the conditions are evaluated.
     pub row: RowRegisters,
     /// The conditions, each with the name that its error reports.
     pub conditions: Vec<(String, Scalar)>,
 }
 
-/// RETURNING.
+/// The RETURNING clause of a write statement.
 #[derive(Clone, Debug)]
 pub struct Returning {
     /// The registers of the written row that RETURNING reads. It may also read the node's input.
     pub row: RowRegisters,
-    /// The result's registers.
+    /// The returned columns: each one's output register and expression.
     pub columns: Vec<(ColumnId, Scalar)>,
 }
 
@@ -210,7 +213,7 @@ impl ModifyTable {
         self.policies.iter().map(|(_, check)| check).chain(&self.view_checks)
     }
 
-    /// All expressions that an execution computes.
+    /// Returns all expressions that this node evaluates.
     pub fn scalars(&self) -> Vec<&Scalar> {
         let mut all = Vec::from_iter(self.recheck.iter().map(RecheckStep::scalar));
         for action in &self.actions {
@@ -229,7 +232,7 @@ impl ModifyTable {
         all
     }
 
-    /// The registers that the node reads outside of expressions.
+    /// Returns the registers that the node reads directly, not through an expression: those that hold the old row.
     pub fn reads(&self) -> Vec<ColumnId> {
         match &self.old_row {
             OldRow::None => Vec::new(),

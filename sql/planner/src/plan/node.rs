@@ -27,10 +27,10 @@ pub struct Node {
     pub estimate: Estimate,
 }
 
-/// What the planner expects of one run of a node, its inputs included.
+/// The planner's row and cost estimates for one execution of a node. The costs include the node's inputs.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Estimate {
-    /// Number of rows.
+    /// The estimated number of output rows.
     pub rows: f64,
     /// The average width of a row, in bytes.
     pub width: f64,
@@ -40,24 +40,24 @@ pub struct Estimate {
     pub total: f64,
 }
 
-/// What EXPLAIN ANALYZE has measured of a node, summed over its runs, its inputs included.
+/// The EXPLAIN ANALYZE metrics of a node, summed over all its loops. The times include the node's inputs.
 #[derive(Clone, Debug, Default)]
 pub struct Instrumentation {
-    /// Number of runs.
+    /// The number of times that the node was started, including rescans.
     pub loops: u64,
     /// The number of rows that the node returned.
     pub rows: u64,
     /// The number of rows that the node's own conditions rejected.
     pub removed_rows: u64,
-    /// Time until the first row of each run.
+    /// The time until the first row, summed over all loops.
     pub startup: std::time::Duration,
-    /// The total time of all runs.
+    /// The time spent in the node, summed over all loops.
     pub total: std::time::Duration,
     /// Whether the node spilled rows to disk.
     pub has_spilled: bool,
-    /// The requests of a scan to the stores. Clones share the count.
+    /// The counters of a scan's requests to the stores. Cloning this value shares the counters.
     pub round_trips: kv::RoundTrips,
-    /// The operators of the last run of a columnar leaf.
+    /// For a node that runs on the columnar engine: the operator tree of its last execution.
     pub columnar: Option<super::ColumnarOperator>,
 }
 
@@ -103,29 +103,29 @@ pub enum NodeKind {
 /// A VALUES list. One empty row represents a query without FROM; no rows represent a relation known to be empty.
 #[derive(Clone, Debug)]
 pub struct Values {
-    /// The assigned registers.
+    /// The output registers, one per column of the VALUES list.
     pub columns: Vec<ColumnId>,
-    /// One expression for each of `columns`.
+    /// The rows of the list. Each has one expression for each of `columns`.
     pub rows: Vec<Vec<Scalar>>,
 }
 
 /// Scans the functions in FROM. Several functions advance in lockstep, as in ROWS FROM.
 #[derive(Clone, Debug)]
 pub struct FunctionScan {
-    /// The relation's name.
+    /// The alias of the FROM item, for EXPLAIN.
     pub alias: String,
-    /// Each call with the registers of its columns.
+    /// Each function call, with the registers that receive its result columns.
     pub calls: Vec<(SetCall, Vec<ColumnId>)>,
-    /// WITH ORDINALITY: the row's number from 1, a bigint.
+    /// For WITH ORDINALITY: the register that receives the row number, a bigint counted from 1.
     pub ordinality: Option<ColumnId>,
 }
 
-/// Reads a WITH query.
+/// Reads the rows of a materialized WITH query.
 #[derive(Clone, Debug)]
 pub struct CteScan {
-    /// The relation's name.
+    /// The alias of the FROM item, for EXPLAIN.
     pub alias: String,
-    /// Position in [`super::Plan::ctes`].
+    /// The index of the WITH query in [`super::Plan::ctes`].
     pub cte: usize,
     /// One register for each of the query's columns.
     pub columns: Vec<ColumnId>,
@@ -134,11 +134,11 @@ pub struct CteScan {
 /// Reads the work table of a [`RecursiveUnion`]: the rows of its previous iteration.
 #[derive(Clone, Debug)]
 pub struct WorkTableScan {
-    /// The relation's name.
+    /// The alias of the FROM item, for EXPLAIN.
     pub alias: String,
-    /// See [`RecursiveUnion::work_table`].
+    /// The register that identifies the work table to read; see [`RecursiveUnion::work_table`].
     pub work_table: ColumnId,
-    /// One register for each column.
+    /// The output registers, one per column of the work table.
     pub columns: Vec<ColumnId>,
 }
 
@@ -147,14 +147,14 @@ pub struct WorkTableScan {
 pub struct TransitionScan {
     /// The transition table's name in REFERENCING.
     pub name: String,
-    /// One register for each column.
+    /// The output registers, one per column of the transition table.
     pub columns: Vec<ColumnId>,
 }
 
 /// Passes the rows for which all conditions are true.
 #[derive(Clone, Debug)]
 pub struct Filter {
-    /// The input plan.
+    /// The plan whose rows are filtered.
     pub input: Node,
     /// The conditions, tested in this order.
     pub conditions: Vec<Scalar>,
@@ -166,7 +166,7 @@ pub struct Filter {
 /// Computes expressions for each row. The input's registers stay readable.
 #[derive(Clone, Debug)]
 pub struct Project {
-    /// The input plan.
+    /// The plan over whose rows the expressions are computed.
     pub input: Node,
     /// The registers and their expressions, computed in this order. An expression may read an earlier register.
     pub columns: Vec<(ColumnId, Scalar)>,
@@ -175,41 +175,41 @@ pub struct Project {
 /// Repeats each input row for the values of set-returning functions, which advance in lockstep.
 #[derive(Clone, Debug)]
 pub struct ProjectSet {
-    /// The input plan.
+    /// The plan for each of whose rows the functions are called.
     pub input: Node,
     /// The set-returning calls with their result registers. None has a set-returning argument.
     pub calls: Vec<(ColumnId, SetCall)>,
-    /// The volatile targets next to the calls. As in PostgreSQL, they are also evaluated in the final step, which finds
-    /// that all calls have ended.
+    /// The volatile select list expressions, evaluated for each output row. As in PostgreSQL, they are evaluated one
+    /// extra time per input row, in the step that finds all calls exhausted.
     pub columns: Vec<(ColumnId, Scalar)>,
 }
 
-/// OFFSET and LIMIT.
+/// Applies OFFSET and LIMIT to its input.
 #[derive(Clone, Debug)]
 pub struct Limit {
-    /// The input plan.
+    /// The plan whose rows are skipped and counted.
     pub input: Node,
     /// OFFSET, a bigint. NULL counts as 0.
     pub offset: Option<Scalar>,
     /// LIMIT, a bigint. NULL means no limit.
     pub count: Option<Scalar>,
-    /// WITH TIES: rows that equal the last one in these keys pass too.
+    /// For FETCH … WITH TIES: the sort keys. Further rows are returned while they equal the last row in these keys.
     pub ties: Vec<SortKey>,
 }
 
 /// A register with its sort order. Grouping and DISTINCT use only the order's notion of equality.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SortKey {
-    /// The register.
+    /// The register that holds the key's value.
     pub column: ColumnId,
-    /// How its values compare.
+    /// How the key's values are compared, including the direction and the placement of NULLs.
     pub order: SortOrder,
 }
 
 /// A stable sort. Below a [`Limit`] it keeps only the top rows.
 #[derive(Clone, Debug)]
 pub struct Sort {
-    /// The input plan.
+    /// The plan whose rows are sorted.
     pub input: Node,
     /// The sort keys, most significant first.
     pub keys: Vec<SortKey>,
@@ -220,7 +220,7 @@ pub struct Sort {
 /// DISTINCT: returns only the first row for each value of the keys.
 #[derive(Clone, Debug)]
 pub struct Distinct {
-    /// The input plan.
+    /// The plan whose rows are deduplicated.
     pub input: Node,
     /// The keys by which rows are compared. NULLs count as equal.
     pub keys: Vec<SortKey>,
@@ -228,19 +228,19 @@ pub struct Distinct {
     pub is_sorted: bool,
 }
 
-/// GROUP BY and aggregate functions. Without grouping sets, the registers in [`Node::output`] that come from the input hold the
-/// values of each group's first row.
+/// Groups its input and computes aggregate functions. Without grouping sets, any input column in [`Node::output`] takes
+/// its value from the group's first row.
 #[derive(Clone, Debug)]
 pub struct Aggregate {
-    /// The input plan.
+    /// The plan whose rows are aggregated.
     pub input: Node,
     /// The group keys. Without keys there is exactly one group, even for an empty input.
     pub keys: Vec<SortKey>,
     /// Whether equal keys are adjacent in the input. Otherwise they are hashed.
     pub is_sorted: bool,
-    /// The calls, with the registers of their results.
+    /// The aggregate function calls, each with the register that receives its result.
     pub calls: Vec<(ColumnId, AggregateCall)>,
-    /// GROUPING SETS, ROLLUP and CUBE.
+    /// The grouping sets that GROUPING SETS, ROLLUP or CUBE expand to, if any.
     pub grouping_sets: Option<GroupingSets>,
 }
 
@@ -253,18 +253,18 @@ pub struct GroupingSets {
     pub groupings: Vec<(ColumnId, Vec<usize>)>,
 }
 
-/// The functions of one window, over rows that are sorted by `partition` and `order`.
+/// Computes the window functions of one window. The input must be sorted by `partition` and then by `order`.
 #[derive(Clone, Debug)]
 pub struct Window {
-    /// The input plan.
+    /// The plan that yields the sorted input rows.
     pub input: Node,
-    /// PARTITION BY.
+    /// The window's PARTITION BY keys.
     pub partition: Vec<SortKey>,
-    /// ORDER BY.
+    /// The window's ORDER BY keys.
     pub order: Vec<SortKey>,
-    /// The frame clause.
+    /// The window's frame clause (ROWS, RANGE or GROUPS).
     pub frame: WindowFrame,
-    /// The calls, with the registers of their results.
+    /// The window function calls, each with the register that receives its result.
     pub calls: Vec<(ColumnId, WindowCall)>,
 }
 
@@ -288,9 +288,9 @@ pub enum JoinType {
 /// Runs `inner` for each row of `outer`, and keeps the outer order.
 #[derive(Clone, Debug)]
 pub struct NestedLoop {
-    /// Inner, left, semi or anti.
+    /// The join type. A nested loop supports only inner, left, semi and anti joins.
     pub join_type: JoinType,
-    /// The outer input, which is read once.
+    /// The outer input. It is scanned once, while `inner` is rescanned for each of its rows.
     pub outer: Node,
     /// The inner input, which may read the registers of `outer`.
     pub inner: Node,
@@ -301,25 +301,26 @@ pub struct NestedLoop {
     pub is_batched: bool,
 }
 
-/// A strict equality whose sides can be hashed.
+/// One equality `outer = inner` that serves as a hash key. It is strict: NULL matches nothing.
 #[derive(Clone, Debug)]
 pub struct JoinKey {
     /// The key expression over the outer row.
     pub outer: Scalar,
     /// The key expression over the inner row.
     pub inner: Scalar,
-    /// The encoding that both sides share.
+    /// How the values of both sides are encoded as hash key bytes.
     pub order: SortOrder,
 }
 
-/// Hashes `inner` and probes with `outer`. The outer order is lost after a spill.
+/// A hash join: builds a hash table from `inner` and probes it with `outer`. Rows keep the order of `outer`, unless the
+/// join spills to disk.
 #[derive(Clone, Debug)]
 pub struct HashJoin {
     /// The join type; all types are supported.
     pub join_type: JoinType,
-    /// The probing side.
+    /// The input whose rows probe the hash table.
     pub outer: Node,
-    /// The hashed side.
+    /// The input from which the hash table is built.
     pub inner: Node,
     /// The hashed equalities. If there are none, every pair of rows is tested.
     pub keys: Vec<JoinKey>,
@@ -327,35 +328,37 @@ pub struct HashJoin {
     pub conditions: Vec<Scalar>,
 }
 
-/// Stores the rows of its input for rescans, while the input's outer registers stay the same. Volatile rows are stored too.
+/// Stores its input's rows and replays them on a rescan, even if the input is volatile. The input runs again only if it
+/// reads an outer row, and that row has changed.
 #[derive(Clone, Debug)]
 pub struct Materialize {
-    /// The input plan.
+    /// The plan whose rows are stored.
     pub input: Node,
 }
 
 /// Caches the rows of its input for each value of the input's outer registers.
 #[derive(Clone, Debug)]
 pub struct Memoize {
-    /// The input plan.
+    /// The plan whose rows are cached, normally the inner side of a nested loop.
     pub input: Node,
 }
 
-/// An input of an Append or a set operation, whose result registers are copied to those of that parent node.
+/// One input of an Append or set operation node. Each of its rows is copied to that node's output registers.
 #[derive(Clone, Debug)]
 pub struct Branch {
-    /// The input plan.
+    /// The root node of this input's plan.
     pub node: Node,
-    /// The input's register for each of the parent's `columns`. Nothing is copied where both are the same register.
+    /// For each output column of the parent node, the register in which this input delivers it. If that is the parent's
+    /// own register, nothing is copied.
     pub columns: Vec<ColumnId>,
 }
 
-/// UNION ALL, partitions and inheritance children.
+/// Concatenates or merges several inputs: the arms of a UNION ALL, or a table's partitions or inheritance children.
 #[derive(Clone, Debug)]
 pub struct Append {
-    /// The inputs.
+    /// The input plans, in the order in which they are concatenated.
     pub branches: Vec<Branch>,
-    /// The assigned registers.
+    /// The output registers, which receive the columns of the current input row.
     pub columns: Vec<ColumnId>,
     /// The keys among `columns` by which the sorted branches are merged (PostgreSQL's Merge Append). If empty, the
     /// branches are concatenated.
@@ -364,24 +367,24 @@ pub struct Append {
     pub pruning: Option<Pruning>,
 }
 
-/// INTERSECT and EXCEPT.
+/// Computes the INTERSECT or EXCEPT of two inputs.
 #[derive(Clone, Debug)]
 pub struct SetOp {
     /// `true` for INTERSECT, `false` for EXCEPT.
     pub intersects: bool,
     /// Whether duplicates are kept, as with ALL.
     pub all: bool,
-    /// The left input.
+    /// The left operand. EXCEPT returns rows of this input.
     pub left: Branch,
-    /// The right input.
+    /// The right operand. EXCEPT removes its rows from those of `left`.
     pub right: Branch,
-    /// The assigned registers.
+    /// The output registers, one per result column.
     pub columns: Vec<ColumnId>,
     /// The keys over `columns` by which rows are compared.
     pub keys: Vec<SortKey>,
 }
 
-/// The UNION of WITH RECURSIVE.
+/// Evaluates a recursive WITH query: runs `initial` once, then repeats `recursive` until it yields no new rows.
 #[derive(Clone, Debug)]
 pub struct RecursiveUnion {
     /// The register that identifies the work table. It gets a new value in each iteration and counts as read by
@@ -391,7 +394,7 @@ pub struct RecursiveUnion {
     pub initial: Branch,
     /// The recursive term.
     pub recursive: Branch,
-    /// The assigned registers.
+    /// The output registers, one per result column.
     pub columns: Vec<ColumnId>,
     /// The keys by which duplicate rows are removed; `None` for UNION ALL.
     pub distinct: Option<Vec<SortKey>>,

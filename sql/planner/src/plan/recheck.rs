@@ -2,14 +2,15 @@
 
 use super::{ColumnId, Scalar};
 
-/// One step of a recheck. The registers of the other relations keep the rows that were originally joined.
+/// One step of rechecking a joined row after a concurrent update (EvalPlanQual). The rows of the other joined relations
+/// are not read again.
 #[derive(Clone, Debug)]
 pub enum RecheckStep {
-    /// The row is skipped unless this is true.
+    /// Tests a condition on the new row version. The row is skipped unless it is true.
     Condition(Scalar),
-    /// Computes a register again.
+    /// Recomputes a register whose expression may depend on the new row version.
     Assign(ColumnId, Scalar),
-    /// ON of an outer join, and the registers that become NULL unless it is true.
+    /// Retests an outer join's ON condition. Unless it is true, the listed registers (the nullable side) become NULL.
     OuterJoin(Scalar, Vec<ColumnId>),
 }
 

@@ -1,6 +1,7 @@
-//! The nodes that read stored tables and system tables.
+//! The plan nodes that read stored tables and system tables.
 //!
-//! A plan holds expressions, not keys. Each start of a scan computes them: [`IndexBounds::spans`] and [`KeySet::resolve`].
+//! A plan holds the scan bounds as expressions. They are evaluated to key ranges each time the scan starts, by
+//! [`IndexBounds::spans`] and [`KeySet::resolve`].
 
 mod bounds;
 mod key_set;
@@ -20,14 +21,14 @@ use proto::KeyRange;
 pub use pruning::*;
 use table::{codec::Shards, read::key_filter::KeyFilter};
 
-/// Reads the rows of one stored table, without partitions or inheritance children.
+/// Reads the rows of one stored table. Each partition or inheritance child needs a scan of its own.
 #[derive(Clone, Debug)]
 pub struct Scan {
-    /// The table.
+    /// The descriptor of the scanned table.
     pub table: Table,
     /// The relation's name in the statement.
     pub alias: String,
-    /// The assigned registers.
+    /// The scan's output: each register, with the column that is loaded into it.
     pub columns: Vec<(ColumnId, ScanColumn)>,
     /// How the rows are found.
     pub access: Access,
@@ -35,8 +36,8 @@ pub struct Scan {
     pub filter: Vec<Scalar>,
     /// TABLESAMPLE, which applies before `filter`. `access` then reads the whole table.
     pub sample: Option<TableSample>,
-    /// Whether the scan may read much of the table for a rare parameter value, where a custom plan would use another
-    /// index.
+    /// Whether a generic plan is risky here: for a rare parameter value this scan may read much of the table, whereas a
+    /// custom plan would choose another index.
     pub depends_on_values: bool,
 }
 
@@ -58,7 +59,7 @@ pub enum ScanColumn {
 /// How a scan finds its rows.
 #[derive(Clone, Debug)]
 pub enum Access {
-    /// In the order of one index. The primary key without bounds is a sequential scan.
+    /// Reads one index in key order. A scan of the primary key without bounds is a sequential scan.
     Index(IndexScan),
     /// Collects row keys, and reads each of these rows once, in the order of the primary key (PostgreSQL's bitmap scan).
     KeySet(KeySet),
@@ -67,10 +68,10 @@ pub enum Access {
 /// Reads spans of the primary key or of a secondary index.
 #[derive(Clone, Debug)]
 pub struct IndexScan {
-    /// The index and its spans.
+    /// The index to read, and the bounds that determine its key ranges (spans).
     pub bounds: IndexBounds,
-    /// Bounds on index columns that the spans do not restrict: each column's position in the index, and its bounds as
-    /// if it were the first column. [`Scan::filter`] tests their conditions again.
+    /// Bounds on later index columns, which cannot narrow the key ranges but can filter index entries. Each has the
+    /// column's position in the index, and is encoded as if that column came first. [`Scan::filter`] rechecks them.
     pub later_bounds: Vec<(usize, IndexBounds)>,
     /// Whether the plan relies on the scan returning rows in index order.
     pub is_ordered: bool,
@@ -81,24 +82,26 @@ pub struct IndexScan {
     pub is_index_only: bool,
 }
 
-/// TABLESAMPLE.
+/// The TABLESAMPLE clause of a scan.
 #[derive(Clone, Debug)]
 pub struct TableSample {
     /// `pg_proc.oid` of the method's handler.
     pub handler: u32,
     /// The percentage of rows to sample, a real from 0 to 100.
     pub percentage: Scalar,
-    /// REPEATABLE, a double precision.
+    /// The random seed given by REPEATABLE, a double precision value.
     pub seed: Option<Scalar>,
 }
 
 impl IndexScan {
-    /// Returns the hash shards that the scan must merge to deliver index order; unsharded if no merge is needed.
+    /// For a hash-sharded index: returns the shards whose rows must be merged to deliver index order. Returns the
+    /// unsharded default if no merge is needed.
     pub fn merged_shards(&self) -> Shards {
         if self.is_ordered && self.bounds.equal.is_empty() { self.bounds.shards } else { Shards::default() }
     }
 
-    /// Computes [`IndexBounds::spans`]. If the scan merges hash shards, the spans are left unsharded.
+    /// Computes the key ranges to read, as [`IndexBounds::spans`] does. If the scan merges hash shards, the ranges are
+    /// not split per shard.
     pub fn spans(&self, environment: &mut dyn Environment) -> SqlResult<Spans> {
         match self.merged_shards().is_sharded() {
             true => self.bounds.unspread_spans(environment),
@@ -106,7 +109,7 @@ impl IndexScan {
         }
     }
 
-    /// The bounds of the spans, then [`IndexScan::later_bounds`].
+    /// Returns all bounds of the scan: `bounds` first, then each of [`IndexScan::later_bounds`].
     pub fn all_bounds(&self) -> impl Iterator<Item = &IndexBounds> {
         [&self.bounds].into_iter().chain(self.later_bounds.iter().map(|(_, bounds)| bounds))
     }
@@ -115,7 +118,7 @@ impl IndexScan {
     /// errors.
     pub fn key_filters(&self, environment: &mut dyn Environment) -> SqlResult<Vec<KeyFilter>> {
         let prefix = &self.bounds.prefix;
-        // Strip the index prefix. The only bound without it is the end of the whole index, which becomes empty.
+        // Strip the index prefix from a range end. Only the end of the whole index lacks it, and becomes the empty key.
         let tail = |key: Bytes| if key.starts_with(prefix) { key.slice(prefix.len()..) } else { Bytes::new() };
         let filters = self.later_bounds.iter().map(|(at, bounds)| {
             let ranges = bounds.spans(environment)?.into_ranges().into_iter();
@@ -128,7 +131,7 @@ impl IndexScan {
 }
 
 impl Scan {
-    /// All expressions that an execution computes.
+    /// Returns all expressions that the scan evaluates: its bounds, TABLESAMPLE arguments and filter.
     pub fn scalars(&self) -> Vec<&Scalar> {
         let mut all = match &self.access {
             Access::Index(scan) => scan.all_bounds().flat_map(IndexBounds::scalars).collect(),
@@ -139,8 +142,8 @@ impl Scan {
         all
     }
 
-    /// Returns whether the inverted index search alone proves the filter's last condition, for the current parameters.
-    /// A text search then need not parse each document again. Passes on expression errors.
+    /// Returns whether every row that the inverted index finds satisfies the filter's last condition, for the current
+    /// parameters. A full-text search can then skip that recheck. Fails if evaluating the operand fails.
     pub fn proves_last_condition(&self, environment: &mut dyn Environment) -> SqlResult<bool> {
         let (Access::KeySet(KeySet::Terms(search)), Some(last)) = (&self.access, self.filter.last()) else {
             return Ok(false);
@@ -180,32 +183,32 @@ impl Scan {
     }
 }
 
-/// Reads a relation whose rows are made in memory.
+/// Reads a system table or a sequence. Its rows are generated in memory instead of being scanned from storage.
 #[derive(Clone, Debug)]
 pub struct SystemScan {
-    /// The relation.
+    /// The system table or sequence to read.
     pub relation: SystemRelation,
     /// The relation's name in the statement.
     pub alias: String,
-    /// The assigned registers, with the names of their columns. `tableoid` gives the relation's oid in the statement. Any other
-    /// column that the rows lack is NULL.
+    /// The output registers, each with the name of the column loaded into it. `tableoid` yields the relation's OID. Any
+    /// other column that the generated rows lack is NULL.
     pub columns: Vec<(ColumnId, String)>,
-    /// Lets the scan skip rows through a hash index. `filter` tests the same condition again.
+    /// An equality by which the scan looks rows up in a hash index instead of reading all. `filter` rechecks it.
     pub key: Option<SystemKey>,
     /// The conditions that a row must satisfy, tested in this order.
     pub filter: Vec<Scalar>,
 }
 
-/// A relation that is not a stored table.
+/// A relation whose rows are generated on demand: a system table or a sequence.
 #[derive(Clone, Debug)]
 pub enum SystemRelation {
     /// A table of `pg_catalog`, `information_schema` or `flaredb`.
     Table {
-        /// The table's OID in the statement.
+        /// The table's OID, as the analysed statement refers to it.
         oid: u32,
-        /// The table's schema.
+        /// The name of the schema that contains the table.
         schema: String,
-        /// The table's name.
+        /// The table's unqualified name, such as `pg_class`.
         name: String,
     },
     /// The one row of a sequence.
@@ -215,14 +218,14 @@ pub enum SystemRelation {
 /// An equality on a column of a system table. Both sides are oids, or integers of any width, or texts and names.
 #[derive(Clone, Debug)]
 pub struct SystemKey {
-    /// The column's name.
+    /// The name of the column that the equality tests.
     pub column: String,
     /// The value to look up, computed at each start. An array looks up each of its elements, and NULL finds no row.
     pub value: Scalar,
 }
 
 impl SystemScan {
-    /// All expressions that an execution computes.
+    /// Returns all expressions that the scan evaluates: its lookup value and its filter.
     pub fn scalars(&self) -> Vec<&Scalar> {
         self.key.iter().map(|key| &key.value).chain(&self.filter).collect()
     }

@@ -1,4 +1,4 @@
-//! The inputs, expressions and registers of any node.
+//! Generic accessors for walking a plan: the inputs, expressions and registers of a node of any kind.
 
 use pg::tree::Expr;
 
@@ -103,7 +103,7 @@ impl Node {
         scalars.into_iter().map(Scalar::expr).collect()
     }
 
-    /// The registers that the node itself reads without an expression.
+    /// Returns the registers that the node reads directly, such as its sort keys, as opposed to through an expression.
     pub(crate) fn key_columns(&self) -> Vec<ColumnId> {
         match &*self.kind {
             NodeKind::WorkTableScan(scan) => vec![scan.work_table],

@@ -58,7 +58,7 @@ pub(crate) fn fold(state: &mut PlannerState, expr: &mut Expr) -> SqlResult<()> {
     subplan::plan_sublinks(state, expr)
 }
 
-/// Like [`fold`], for a conjunction of conditions. Those after a false one are not folded.
+/// Like [`fold`], for a list of ANDed conditions. Folding stops at the first condition that is constant false.
 fn fold_conditions(state: &mut PlannerState, conditions: Vec<Expr>) -> SqlResult<Vec<Expr>> {
     if conditions.is_empty() {
         return Ok(conditions);
@@ -76,8 +76,8 @@ fn add_reads<'e>(state: &PlannerState, read: &mut Columns, exprs: impl IntoItera
     read.extend(exprs.into_iter().flat_map(|expr| state.estimator.columns(expr)));
 }
 
-/// Drops the assignments that are unread, not volatile and not set-returning, and folds constants in the rest. One pass
-/// suffices: an assignment only reads another if that is a sort or group key, and those are never dropped.
+/// Drops the computed columns that are not in `read`, except volatile and set-returning ones, and folds constants in
+/// the rest. One pass suffices: a computed column depends only on sort or group keys, which are always kept.
 fn simplify_assignments(state: &mut PlannerState, assignments: &mut Assignments, read: &mut Columns) -> SqlResult<()> {
     assignments
         .retain(|(column, expr)| read.contains(column) || state.estimator.is_volatile(expr) || returns_set(expr));

@@ -19,7 +19,7 @@ use crate::{
     upper,
 };
 
-/// A correlated EXISTS is hashed if building the hash table costs at most this many runs that find no row.
+/// A correlated EXISTS uses a hash table if building it costs no more than this many full runs of the correlated plan.
 const RUNS_PER_HASH_TABLE: f64 = 4.0;
 
 pub(super) fn plan_sublinks(state: &mut PlannerState, expr: &mut Expr) -> SqlResult<()> {
@@ -59,7 +59,8 @@ fn plan_sublink(state: &mut PlannerState, id: SubplanId, mut subquery: SubQuery)
     if is_volatile && subquery.has_level_rows {
         plan.row_columns.extend(plan.outer_columns.iter().filter(|column| **column >= subquery.level_start));
     }
-    // The subquery of `SET (a, b) = …` is evaluated for each assigned column, but must run only once per row.
+    // The subquery of `SET (a, b) = …` is evaluated once per assigned column, but must run only once per row. So if it
+    // is volatile, cache its result by the updated row instead of rerunning it.
     match plan.kind {
         SubplanKind::Row if is_volatile => plan.outer_columns.extend(subquery.updated_row),
         _ => plan.reruns = is_volatile,

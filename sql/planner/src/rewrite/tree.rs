@@ -32,7 +32,8 @@ pub(crate) fn simplify_tree(state: &mut PlannerState, tree: JoinTree, read: &mut
         }
         JoinTree::Inner { items, conditions } => {
             let conditions = fold_conditions(state, conditions)?;
-            // PostgreSQL does not plan a subquery under WHERE false, so its constants cannot fail.
+            // Drop a subquery under WHERE false without folding it. PostgreSQL does not plan it either, so a constant
+            // such as `1 / 0` in it must not fail.
             if let ([JoinTree::Derived(relation)], [condition]) = (&items[..], &conditions[..])
                 && condition.as_const().is_some()
                 && let DerivedSource::Subquery { id, .. } = relation.source
@@ -92,7 +93,8 @@ fn simplify_derived(
     }
     let mut usage = Usage::new(&state.estimator);
     relation.is_volatile = usage.derived(&derived).is_volatile;
-    // A volatile subquery runs for each outer row, even if its only LATERAL reference was in a column that nobody reads.
+    // A volatile LATERAL subquery must still run once per outer row, even if its only outer reference was in a column
+    // that has just been dropped. So it keeps its original outer columns.
     if !relation.is_volatile {
         relation.outer_columns = usage.outer_columns();
     }

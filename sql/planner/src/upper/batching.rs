@@ -1,4 +1,4 @@
-//! Turns correlated subqueries in a select list into lookup joins, so that one request reads for many rows.
+//! Turns correlated subqueries in a select list into lookup joins, so that one storage request serves many outer rows.
 //!
 //! ```text
 //!   SELECT (SELECT count(*) FROM b WHERE b.a = a.id) FROM a     →     SELECT n FROM a LEFT JOIN LATERAL (SELECT count(*) n …) ON true
@@ -21,8 +21,8 @@ use crate::{
 /// The maximum number of subqueries turned into joins, since each join buffers the results of all earlier ones.
 const MAX_JOINS: usize = 32;
 
-/// Joins `input` with the scalar and EXISTS subqueries that `assignments` run for each row, and rewrites the
-/// assignments to read the joined registers.
+/// Replaces the correlated scalar and EXISTS subqueries in `assignments` by batched left joins on top of `input`. The
+/// assignments are rewritten to read the joins' results.
 pub(super) fn join_subqueries(state: &mut PlannerState, mut input: Node, assignments: &mut Assignments) -> Node {
     let mut candidates = Vec::new();
     assignments.iter().for_each(|(_, expr)| unconditional_subplans(expr, &mut candidates));
@@ -88,8 +88,8 @@ fn can_read_ahead(state: &PlannerState, node: &Node, assigned: &mut Columns) -> 
     is_pure && node.inputs().into_iter().all(|input| can_read_ahead(state, input, assigned))
 }
 
-/// Returns whether a subquery reads a table for each row of the registers `outer`, and cannot fail by returning two
-/// rows.
+/// Returns whether a subquery can become a lookup join. It must scan a table, be correlated with the registers `outer`,
+/// not be volatile, and be either an EXISTS or a scalar subquery with at most one row.
 fn is_lookup(plan: &Subplan, outer: &Columns) -> bool {
     let is_single = matches!(plan.kind, SubplanKind::Scalar) && has_one_row_at_most(&plan.root);
     (is_single || matches!(plan.kind, SubplanKind::Exists))

@@ -15,7 +15,8 @@ use crate::{
 /// The assumed number of rows per group, before the joins have been planned.
 const ROWS_PER_GROUP: f64 = 10.0;
 
-/// A [`PathGoal`] whose keys are registers.
+/// The sort order and number of rows that a step wants from its input. Unlike in a [`PathGoal`], the sort keys are
+/// registers instead of expressions.
 #[derive(Clone, Default)]
 pub(super) struct Demand {
     pub order: Vec<SortKey>,
@@ -29,7 +30,8 @@ impl Demand {
         Demand { rows: rows.filter(|rows| rows.is_finite()), ..self.clone() }
     }
 
-    /// Returns the demand on the input of a step that needs `order`, and reads `fan_in` rows per output row.
+    /// Returns what a step must demand of its input to meet this demand on its output. The step needs its input sorted
+    /// by `order`, and reads `fan_in` input rows per output row.
     fn below(&self, order: Vec<SortKey>, can_hash: bool, fan_in: f64) -> Demand {
         // If a full sort follows this step, it reads all rows, so the row limit does not apply.
         let stops_early = self.order.is_empty() || common_prefix(&self.order, &order) > 0;
@@ -62,7 +64,7 @@ fn merged<'k>(keys: impl Iterator<Item = &'k SortKey>) -> Vec<SortKey> {
     order
 }
 
-/// The order in which the first row of each key is the one that DISTINCT ON keeps.
+/// Returns the sort order for DISTINCT ON: its keys, then ORDER BY. The row to keep then comes first in each group.
 pub(super) fn distinct_order(block: &Block) -> Vec<SortKey> {
     merged(block.distinct.iter().chain(&block.sort))
 }
@@ -76,8 +78,8 @@ pub(super) fn group_order(block: &Block, grouping: &Grouping) -> Vec<SortKey> {
     merged(block.sort.iter().take_while(|key| grouping.keys.contains(key)).chain(&grouping.keys))
 }
 
-/// Returns the order and row count that a block wants from its joins, and that order as registers. `computed` are the
-/// registers that the block assigns above the joins.
+/// Returns the sort order and row count that a query block wants from its joins, plus the same order as sort keys.
+/// `computed` are the registers that are assigned only above the joins, so the joins cannot sort by them.
 pub(super) fn of_joins(
     state: &PlannerState,
     block: &Block,

@@ -1,4 +1,4 @@
-//! Aggregates and windows.
+//! Plans the Aggregate and Window nodes of a query block.
 
 use pg::{
     aggregate::AggregateCall,

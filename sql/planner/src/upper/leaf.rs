@@ -1,4 +1,4 @@
-//! VALUES and functions in FROM.
+//! Plans VALUES lists and function calls in FROM, and estimates their row counts.
 
 use pg::{
     Value,
@@ -27,7 +27,8 @@ pub(crate) fn plan_values(state: &PlannerState, columns: Vec<ColumnId>, rows: Ve
 
 pub(crate) fn plan_functions(state: &PlannerState, functions: FunctionCalls) -> Node {
     let FunctionCalls { alias, calls, columns, is_nested } = functions;
-    // PostgreSQL calls a function again only if its arguments depend on an outer row.
+    // On a rescan, PostgreSQL calls a function again only if its arguments depend on an outer row. So store the rows of
+    // an uncorrelated call if repeating it could be noticed.
     let is_stored = is_nested
         && calls.iter().all(|(call, _)| state.estimator.columns(call).is_empty())
         && calls.iter().any(|(call, _)| matches!(tree::behaviour(call), (Volatility::Volatile, _) | (_, true)));
@@ -46,7 +47,7 @@ fn estimate(state: &PlannerState, columns: &[ColumnId], rows: f64, startup: f64)
     Estimate { rows, width: state.estimator.width(columns.iter().copied()), startup, total: startup + rows * cost::ROW }
 }
 
-/// The expected number of rows of a call.
+/// Returns the estimated number of rows that a function call returns: 1 unless it is set-returning.
 pub(super) fn call_rows(state: &PlannerState, expr: &Expr) -> f64 {
     let ExprKind::Func(call) = &expr.kind else { return 1.0 };
     let Some(function) = tree::function(call.oid).filter(|_| call.retset) else { return 1.0 };

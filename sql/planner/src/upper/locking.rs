@@ -50,7 +50,8 @@ impl Recheck<'_> {
         below
     }
 
-    /// Adds the steps that recompute the tree's registers. Returns the conditions that must still hold for its row.
+    /// Adds the recheck steps that recompute `tree`'s columns for a newer row version. Returns the conditions in `tree`
+    /// that must be tested again.
     fn visit(&mut self, tree: &JoinTree) -> Vec<Expr> {
         match tree {
             JoinTree::Table(table) => self.affected(Vec::new(), &table.security),

@@ -1,4 +1,4 @@
-//! `min` and `max` from the end of an index (PostgreSQL's `preprocess_minmax_aggregates`).
+//! Computes `min` and `max` by reading one end of an index (PostgreSQL's `preprocess_minmax_aggregates`).
 //!
 //! ```text
 //!   SELECT max(a) FROM t     →     SELECT max(a) FROM (SELECT a FROM t WHERE a IS NOT NULL ORDER BY a DESC LIMIT 1)
@@ -50,7 +50,7 @@ pub(super) fn choose(
     Ok(combined.filter(|node| node.estimate.total < plain.node.estimate.total).map_or(plain, Stream::unordered))
 }
 
-/// The argument of a built-in `min` or `max`, and whether it is `max`.
+/// If `call` is a built-in `min` or `max` that an index could answer, returns its argument and whether it is `max`.
 fn as_extremum(call: &Expr) -> Option<(&Expr, bool)> {
     let ExprKind::Agg(call) = &call.kind else { return None };
     let ([argument], None, []) = (&call.args[..], &call.filter, &call.order[..]) else { return None };

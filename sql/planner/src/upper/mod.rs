@@ -4,7 +4,8 @@
 //!   joins ─► groups ─► windows ─► keys ─► DISTINCT ─► ORDER BY ─► row locks ─► postponed targets ─► LIMIT
 //! ```
 //!
-//! The joins are asked for the order of the first step that needs one. Each step sorts only what its input leaves unsorted.
+//! Join planning is asked for the sort order of the first step that needs one. A step adds a sort only if its input
+//! does not have the needed order already.
 
 mod batching;
 mod goal;
@@ -45,7 +46,7 @@ pub(crate) fn plan_query(state: &mut PlannerState, block: &Block, rows: Option<f
     Ok(plan_block(state, block, Vec::new(), &Demand { rows, ..Demand::default() })?.node)
 }
 
-/// Plans the rows of a block that meet `conditions`, which read its output.
+/// Plans a query block, filtered by `conditions` on its output columns.
 fn plan_block(state: &mut PlannerState, block: &Block, conditions: Vec<Expr>, demand: &Demand) -> SqlResult<Stream> {
     state.check_interrupts()?;
     let mut restricted = Cow::Borrowed(block);
@@ -67,8 +68,8 @@ fn plan_block(state: &mut PlannerState, block: &Block, conditions: Vec<Expr>, de
     Ok(leaf.map_or(stream, |node| Stream { node, order }))
 }
 
-/// Returns whether the block's windows read so few rows that the columnar engine would gain nothing, and would only
-/// lose the order of the partitions.
+/// Returns whether the query block has window functions over so few rows that the columnar engine would be no faster.
+/// It would also return the window partitions in a different order.
 fn has_small_windows(block: &Block, plan: &Node) -> bool {
     const FEW_ROWS: f64 = 1000.0;
     let mut nodes = std::iter::successors(Some(plan), |node| node.inputs().first().copied());
@@ -93,7 +94,8 @@ fn plan_clauses(state: &mut PlannerState, block: &Block, demand: &Demand) -> Sql
     if !block.row_marks.is_empty() {
         recheck.extend(early.iter().map(|(column, expr)| RecheckStep::Assign(*column, Scalar::new(expr.clone()))));
     }
-    // PostgreSQL evaluates volatile DISTINCT keys for all rows, even under a LIMIT. A sort forces the same here.
+    // PostgreSQL evaluates volatile DISTINCT keys for all rows, even under a LIMIT. A sort reads all its input, and so
+    // has the same effect here.
     let reads_all = block.limit.count.is_some()
         && !block.distinct.is_empty()
         && early.iter().any(|(_, expr)| state.estimator.is_volatile(expr));

@@ -1,4 +1,4 @@
-//! Where and how the targets of a block are computed.
+//! Plans the select list of a query block: which expressions are computed before or after the sort, and by which nodes.
 
 use std::mem;
 
@@ -22,7 +22,8 @@ use crate::{
 /// A target that costs more than this many operator calls is computed only for the rows within LIMIT, as in PostgreSQL.
 const CHEAP_OPERATORS: f64 = 10.0;
 
-/// The targets that are computed before DISTINCT and ORDER BY, and those after (PostgreSQL's `make_sort_input_target`).
+/// Splits the select list into the expressions computed before DISTINCT and ORDER BY, and those postponed until after
+/// them (PostgreSQL's `make_sort_input_target`).
 pub(super) fn split(state: &PlannerState, block: &Block) -> (Assignments, Assignments) {
     let keys: Columns = block.sort.iter().chain(&block.distinct).map(|key| key.column).collect();
     // Set-returning functions run in lockstep, so they must all be on the same side of the sort.
@@ -49,7 +50,8 @@ pub(super) fn project(
         let rows = calls.iter().map(|(_, call)| call_rows(state, call)).fold(1.0, f64::max);
         let per_row = row_cost(state, calls.iter().map(|(_, call)| call)) + rows * cost::ROW;
         let estimate = cost::per_row(node.estimate, per_row, node.estimate.rows * rows);
-        // Volatile targets are computed in this node if no remaining expression reads the results of its calls.
+        // Evaluate the volatile select list expressions in this ProjectSet node, as PostgreSQL does, unless a remaining
+        // expression still needs the results of its set-returning calls.
         let results: Columns = calls.iter().map(|(column, _)| *column).collect();
         let is_top = assignments.iter().all(|(_, expr)| state.estimator.columns(expr).is_disjoint(&results));
         let volatile = assignments.extract_if(.., |(_, expr)| is_top && state.estimator.is_volatile(expr));
@@ -67,7 +69,8 @@ pub(super) fn project(
     Stream { node, order }
 }
 
-/// Replaces the set-returning calls without set-returning arguments by registers.
+/// Removes the innermost set-returning calls from `assignments`, and returns them. Each call is replaced by a reference
+/// to the register of its result.
 fn take_innermost_sets(state: &mut PlannerState, assignments: &mut Assignments) -> Assignments {
     let is_innermost =
         |expr: &Expr| matches!(&expr.kind, ExprKind::Func(call) if call.retset && !call.args.iter().any(returns_set));

@@ -1,7 +1,7 @@
-//! Pushes conditions on a subquery's columns into it, and HAVING conditions into WHERE, if the result stays the same.
+//! Pushes outer conditions down into a subquery, and HAVING conditions into WHERE, if the result stays the same.
 //!
-//! The rules are those of PostgreSQL's `subquery_is_pushdown_safe`. A volatile condition moves exactly where it does there, because that
-//! decides how often it and the subquery's targets run.
+//! The rules are those of PostgreSQL's `subquery_is_pushdown_safe`. A volatile condition is pushed down exactly when
+//! PostgreSQL would push it, because that decides how often volatile functions are called.
 
 use std::{borrow::Cow, mem};
 
@@ -49,8 +49,8 @@ pub(super) fn push_into_block(
     Ok(above)
 }
 
-/// Rewrites `expr` to read the inputs of `assignments`; `None` if that could change its value, or if a subplan needs
-/// their registers.
+/// Inlines the computed columns `assignments` into `expr`, so that it can be evaluated before them. Returns `None` if
+/// that could change its value, would make it too large, or if a subquery in it reads one of those columns.
 pub(super) fn below_assignments(state: &PlannerState, assignments: &Assignments, mut expr: Expr) -> Option<Expr> {
     let is_volatile = |(column, _): &(ColumnId, Expr)| {
         let mut value = state.column_expr(*column);
@@ -105,7 +105,7 @@ pub(super) fn below_targets(state: &PlannerState, block: &Block, condition: &Exp
 fn below_groups(state: &PlannerState, grouping: &Grouping, condition: &Expr) -> Option<Expr> {
     let read = state.estimator.columns(condition);
     let reads_calls = grouping.calls.iter().any(|(column, _)| read.contains(column));
-    // In WHERE, a subquery would run for each row instead of once per group.
+    // Keep an expensive subquery in HAVING: in WHERE it would run once per row instead of once per group.
     let is_costly = has_subplan(condition) && state.estimator.cost(condition) > crate::cost::ROUND_TRIP;
     if grouping.sets.is_some() || reads_calls || is_costly || state.estimator.is_volatile(condition) {
         return None;
@@ -125,8 +125,8 @@ pub(crate) fn pushable_columns(state: &PlannerState, derived: &DerivedTable) -> 
         block.grouping.iter().try_fold(expr, |expr, grouping| below_groups(state, grouping, &expr))
     };
     let is_pushable = |at: &usize| match derived {
-        // Only plain columns qualify. PostgreSQL pushes no join condition into such a block, so the query may rely on
-        // WHERE to keep a computed target from failing.
+        // Only plain columns qualify, not computed ones. PostgreSQL pushes no join condition into a subquery, so a
+        // query may rely on the subquery's WHERE to filter out rows on which the computation would fail.
         DerivedTable::Block(block) => {
             in_from(block, *at).is_some_and(|expr| as_column(without_relabeling(&expr)).is_some())
         }

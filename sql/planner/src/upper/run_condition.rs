@@ -19,10 +19,10 @@ use crate::{
     predicate::{Predicate, Test},
 };
 
-/// `pg_proc.oid` of `row_number`.
+/// The `pg_proc.oid` of the window function `row_number`.
 const ROW_NUMBER: u32 = 3100;
 
-/// Gives a block the LIMIT that the conditions on its output imply.
+/// Adds a LIMIT to a subquery if the outer query's `conditions` put an upper bound on its `row_number()` column.
 pub(super) fn limit_block(block: &mut Cow<Block>, conditions: &[Expr]) {
     let Some(window) = block.windows.last().filter(|window| window.partition.is_empty()) else { return };
     let keeps_rows = window.order.starts_with(&block.sort)

@@ -1,4 +1,4 @@
-//! UNION, INTERSECT, EXCEPT and the UNION of WITH RECURSIVE.
+//! Plans UNION, INTERSECT and EXCEPT, including the UNION of a recursive WITH query.
 
 use catalog::error::{SqlError, SqlResult};
 use pg::tree::Expr;

@@ -12,7 +12,8 @@ use crate::{
 
 pub(super) struct Stream {
     pub node: Node,
-    /// The order of the rows. It may name a register that only a later step computes from the same rows.
+    /// The sort order of the rows. A key may be a register that is not computed yet, if the rows are already sorted by
+    /// its expression.
     pub order: Vec<SortKey>,
 }
 

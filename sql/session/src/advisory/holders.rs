@@ -1,4 +1,4 @@
-//! The replicated record of an advisory lock's holders, and a session's own hold counts. PURE.
+//! The replicated record of an advisory lock's holders, and a session's own hold counts. Pure logic, without I/O.
 //!
 //! ```text
 //!   record := version u8 (1) ‖ { gateway u64 BE ‖ process id u32 BE ‖ shared u8 } …     deleted when it has no holder
@@ -74,12 +74,12 @@ impl Counts {
     }
 }
 
-/// Until when a lock is held.
+/// The lifetime of an advisory lock: the session or the transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Scope {
-    /// Until it is unlocked or the session ends.
+    /// The lock is held until it is unlocked explicitly or the session ends.
     Session,
-    /// Until the transaction ends.
+    /// The lock is held until the transaction ends.
     Transaction,
 }
 
@@ -127,11 +127,13 @@ impl HeldLocks {
         *count = count.checked_sub(1)?;
         Some(self.settle(name, shared))
     }
-    /// Returns the number of transaction-level acquisitions so far, as a position for [`HeldLocks::end_since`].
+    /// Returns the number of transaction-level locks taken so far. A savepoint stores it, and ROLLBACK TO passes it to
+    /// [`HeldLocks::end_since`].
     pub fn place(&self) -> usize {
         self.order.len()
     }
-    /// Releases the transaction-level holds taken since `place`. Returns the locks that this downgrades or frees.
+    /// Releases all but the first `place` transaction-level acquisitions. Returns the locks that are thereby freed, or
+    /// downgraded from exclusive to shared.
     pub fn end_since(&mut self, place: usize) -> Vec<Name> {
         let mut gone = Vec::new();
         for (name, shared) in self.order.split_off(place.min(self.order.len())) {
@@ -157,7 +159,8 @@ impl HeldLocks {
         names.into_iter().filter(unlock).collect()
     }
 
-    /// Removes a lock's entry if all its counts are zero. Returns whether the released mode is no longer covered.
+    /// Removes a lock's entry if all its counts are zero. Returns `true` if the session holds the lock neither in the
+    /// released mode nor in a stronger one.
     fn settle(&mut self, name: Name, shared: bool) -> bool {
         if self.locks.get(&name).is_some_and(|counts| !counts.has(true) && !counts.has(false)) {
             self.locks.remove(&name);

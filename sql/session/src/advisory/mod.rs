@@ -1,4 +1,4 @@
-//! Advisory locks: names that mean something to the application, locked for a session or a transaction (PostgreSQL 13.3.5).
+//! Advisory locks: application-defined locks, held by a session or a transaction (PostgreSQL manual, 13.3.5).
 //!
 //! ```text
 //!   take   a row lock on the name's key: fair queue, deadlocks, lock_timeout, pg_locks             in a leader's memory
@@ -6,18 +6,20 @@
 //!   free   leave the record ─► release the row lock
 //! ```
 //!
-//! The record is authoritative. If a leader change loses the queue, the next waiter gets the row lock but still waits
-//! for the holders in the record. A holder counts while its session is alive. The session's node reports that; if the
-//! node does not answer, PD reports whether its gateway's catalog lease is still valid. This is safe because a session
-//! with advisory locks is terminated when that lease cannot be renewed.
+//! The holder record, a replicated list of the sessions that hold the lock, is authoritative. If a leader change loses
+//! the queue, the next waiter gets the row lock but still waits for the holders in the record.
+//!
+//! A holder counts only while its session is alive, which the session's node reports. If the node does not answer, PD
+//! reports whether the node's catalog lease is still valid. This is safe because a session with advisory locks is
+//! terminated when that lease cannot be renewed.
 //!
 //! Locks may outlive the session's transaction, so a session queues with a separate transaction, the *owner*. For
 //! deadlock detection the two are paired as twins: while one waits, the other counts as blocked (`kv::deadlock`).
 //!
 //! | file | |
 //! | --- | --- |
-//! | `name` | keys (PURE) |
-//! | `holders` | the holder record, and a session's hold counts (PURE) |
+//! | `name` | lock names and their keys |
+//! | `holders` | the holder record, and a session's hold counts |
 
 pub mod holders;
 pub mod name;
@@ -165,7 +167,8 @@ impl SessionAdvisoryLocks {
         self.paired_txns.transaction.set(txn.start_ts());
     }
 
-    /// Unpairs the session's SQL transaction, which has ended, from the one that queues for its advisory locks.
+    /// Records that the session's SQL transaction has ended. Deadlock detection stops treating it as one waiter with
+    /// the transaction that queues for the session's advisory locks.
     pub(crate) fn ends(&self) {
         self.paired_txns.transaction.set(proto::Timestamp::ZERO);
     }
@@ -241,7 +244,8 @@ impl SessionAdvisoryLocks {
         self.state.lock().held.place()
     }
 
-    /// Releases, in the background, the transaction-level locks taken since `place` (transaction end or ROLLBACK TO).
+    /// Releases all but the first `place` transaction-level advisory locks, in the background. Called at the end of a
+    /// transaction and at ROLLBACK TO.
     pub(crate) fn end_since(self: &Arc<Self>, place: usize) {
         let gone = self.state.lock().held.end_since(place);
         self.free(gone);
@@ -264,7 +268,8 @@ impl SessionAdvisoryLocks {
         }
     }
 
-    /// Returns the transaction that queues for advisory locks, beginning it if necessary, and counts one more request.
+    /// Registers one more lock request in progress. Returns the transaction in which the session waits for advisory
+    /// locks, and begins it if necessary.
     async fn ask(&self) -> SqlResult<Txn> {
         let known = self.state.lock().owner.clone();
         let begun = match known {

@@ -1,28 +1,28 @@
-//! Names of advisory locks, and the keys derived from them. PURE.
+//! Names of advisory locks, and the keys derived from them. Pure logic, without I/O.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use proto::keyspace::{PREFIX_LEN, SQL_KEYSPACE, index_prefix};
 
-/// The system table of advisory locks.
+/// The id of the system table that stores advisory locks.
 pub const TABLE: u32 = 8;
-/// The index id of the holder records.
+/// The index id in the keys of the holder records, which list the sessions that hold each advisory lock.
 const HOLDERS: u32 = 0;
-/// The index id of the queue keys, which are row-locked but never written.
+/// The index id in the keys that serve as wait queues. Sessions take row locks on these keys but never write them.
 const QUEUES: u32 = 1;
-/// Bytes of a name in a key.
+/// The length in bytes of an encoded lock name: one byte for its form, and eight for its value.
 const NAME_LEN: usize = 9;
 
 /// The name of an advisory lock: one bigint or two integers. The two forms never denote the same lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Name {
-    /// `pg_advisory_lock(bigint)`
+    /// One 64-bit key, as in `pg_advisory_lock(bigint)`.
     One(i64),
-    /// `pg_advisory_lock(int, int)`
+    /// Two 32-bit keys, as in `pg_advisory_lock(int, int)`.
     Two(i32, i32),
 }
 
 impl Name {
-    /// PostgreSQL's classid, objid and objsubid in `pg_locks`.
+    /// Returns the values of `classid`, `objid` and `objsubid` by which `pg_locks` identifies this advisory lock.
     pub fn ids(self) -> (u32, u32, i16) {
         match self {
             Name::One(key) => ((key as u64 >> 32) as u32, key as u32, 1),
@@ -49,7 +49,7 @@ impl Name {
         self.key(QUEUES)
     }
 
-    /// The reverse of [`Name::queue`].
+    /// Decodes the lock name from a key made by [`Name::queue`]. Returns `None` for any other key.
     pub fn of_queue(key: &[u8]) -> Option<Name> {
         let name: &[u8; NAME_LEN] =
             key.strip_prefix(&index_prefix(SQL_KEYSPACE, TABLE, QUEUES)[..])?.try_into().ok()?;

@@ -1,9 +1,8 @@
-//! The cluster's side of backup and restore. The command line moves the files (`server::backup`).
+//! Backup and restore within the cluster. The command-line tool (`server::backup`) reads and writes the backup's files.
 //!
 //! ```text
 //!   backup    begin: hold, timestamp, catalog, ranges ─► export of each range, run by run ─► release
-//!   restore   begin: the cluster must be new, DDL is refused ─► load of each run ─► finish: the catalog in one
-//! transaction
+//!   restore   begin: the cluster must be new, DDL is refused ─► load of each run ─► finish: commit the catalog
 //! ```
 //!
 //! A run is a sorted batch of keys and values. Every step may be repeated, on any node. Rows are invisible until their
@@ -31,7 +30,7 @@ const RUN_BYTES: usize = 16 << 20;
 /// Bytes read per scan request of a backup. Kept small because sessions on the same thread wait during the read.
 const PAGE_BYTES: u64 = 256 << 10;
 
-/// The contents of a backup.
+/// The description of a backup that has begun: its snapshot, its catalog, and the key ranges to export.
 #[derive(Debug)]
 pub struct Contents {
     /// The id of the hold that keeps dropped tables from being deleted during the backup.
@@ -42,11 +41,11 @@ pub struct Contents {
     pub next_id: u64,
     /// The system tables, and the names of the public KV service's namespaces.
     pub catalog: SortedRun,
-    /// The ranges of all other keys to back up, in key order.
+    /// The key ranges to export in addition to `catalog`, in key order.
     pub ranges: Vec<KeyRange>,
 }
 
-/// The keys of users' tables, and those of the namespaces.
+/// Returns the key ranges that hold user data: that of the SQL tables, and that of the public KV service's namespaces.
 fn data_ranges() -> [KeyRange; 2] {
     [
         KeyRange::new(table_prefix(SQL_KEYSPACE, FIRST_USER_TABLE), keyspace_range(SQL_KEYSPACE).end),

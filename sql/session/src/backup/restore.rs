@@ -95,8 +95,8 @@ impl Gateway {
         if !data_ranges().iter().any(|range| range.contains(first) && range.contains(last)) {
             return Err(misplaced());
         }
-        // The restore's progress is checked at the timestamp that the rows are loaded with, so even a delayed load is
-        // older than every write after the restore.
+        // Check that the restore is still running at the same timestamp that the rows are loaded with. Then even a
+        // delayed load is older than every write made after the restore.
         let txn = self.client().begin().await?;
         if stage(&txn, backup).await? != Stage::Loading {
             return Err(refused("no restore of this backup is under way"));

@@ -14,7 +14,8 @@ use super::{
     sessions::time,
 };
 
-/// Adds the jobs of all nodes that answer. An error may name a key, so only `pg_read_all_stats` sees its text.
+/// Adds a row for each background job of the nodes that answer. A job's error message may contain a key, so only
+/// members of `pg_read_all_stats` see it.
 pub(super) async fn fetch(
     rows: &mut SystemTable,
     client: &kv::Client,

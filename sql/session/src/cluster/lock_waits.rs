@@ -13,7 +13,7 @@ use proto::wire::{RowLockStatus, SessionStatus, TableUse};
 
 use crate::{advisory::Name, backend::SQL_LOG, gateway::Gateway};
 
-/// What one session waits for.
+/// A session's wait for a lock: the kind of lock, and the sessions that block it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LockWait {
     /// The kind of lock, as in `pg_locks.locktype`: `tuple`, `advisory` or `relation`.

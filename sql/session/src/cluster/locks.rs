@@ -33,7 +33,7 @@ fn name(transaction: u64) -> String {
     Timestamp(transaction).to_string()
 }
 
-/// A row of `flaredb.locks`.
+/// Adds the row of `flaredb.locks` for a row lock that is held or awaited.
 pub(super) fn lock(rows: &mut SystemTable, store: StoreId, lock: &RowLockStatus, tables: &[Table], owners: &Owners) {
     let table = match table_of_queue(&lock.key) {
         Some(id) => tables.iter().find(|table| table.id == id),
@@ -61,7 +61,7 @@ pub(super) fn lock(rows: &mut SystemTable, store: StoreId, lock: &RowLockStatus,
     ]);
 }
 
-/// A row of `flaredb.locks` for a session that waits for a safe snapshot.
+/// Adds the row of `flaredb.locks` for a DEFERRABLE transaction that waits for a safe snapshot.
 pub(super) fn safe_snapshot(rows: &mut SystemTable, store: StoreId, session: &SessionStatus) {
     let waits_for = Vec::from_iter(session.safe_snapshot_blockers.iter().map(|blocker| name(*blocker)));
     if waits_for.is_empty() {
@@ -79,7 +79,7 @@ pub(super) fn safe_snapshot(rows: &mut SystemTable, store: StoreId, session: &Se
     ]);
 }
 
-/// A row of `pg_locks` for an advisory lock.
+/// Adds the row of `pg_locks` for an advisory lock.
 fn advisory(rows: &mut SystemTable, lock: &RowLockStatus, locked: Name, owners: &Owners) {
     let (class, object, kind) = locked.ids();
     rows.push(&[
@@ -115,9 +115,9 @@ pub(super) fn pg_table_lock(rows: &mut SystemTable, used: &TableUse, catalog: &C
     }
 }
 
-/// A row of `pg_locks`.
+/// Adds the row of `pg_locks` for a row lock, or for the advisory lock that it implements.
 pub(super) fn pg_lock(rows: &mut SystemTable, lock: &RowLockStatus, tables: &[Table], owners: &Owners) {
-    /// PostgreSQL shows a row lock mode as the table lock mode that `SELECT … FOR` takes on the tuple.
+    /// Returns the `pg_locks.mode` of a row lock. PostgreSQL shows row locks under the names of table lock modes.
     fn tuple_mode(mode: RowLockMode) -> &'static str {
         match mode {
             RowLockMode::Probe | RowLockMode::KeyShare => "AccessShareLock",
@@ -130,7 +130,7 @@ pub(super) fn pg_lock(rows: &mut SystemTable, lock: &RowLockStatus, tables: &[Ta
         return advisory(rows, lock, name, owners);
     }
     if table_of_queue(&lock.key).is_some() {
-        // This row lock only orders a table lock's queue. `pg_table_lock` shows the table lock itself.
+        // This row lock is only the wait queue of a table lock. `pg_table_lock` adds the row for the table lock.
         return;
     }
     let relation = table_at(tables, &lock.key).map_or(Datum::Null, |table| Datum::Oid(oids::of(table.id)));

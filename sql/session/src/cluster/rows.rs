@@ -34,7 +34,7 @@ fn optional(value: Option<u64>) -> Datum {
     value.map_or(Datum::Null, number)
 }
 
-/// Fetches the current rows of a view.
+/// Fetches the current rows of a monitoring view, such as `flaredb.regions` or `pg_locks`, from PD or the nodes.
 pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -> Result<SystemTable, SqlError> {
     let tables: &[Table] = &catalog.tables().cloned().collect::<Vec<_>>();
     let pd = &**client.pd();

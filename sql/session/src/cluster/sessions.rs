@@ -146,7 +146,7 @@ pub(super) fn progress(rows: &mut SystemTable, catalog: &CatalogSnapshot, sessio
     rows.push(&row);
 }
 
-/// The rows of `flaredb.transactions`.
+/// Adds a row to `flaredb.transactions` for each session that has an open transaction.
 pub(super) fn transactions(
     rows: &mut SystemTable,
     sessions: &[(StoreId, SessionStatus)],

@@ -1,4 +1,4 @@
-//! `flaredb.statements`.
+//! Builds the rows of `flaredb.statements`, the view with execution statistics for each statement.
 
 use catalog::{
     CatalogSnapshot,

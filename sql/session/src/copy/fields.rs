@@ -1,4 +1,4 @@
-//! Splits a line of COPY input into fields. PURE.
+//! Splits a line of COPY input into fields. Pure logic, without I/O.
 
 use bytes::{Bytes, BytesMut};
 use catalog::error::SqlResult;

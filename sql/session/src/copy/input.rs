@@ -1,4 +1,4 @@
-//! Parses chunks of COPY input into table rows. PURE.
+//! Parses chunks of COPY input into table rows. Pure logic, without I/O.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::{
 };
 use table::write::Target;
 
-/// Most characters of a line or value that an error shows, as in PostgreSQL.
+/// Maximum number of characters of a line or value that an error message quotes, as in PostgreSQL.
 const SHOWN: usize = 100;
 
 /// The parser of COPY FROM STDIN: takes chunks and returns rows.
@@ -37,7 +37,7 @@ pub struct Input {
     columns: Vec<CopyColumn>,
     /// The initial value of each row: constant defaults, and NULL in the copied columns.
     template: Vec<Datum>,
-    /// The volatile defaults with their column positions, and the transaction's start time in microseconds.
+    /// The volatile column defaults with their positions, and the transaction's start time (µs) for evaluating them.
     computed: (Vec<(usize, Scalar)>, i64),
     /// The columns filled from a sequence, each with the expression that casts the sequence's value to the column's
     /// type.
@@ -47,7 +47,7 @@ pub struct Input {
     source: Source,
     /// Number of the line or tuple read last, from 1.
     line: u64,
-    /// The line read last; empty for a tuple.
+    /// The text of the last line read, for error messages. Empty in the binary format.
     text: Bytes,
     /// How to treat the header line. Becomes `Header::No` once the first line is read.
     header: Header,
@@ -71,9 +71,9 @@ struct CopyColumn {
     /// The column's position in the returned rows.
     at: usize,
     column_type: ColumnType,
-    /// FORCE_NULL.
+    /// Whether FORCE_NULL applies to the column: the NULL string means NULL even if quoted.
     null: bool,
-    /// FORCE_NOT_NULL.
+    /// Whether FORCE_NOT_NULL applies to the column: the NULL string is ordinary text.
     not_null: bool,
 }
 
@@ -151,7 +151,7 @@ impl Input {
     pub fn is_binary(&self) -> bool {
         self.layout.kind == Kind::Binary
     }
-    /// Returns the columns filled from a sequence. Parsed rows have 0 there, which the writer replaces.
+    /// Returns the columns whose default comes from a sequence. Parsed rows have 0 in them, which the caller replaces.
     pub fn drawn(&self) -> &[(usize, Scalar)] {
         &self.drawn
     }
@@ -175,8 +175,8 @@ impl Input {
         }
     }
 
-    /// Returns the next row, or `None` if another chunk is needed or the input has ended. Whole table rows are checked
-    /// against the constraints. A hidden row id is 0; the writer assigns it.
+    /// Returns the next row, or `None` if another chunk is needed or the input has ended. A parser made by `new` also
+    /// checks the table's constraints. In a table without a primary key, the hidden row id is left 0 for the writer.
     ///
     /// Errors name their line: 22P04 for a bad format or column count, 22021 for invalid UTF-8, 23502, 23514, and the
     /// errors of the types' input functions.

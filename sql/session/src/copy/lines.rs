@@ -1,4 +1,4 @@
-//! Splits chunks of COPY input into lines. PURE.
+//! Splits chunks of COPY input into lines. Pure logic, without I/O.
 //!
 //! The first line determines the line terminator: LF, CRLF or CR. In text format a backslash escapes the next byte,
 //! even a terminator; in CSV, quotes protect their contents. The line `\.` ends the data, and the rest is ignored.
@@ -26,17 +26,17 @@ struct Quotes {
     escaped: bool,
 }
 
-/// Cuts chunks into lines. Lines that lie within one chunk share its buffer.
+/// Splits chunks of COPY input into lines. A line that lies within one chunk is returned without copying.
 #[derive(Debug, Default)]
 pub struct Lines {
-    /// The line that began in earlier chunks.
+    /// The start of an unfinished line, collected from earlier chunks.
     begun: BytesMut,
     chunk: Bytes,
     /// The last byte of `begun` is a backslash, which escapes the next byte.
     escaped: bool,
     /// The quoting state; `None` unless the format is CSV.
     quotes: Option<Quotes>,
-    /// The number of quoted line breaks in the line returned last.
+    /// The number of line breaks inside CSV quotes in the last returned line, so that line numbers stay correct.
     inner: u64,
     /// Whether `begun` is a complete line that ended in CR, whose LF may still follow in the next chunk.
     after_cr: bool,

@@ -1,4 +1,4 @@
-//! Parsing and writing of COPY's text, CSV and binary formats. PURE.
+//! Parsing and writing of COPY's text, CSV and binary formats. Pure logic, without I/O.
 //!
 //! ```text
 //!   CopyData chunks ─┬─ lines.rs ──▶ lines ── fields.rs ──▶ fields ─┬─ input.rs ──▶ rows of datums
@@ -28,7 +28,7 @@ use catalog::{
 use crate::statement::copy::Columns;
 use table::codec::row::MAX_ROW_BYTES;
 
-/// Maximum bytes of a line or tuple: the longest row with every byte written as a four-byte escape.
+/// Maximum bytes of a COPY line or binary tuple. It fits the largest row even if each byte is a four-byte escape.
 pub const MAX_LINE_BYTES: usize = 4 * MAX_ROW_BYTES;
 
 /// Returns the positions in `table` of the columns that COPY names, or of all visible, non-generated columns if it

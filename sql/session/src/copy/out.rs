@@ -1,4 +1,4 @@
-//! Formats rows as COPY output: text or CSV lines, or binary tuples. PURE.
+//! Formats rows as COPY output: text or CSV lines, or binary tuples. Pure logic, without I/O.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use catalog::{
@@ -26,7 +26,7 @@ pub struct RowWriter {
     scratch: String,
     begun: bool,
     out: BytesMut,
-    /// Where the messages in `out` end.
+    /// The end offset in `out` of each complete CopyData message.
     ends: Vec<usize>,
 }
 
@@ -38,7 +38,7 @@ pub struct CopyMessages {
 }
 
 impl CopyMessages {
-    /// Each message's data.
+    /// Returns the payload of each CopyData message.
     pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
         let starts = std::iter::once(0).chain(self.ends.iter().copied());
         starts.zip(&self.ends).map(|(start, end)| &self.data[start..*end])
@@ -114,7 +114,7 @@ impl RowWriter {
         let mut out = std::mem::take(&mut self.out);
         if self.is_binary() {
             out.put_slice(SIGNATURE);
-            // No flags, no extension.
+            // The rest of the binary header: the flags and the length of the header extension, both 0.
             out.put_u64(0);
         } else if self.layout.header != Header::No {
             for (at, name) in self.names.iter().enumerate() {

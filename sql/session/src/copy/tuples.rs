@@ -1,9 +1,9 @@
-//! Splits chunks of binary COPY input into tuples and their fields. PURE.
+//! Splits chunks of binary COPY input into tuples and their fields. Pure logic, without I/O.
 //!
 //! ```text
-//!   "PGCOPY\n\xff\r\n\0"  flags: int32  length: int32, as many bytes
-//!   count: int16, of each field: length: int32 (-1 for NULL), as many bytes
-//!   -1: int16
+//!   header    the 11-byte signature, flags (int32), extension length (int32), the extension's bytes
+//!   tuple     field count (int16), then for each field its length (int32; -1 for NULL) and its bytes
+//!   trailer   -1 (int16)
 //! ```
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -25,7 +25,7 @@ enum Stage {
     End,
 }
 
-/// Cuts chunks into tuples.
+/// Splits chunks of binary COPY input into tuples.
 #[derive(Debug, Default)]
 pub struct Tuples {
     buffer: BytesMut,

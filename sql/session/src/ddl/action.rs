@@ -54,7 +54,7 @@ pub(super) async fn set_identity(
     Ok(())
 }
 
-/// DROP IDENTITY of the column at a position. Returns the notice of IF EXISTS.
+/// Runs ALTER COLUMN … DROP IDENTITY on the column at position `at`. Returns a notice if IF EXISTS skips it.
 pub(super) fn drop_identity(
     pending: &mut PendingDdl,
     table: &Table,
@@ -106,7 +106,7 @@ fn with_partitions(pending: &PendingDdl, table: &Table, only: bool) -> Vec<Table
     pending.catalog.descendants(table.id).into_iter().take(count).cloned().collect()
 }
 
-/// ALTER CONSTRAINT, also in the partitions.
+/// Runs ALTER CONSTRAINT: changes whether a foreign key is deferrable, on the table and on its partitions.
 pub(super) fn set_deferral(pending: &mut PendingDdl, table: &Table, name: &str, deferral: Deferral) -> SqlResult<()> {
     let refused = |state, why: &str| {
         Err(SqlError::new(state, format!("constraint \"{name}\" of relation \"{}\" {why}", table.name)))
@@ -137,7 +137,7 @@ pub(super) fn set_deferral(pending: &mut PendingDdl, table: &Table, name: &str, 
     Ok(())
 }
 
-/// ENABLE or DISABLE TRIGGER.
+/// Runs ALTER TABLE … ENABLE TRIGGER or DISABLE TRIGGER.
 pub(super) fn switch_triggers(
     pending: &mut PendingDdl,
     table: &Table,

@@ -50,7 +50,7 @@ pub struct AlterScope<'a> {
     pub transaction: &'a DdlTransaction<'a>,
     /// The session settings used to parse the constants of partition bounds.
     pub facts: &'a pg::SessionSnapshot,
-    /// ALTER TABLE ONLY.
+    /// Whether the statement says ONLY, so that it does not recurse to child tables.
     pub only: bool,
 }
 
@@ -205,7 +205,8 @@ impl AlterScope<'_> {
         rewrite(self.gateway, pending, table, change, self.transaction).await
     }
 
-    /// Like `fill_column`, for a new generated column.
+    /// Adds a generated column, the last column of `new`. Rewrites the table to compute its value for the existing
+    /// rows.
     async fn fill_generated(
         &self,
         pending: &mut PendingDdl,
@@ -478,7 +479,8 @@ fn keeps_values(from: ColumnType, to: ColumnType) -> bool {
     }
 }
 
-/// Returns whether the values also keep their in-memory form. PostgreSQL does not rewrite the table in that case.
+/// Returns whether values of type `from` are valid values of type `to` both as stored and in memory. PostgreSQL does
+/// not rewrite a table for such a type change.
 fn is_binary_coercible(from: ColumnType, to: ColumnType) -> bool {
     keeps_values(from, to) && !from.pg_type.is_integer() && from.is_opaque() == to.is_opaque()
 }
@@ -530,7 +532,7 @@ fn rename_constraint(pending: &mut PendingDdl, table: &Table, old: &str, name: S
     Ok(())
 }
 
-/// RENAME TO of a table, or of one of its indexes.
+/// Runs RENAME TO for a table or for one of its indexes. Fails with 42P07 if the new name is taken.
 pub fn rename_relation(pending: &mut PendingDdl, table: &Table, old: &str, name: &str) -> SqlResult<()> {
     if pending.catalog.has_relation(&table.schema, name) {
         return Err(store::duplicate_relation(name));
@@ -550,7 +552,8 @@ pub fn rename_relation(pending: &mut PendingDdl, table: &Table, old: &str, name:
     Ok(())
 }
 
-/// Runs ALTER TABLE … SET SCHEMA. The sequences owned by the table's columns move too. Fails with 3F000 or 42P07.
+/// Runs ALTER TABLE … SET SCHEMA. The sequences owned by the table's columns move too. Fails with 3F000 for an unknown
+/// schema, and 42P07 if a name is taken there.
 pub fn move_table(pending: &mut PendingDdl, table: &Table, schema: &str) -> SqlResult<()> {
     let name = |name: &str| RelationName { schema: Some(schema.to_owned()), name: name.to_owned() };
     let schema = pending.catalog.creation_schema(&name(&table.name), false)?;

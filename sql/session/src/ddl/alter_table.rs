@@ -28,8 +28,8 @@ enum Pass {
     /// DROP of a column that a USING clause reads. It runs after the type change, because USING sees the old row.
     LateDrop,
     AddColumn,
-    /// ADD CONSTRAINT waits in this pass and is then requeued into the pass for its kind of constraint, behind the
-    /// constraints of new columns.
+    /// ADD CONSTRAINT subcommands start in this pass, and then move to the pass for their kind of constraint. That way
+    /// they run after the constraints of new columns.
     AddConstraint,
     NotNull,
     UsingIndex,
@@ -71,7 +71,7 @@ impl Pass {
     }
 }
 
-/// The table that the statement changes: the named table, or that of the named index.
+/// Returns the table that an ALTER statement changes: the named table, or the table of the named index.
 pub fn table<'a>(catalog: &'a CatalogSnapshot, alter: &AlterTable) -> Option<&'a Table> {
     let Securable { class, schema, name, .. } = catalog.securable_relation(&alter.name.pair()).ok()?;
     match class {
@@ -106,7 +106,8 @@ fn applies_to(action: &AlterAction, class: Class) -> bool {
     }
 }
 
-/// Fails with 42809 unless the statement and each subcommand fit the relation's class. 42501 for a system relation.
+/// Fails with 42809 if the statement or a subcommand does not apply to this kind of relation, and with 42501 for a
+/// system catalog.
 fn check_class(alter: &AlterTable, found: &Securable) -> SqlResult<()> {
     let name = &found.name;
     if found.is_builtin() {
@@ -224,7 +225,7 @@ async fn run_passes(
     Ok(notices)
 }
 
-/// The notice of ADD COLUMN IF NOT EXISTS for a column that exists. Fails with 42701 without IF NOT EXISTS.
+/// If ADD COLUMN names an existing column, returns the notice for IF NOT EXISTS, or fails with 42701 without it.
 fn skipped_column(table: &Table, action: &AlterAction) -> SqlResult<Option<SqlError>> {
     let AlterAction::AddColumn { column, if_not_exists, .. } = action else { return Ok(None) };
     let message = format!("column \"{}\" of relation \"{}\" already exists", column.name, table.name);
@@ -291,9 +292,9 @@ fn without_superseded(
     Ok(kept)
 }
 
-/// The positions of the columns that USING clauses read.
+/// Returns the positions of the columns that the USING clauses of ALTER COLUMN TYPE read.
 ///
-/// 0A000 for a column whose type an earlier subcommand changes. PostgreSQL would read that column's old values.
+/// Fails with 0A000 if an earlier subcommand changes such a column's type. PostgreSQL would read the old values.
 fn read_by_using(table: &Table, actions: &[AlterAction]) -> SqlResult<Vec<usize>> {
     let (mut read, mut retyped) = (Vec::new(), Vec::new());
     for action in actions {

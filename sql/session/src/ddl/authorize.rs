@@ -1,4 +1,4 @@
-//! Whether the user may change the objects that a statement names. PURE.
+//! Whether the user may change the objects that a statement names. Pure logic, without I/O.
 //!
 //! Privileges on tables are checked before locking, so that an unprivileged user cannot block a table, and again after
 //! locking. An unknown name passes here, and the statement itself reports it. [`super::owner::settle`] checks the
@@ -18,7 +18,7 @@ use pg::{
 
 use super::{alter_table, locks, type_name};
 
-/// Resolves the name of a table, an index or a sequence, as a statement about that class would.
+/// Looks up a table, an index or a sequence by name; `class` says which of these. Returns `None` if there is none.
 fn relation(
     catalog: &CatalogSnapshot,
     class: Class,
@@ -134,8 +134,8 @@ pub fn database(catalog: &CatalogSnapshot, statement: &DatabaseStatement) -> Sql
     }
 }
 
-/// Checks the privileges for a DDL statement by its effects, after the crate `pg` has run it on the analyser's catalog
-/// `names`. `id` is the id of the new object.
+/// Checks the user's privileges on the objects that a DDL statement has created or changed. The statement has already
+/// run on `names`, the analyser's copy of the catalog. `id` is the id of the new object.
 pub fn definition(
     catalog: &CatalogSnapshot,
     defined: &DefinitionOutcome,
@@ -199,8 +199,8 @@ pub fn expression(catalog: &CatalogSnapshot, bound: &str) -> SqlResult<()> {
     named.try_for_each(|part| catalog.check_schema_usage(&part))
 }
 
-/// The table's owner needs EXECUTE on the functions of an index's bound expression, and on those of its operators. Can
-/// fail with 42501.
+/// Fails with 42501 unless the table's owner may execute the functions that an index expression calls, directly or
+/// through operators. `bound` is the expression with its names resolved.
 pub fn index_expression(catalog: &CatalogSnapshot, table: &Table, bound: &str) -> SqlResult<()> {
     let owner = catalog.protection(&Securable::table(table)).owner;
     let named = Vec::from_iter(pg::aliases::ids(bound).into_iter().filter_map(|id| catalog.object(id)));

@@ -35,12 +35,12 @@ use crate::{gateway::Gateway, thread::yield_now};
 const PAGE_BYTES: u64 = 4 << 20;
 /// Maximum number of rows per backfill transaction, which keeps its locks short. A batch is halved after a conflict.
 const BATCH_ROWS: u64 = 500;
-/// How long a batch is retried against conflicting writers. It equals the time that writers wait for ADD PRIMARY KEY.
+/// How long a backfill batch is retried while it conflicts with concurrent writers.
 const PATIENCE: Duration = Duration::from_secs(600);
 /// Pause between two attempts of a batch.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Bulk-loads an unpublished index with the entries of the rows that `reader` sees. Writers of the table must be
+/// Bulk-loads a new index, not yet visible to others, from the rows that `reader` sees. Writers of the table must be
 /// blocked. Returns whether there were any entries. Fails with 23505 for a duplicate value.
 pub async fn load(
     (gateway, reader): (&Gateway, &Txn),
@@ -71,11 +71,11 @@ pub async fn load(
     loader.finish().await.map(|()| has_entries).map_err(not_created)
 }
 
-/// Like `load`, but writes the index entries at the `snapshot` of the transaction `older`, so that this transaction can
-/// use its new index.
+/// Like `load`, but writes the index entries at `snapshot`, the read timestamp of the transaction `older`. That
+/// transaction can then use the index that it has just created.
 ///
-/// Writes nothing and returns `false` if that snapshot yields other entries than `reader`, or if the entries do not fit
-/// in one bulk-load chunk.
+/// Writes nothing and returns `false` if the rows seen by `older` and by `reader` give different entries, or if the
+/// entries do not fit in one bulk-load chunk.
 pub async fn load_at(
     (gateway, reader): (&Gateway, &Txn),
     (older, snapshot): (&Txn, Timestamp),
@@ -92,7 +92,7 @@ pub async fn load_at(
                 return Ok(false);
             }
         }
-        // A duplicate makes this function return `false`; the fallback to `load` then reports it.
+        // Sorting fails on a duplicate key. The caller then falls back to `load`, which reports the duplicate.
         runs.push(entries.sort().ok());
     }
     let (Some(then), Some(now)) = (runs.pop().flatten(), runs.pop().flatten()) else { return Ok(false) };
@@ -157,8 +157,8 @@ pub async fn beside_writers(
     loop {
         yield_now().await;
         match fill_batch(gateway, rebuild, &rest, rows).await {
-            // A writer that removed one of two duplicate rows may have deleted the other row's entry, so repair the
-            // index.
+            // The backfill is done, but a concurrent writer that removed one of two duplicate rows may have deleted the
+            // other row's index entry. So compare the index with the table and repair it.
             Ok(None) if codec.descriptor.unique => {
                 return Box::pin(rebuild.beside_writers(gateway)).await;
             }

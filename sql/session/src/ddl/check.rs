@@ -1,4 +1,4 @@
-//! New CHECK constraints: their bound conditions and their names.
+//! Creates CHECK constraints: resolves the names in their conditions, and chooses the constraints' names.
 
 use catalog::{
     TableDescriptor,

@@ -1,4 +1,5 @@
-//! The COLLATE clause of a column, and DROP COLLATION. All of FlareDB's collations order text by its bytes. PURE.
+//! The COLLATE clause of a column, and DROP COLLATION. All of FlareDB's collations order text by its bytes. Pure logic,
+//! without I/O.
 
 use catalog::{
     TableDescriptor,
@@ -22,8 +23,8 @@ fn find(name: &RelationName) -> Option<(&'static str, Option<u32>)> {
     COLLATIONS.into_iter().find(|(known, _)| is_built_in && *known == name.name)
 }
 
-/// Sets the collation of the column at a position. Fails with 0A000 for an unknown collation, 42804 for a type without
-/// collations.
+/// Sets the collation of the column at position `at`. Fails with 0A000 for an unknown collation, and with 42804 if the
+/// column's type is not collatable.
 pub fn set(table: &mut TableDescriptor, at: usize, collation: Option<&RelationName>) -> SqlResult<()> {
     let (id, pg_type) = (table.columns[at].id, table.columns[at].column_type.pg_type);
     let known = |name| find(name).ok_or_else(|| SqlError::unsupported(format!("the collation {name}")));
@@ -41,7 +42,7 @@ pub fn stored_name(clause: Option<&RelationName>) -> &str {
     clause.filter(|name| !matches!(find(name), Some((_, None)))).map_or("default", |name| name.name.as_str())
 }
 
-/// The collation of the column with an id, unless that is the default.
+/// Returns the collation of the column with this id, or `None` if it has the default collation.
 pub fn of_column(table: &TableDescriptor, id: u32) -> Option<RelationName> {
     let oid = table.annotation(AnnotationKind::Collation, id)?.parse().ok()?;
     COLLATIONS
@@ -50,7 +51,8 @@ pub fn of_column(table: &TableDescriptor, id: u32) -> Option<RelationName> {
         .map(|(name, _)| RelationName::qualified(PG_CATALOG, name))
 }
 
-/// The notice of DROP COLLATION IF EXISTS. Fails with 42704 without IF EXISTS, 0A000 for a built-in collation.
+/// Runs DROP COLLATION, which can never drop anything. For an unknown collation, returns a notice with IF EXISTS and
+/// fails with 42704 without it. Fails with 0A000 for a built-in collation.
 pub fn drop(name: &RelationName, if_exists: bool) -> SqlResult<SqlError> {
     let missing = format!("collation \"{}\" does not exist", name.shown());
     match find(name) {

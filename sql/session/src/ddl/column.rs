@@ -1,4 +1,4 @@
-//! Column definitions of CREATE TABLE. PURE.
+//! Converts the column definitions of CREATE TABLE to column descriptors. Pure logic, without I/O.
 
 use catalog::{
     CatalogSnapshot, ColumnDescriptor, Identity, TableDescriptor,
@@ -97,7 +97,7 @@ pub fn storable(name: &str, column_type: ColumnType) -> SqlResult<()> {
     Ok(())
 }
 
-/// Fails with 42704 for a column whose type has no order.
+/// Fails with 42704 if the column cannot be an index key, because its type has no B-tree ordering.
 pub fn indexable(column: &ColumnDescriptor) -> SqlResult<()> {
     let column_type = column.column_type;
     if !column_type.is_opaque() || pg::keys::is_ordered(column_type.pg_type.oid()) {

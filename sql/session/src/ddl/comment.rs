@@ -19,8 +19,8 @@ use pg::{Address, ObjectKind, comment::CommentTarget, dependencies::PG_NAMESPACE
 
 use super::PendingDdl;
 
-/// Returns the subject of a COMMENT ON, and the object whose owner may set the comment. `None` if such comments are not
-/// stored as separate `Note` objects.
+/// Resolves the target of a COMMENT ON. Returns the target's address, and the object that the user must own to set the
+/// comment. Returns `None` for targets whose comment is stored in their own definition.
 pub fn find(catalog: &CatalogSnapshot, commented: &CommentTarget) -> SqlResult<Option<(Address, Securable)>> {
     let (holder, class) = match commented {
         CommentTarget::Schema(name) if name == PUBLIC_SCHEMA => {
@@ -44,8 +44,8 @@ pub fn find(catalog: &CatalogSnapshot, commented: &CommentTarget) -> SqlResult<O
     Ok(Some((subject, holder)))
 }
 
-/// Stores a comment, replacing the subject's previous one or else using the new id `id`. Fails with 42501 unless the
-/// user owns `holder`.
+/// Stores the comment on `subject`, replacing any previous one. A first comment gets the object id `id`. Fails with
+/// 42501 unless the user owns `holder`, the relation or schema that `subject` belongs to.
 pub fn put(pending: &mut PendingDdl, id: u32, (subject, holder): (Address, Securable), text: String) -> SqlResult<()> {
     let (catalog, relation) = (Arc::clone(&pending.catalog), pg::oids::id_of(holder.oid));
     catalog.check_owner(&holder)?;

@@ -28,7 +28,7 @@ pub struct DdlTransaction<'a> {
     pub evaluator: SharedEvaluator<'a>,
     /// Whether this statement is the transaction's only one.
     pub single: bool,
-    /// The KV transaction, if it has begun.
+    /// The session's KV transaction; `None` if it has not begun yet.
     pub txn: Option<Txn>,
     /// The snapshot that the transaction's later statements will read, if it is already taken.
     pub snapshot: Option<Timestamp>,
@@ -38,7 +38,7 @@ pub struct DdlTransaction<'a> {
     pub lock_timeout: Option<Duration>,
     /// Interrupts the statement during long scans and writes.
     pub(crate) guard: StatementGuard,
-    /// Shows the progress of index builds and copies.
+    /// The session's shared state, through which index builds and table rewrites report their progress.
     pub(crate) backend: Arc<crate::backend::Backend>,
     /// The ACCESS EXCLUSIVE lock that an online rewrite takes near its end. Until then others still write to the table.
     pub(crate) late_lock: Option<super::rewrite::LateLock>,
@@ -59,7 +59,7 @@ impl DdlTransaction<'_> {
     }
 }
 
-/// ADD CONSTRAINT.
+/// Runs ALTER TABLE … ADD CONSTRAINT for a primary key, a unique constraint, a foreign key or a CHECK.
 pub async fn add(
     gateway: &Arc<Gateway>,
     pending: &mut PendingDdl,

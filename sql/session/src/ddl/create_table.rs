@@ -1,4 +1,4 @@
-//! CREATE TABLE.
+//! Runs CREATE TABLE: builds the table's descriptor with its keys, constraints and sequences.
 
 use std::sync::Arc;
 
@@ -26,10 +26,10 @@ use super::{
 use crate::gateway::Gateway;
 use table::expression::Expression;
 
-/// A notice for the client, when there is one.
+/// An optional NOTICE message for the client.
 pub type Notice = Option<SqlError>;
 
-/// Creates a table in `pending`, with the sequences and indexes its definition asks for.
+/// Runs CREATE TABLE: adds the table, with its sequences and indexes, to the uncommitted schema changes `pending`.
 pub async fn create(gateway: &Arc<Gateway>, pending: &mut PendingDdl, create: &CreateTable) -> SqlResult<Notice> {
     let name = &create.name;
     let schema = pending.catalog.creation_schema(name, create.temporary)?;
@@ -60,7 +60,7 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut PendingDdl, create: &C
     }
     let usual = format!("{}_pkey", design.table.name);
     if design.table.primary_key.as_ref() == Some(&usual) {
-        // The default name may be too long, or still be used by a table that was renamed.
+        // Pick a free name: `<table>_pkey` may be too long, or still belong to a table that was renamed.
         let free = pending.catalog.free_name(&design.table.schema, [&design.table.name, ""], "pkey", &[]);
         design.table.primary_key = Some(free);
     }
@@ -92,8 +92,8 @@ fn add_references(
     Ok(())
 }
 
-/// Assigns ids to a new table's definition and returns the table. Adds its sequences to `pending`, and reserves `more`
-/// further ids.
+/// Assigns ids to a new table and its parts, and returns its descriptor. Adds its sequences to `pending`. Also reserves
+/// `more` ids for the foreign keys, which the caller adds.
 async fn made(
     gateway: &Gateway,
     pending: &mut PendingDdl,
@@ -154,7 +154,7 @@ pub(super) fn named_sequence(catalog: &CatalogSnapshot, name: &str) -> SqlResult
     }
 }
 
-/// The sequence of a serial or identity column.
+/// Builds the descriptor of the sequence for the serial or identity column at position `at`.
 pub(super) fn owned_sequence(
     catalog: &CatalogSnapshot,
     table: &TableDescriptor,
@@ -182,8 +182,8 @@ pub(super) fn owned_sequence(
     Ok(sequence)
 }
 
-/// Returns the table that a CREATE TABLE … SPLIT describes, without ids. Fails with 0A000 for LIKE, INHERITS or
-/// partitioning.
+/// Builds a table's descriptor without assigning ids, so that CREATE TABLE … SPLIT can validate its split points first.
+/// Fails with 0A000 for LIKE, INHERITS or partitioning.
 pub fn described(create: &CreateTable, catalog: &CatalogSnapshot) -> SqlResult<TableDescriptor> {
     if !create.likes.is_empty() || !create.parents.is_empty() || create.partition_key.is_some() {
         return Err(SqlError::unsupported("CREATE TABLE … SPLIT with LIKE, INHERITS or partitions"));
@@ -195,7 +195,7 @@ pub fn described(create: &CreateTable, catalog: &CatalogSnapshot) -> SqlResult<T
 /// A new table, and the sequences, indexes and constraints to create with it.
 struct TableDefinition {
     table: TableDescriptor,
-    /// Positions of columns whose default is drawn from a sequence.
+    /// The columns whose default comes from a sequence, as (position, sequence).
     draws: Vec<(usize, DefaultSequence)>,
     uniques: Vec<UniqueClause>,
     checks: Vec<CheckClause>,
@@ -250,8 +250,8 @@ fn describe(
     Ok(TableDefinition { table, draws, uniques, checks, references })
 }
 
-/// Removes each UNIQUE that duplicates the primary key or an earlier UNIQUE. If that constraint has no name, it takes
-/// the duplicate's.
+/// Removes each UNIQUE constraint that duplicates the primary key or an earlier UNIQUE. If the remaining constraint has
+/// no name, it takes the name of the removed one.
 fn without_repeats(key: &mut Option<Key>, said: Vec<UniqueClause>) -> Vec<UniqueClause> {
     let mut kept: Vec<UniqueClause> = Vec::new();
     for unique in said {
@@ -287,13 +287,13 @@ pub struct Key {
     pub columns: Vec<usize>,
     /// Whether and how the constraint is deferrable.
     pub deferral: Deferral,
-    /// See [`TableDescriptor::hash_shards`].
+    /// The number of hash shards of the primary key; 0 if it is not sharded.
     pub hash_shards: u8,
 }
 
 impl Key {
-    /// Converts a deferrable primary key into a unique index, because its temporary duplicates make it unusable as the
-    /// rows' storage key. Returns a non-deferrable key as `Err`.
+    /// Converts a deferrable primary key into a unique index. Rows cannot be stored under such a key, because it may
+    /// have duplicates for a while. A key that is not deferrable is returned unchanged as `Err`.
     pub fn beside_rows(self) -> Result<UniqueClause, Key> {
         if self.deferral == Deferral::Never {
             return Err(self);

@@ -1,7 +1,7 @@
 //! CREATE, DROP and ALTER DATABASE (PostgreSQL manual, chapter 23).
 //!
-//! A database is a catalog object that is visible from all databases. Its schemas exist as soon as it does
-//! ([`catalog::database`]).
+//! A database is a catalog object that is visible from all databases. Its built-in schemas exist implicitly and need
+//! not be created ([`catalog::database`]).
 
 use std::sync::Arc;
 

@@ -9,7 +9,7 @@ use table::expression::Expression;
 
 use super::PendingDdl;
 
-/// Resolves the names in a column's new default or generation expression, with PostgreSQL's errors.
+/// Resolves the names in a column's new DEFAULT or GENERATED expression, and rejects what PostgreSQL rejects there.
 pub fn bind(pending: &PendingDdl, table: &mut TableDescriptor, at: usize) -> SqlResult<()> {
     let mut column = table.columns[at].clone();
     let refuse = |what: &str| Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("cannot use {what}")));

@@ -1,4 +1,5 @@
-//! An existing relation as the elements of a CREATE TABLE: for LIKE, for partitions, and for tables that inherit. PURE.
+//! Converts an existing relation back into the elements of a CREATE TABLE, for LIKE, PARTITION OF and INHERITS. Pure
+//! logic, without I/O.
 
 use std::sync::Arc;
 
@@ -20,12 +21,12 @@ use pg::ddl::{
 
 use super::{collation, expressions::copied, type_name};
 
-/// What a new table copies from a relation.
+/// The columns, constraints, indexes and comments that a new table copies from an existing relation.
 #[derive(Default)]
 pub struct Definitions {
-    /// The columns.
+    /// The column definitions to copy.
     pub columns: Vec<ColumnDefinition>,
-    /// The constraints.
+    /// The table constraints to copy.
     pub constraints: Vec<Constraint>,
     /// The indexes that belong to no constraint.
     pub indexes: Vec<CreateIndex>,
@@ -184,7 +185,7 @@ fn names<'a>(table: &TableDescriptor, positions: impl IntoIterator<Item = &'a us
     positions.into_iter().map(|at| table.columns[*at].name.clone()).collect()
 }
 
-/// The PRIMARY KEY and UNIQUE constraints, without their names.
+/// Returns a table's PRIMARY KEY and UNIQUE constraints as clauses of a CREATE TABLE, without their names.
 fn keys(table: &TableDescriptor) -> impl Iterator<Item = KeyClause> {
     let shards = |count: u8| Vec::from_iter((count > 0).then(|| (HASH_SHARDS.to_owned(), Some(count.to_string()))));
     let primary = table.primary_key.iter().map(move |_| KeyClause {
@@ -204,7 +205,7 @@ fn keys(table: &TableDescriptor) -> impl Iterator<Item = KeyClause> {
     }))
 }
 
-/// The foreign keys of a table, for a new partition.
+/// Returns a table's foreign keys as constraint clauses, so that a new partition can copy them.
 pub fn foreign_keys(catalog: &CatalogSnapshot, table: &TableDescriptor) -> Vec<Constraint> {
     let clause = |key: &ForeignKeyDescriptor| {
         let parent = catalog.by_id(key.parent)?;
@@ -238,7 +239,8 @@ pub fn indexes(table: &TableDescriptor, new: &RelationName) -> SqlResult<Vec<Cre
     definitions.map(statement).collect()
 }
 
-/// Returns whether two statements from [`indexes`] differ at most in the spelling of their expressions.
+/// Returns whether two CREATE INDEX statements made by [`indexes`] define the same index. Their expressions may be
+/// spelled differently.
 pub fn same_index(one: &CreateIndex, other: &CreateIndex) -> bool {
     let split = |mut rest: CreateIndex| {
         let keys = rest.keys.iter_mut().filter(|key| key.column().is_none()).map(|key| &mut key.expr.text);

@@ -1,9 +1,9 @@
 //! ALTER TABLE … DETACH PARTITION (PostgreSQL manual, ALTER TABLE).
 //!
 //! ```text
-//!   CONCURRENTLY   1  the parent notes the detach as pending, and commits: later snapshots leave the partition out
-//!                  2  the session waits for the transactions that use the parent, and holds no table lock
-//!                  3  the partition leaves under its own ACCESS EXCLUSIVE lock. After an interruption FINALIZE does this
+//!   CONCURRENTLY   1  mark the detach as pending and commit; later snapshots no longer see the partition
+//!                  2  wait for the transactions that use the parent, without holding a table lock
+//!                  3  detach under the partition's ACCESS EXCLUSIVE lock; after an interruption, FINALIZE does this
 //! ```
 
 use std::sync::Arc;
@@ -83,7 +83,8 @@ fn check_state(catalog: &CatalogSnapshot, table: &Table, partition: &Table, mode
     })
 }
 
-/// Fails with 55000 for ALTER TABLE of a partition whose detach is pending, except for renames and FINALIZE.
+/// Fails with 55000 for ALTER TABLE on a partition whose DETACH CONCURRENTLY is unfinished. Only renames, SET SCHEMA
+/// and FINALIZE are allowed then.
 pub fn check_alterable(catalog: &CatalogSnapshot, table: &Table, action: &AlterAction) -> SqlResult<()> {
     use AlterAction::{Detach, Rename, RenameColumn, RenameConstraint, SetSchema};
     match action {

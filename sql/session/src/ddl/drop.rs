@@ -1,7 +1,7 @@
 //! DROP of every kind of object, column and constraint.
 //!
 //! ```text
-//!   statement ──▶ Request: addresses ──▶ catalog::dependency::Closure ──▶ locks, 2BP01 or a notice ──▶ each entity is removed
+//!   resolve the names ──▶ collect the dependents ──▶ lock them ──▶ fail (2BP01) without CASCADE ──▶ remove each one
 //! ```
 
 use std::{collections::BTreeSet, sync::Arc};
@@ -33,9 +33,9 @@ use crate::gateway::Gateway;
 pub struct Request {
     /// The entities that the statement names.
     pub named: Vec<Address>,
-    /// CASCADE.
+    /// Whether the statement says CASCADE, so that dependent objects are dropped too.
     pub cascade: bool,
-    /// The notices of IF EXISTS.
+    /// A "skipping" notice for each name that IF EXISTS did not find.
     pub skipped: Vec<SqlError>,
 }
 
@@ -119,7 +119,8 @@ enum Step {
     Others,
 }
 
-/// Drops what a request names, with all that depends on it. Returns the notices. Fails with 2BP01 without CASCADE.
+/// Drops the requested objects and all that depend on them, and returns the notices for the client. Fails with 2BP01 if
+/// there are dependents and the request has no CASCADE.
 pub async fn run(
     gateway: &Arc<Gateway>,
     pending: &mut PendingDdl,
@@ -136,7 +137,7 @@ pub async fn run(
     for (place, address) in (0..).zip(closure.addresses()) {
         let Some(entity) = before.entity(address) else { continue };
         let step = match entity {
-            // A partitioned table is dropped before its partitions, whose bounds then need no update.
+            // Drop a partitioned table before its partitions, so that dropping them need not update any bounds.
             Entity::Table(_) => (Step::Tables, -place),
             part if part.table().is_some_and(|table| closure.has(table.address())) => continue,
             // One descriptor represents a trigger, its constraint, and their copies on all partitions.

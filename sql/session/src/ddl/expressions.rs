@@ -1,4 +1,5 @@
-//! Rewrites stored definitions when an object that they are [bound](pg::binding) to is renamed or retyped.
+//! Rewrites stored definitions, such as views and CHECKs, when an object that they [refer to](pg::binding) is renamed
+//! or changes its type.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -13,12 +14,12 @@ use pg::{
 
 use super::PendingDdl;
 
-/// Prefix that marks an expression whose names are already resolved (bound). Users cannot forge it, because their
-/// expressions start with a token, not a comment.
+/// A prefix that marks an expression whose names are already resolved. Users cannot forge it, because the text of their
+/// expressions always starts with a token, never with a comment.
 const COPIED: &str = "/*bound*/";
 
-/// Marks a bound expression that is copied from another table, so that [`PendingDdl::bind`] does not resolve it by the
-/// session's search path.
+/// Marks an expression that is copied from another table as already resolved, so that [`PendingDdl::bind`] does not
+/// resolve its names again by the session's search path.
 pub fn copied(text: &str) -> String {
     format!("{COPIED}{text}")
 }
@@ -79,8 +80,8 @@ impl Dependents {
                 pending.put(Arc::new(TableDescriptor { version: old.version + 1, ..new }));
             }
         }
-        // After a rename, USING, NATURAL JOIN and colliding names need aliases. The deparser picks the same aliases as
-        // PostgreSQL, but cannot deparse DML.
+        // A rename can break a definition with USING, NATURAL JOIN or names that now collide. Deparse such a definition
+        // again, which adds the same aliases as PostgreSQL would. The deparser cannot handle DML.
         let mut doubtful = Vec::new();
         for (old, new, bound) in objects {
             if pending.catalog.check_bound(new.id, &bound).is_ok() {
@@ -114,7 +115,7 @@ fn followed(table: &TableDescriptor, [old, new]: [&AnalyzerCatalog; 2]) -> SqlRe
     Ok(followed)
 }
 
-/// Writes the new schema and name of a sequence into the definitions that name it.
+/// After a sequence was renamed or moved to another schema, updates the stored definitions that refer to it.
 pub fn follow_sequence(pending: &mut PendingDdl, before: &CatalogSnapshot, old: &Sequence) -> SqlResult<()> {
     let Some(now) = pending.catalog.sequence(old.id) else { return Ok(()) };
     let name = (now.schema.clone(), now.name.clone());
@@ -123,8 +124,8 @@ pub fn follow_sequence(pending: &mut PendingDdl, before: &CatalogSnapshot, old: 
     Dependents::of(before, [old.id]).follow(pending, Vec::new(), [&was, &is])
 }
 
-/// Pins the types of the constants in a column's default, checks and indexes, before the column changes to the type
-/// with oid `to`.
+/// Makes the types of the literals in a column's default, checks and indexes explicit, so that they keep their meaning.
+/// Call it before the column changes to the type with oid `to`.
 pub fn keep_constants(catalog: &CatalogSnapshot, table: &mut TableDescriptor, at: usize, to: u32) -> SqlResult<()> {
     let (id, column) = (table.id, table.columns[at].clone());
     let keep = |(kind, text): (TextKind, &mut String)| -> SqlResult<()> {
@@ -138,7 +139,8 @@ pub fn keep_constants(catalog: &CatalogSnapshot, table: &mut TableDescriptor, at
     table.texts_mut().into_iter().filter(|(kind, text)| kind.columns(text).contains(&column.name)).try_for_each(keep)
 }
 
-/// Binds the checks and the indexes over a column again, after ALTER COLUMN TYPE. As in PostgreSQL, their calls may find other overloads.
+/// After ALTER COLUMN TYPE, resolves the CHECK constraints and index expressions over the column again. As in
+/// PostgreSQL, their functions and operators may then resolve to other overloads.
 pub fn follow_type(pending: &PendingDdl, table: &mut TableDescriptor, at: usize) -> SqlResult<()> {
     let (retyped, catalog) = (table.clone(), &pending.catalog);
     let facts = SessionSnapshot { schemas: Vec::new(), ..SessionSnapshot::clone(&pending.facts) };

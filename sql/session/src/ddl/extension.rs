@@ -21,7 +21,7 @@ use pg::{
 use super::PendingDdl;
 use crate::gateway::Gateway;
 
-/// The extension that every database has.
+/// The name of the extension that is preinstalled in every database.
 const LANGUAGE: &str = "plpgsql";
 
 /// Runs an extension statement in `pending`. Returns its notices.
@@ -55,7 +55,7 @@ fn notice(state: SqlState, message: String) -> SqlError {
     SqlError::notice(Severity::Notice, state, message)
 }
 
-/// An installed extension; 42704 when there is none of that name, 42501 unless the user owns it.
+/// Looks up an installed extension. Fails with 42704 if there is none of that name, and 42501 unless the user owns it.
 pub(super) fn resolve(catalog: &CatalogSnapshot, name: &str) -> SqlResult<(Object, &'static Extension)> {
     if name == LANGUAGE {
         return Err(SqlError::unsupported(format!("a change of the extension {LANGUAGE}")));

@@ -275,8 +275,8 @@ pub fn remove(pending: &mut PendingDdl, child: u32, gone: &[u32]) {
     }
 }
 
-/// Returns the table, id and name of each foreign key that references `parent`; with `index`, only of those that use
-/// this index.
+/// Returns the table, id and name of each foreign key that references `parent`. If `index` is given, returns only the
+/// foreign keys that rely on that unique index.
 pub fn on_table(catalog: &CatalogSnapshot, parent: &TableDescriptor, index: Option<u32>) -> Vec<(Table, u32, String)> {
     let leans = |key| index.is_none_or(|index| catalog.key_within(key, parent).is_ok_and(|key| key.index == index));
     let keys = catalog.keys_on(parent).into_iter().filter(|(_, key)| leans(key));

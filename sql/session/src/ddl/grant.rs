@@ -1,4 +1,4 @@
-//! GRANT, REVOKE and ALTER DEFAULT PRIVILEGES, for every class of object (manual, 5.7). PURE.
+//! GRANT, REVOKE and ALTER DEFAULT PRIVILEGES, for every class of object (manual, 5.7). Pure logic, without I/O.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -74,7 +74,8 @@ struct RequestedPrivileges {
 }
 
 impl RequestedPrivileges {
-    /// Fails with 42601 for an unknown privilege, 0LP01 for a privilege outside of `valid`.
+    /// Parses the privilege list of a GRANT or REVOKE. Fails with 42601 for an unknown privilege, and with 0LP01 for
+    /// one that is not in `valid`.
     fn of(change: &AclChange, valid: Privileges) -> SqlResult<Self> {
         let mut wanted = RequestedPrivileges { whole: Some(0), columns: Vec::new() };
         for (name, columns) in &change.privileges {
@@ -223,8 +224,8 @@ impl<'a> GrantExecution<'a> {
         Ok(changed)
     }
 
-    /// Returns the role to record as grantor, and those wanted privileges that it may grant. Warns about the others,
-    /// unless the statement says ALL.
+    /// Returns the role to record as grantor, and those of the `wanted` privileges that this role may grant. Warns if
+    /// that is none of them, or only some of an explicit list.
     fn grantor(
         &mut self,
         acl: &Acl,
@@ -260,7 +261,7 @@ impl<'a> GrantExecution<'a> {
     }
 }
 
-/// [`DefaultAcl::objects`] for a class.
+/// Returns the letter for a kind of object in [`DefaultAcl::objects`], as in `pg_default_acl.defaclobjtype`.
 fn default_letter(class: Class) -> &'static str {
     match class {
         Class::Table | Class::View | Class::MaterializedView => "r",
@@ -272,7 +273,7 @@ fn default_letter(class: Class) -> &'static str {
     }
 }
 
-/// ALTER DEFAULT PRIVILEGES.
+/// Runs ALTER DEFAULT PRIVILEGES for the objects that these roles will create in these schemas.
 pub fn alter_defaults(
     pending: &mut PendingDdl,
     roles: &[RoleName],
@@ -309,7 +310,8 @@ pub fn alter_defaults(
     Ok(())
 }
 
-/// Returns the initial ACL of a new object of `owner`; `None` if default privileges do not change the built-in one.
+/// Returns the ACL that ALTER DEFAULT PRIVILEGES gives to a new object of `owner`. Returns `None` if that equals the
+/// built-in default ACL.
 pub fn first_acl(catalog: &CatalogSnapshot, object: &Securable, owner: u32) -> Option<Acl> {
     let of = |place: Securable| {
         let is_it = |known: &&DefaultAcl| known.role == owner && known.objects == default_letter(object.class);

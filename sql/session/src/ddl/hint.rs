@@ -1,4 +1,5 @@
-//! Hints for PostgreSQL's storage and planner. They have no effect here, and are kept as [annotations](catalog::annotation). PURE.
+//! Tuning options for PostgreSQL's storage and planner, such as `fillfactor`. They have no effect in FlareDB, and are
+//! only stored as [annotations](catalog::annotation). Pure logic, without I/O.
 
 use catalog::{
     TableDescriptor,
@@ -29,7 +30,7 @@ const INDEX_PARAMETERS: [&str; 7] = [
     "pages_per_range",
     "autosummarize",
 ];
-/// The highest statistics target.
+/// The highest value of ALTER COLUMN … SET STATISTICS. Larger values are lowered to it.
 const MAX_TARGET: i32 = 10_000;
 
 fn invalid(message: String) -> SqlError {
@@ -67,8 +68,8 @@ pub fn hash_shards(said: &[Parameter]) -> SqlResult<(u8, Vec<Parameter>)> {
     }
 }
 
-/// The hash shards of a constraint's index. Fails with 22023 for an unknown storage parameter; the catalog does not
-/// keep the known ones.
+/// Returns the number of hash shards that a key constraint's WITH clause asks for. Other storage parameters are
+/// validated but not stored. Fails with 22023 for an unknown one.
 pub fn of_constraint(said: &[Parameter]) -> SqlResult<u8> {
     let (shards, hints) = hash_shards(said)?;
     with_parameters(Vec::new(), &hints, false).map(|_| shards)
@@ -91,7 +92,7 @@ fn with_parameters(mut all: Vec<String>, said: &[Parameter], of_table: bool) -> 
                     "tables declared WITH OIDS are not supported",
                 ));
             }
-            // There are no TOAST tables.
+            // Ignore TOAST parameters, because FlareDB has no TOAST tables.
             _ if name.starts_with("toast.") => {}
             _ if !is_known => return Err(invalid(format!("unrecognized parameter \"{name}\""))),
             (_, Some(value)) if value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte)) => {
@@ -117,7 +118,8 @@ pub fn of_new_index(table: &mut TableDescriptor, create: &CreateIndex) -> SqlRes
     set_parameters(table, id, &hash_shards(&create.parameters)?.1)
 }
 
-/// Records a hint of ALTER TABLE or ALTER INDEX as an annotation. `relation` is the name of the table or of the index.
+/// Stores a tuning option that has no effect here, such as SET STATISTICS or CLUSTER ON, in the table's descriptor.
+/// `relation` is the name of the table or index that the ALTER statement names.
 pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlResult<()> {
     let column = |name: &str| Ok::<_, SqlError>(table.columns[table.place_of(name)?].id);
     let index = |name: &String| match oids::indexes(table).find(|(_, known)| *known == name) {

@@ -48,17 +48,18 @@ pub struct UniqueClause {
     pub columns: Vec<usize>,
     /// Positions of the columns of INCLUDE.
     pub included: Vec<usize>,
-    /// NULLS DISTINCT.
+    /// Whether NULLs count as distinct from each other; false for NULLS NOT DISTINCT.
     pub nulls_distinct: bool,
     /// Whether and how the constraint is deferrable.
     pub deferral: Deferral,
     /// Whether this is a deferrable PRIMARY KEY, which is implemented as a unique index.
     pub primary: bool,
-    /// See [`IndexDescriptor::hash_shards`].
+    /// The number of hash shards of the index; 0 if it is not sharded.
     pub hash_shards: u8,
 }
 
-/// Finds the columns of a UNIQUE or PRIMARY KEY constraint. 42703, 42701 for a column that is named twice, 54011 for too many.
+/// Resolves the columns of a UNIQUE or PRIMARY KEY constraint. Fails with 42703 for an unknown column, 42701 for a
+/// repeated one, and 54011 for too many.
 pub fn read_unique(key: &KeyClause, columns: &[ColumnDescriptor]) -> SqlResult<UniqueClause> {
     let found = positions(&key.columns, columns, "named in key")?;
     if let Some(twice) = (1..found.len()).find(|at| found[..*at].contains(&found[*at])) {
@@ -131,8 +132,8 @@ pub(super) fn push_name_part(parts: &mut Vec<String>, column: &str) {
     parts.extend(free);
 }
 
-/// Builds the descriptor of a UNIQUE constraint's public index. `taken` are names that the statement has already
-/// claimed.
+/// Builds the descriptor of the index behind a UNIQUE constraint. `taken` are the relation names that the same
+/// statement has already used.
 pub fn unique_index(
     catalog: &CatalogSnapshot,
     table: &TableDescriptor,
@@ -189,7 +190,7 @@ pub async fn add(
     build(gateway, pending, table, index, transaction).await
 }
 
-/// Runs CREATE INDEX. Returns the notice of IF NOT EXISTS.
+/// Runs CREATE INDEX. Returns a notice for the client, for example if IF NOT EXISTS skips the statement.
 pub async fn create(
     gateway: &Arc<Gateway>,
     pending: &mut PendingDdl,
@@ -253,7 +254,7 @@ pub async fn create(
     Ok(None)
 }
 
-/// The index that a CREATE INDEX describes, without its id.
+/// Builds the descriptor of the index that a CREATE INDEX defines. The caller assigns its id.
 fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &CreateIndex) -> SqlResult<IndexDescriptor> {
     let names = create.keys.iter().map(plain).collect::<SqlResult<Vec<_>>>()?;
     let positions = positions(&names, &table.columns, "")?;
@@ -443,7 +444,7 @@ pub(super) async fn change(
     Err(SqlError::serialization("The schema is being changed by too many statements at once."))
 }
 
-/// Removes an index whose backfill failed. If the removal fails too, the index remains as a non-public one.
+/// Removes an index whose backfill failed. If the removal fails too, the index remains, but queries do not use it.
 async fn give_up(gateway: &Arc<Gateway>, table: &TableDescriptor, index: u32) {
     let remove = |table: &mut TableDescriptor| {
         table.indexes.retain(|known| known.id != index);
@@ -492,7 +493,7 @@ pub fn find(catalog: &CatalogSnapshot, name: &RelationName) -> Option<(Table, Op
     Some((Arc::clone(table), index.map(|index| index.id)))
 }
 
-/// Removes an index from a table, and marks its entries as garbage.
+/// Removes an index from a table, and schedules its entries for deletion.
 pub fn remove(pending: &mut PendingDdl, table: &Table, index: u32) {
     let mut new = (**table).clone();
     new.indexes.retain(|known| known.id != index);

@@ -1,5 +1,5 @@
-//! Propagates a table's changes to its partitions and inheritance children, its *heirs* (PostgreSQL manual, 5.10).
-//! PURE.
+//! Propagates ALTER TABLE to a table's partitions and inheritance children (PostgreSQL manual, 5.10). The code calls
+//! both kinds *heirs*. Pure logic, without I/O.
 
 use catalog::{
     CatalogSnapshot, Table, TableDescriptor,

@@ -1,6 +1,7 @@
-//! What a table must enforce by itself before it becomes a partition or an inheritance child (PostgreSQL's `MergeConstraintsIntoExisting`).
+//! Checks that a table has its parent's constraints before it becomes a partition or an inheritance child, like
+//! PostgreSQL's `MergeConstraintsIntoExisting`.
 //!
-//! Writes check only the constraints of the table that stores the row. So these must imply the parent's constraints.
+//! A write checks only the constraints of the table that stores the row, so those must imply the parent's constraints.
 
 use catalog::{
     CatalogSnapshot, ColumnDescriptor, Table, TableDescriptor, analyzer_catalog,
@@ -15,8 +16,8 @@ use pg::{
 
 use super::PendingDdl;
 
-/// Fails with 42804 for a CHECK constraint or a generation expression of `parent` that `child` lacks or defines
-/// otherwise. 42P17 for a constraint of `child` that is NO INHERIT, or NOT VALID where the parent's is valid.
+/// Checks that `child` has the CHECK constraints and generation expressions of `parent`. Fails with 42804 if one is
+/// missing or differs. Fails with 42P17 if the child's constraint is NO INHERIT, or is NOT VALID unlike the parent's.
 pub fn check(catalog: &CatalogSnapshot, child: &TableDescriptor, parent: &TableDescriptor) -> SqlResult<()> {
     let mismatch = |message: String| Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
     let differs = |own: &str, inherited: &str| differ(catalog, (child, own), (parent, inherited));
@@ -46,7 +47,8 @@ pub fn check(catalog: &CatalogSnapshot, child: &TableDescriptor, parent: &TableD
     Ok(())
 }
 
-/// Like `check`, for a new CHECK constraint of `parent` whose name `child` already uses. Fails with 42710 or 42P17.
+/// Checks that a new CHECK constraint of `parent` can be merged with the constraint of the same name in `child`. Fails
+/// with 42710 or 42P17 if it cannot.
 pub fn check_added(
     catalog: &CatalogSnapshot,
     child: &TableDescriptor,
@@ -91,8 +93,8 @@ pub fn check_declared(
     Ok(())
 }
 
-/// The parents of a new table must agree: 42710 for different CHECK constraints of one name, 42611 for different defaults or generation
-/// expressions of a column to which the table's `own` definition gives no value.
+/// Checks that the parents of a new table agree. Fails with 42710 for different CHECK constraints of the same name.
+/// Fails with 42611 for different defaults or generation expressions of a column, unless `own` overrides them.
 pub fn check_between_parents(catalog: &CatalogSnapshot, parents: &[Table], own: &[ColumnDefinition]) -> SqlResult<()> {
     let pairs =
         || parents.iter().enumerate().flat_map(|(at, later)| parents[..at].iter().map(move |earlier| (earlier, later)));

@@ -1,4 +1,4 @@
-//! Determines the table locks of a DDL statement, with the same modes as PostgreSQL. PURE.
+//! Determines the table locks of a DDL statement, with the same modes as PostgreSQL. Pure logic, without I/O.
 //!
 //! An unknown name locks nothing. The statement itself reports or skips it.
 
@@ -39,11 +39,11 @@ pub fn of(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
     locks.found
 }
 
-/// Returns the statement's table if it can be rewritten while others write to it: a single ALTER COLUMN TYPE on a table
-/// without children.
+/// Returns the statement's table if it can be rewritten online, while others write to it. That is possible only for a
+/// single ALTER COLUMN TYPE on a table without children.
 ///
-/// The rewrite matches old and new rows by key, so a key column may only be cast. A NOT VALID check would reject old
-/// rows that change meanwhile.
+/// A key column may only be cast, because the rewrite matches old and new rows by key. The table must have no NOT VALID
+/// check, which would reject old rows that are updated during the rewrite.
 pub fn online(statement: &Ddl, catalog: &CatalogSnapshot) -> Option<u32> {
     let Ddl::AlterTable(alter) = statement else { return None };
     let [AlterAction::AlterColumn(name, ColumnAction::SetType { using, .. })] = &alter.actions[..] else { return None };
@@ -51,13 +51,14 @@ pub fn online(statement: &Ddl, catalog: &CatalogSnapshot) -> Option<u32> {
     let is_cast =
         using.as_ref().is_none_or(|using| matches!(&using.form, ExpressionForm::ColumnCast(cast) if cast == name));
     let keeps_keys = is_cast || !table.key.contains(&table.position(name)?);
-    // The online rewrite copies concurrent changes without a session, so constraints and index keys must not need one.
+    // An online rewrite copies concurrent changes outside of any session. So no constraint or index expression may need
+    // a session for its evaluation.
     let is_checked =
         table.checks.iter().all(|check| !check.not_valid) && !table.family.callable.has_session_expression();
     (keeps_keys && is_checked && table.family.children.is_empty() && !table.is_temporary()).then_some(table.id)
 }
 
-/// Returns the locks of a DROP: on each table that is dropped or changed.
+/// Returns the table locks that a DROP needs: one on each table that it drops or changes.
 pub fn of_drop(request: &Request, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
     let mut locks = Locks { catalog, found: Vec::new() };
     locks.dropped(request);
@@ -120,14 +121,14 @@ impl<'a> Locks<'a> {
         }
     }
 
-    /// Locks a table that gains or loses a partition or child.
+    /// Locks a parent table that gains or loses a partition or an inheritance child.
     fn parent(&mut self, table: &TableDescriptor) {
         self.add(table.id, Mode::AccessExclusive);
         self.around_parent(table);
     }
 
-    /// Locks the other tables that a new partition affects: the default partition, and the tables that the parent
-    /// references.
+    /// Locks the other tables that a new partition of `table` affects: the default partition, and the tables that the
+    /// foreign keys of `table` reference.
     fn around_parent(&mut self, table: &TableDescriptor) {
         self.defaults(table);
         table.foreign_keys.iter().for_each(|key| self.whole(key.parent, Mode::ShareRowExclusive));
@@ -218,7 +219,7 @@ impl<'a> Locks<'a> {
         let Some(table) = alter_table::table(self.catalog, alter) else {
             return self.named_sequence(&alter.name, Mode::AccessExclusive);
         };
-        // The strongest mode comes first: two statements that upgrade their locks would deadlock.
+        // Take the strongest mode first, because two statements that both upgrade their locks would deadlock.
         let mode = |action| alter_mode(action, table.name != alter.name.name);
         alter.actions.iter().filter_map(mode).max().into_iter().for_each(|mode| self.add(table.id, mode));
         let of_children = alter.actions.iter().filter(|action| action.recurses()).filter_map(mode).max();
@@ -279,7 +280,8 @@ impl<'a> Locks<'a> {
     }
 }
 
-/// How a subcommand locks its table. `of_index`: the statement names an index of that table.
+/// Returns the table lock mode that an ALTER subcommand needs, if any. `of_index` is true if the statement names an
+/// index of the table rather than the table.
 fn alter_mode(action: &AlterAction, of_index: bool) -> Option<Mode> {
     Some(match action {
         AlterAction::AttachIndex(_) => return None,

@@ -34,9 +34,9 @@ pub enum Change<'a> {
         /// Whether to discard the existing rows.
         anew: bool,
     },
-    /// Marks the filled table as a materialized view.
+    /// Turns the filled table into a materialized view. This is the last step of CREATE or REFRESH.
     Close {
-        /// The table's name.
+        /// The name of the materialized view.
         name: &'a RelationName,
         /// For a new materialized view: its query and its explicit column names.
         query: Option<(&'a str, &'a [String])>,
@@ -89,7 +89,8 @@ pub async fn run(
     }
 }
 
-/// Stores a materialized view's query as a hidden view. `query` is the text after the name: `(columns) AS …`.
+/// Stores a materialized view's query as a hidden view. `query` is the rest of the statement after the view's name, in
+/// the form `(columns) AS …`.
 async fn keep(
     gateway: &Gateway,
     pending: &mut PendingDdl,

@@ -1,4 +1,4 @@
-//! GRANT and REVOKE of roles (manual, 22.3). PURE.
+//! GRANT and REVOKE of roles (manual, 22.3). Pure logic, without I/O.
 
 use catalog::{
     CatalogSnapshot, Roles,

@@ -1,7 +1,7 @@
-//! Changes of the schema.
+//! Schema changes (DDL), and their uncommitted state within a transaction.
 //!
 //! ```text
-//!   statement ──▶ Pending: a private catalog, and what the commit will write to the system tables
+//!   statement ──▶ PendingDdl: a private catalog, and what the commit will write to the system tables
 //!   COMMIT    ──▶ one kv transaction: descriptors + catalog version + the session's other writes
 //!             ──▶ PD publishes the version; every gateway acknowledges it, or its lease runs out
 //!             ──▶ storage ids nobody reads any more are deleted
@@ -10,8 +10,8 @@
 //! As in PostgreSQL, a statement first locks the tables that it changes (`locks`, [`crate::table_locks`]). It waits for
 //! the transactions that use them, and later ones wait until the change is published or rolled back.
 //!
-//! A table that is filled in bulk (TRUNCATE, COPY into a new table, ADD PRIMARY KEY) gets a storage id that no published
-//! descriptor names yet: its rows are committed in batches, and become visible when the descriptor is.
+//! A table that is filled in bulk (TRUNCATE, COPY into a new table, ADD PRIMARY KEY) gets a new storage id, which is
+//! the prefix of its keys. Its rows are committed in batches under that id, and become visible with the new descriptor.
 //!
 //! ROLLBACK TO restores the pending changes as of the savepoint, and releases the table locks taken since
 //! (`savepoint`).
@@ -88,10 +88,10 @@ pub struct PendingDdl {
     pub changes: CatalogChanges,
     /// The storage ids (key prefixes of tables) that this transaction has created and not yet committed.
     pub unpublished: Vec<u32>,
-    /// Uncommitted storage ids that this transaction no longer needs. They need no catalog change: no other session saw
-    /// them, and they were recorded for cleanup when they were filled.
+    /// The storage ids (key prefixes of tables) that this transaction created and then dropped again. No other session
+    /// saw them, so they need no catalog change. They were recorded for cleanup when their rows were written.
     pub discarded: Vec<u32>,
-    /// The old storage ids of rewritten tables whose rows must stay visible to older snapshots.
+    /// The former storage ids (key prefixes) of rewritten tables, under which older snapshots may still read rows.
     pub copied: Vec<u32>,
     /// The indexes that this transaction has built on already committed tables, as (storage id, index id).
     pub unpublished_indexes: Vec<(u32, u32)>,
@@ -99,7 +99,8 @@ pub struct PendingDdl {
     pub discarded_indexes: Vec<(u32, u32)>,
     /// For each new index of an existing table, by (table id, index id): the timestamp from which it is complete.
     indexed: BTreeMap<(u32, u32), Timestamp>,
-    /// The number of bulk writes to each uncommitted storage id. ROLLBACK TO compares these to find changed tables.
+    /// The number of bulk writes under each uncommitted storage id (a table's key prefix). ROLLBACK TO compares these
+    /// counts to find the tables that were written since the savepoint.
     fills: BTreeMap<u32, u64>,
     created: Vec<u32>,
     created_sequences: Vec<u32>,
@@ -140,7 +141,7 @@ impl PendingDdl {
         self.indexed.iter().for_each(|(index, at)| catalog.index_from(*index, *at));
         (self.base_version, self.catalog) = (base.version, Arc::new(catalog));
     }
-    /// Merges the bulk-write counts from `other`, where functions called by the statement have recorded their writes.
+    /// Merges in the bulk-write counts of `other`. Functions that the statement has called record their writes there.
     pub fn keep_fills_of(&mut self, other: &PendingDdl) {
         for (storage_id, count) in &other.fills {
             let own = self.fills.entry(*storage_id).or_default();
@@ -154,7 +155,7 @@ impl PendingDdl {
         self.unpublished.push(table.storage_id);
         self.put(table);
     }
-    /// Sets a table's new descriptor.
+    /// Replaces a table's descriptor in the transaction's catalog, and records the change for the commit.
     pub fn put(&mut self, table: Table) {
         self.expect(table.id);
         Arc::make_mut(&mut self.catalog).put(Arc::clone(&table));
@@ -180,7 +181,7 @@ impl PendingDdl {
         self.indexed.insert(id, at);
         Arc::make_mut(&mut self.catalog).index_from(id, at);
     }
-    /// Marks the entries of a dropped index as garbage. `index` is (storage id, index id).
+    /// Schedules the entries of a dropped index for deletion. `index` is (the table's storage id, the index id).
     pub fn discard_index(&mut self, index: (u32, u32)) {
         match self.unpublished_indexes.iter().position(|known| *known == index) {
             Some(at) => self.discarded_indexes.push(self.unpublished_indexes.remove(at)),
@@ -252,7 +253,7 @@ impl PendingDdl {
         }
         user_types::learn(&self.catalog);
     }
-    /// Drops an object.
+    /// Drops a catalog object other than a table or a sequence, such as a view, a type or a function.
     pub fn drop_object(&mut self, id: u32) {
         if Arc::make_mut(&mut self.catalog).remove_object(id).is_none() {
             return;
@@ -285,7 +286,7 @@ impl PendingDdl {
             self.changes.protections.entry(key).or_insert(ProtectionChange { before, after: None }).after = after;
         }
     }
-    /// The sequences that columns of a table own.
+    /// Returns the sequences that are owned by the table's columns (serial, identity or OWNED BY).
     pub fn owned_sequences(&self, table: u32) -> Vec<Sequence> {
         let owned = |sequence: &&Sequence| sequence.owner.is_some_and(|owner| owner.table == table);
         self.catalog.sequences().filter(owned).cloned().collect()

@@ -14,8 +14,8 @@ use super::{PendingDdl, authorize, comment, expressions::Dependents, extension};
 use crate::gateway::Gateway;
 use table::write::special_indexes;
 
-/// Returns the name resolution context for a statement that creates or changes objects, including the temporary
-/// schemas.
+/// Returns the catalog in which the analyser resolves the names of a statement that creates or changes objects. It
+/// includes the temporary schemas.
 pub(super) fn names_for(
     parsed: &pg::ParsedStatement,
     facts: &pg::SessionSnapshot,
@@ -68,7 +68,8 @@ pub async fn define(
     if !defined.dropped.is_empty() {
         return Err(SqlError::unsupported("CASCADE in ALTER"));
     }
-    // A range type implies a multirange whose name is not in the text, so check that name for collisions too.
+    // CREATE TYPE … AS RANGE also creates a multirange type, whose name is not in the statement's text. Check that name
+    // for collisions too.
     for other in defined.made.iter().filter(|made| made.kind == ObjectKind::Type).flat_map(|made| &made.others) {
         let said = format!("{} {}", parsed.text(), pg::quoted(other));
         with_temporary(analyzer_catalog::for_definition(&said, &pending.catalog)?, facts)?
@@ -80,8 +81,8 @@ pub async fn define(
     }
     match defined.made.clone() {
         Some(made) if made.kind == ObjectKind::Schema && made.name == PUBLIC_SCHEMA => restore_public(pending),
-        // Side effects on other objects (a rule's view, a renamed array type) need not be stored: they recur whenever
-        // the new object is rebuilt from its stored statements.
+        // Store only the new object. Its side effects on other objects, such as the renaming of an array type, happen
+        // again whenever it is rebuilt from its stored statements.
         Some(made) => {
             let empty = ObjectDescriptor::new(id, made, Vec::new(), facts.schemas.clone());
             let (new, bound) = with_statement(empty, (parsed.text(), facts), [&before, &names])?;
@@ -105,7 +106,8 @@ fn restore_public(pending: &mut PendingDdl) {
     gone.into_iter().for_each(|gone| pending.drop_object(gone));
 }
 
-/// Appends a statement to an object's definition. `names` are the name contexts before and after the statement.
+/// Appends a statement to the SQL statements that define an object. `names` are the analyser's catalogs before and
+/// after the statement.
 fn with_statement(
     object: ObjectDescriptor,
     (text, facts): (&str, &pg::SessionSnapshot),
@@ -156,7 +158,7 @@ fn change_objects(
     bindings.iter().try_for_each(|(id, bound)| pending.catalog.check_bound(*id, bound))
 }
 
-/// The schema that a statement has renamed, and its new name.
+/// If the statement has renamed a schema, returns that schema and its new name.
 fn renamed_schema(
     catalog: &CatalogSnapshot,
     defined: &DefinitionOutcome,
@@ -240,7 +242,7 @@ pub fn check_changed(before: &CatalogSnapshot, pending: &PendingDdl) -> SqlResul
             analyzer_catalog::around(table, catalog)?;
         }
     }
-    // Two rounds: the second finds the views that call a function returning a changed table's row type.
+    // Follow the dependents two levels deep, to reach views that call a function returning a changed table's row type.
     for _ in 0..2 {
         let users = changed.iter().flat_map(|id| catalog.users_of(*id));
         changed.extend(Vec::from_iter(users.map(|object| object.id)));
@@ -259,8 +261,8 @@ pub fn check_changed(before: &CatalogSnapshot, pending: &PendingDdl) -> SqlResul
     })
 }
 
-/// Rewrites a table's expressions and its dependent objects after its names or columns have changed. A `*` keeps
-/// meaning the columns that existed before.
+/// Updates a table's own expressions and the objects that depend on it, after a rename or a change of its columns. A
+/// `SELECT *` in a dependent view keeps meaning the columns that existed before.
 pub fn follow(pending: &mut PendingDdl, before: &Table) -> SqlResult<()> {
     let Some(now) = pending.catalog.by_id(before.id).cloned() else { return Ok(()) };
     let columns = |table: &Table| table.visible().map(|(_, column)| column.name.clone()).collect::<Vec<_>>();
@@ -285,7 +287,7 @@ pub fn follow(pending: &mut PendingDdl, before: &Table) -> SqlResult<()> {
     dependents.follow(pending, Vec::new(), [&was, &was.altered(&altered)?])
 }
 
-/// How the names of a table have changed.
+/// Compares two versions of a table. Returns the new names of the table, its columns and its key constraints.
 fn alteration(before: &Table, now: &Table) -> pg::AlteredNames {
     let name_now = |id: u32| now.visible().find(|(_, column)| column.id == id).map(|(_, column)| column.name.clone());
     let added = now.visible().filter(|(_, new)| new.id >= before.next_column_id);
@@ -304,7 +306,7 @@ fn alteration(before: &Table, now: &Table) -> pg::AlteredNames {
     }
 }
 
-/// Takes the columns that `tables` have lost out of the alias lists of the objects that read those tables.
+/// After DROP COLUMN on `tables`, removes the dropped columns from the column alias lists of dependent objects.
 pub fn follow_dropped_columns(
     before: &CatalogSnapshot,
     pending: &mut PendingDdl,

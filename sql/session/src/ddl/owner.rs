@@ -1,4 +1,4 @@
-//! Ownership: of new objects, OWNER TO, and REASSIGN OWNED. PURE.
+//! Object ownership: the owners of new objects, ALTER … OWNER TO, and REASSIGN OWNED. Pure logic, without I/O.
 //!
 //! [`settle`] runs after every schema change and compares the old and new catalog. So individual statements need not
 //! assign owners or check the CREATE privilege.
@@ -19,8 +19,8 @@ use pg::oids::{id_of, object_of};
 
 use super::{PendingDdl, grant};
 
-/// Gives the new objects of a statement their owner and default privileges, and removes the records of dropped objects.
-/// Fails with 42501 if the user may not create an object in the schema where it ends up.
+/// Gives the objects that a statement has created their owner and default privileges, and removes the ACLs of the
+/// objects that it has dropped. Fails with 42501 if the user lacks CREATE on the schema of a new or moved object.
 pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<()> {
     let (now, changes) = (Arc::clone(&pending.catalog), &pending.changes);
     let tables = pending.tables_since(before).map(|table| Securable::table(table));
@@ -99,7 +99,8 @@ fn check_create(catalog: &CatalogSnapshot, object: &Securable, role: u32) -> Sql
         _ if catalog.is_superuser() || object.class == Class::Database => return Ok(()),
         None => database,
         Some(schema) if schema.starts_with(TEMPORARY) => {
-            // A temporary function or type could shadow another one inside a privileged role's function.
+            // Refuse temporary functions and types: they could shadow the ones that a more privileged role's function
+            // uses.
             if !matches!(object.class, Class::Table | Class::View | Class::Sequence) {
                 return Err(SqlError::unsupported(format!("a temporary {}", object.class.noun())));
             }
@@ -121,7 +122,7 @@ fn check_create(catalog: &CatalogSnapshot, object: &Securable, role: u32) -> Sql
     }
 }
 
-/// The table that a sequence is linked to.
+/// Returns the table whose column owns the sequence `object`; `None` if `object` is not such a sequence.
 pub fn table_of_sequence(catalog: &CatalogSnapshot, object: &Securable) -> Option<Securable> {
     let linked = catalog.sequence(id_of(object.oid)?)?.owner?;
     catalog.by_id(linked.table).map(|table| Securable::table(table))
@@ -159,7 +160,8 @@ pub fn alter(pending: &mut PendingDdl, object: &Securable, to: u32) -> SqlResult
     transfer(pending, object, to).map(|()| None)
 }
 
-/// Gives an object, with its linked sequences, to a role that could have created it.
+/// Makes the role `to` the owner of an object and of the sequences that the object owns. Fails with 42501 without the
+/// privilege to create such an object.
 fn transfer(pending: &mut PendingDdl, object: &Securable, to: u32) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     if object.class == Class::Database && !catalog.roles().may_create_databases(catalog.user()) {
@@ -195,7 +197,7 @@ pub fn owned_by(catalog: &CatalogSnapshot, role: u32, verb: &str) -> SqlResult<V
     Ok(owned.filter(|object| table_of_sequence(catalog, object).is_none()).collect())
 }
 
-/// REASSIGN OWNED.
+/// Runs REASSIGN OWNED: transfers the objects that `role` owns to the role `to`.
 pub fn reassign(pending: &mut PendingDdl, role: u32, to: u32) -> SqlResult<()> {
     let mut owned = owned_by(&pending.catalog, role, "reassign")?;
     if !pending.catalog.acts_as(pending.catalog.user(), to) {
@@ -206,7 +208,7 @@ pub fn reassign(pending: &mut PendingDdl, role: u32, to: u32) -> SqlResult<()> {
     owned.iter().try_for_each(|object| transfer(pending, object, to))
 }
 
-/// Describes an object as dependency messages do.
+/// Returns an object's kind and name, such as `table t`, for error messages about dependencies.
 fn described(catalog: &CatalogSnapshot, object: &Securable) -> String {
     let is_plain = object.is_builtin() || object.class == Class::Database;
     match catalog.addresses_of(object).ok().filter(|_| !is_plain).and_then(|all| all.first().copied()) {

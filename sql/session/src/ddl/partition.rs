@@ -29,7 +29,7 @@ use table::expression::Check;
 /// The context in which a DDL statement runs.
 #[derive(Clone, Copy)]
 pub struct DdlScope<'a> {
-    /// The gateway.
+    /// The gateway (the SQL layer of this node) that runs the statement.
     pub gateway: &'a Arc<Gateway>,
     /// The statement's transaction.
     pub transaction: &'a DdlTransaction<'a>,
@@ -112,7 +112,8 @@ fn check_parents(create: &CreateTable, parents: &[Table]) -> SqlResult<()> {
     Ok(())
 }
 
-/// The elements of a new table, merged with those of its parents. Also returns the notices.
+/// Returns the columns, constraints and indexes of a new table, merged with those that it inherits from its parents.
+/// Also returns the notices about merged definitions.
 fn with_inherited(
     catalog: &Arc<CatalogSnapshot>,
     create: &CreateTable,
@@ -491,7 +492,7 @@ pub(super) fn check_partitioned(table: &Table) -> SqlResult<()> {
     table.family.partitioned_by.as_ref().map(drop).ok_or_else(|| not_partitioned(format!("table \"{}\"", table.name)))
 }
 
-/// ATTACH PARTITION. The partition and its own partitions get the table's indexes and foreign keys.
+/// Runs ATTACH PARTITION. The new partition and its subpartitions get the parent's indexes and foreign keys.
 pub async fn attach(
     place: DdlScope<'_>,
     pending: &mut PendingDdl,
@@ -571,7 +572,8 @@ pub fn disinherit(pending: &mut PendingDdl, table: &Table, parent: &Table) -> Sq
     leave(pending, table.id, Some(parent.id))
 }
 
-/// Checks that a table has all columns and constraints of its new parent (42804), and is not an ancestor of it (42P07).
+/// Checks that a table can become a child of `parent`. Fails with 42804 if it lacks a column or constraint of the
+/// parent, and with 42P07 if the inheritance would be circular.
 fn check_child(pending: &PendingDdl, table: &TableDescriptor, parent: &TableDescriptor) -> SqlResult<()> {
     let wrong = |message: String| Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
     if pending.catalog.descendants(table.id).iter().any(|below| below.id == parent.id) {
@@ -617,7 +619,7 @@ fn check_child(pending: &PendingDdl, table: &TableDescriptor, parent: &TableDesc
     super::inherited_constraints::check(&pending.catalog, table, parent)
 }
 
-/// Unique constraints of a partitioned table that one of its partitions does not have.
+/// Returns the primary key and unique constraints of `parent` that its partition `table` does not have yet.
 fn keys_missing(parent: &TableDescriptor, table: &TableDescriptor) -> Vec<index::UniqueClause> {
     let names = |of: &TableDescriptor, columns: &[usize]| -> Vec<String> {
         columns.iter().map(|at| of.columns[*at].name.clone()).collect()

@@ -92,7 +92,8 @@ fn obstacle(policy: &PlacementPolicy, stores: &[Store]) -> Option<String> {
         return Some(format!("no store has the label {key}={value}"));
     }
     let allowed = Vec::from_iter(stores.iter().filter(|store| constraints.matches(&store.labels)));
-    // Without an explicit replica count, a cluster with fewer stores than the default needs only one.
+    // If the policy sets no replica count and the cluster has fewer than `DEFAULT_REPLICAS` stores, one store is
+    // enough.
     let needed = replicas.unwrap_or(if stores.len() < DEFAULT_REPLICAS as usize { 1 } else { DEFAULT_REPLICAS });
     if allowed.len() < needed as usize {
         let which = if constraints.is_empty() { String::new() } else { format!(" matching {constraints}") };

@@ -1,6 +1,7 @@
 //! CREATE, ALTER and DROP POLICY (manual, 5.8).
 //!
-//! A condition is kept as a hidden view, `SELECT FROM ONLY table WHERE condition`. So it has dependencies and follows new names like any view.
+//! A policy's condition is stored as a hidden view, `SELECT FROM ONLY table WHERE condition`. That way its dependencies
+//! are tracked and renames are applied to it, as for any view.
 
 use std::sync::Arc;
 
@@ -21,7 +22,8 @@ use pg::{
 use super::{PendingDdl, object};
 use crate::gateway::Gateway;
 
-/// Name prefix of the hidden views. They are in `information_schema`, which is never dropped.
+/// Name prefix of the hidden views that store policy conditions. They are in `information_schema`, which is never
+/// dropped.
 const CONDITION: &str = "flaredb_condition_";
 
 /// Returns the table of a policy statement. Fails with 42P01 or 42809, or with 42501 unless the user owns it.
@@ -39,7 +41,7 @@ pub fn table(catalog: &CatalogSnapshot, statement: &PolicyStatement) -> SqlResul
         .ok_or_else(|| SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", found.name)))
 }
 
-/// Runs a policy statement in `pending`. Returns its notices.
+/// Runs CREATE, ALTER or DROP POLICY, adding its changes to `pending`. Returns notices for the client.
 pub async fn run(
     gateway: &Gateway,
     pending: &mut PendingDdl,

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::gateway::Gateway;
 
-/// Runs ADD PRIMARY KEY in `pending`, rewriting the table under the new key.
+/// Runs ALTER TABLE … ADD PRIMARY KEY. It rewrites the table, because rows are stored under their primary key.
 pub async fn add_key(
     gateway: &Arc<Gateway>,
     pending: &mut PendingDdl,

@@ -1,7 +1,7 @@
-//! REINDEX: every entry of an index is computed anew from the rows, and the stored index is made to hold exactly these entries.
+//! REINDEX: recomputes the entries of an index from the table's rows, and repairs the stored index to match them.
 //!
-//! An index is a range of keys without a structure of its own, so an entry that is right already need not be written again.
-//! The index keeps its oid, and readers are never blocked.
+//! An index is only a range of keys, so entries that are already correct need not be written again. The index keeps its
+//! oid, and readers are never blocked.
 //!
 //! ```text
 //!   plain          SHARE lock; the writes are part of the session's transaction
@@ -35,15 +35,15 @@ use table::{
 const MAX_PASSES: usize = 10;
 /// How long a batch is retried while other transactions have its index entries locked.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(600);
-/// The pause before a batch is repeated.
+/// The pause before retrying a batch of index repairs that conflicted with another transaction.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
-/// Where the writes of a rebuild go.
+/// The transactions in which REINDEX writes its repairs.
 #[derive(Clone, Copy)]
 enum Destination<'a> {
-    /// Into the session's transaction, with row locks on the keys if the table is visible to others.
+    /// Write in the session's transaction. The keys are row-locked if other transactions can see the table.
     Transaction(&'a Txn, Option<&'a RowLocking>),
-    /// Into a transaction of its own for each batch.
+    /// Write each batch in a separate transaction, as REINDEX CONCURRENTLY does.
     Batches(&'a Gateway),
 }
 
@@ -53,11 +53,11 @@ type Writes = Vec<(Bytes, Option<Bytes>)>;
 /// The rebuild of one index. Its methods fail with 23505 for duplicates in a unique index.
 #[derive(Clone, Copy)]
 pub struct Rebuild<'a> {
-    /// The table.
+    /// The table that the index belongs to.
     pub target: &'a Target,
-    /// One of the table's indexes.
+    /// The index to rebuild.
     pub index: &'a IndexCodec,
-    /// Computes the index's expressions.
+    /// Evaluates the index's key expressions and predicate.
     pub evaluator: SharedEvaluator<'a>,
 }
 
@@ -73,7 +73,8 @@ impl Rebuild<'_> {
         if index.public {
             return self.beside_writers(gateway).await;
         }
-        // An interrupted CREATE INDEX CONCURRENTLY may not have published its last state or waited for older writers.
+        // The index is invalid, left over from an interrupted CREATE INDEX CONCURRENTLY. That may have stopped before
+        // publishing the index's state or waiting for older writers, so repeat the steps from that state on.
         let mut version = None;
         for (public, only_pruned) in [(false, index.only_pruned), (false, false), (true, false)] {
             if public {
@@ -90,7 +91,8 @@ impl Rebuild<'_> {
         Ok(())
     }
 
-    /// Rebuilds an index that all writers maintain.
+    /// Repairs an index without blocking writers, pass after pass until it matches the table. All writers must already
+    /// maintain the index.
     pub async fn beside_writers(self, gateway: &Gateway) -> SqlResult<()> {
         for _ in 0..MAX_PASSES {
             if !self.pass(&gateway.client().begin().await?, Destination::Batches(gateway)).await? {
@@ -131,8 +133,8 @@ impl Rebuild<'_> {
         Ok(counts)
     }
 
-    /// Returns how many index entries a batch of rows should have, and the writes that repair the index for this batch
-    /// of rows or entries.
+    /// Returns the writes that repair the index for one batch, which holds either table rows or index entries. For a
+    /// batch of rows, also returns how many index entries they should have.
     async fn differences(self, txn: &Txn, batch: Vec<(Bytes, Bytes)>) -> SqlResult<(usize, Writes)> {
         let comparison = self.comparison(txn);
         if batch.first().is_some_and(|(key, _)| self.index.form().range().contains(key)) {

@@ -1,9 +1,10 @@
-//! Table rewrites: each row is converted and copied to the storage id of a new descriptor.
+//! Table rewrites: each row is converted and copied to a new key prefix, called a storage id.
 //!
-//! The copy, with its index entries, is committed in batches under an unpublished storage id. The schema change's
-//! commit swaps the descriptor. Without that commit the new storage id is garbage.
+//! The copy, with its index entries, is committed in batches, but no published descriptor refers to it yet. The schema
+//! change's commit switches the table to the copy. If that commit never happens, the copy is deleted.
 //!
-//! Usually the table is locked first. A single ALTER COLUMN TYPE has a [`LateLock`] instead, and others go on reading and writing:
+//! Usually the table is locked first. A single ALTER COLUMN TYPE takes its lock only near the end ([`LateLock`]), so
+//! that others can go on reading and writing:
 //!
 //! ```text
 //!   copy at a snapshot ──► catch up with the changed keys ──► ACCESS EXCLUSIVE ──► catch up once more ──► commit
@@ -40,7 +41,8 @@ use crate::{
 const MAX_CHANGED: usize = 2_000_000;
 /// Rows per transaction when a rewrite copies concurrent changes.
 const CATCH_UP_ROWS: usize = 1000;
-/// Maximum rounds of copying concurrent changes before a rewrite locks the table. Writers may keep pace forever.
+/// Maximum rounds of copying concurrent changes before an online rewrite locks the table. Without a limit, busy writers
+/// could keep it from ever catching up.
 const MAX_ROUNDS: usize = 4;
 /// Number of sequence values reserved at a time.
 const DRAWN: u64 = 1000;
@@ -49,7 +51,7 @@ const DRAWN: u64 = 1000;
 pub enum Source {
     /// A column of the old row.
     Column(usize),
-    /// A function of a column of the old row.
+    /// The old row's column at this position, converted by a function.
     Mapped(usize, Mapping),
     /// An expression over the old row.
     Computed(Arc<Expression>),
@@ -59,7 +61,7 @@ pub enum Source {
     RowId,
 }
 
-/// Converts an old value into the new one.
+/// A function that converts a column's old value to its new value during a table rewrite.
 pub type Mapping = Arc<dyn Fn(&Datum) -> SqlResult<Datum> + Send + Sync>;
 
 /// A description of how to rewrite a table's rows.
@@ -97,8 +99,8 @@ impl LateLock {
     }
 }
 
-/// Copies the rows of `old` and puts the new table into `pending`. Fails with 23502, 23505 or 23514 if a row violates a
-/// constraint.
+/// Rewrites the table `old`: copies its converted rows, and puts the new descriptor into `pending`. Fails with 23502,
+/// 23505 or 23514 if a row violates a NOT NULL, unique or CHECK constraint.
 pub async fn rewrite(
     gateway: &Arc<Gateway>,
     pending: &mut PendingDdl,
@@ -193,7 +195,8 @@ impl<'a> Copier<'a> {
             self.backend.progresses(page.rows.len(), 0);
         }
         for (source, left) in self.sources.iter().zip(&self.drawn) {
-            // A sequence created with its column is still private, so its unused reserved values can be given back.
+            // No other transaction sees a sequence that was created with the new column. So rewind it to the first
+            // value that was reserved but not used.
             if let (Source::Drawn(sequence), Some(next)) = (source, left.last())
                 && !sequence.published
             {
@@ -203,8 +206,8 @@ impl<'a> Copier<'a> {
         writer.finish().await.map_err(not_created)
     }
 
-    /// Records the new storage id for cleanup, so that the copy is deleted if this gateway dies. Must precede the first
-    /// write.
+    /// Records the key range of the copy for cleanup, so that it is deleted if this gateway dies. Must be called before
+    /// the first write to the copy.
     async fn note(&self) -> SqlResult<()> {
         let filled = garbage::Garbage::Storage(self.target.table.storage_id);
         self.gateway.note_garbage(filled).await
@@ -274,7 +277,7 @@ impl<'a> Copier<'a> {
         WriteOptions { conflict_check, settings: &self.settings, plant: self.gateway.plant() }
     }
 
-    /// The key of an old row's copy. The new key must depend on the old key alone.
+    /// Returns the key of the copy of the row under `old_key`. The new key must be computable from the old key alone.
     fn new_key(&self, old_key: &[u8]) -> SqlResult<Bytes> {
         let row = self.from.decode_key(old_key)?;
         let values = self.target.table.key.iter().map(|at| self.computed(&self.sources[*at], &row));

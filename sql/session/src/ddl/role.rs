@@ -112,7 +112,7 @@ fn first_memberships(name: &str, options: &RoleOptions) -> [MembershipChange; 3]
     )
 }
 
-/// ALTER SYSTEM for a session setting. Fails with 42501 unless the user is a superuser.
+/// Runs ALTER SYSTEM for a setting of sessions. Fails with 42501 unless the user is a superuser.
 fn set_system_setting(catalog: &CatalogSnapshot, roles: &mut Roles, name: &str, value: Option<&str>) -> SqlResult<()> {
     refuse(catalog, &[(true, &format!("permission denied to set parameter \"{name}\""))])?;
     match value {
@@ -122,7 +122,8 @@ fn set_system_setting(catalog: &CatalogSnapshot, roles: &mut Roles, name: &str, 
     Ok(())
 }
 
-/// GRANT or REVOKE on KV namespaces; returns the command tag. Fails with 42501 unless the user is a superuser.
+/// Runs GRANT or REVOKE on namespaces of the public KV service, and returns the command tag. Fails with 42501 unless
+/// the user is a superuser.
 fn grant_on_namespaces(
     catalog: &CatalogSnapshot,
     roles: &mut Roles,
@@ -155,7 +156,7 @@ fn set_placement(pending: &mut PendingDdl, name: &str, value: Option<&str>) -> S
         Some(value) => roles.placement.insert(name.to_owned(), placement::canonical(name, value)?),
         None => roles.placement.remove(name),
     };
-    // Unlike `put`, this draws no random secret, so simulator runs stay deterministic.
+    // Unlike the function `put`, this generates no random secret, so simulator runs stay deterministic.
     if roles.placement != pending.catalog.roles().placement {
         pending.put_roles(roles);
     }
@@ -187,7 +188,8 @@ fn put(pending: &mut PendingDdl, mut roles: Roles) {
     pending.put_roles(roles);
 }
 
-/// Fails with 42501 for the first of these messages whose condition holds, unless the user is a superuser.
+/// Takes pairs of a condition and an error message. Fails with 42501 and the message of the first true condition,
+/// unless the user is a superuser.
 fn refuse(catalog: &CatalogSnapshot, refusals: &[(bool, &str)]) -> SqlResult<()> {
     let first = refusals.iter().find(|(holds, _)| *holds && !catalog.is_superuser());
     first.map_or(Ok(()), |(_, message)| Err(denied(*message)))
@@ -209,7 +211,7 @@ fn check_create(catalog: &CatalogSnapshot, options: &RoleOptions) -> SqlResult<(
     )
 }
 
-/// Without CREATEROLE a role may change its own password and nothing else.
+/// Checks the privileges for ALTER ROLE. Without CREATEROLE, a user may change only their own password.
 fn check_alter(catalog: &CatalogSnapshot, role: &Role, options: &RoleOptions) -> SqlResult<()> {
     let own_password =
         role.oid == catalog.user() && RoleOptions { password: None, ..options.clone() } == RoleOptions::default();
@@ -237,7 +239,7 @@ fn altered<'a>(catalog: &CatalogSnapshot, roles: &'a mut Roles, name: &RoleName)
     existing(roles, &name)
 }
 
-/// ALTER ROLE … SET and ALTER DATABASE … SET.
+/// Runs ALTER ROLE … SET or ALTER DATABASE … SET, which store a setting's default for new sessions.
 fn set_default(
     catalog: &CatalogSnapshot,
     roles: &mut Roles,

@@ -1,9 +1,9 @@
-//! ROLLBACK TO for schema changes, and for the rows of unpublished tables.
+//! ROLLBACK TO for schema changes, and for the rows of tables that other transactions cannot see yet.
 //!
-//! A savepoint keeps the transaction's pending schema changes, and ROLLBACK TO restores them. Writes to published
-//! tables are in the transaction's buffer, which has its own savepoints. But rows of a table that the transaction has
-//! created, truncated or rewritten are committed immediately, under an unpublished storage id. So a savepoint also
-//! keeps a snapshot:
+//! A savepoint keeps the transaction's pending schema changes, and ROLLBACK TO restores them. Writes to existing tables
+//! are in the transaction's buffer, which has its own savepoints. But the rows of a table that the transaction has
+//! created, truncated or rewritten are committed immediately, under a storage id (key prefix) that no other session
+//! knows. So a savepoint also keeps a snapshot of those rows:
 //!
 //! ```text
 //!   SAVEPOINT    snapshot S of storage 7       ROLLBACK TO    not written since: the table stays at 7
@@ -33,7 +33,7 @@ pub type StorageMove = (u32, u32);
 /// The state of a transaction's schema changes at a savepoint.
 #[derive(Clone, Default)]
 pub struct DdlSavepoint {
-    /// The pending changes at the savepoint.
+    /// The transaction's uncommitted schema changes as they were at the savepoint.
     pub pending: Option<Arc<PendingDdl>>,
     /// A snapshot of the rows of tables that the transaction has created, truncated or rewritten, if there are any.
     pub snapshot: Option<Txn>,
@@ -57,8 +57,10 @@ impl DdlSavepoint {
         Ok(DdlSavepoint { pending: Some(Arc::clone(pending)), snapshot })
     }
 
-    /// Returns the pending changes that replace `now` at ROLLBACK TO, and the old and new storage ids of the tables
-    /// that were copied to restore their rows. The caller applies both.
+    /// Prepares a ROLLBACK TO from the current schema changes `now`. Each uncommitted table that was written since the
+    /// savepoint is restored by copying its earlier rows to a new storage id (key prefix).
+    ///
+    /// Returns the restored schema changes, and the old and new ids of those tables. The caller applies both.
     pub async fn restore(
         &self,
         gateway: &Arc<Gateway>,
@@ -118,7 +120,7 @@ impl PendingDdl {
         *self.fills.entry(storage_id).or_default() += 1;
     }
 
-    /// Returns the unpublished storage ids that were written between this state and `later`.
+    /// Returns the storage ids (key prefixes) of the uncommitted tables that were written between `self` and `later`.
     fn filled_since(&self, later: &PendingDdl) -> Vec<u32> {
         let filled = |id: &u32| self.fills.get(id) != later.fills.get(id);
         self.unpublished.iter().copied().filter(filled).collect()
@@ -132,7 +134,8 @@ impl PendingDdl {
         }
     }
 
-    /// Returns the storage ids, and the indexes of published storage ids, that become garbage on a rollback to `kept`.
+    /// Returns the data to delete on a rollback to the earlier state `kept`: the storage ids of the tables created
+    /// since, and the indexes built since on existing tables.
     pub fn made_since(&self, kept: Option<&PendingDdl>) -> (Vec<u32>, Vec<(u32, u32)>) {
         let all = |pending: &PendingDdl| -> BTreeSet<u32> {
             pending.unpublished.iter().chain(&pending.discarded).copied().collect()

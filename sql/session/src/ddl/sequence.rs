@@ -15,7 +15,7 @@ use pg::ddl::{AlterSequence, CreateSequence, SequenceOptions};
 use super::{PendingDdl, type_name};
 use crate::gateway::Gateway;
 
-/// CREATE SEQUENCE. Returns the notice of IF NOT EXISTS.
+/// Runs CREATE SEQUENCE. Returns a notice if IF NOT EXISTS skips the statement.
 pub async fn create(
     gateway: &Gateway,
     pending: &mut PendingDdl,
@@ -129,7 +129,7 @@ fn check(options: Options, last: i64, pg_type: PgType) -> SqlResult<()> {
     Ok(())
 }
 
-/// Returns the column that OWNED BY names. Fails with 55000 unless it is in the sequence's schema.
+/// Resolves the column of an OWNED BY clause. Fails with 55000 unless its table is in the sequence's schema.
 fn owner(catalog: &CatalogSnapshot, (table, column): &(RelationName, String), schema: &str) -> SqlResult<Owner> {
     let table = catalog.relation(table)?;
     let at = table.position(column).filter(|at| !table.columns[*at].hidden);
@@ -144,7 +144,7 @@ fn owner(catalog: &CatalogSnapshot, (table, column): &(RelationName, String), sc
     Ok(Owner { table: table.id, column: table.columns[at].id })
 }
 
-/// ALTER SEQUENCE with options. Returns the notice of IF EXISTS.
+/// Runs an ALTER SEQUENCE that changes options. Returns a notice if IF EXISTS skips the statement.
 pub async fn alter(
     gateway: &Gateway,
     pending: &mut PendingDdl,
@@ -186,7 +186,7 @@ pub async fn set_options(
     put(pending, old, new)
 }
 
-/// ALTER SEQUENCE … RENAME TO. Can fail with 42P07.
+/// Runs ALTER SEQUENCE … RENAME TO. Fails with 42P07 if the new name is taken.
 pub fn rename(pending: &mut PendingDdl, old: &Sequence, name: &str) -> SqlResult<()> {
     if pending.catalog.has_relation(&old.schema, name) {
         return Err(store::duplicate_relation(name));
@@ -194,7 +194,7 @@ pub fn rename(pending: &mut PendingDdl, old: &Sequence, name: &str) -> SqlResult
     put(pending, old, SequenceDescriptor { name: name.to_owned(), version: old.version + 1, ..(**old).clone() })
 }
 
-/// ALTER SEQUENCE … SET SCHEMA. Fails with 0A000 for the sequence of a column.
+/// Runs ALTER SEQUENCE … SET SCHEMA. Fails with 0A000 for a sequence that a column owns.
 pub fn move_to(pending: &mut PendingDdl, old: &Sequence, schema: &str) -> SqlResult<()> {
     if let Some(table) = old.owner.and_then(|owner| pending.catalog.by_id(owner.table)) {
         return Err(SqlError::new(

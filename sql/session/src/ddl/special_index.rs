@@ -3,8 +3,8 @@
 //! | index | entries |
 //! | --- | --- |
 //! | btree, hash, brin | the values of the keys |
-//! | gin, gist over a type that has terms | the terms ([`pg::terms`]) |
-//! | gist, spgist over a point or a network address | the terms, also of these ([`pg::spatial_terms`]) |
+//! | gin, gist over a type that splits into search terms | one for each term ([`pg::terms`]) |
+//! | gist, spgist over a point or a network address | one for each spatial term ([`pg::spatial_terms`]) |
 //! | any other | none: the index exists only in the catalog, and a notice says so |
 
 use std::sync::Arc;
@@ -84,8 +84,8 @@ fn parameters(prefix: &str, list: &[Parameter]) -> String {
     }
 }
 
-/// The type of an index's `part`, which is "expression" or "predicate". Fails with 42P17 unless its functions are
-/// IMMUTABLE.
+/// Returns the result type of an index expression or predicate. Fails with 42P17 unless all its functions are
+/// IMMUTABLE. `part` is "expression" or "predicate", for that error message.
 fn immutable_type(
     catalog: &CatalogSnapshot,
     table: &TableDescriptor,
@@ -141,7 +141,8 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
         }
         let (class, order) = (operator_class(catalog, key, &method), order_words(key.descending, key.nulls_first));
         shown.push(format!("{label}{class}{order}"));
-        // A sort key cannot be decoded to its value, which duplicate-key messages and index-only scans need.
+        // A sort key is an order-preserving encoding that cannot be decoded to the value. Use it only where needed,
+        // because duplicate-key messages and index-only scans need the value.
         let of = column_type.pg_type;
         let by_sort_key = !create.unique && (of.is_array() || !pg::keys::is_bytewise(of.oid()));
         let order =
@@ -186,7 +187,7 @@ fn entries(method: &str, keys: &[SpecialKey]) -> IndexEntryKind {
     }
 }
 
-/// The statement as `pg_get_indexdef` shows it.
+/// Returns the index's CREATE INDEX statement as `pg_get_indexdef` shows it.
 fn definition(table: &TableDescriptor, create: &CreateIndex, [name, method, keys]: [&str; 3]) -> String {
     let unique = if create.unique { "UNIQUE " } else { "" };
     let condition = create.predicate.as_ref().map_or_else(String::new, |text| format!(" WHERE ({text})"));
@@ -205,7 +206,8 @@ fn operator_class(catalog: &CatalogSnapshot, key: &IndexKey, method: &str) -> St
     format!(" {}{}", known.as_ref().unwrap_or(name), parameters("", &key.class_parameters))
 }
 
-/// Creates the index in `pending`. Returns a notice if it has no entries, so that no query can use it.
+/// Creates an expression, partial or non-B-tree index. Returns a notice if FlareDB cannot store entries for this kind
+/// of index, which then exists only in the catalog.
 pub async fn create(
     gateway: &Arc<Gateway>,
     pending: &mut PendingDdl,

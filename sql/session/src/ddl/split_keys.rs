@@ -1,4 +1,4 @@
-//! Computes the split keys of a SPLIT clause for a table or an index. PURE.
+//! Computes the split keys of a SPLIT clause for a table or an index. Pure logic, without I/O.
 
 use bytes::Bytes;
 use catalog::{
@@ -24,16 +24,16 @@ pub const REGIONS_AT_MOST: usize = 500;
 pub struct Keys {
     /// The split keys, unordered.
     pub keys: Vec<Bytes>,
-    /// A notice for the client.
+    /// A remark about the chosen split points, which is sent to the client as a NOTICE.
     pub remark: Option<&'static str>,
 }
 
 /// The index to split, which may be the primary key.
 struct SplitIndex {
-    /// The index's key columns. Those of a special index are named by their expressions.
+    /// The index's key columns. For an expression index, each column's name is the text of its expression.
     columns: Vec<ColumnDescriptor>,
     encoding: Encoding,
-    /// The index's key range. SPLIT INTO also splits at both ends, so that the regions hold nothing else.
+    /// The index's key range. SPLIT INTO also splits at both of its ends, so that the regions hold only this index.
     range: KeyRange,
     /// The first key of each hash shard; empty without shards.
     shard_starts: Vec<Bytes>,
@@ -50,7 +50,7 @@ enum Encoding {
 }
 
 impl SplitIndex {
-    /// The secondary index of that name, or else the primary key.
+    /// Looks up the table's secondary index `name`. If there is none, returns the primary key.
     fn of(table: &TableDescriptor, name: Option<&str>) -> SqlResult<SplitIndex> {
         let secondary = |columns, codec: IndexCodec| {
             let (range, shard_starts) = (codec.form().range(), shard_starts(codec.form()));
@@ -200,7 +200,7 @@ impl IntegerDomain {
         })
     }
 
-    /// The smallest and the largest value.
+    /// Returns the unsigned numbers that the type's smallest and largest value map to.
     fn range(self) -> (u128, u128) {
         match self {
             IntegerDomain::Int2 => (0, u16::MAX.into()),
@@ -244,7 +244,8 @@ mod tests {
     };
     use catalog::types::FormatSettings;
 
-    /// Returns the first column of each inner split key of a CREATE TABLE, and whether there was a notice.
+    /// Computes the split keys of a CREATE TABLE … SPLIT. Returns the first column's value of each key inside the
+    /// table, and whether there was a notice.
     fn borders(sql: &str) -> SqlResult<(Vec<Datum>, bool)> {
         let Some(split) = statement::split_points::parse(sql, "postgres")? else { panic!("{sql}") };
         let Target::Create(create) = &split.target else { panic!("{sql}") };

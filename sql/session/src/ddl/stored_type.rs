@@ -1,6 +1,7 @@
-//! ALTER TYPE of a type whose values are in rows: RENAME VALUE, ADD ATTRIBUTE and DROP ATTRIBUTE.
+//! The forms of ALTER TYPE that change stored values: RENAME VALUE, ADD ATTRIBUTE and DROP ATTRIBUTE.
 //!
-//! Rows hold PostgreSQL's binary form, which has labels and all attributes. So the tables with such values are rewritten.
+//! Rows store values in PostgreSQL's binary form, which contains the enum label or every attribute of a composite. So
+//! the tables that have values of the altered type are rewritten.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -38,26 +39,26 @@ enum Change {
 }
 
 impl AlterStoredType {
-    /// Parses `sql`; `None` if it is another kind of statement.
+    /// Parses `sql`. Returns `None` unless it is an ALTER TYPE that changes the type's stored values.
     pub fn of(sql: &str) -> Option<Self> {
         let (type_name, label) = pg::parse(sql).ok()?.pop()?.altered_type()?;
         Some(AlterStoredType { type_name, label })
     }
 
-    /// The types with the statement's name that the user may alter.
+    /// Returns the types, in any schema, that have the name given in the statement and that the user owns.
     fn types<'a>(&'a self, catalog: &'a CatalogSnapshot) -> impl Iterator<Item = &'a Object> {
         let is_own = |known: &&Object| Securable::object(known).is_some_and(|own| catalog.check_owner(&own).is_ok());
         catalog.of_kind(ObjectKind::Type).filter(|known| known.name == self.type_name).filter(is_own)
     }
 
-    /// The tables that the statement may rewrite.
+    /// Returns an ACCESS EXCLUSIVE lock for each table that the statement may rewrite.
     pub fn locks(&self, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
         let columns = self.types(catalog).flat_map(|known| domain::columns(catalog, known.id));
         columns.map(|(table, _)| (table.id, Mode::AccessExclusive)).collect()
     }
 
-    /// Rewrites the tables that store the altered type. Fails with 0A000 for values inside ranges, and for attributes
-    /// in partition keys.
+    /// Rewrites the tables that store values of the altered type. Fails with 0A000 if such values are inside a range
+    /// type, or if the attributes of a type in a partition key change.
     pub async fn follow(
         &self,
         place: DdlScope<'_>,
@@ -96,7 +97,7 @@ impl AlterStoredType {
     }
 }
 
-/// Changes the values of one type, wherever they are nested.
+/// Converts stored values of the altered type, also where they are nested in arrays or composites.
 #[derive(Clone)]
 struct Values {
     type_id: u32,
@@ -127,7 +128,7 @@ impl Values {
         Ok(Rewrite { new, sources, checks: Vec::new() })
     }
 
-    /// The new binary form of a value of any type.
+    /// Returns the binary value `bytes` of type `oid`, with all values of the altered type in it converted.
     fn value(&self, oid: u32, bytes: &[u8]) -> SqlResult<Vec<u8>> {
         if !self.catalog.parts_of_type(oid).contains(&self.type_id) {
             return Ok(bytes.to_vec());

@@ -1,7 +1,8 @@
 //! CREATE DATABASE … TEMPLATE (PostgreSQL manual, 23.3): a copy of all objects and rows of a database.
 //!
-//! Ids are unique over all databases, and oids follow from ids. So each descriptor gets new ids, in the old order.
-//! Values of users' types hold oids too. The new database appears with one commit.
+//! Object ids are unique across all databases, and oids are derived from them. So each copied object gets a new id, in
+//! the old order. Oids within stored values of user-defined types are renumbered too. The new database becomes visible
+//! in one commit.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -58,7 +59,7 @@ impl Renumbering {
         }
     }
 
-    /// Like `oid`, for an oid in decimal text. Any other text is returned unchanged.
+    /// Maps an oid in decimal text to the oid of the copied object. Any other text is returned unchanged.
     fn oid_in(&self, text: &str) -> String {
         text.parse().map_or_else(|_| text.to_owned(), |oid| self.oid(oid).to_string())
     }
@@ -122,7 +123,7 @@ impl Renumbering {
         protection
     }
 
-    /// How a column's values are copied.
+    /// Returns how to copy the column at position `at`: unchanged, or with the oids in its values renumbered.
     fn source(self: &Arc<Self>, at: usize, from: ColumnType, to: ColumnType) -> Source {
         if from == to && !from.pg_type.is_named() {
             return Source::Column(at);
@@ -173,7 +174,7 @@ pub async fn copy(
         pending.changes.put_sequences.push(sequence);
     }
     for table in Vec::from_iter(old.tables().filter(|table| is_kept(&table.schema))) {
-        // Putting the table into the snapshot resolves the functions that its expressions call.
+        // Adding the table to the catalog `copy` resolves the functions that its expressions call.
         copy.put(Arc::new(ids.table(table)));
         let made = copy.by_id(ids.id(table.id)).ok_or_else(|| SqlError::internal("a copied table is missing"))?;
         let source = |at: usize| ids.source(at, table.columns[at].column_type, made.columns[at].column_type);
@@ -189,7 +190,8 @@ pub async fn copy(
         let after = Some(Arc::new(ids.protection(Protection::clone(protection))));
         pending.changes.protections.insert((new.id, ids.oid(*oid)), ProtectionChange { before: None, after });
     }
-    // Default privileges are stored in the database's own record, but are copied like its contents.
+    // The new database inherits the template's default privileges. They are stored with the database's own ACL, which
+    // the loop above does not copy.
     let (defaults, own) = (all.protection(&Securable::database(template)).defaults.clone(), Securable::database(new));
     pending.protect(&own, Protection { defaults, ..Protection::clone(&pending.catalog.protection(&own)) });
     Ok(())

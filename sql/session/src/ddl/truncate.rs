@@ -11,7 +11,7 @@ use pg::ddl::Truncate;
 use super::{PendingDdl, foreign_key, sequence};
 use crate::gateway::Gateway;
 
-/// The tables that a statement empties, with notices for those that follow under CASCADE.
+/// Returns the tables that a TRUNCATE empties, and a notice for each table that CASCADE adds.
 pub fn tables(catalog: &CatalogSnapshot, truncate: &Truncate) -> SqlResult<(Vec<Table>, Vec<SqlError>)> {
     let mut tables: Vec<Table> = Vec::with_capacity(truncate.tables.len());
     for target in &truncate.tables {

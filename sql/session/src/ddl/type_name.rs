@@ -1,4 +1,4 @@
-//! Resolves type names in DDL by the session's search path. PURE.
+//! Resolves type names in DDL by the session's search path. Pure logic, without I/O.
 
 use catalog::{
     CatalogSnapshot, analyzer_catalog,
@@ -12,8 +12,8 @@ use pg::{
     ddl::{RelationName, TypeName},
 };
 
-/// Fails with 42704 for an unknown type, 3F000 for an unknown schema, 22023 for wrong modifiers, 0A000 for the row type
-/// of a relation.
+/// Resolves the type name of a column. Fails with 42704 for an unknown type, 3F000 for an unknown schema, 22023 for
+/// invalid modifiers, and 0A000 for the row type of a table or view.
 pub fn resolve(type_name: &TypeName, catalog: &CatalogSnapshot) -> SqlResult<ColumnType> {
     let (oid, type_mod) = match type_name {
         TypeName::Resolved(oid, type_mod) => (*oid, *type_mod),
@@ -39,7 +39,8 @@ pub fn resolve(type_name: &TypeName, catalog: &CatalogSnapshot) -> SqlResult<Col
     Ok(ColumnType { pg_type, type_mod })
 }
 
-/// The type of a parameter of PREPARE, from its source text. 42704, 0A000 for the row type of a table.
+/// Resolves the type name of a PREPARE parameter. Fails with 42704 for an unknown type, and with 0A000 for the row type
+/// of a table.
 pub fn of_parameter(text: &str, catalog: &CatalogSnapshot) -> SqlResult<PgType> {
     let names = analyzer_catalog::for_definition(text, catalog)?;
     let facts = pg::SessionSnapshot { schemas: catalog.schemas(), ..pg::SessionSnapshot::default() };
@@ -47,7 +48,7 @@ pub fn of_parameter(text: &str, catalog: &CatalogSnapshot) -> SqlResult<PgType> 
     PgType::from_oid(oid).ok_or_else(|| SqlError::unsupported(format!("the type {text} of a parameter")))
 }
 
-/// The type of an existing column, for a new column.
+/// Wraps an existing column's type as a resolved type name, for use in a new column definition.
 pub fn of(column_type: ColumnType) -> TypeName {
     TypeName::Resolved(column_type.pg_type.oid(), column_type.type_mod)
 }

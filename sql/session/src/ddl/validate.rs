@@ -1,4 +1,5 @@
-//! Validates existing rows against a new constraint. `txn` comes from [`super::constraint::DdlTransaction::reader`].
+//! Validates existing rows against a new constraint. The functions read through a transaction that sees all committed
+//! rows, from [`super::constraint::DdlTransaction::reader`].
 
 use catalog::{
     CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor, descriptor::IndexDescriptor, error::SqlResult,

@@ -1,15 +1,16 @@
-//! Deletes unreachable rows and index entries: of dropped tables and indexes, truncated tables, and storage that was
-//! filled but never published. A durable *note* records each piece of garbage.
+//! Deletes garbage: the rows and index entries of dropped tables and indexes, of truncated tables, and of bulk loads
+//! whose DDL never committed. Each piece of garbage has a durable cleanup record, called a *note*.
 //!
 //! ```text
 //!   the note's own gateway       the change is published ─► wait ─► delete keys and note, retrying until it succeeds
 //!   any other, periodically      the note's gateway is dead ─► publish the catalog ─► wait ─► delete likewise
 //! ```
 //!
-//! The wait ensures that no client still looks for a commit's outcome among those keys. PD decides when a gateway is
-//! dead. Its later commits are refused, so a catalog loaded after that contains all its changes.
+//! The wait is needed because clients may still look among those keys for the outcome of a commit. PD decides when a
+//! gateway is dead. Later commits of a dead gateway are refused, so a catalog loaded after that has all its changes.
 //!
-//! A gateway deletes its garbage with one task, in batches: each batch is a background job, and scans the locks of the whole SQL keyspace.
+//! A gateway deletes its garbage with one task, in batches. Each batch is a background job, and scans the locks of the
+//! whole SQL keyspace once.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -27,8 +28,8 @@ use table::write::Isolation;
 
 use crate::{backup_hold as hold, config::GatewayConfig, gateway::Gateway};
 
-/// The delay before a dropped table's or index's keys are deleted: [`kv::COMMIT_MEMORY`], plus a margin for clock drift
-/// and in-flight requests.
+/// The delay before the keys of a dropped table or index are deleted. Clients may look there for a commit's outcome for
+/// [`kv::COMMIT_MEMORY`]. The rest is a margin for clock drift and in-flight requests.
 const AGE: Duration = kv::COMMIT_MEMORY.saturating_add(Duration::from_secs(3));
 /// Pause between checks for backups and snapshots that still need the data of dropped tables.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
@@ -39,10 +40,10 @@ const BATCH_MAX: usize = 256;
 /// Garbage that becomes due within this time after a batch's first item joins that batch.
 const BATCH_WINDOW: Duration = Duration::from_secs(1);
 
-/// The dropped or abandoned tables and indexes whose keys this gateway must delete. PURE.
+/// The queue of dropped or abandoned tables and indexes whose keys this gateway must delete.
 #[derive(Default)]
 pub(crate) struct GarbageQueue {
-    /// Tables and indexes that were bulk-loaded and recorded for cleanup, and are neither committed nor abandoned yet.
+    /// The tables and indexes being bulk-loaded by DDL that has neither committed nor rolled back yet.
     pub unpublished: BTreeSet<Garbage>,
     /// The data to delete, oldest first, each with the time from which that is safe. One entry per cleanup record.
     waiting: VecDeque<(kv::Instant, Garbage)>,
@@ -50,7 +51,8 @@ pub(crate) struct GarbageQueue {
 }
 
 impl GarbageQueue {
-    /// Queues garbage that is deleted from `due` on. Returns whether the caller has to start the worker.
+    /// Queues dropped tables and indexes for deletion at the time `due`. Returns `true` if the caller must start the
+    /// background task that deletes them.
     fn push(&mut self, all: Vec<Garbage>, due: kv::Instant) -> bool {
         for garbage in all {
             self.unpublished.remove(&garbage);
@@ -59,13 +61,13 @@ impl GarbageQueue {
         !self.waiting.is_empty() && !std::mem::replace(&mut self.has_worker, true)
     }
 
-    /// Returns when the oldest garbage is due. `None` means that the queue is empty and the worker must exit.
+    /// Returns when the next deletion is due. `None` means that the queue is empty and the background task must exit.
     fn next_due(&mut self) -> Option<kv::Instant> {
         self.has_worker = !self.waiting.is_empty();
         self.waiting.front().map(|(due, _)| *due)
     }
 
-    /// Removes and returns the next batch of garbage whose deletion is due at `now`.
+    /// Removes and returns the next batch of dropped tables and indexes whose deletion is due at `now`.
     fn take(&mut self, now: kv::Instant) -> Vec<Garbage> {
         let count = self.waiting.iter().take(BATCH_MAX).take_while(|(due, _)| *due <= now).count();
         self.waiting.drain(..count).map(|(_, garbage)| garbage).collect()
@@ -90,7 +92,7 @@ async fn has_older_snapshot(client: &kv::Client, horizon: &mut Option<u64>) -> S
     }))
 }
 
-/// Deletes the garbage of a gateway's queue until the queue is empty or the gateway is gone.
+/// Deletes the keys of the queued dropped tables and indexes, until the queue is empty or the gateway is dropped.
 async fn delete_queued(gateway: Weak<Gateway>, GatewayConfig { client, clock, .. }: GatewayConfig) {
     while let Some(due) = gateway.upgrade().and_then(|gateway| gateway.garbage().next_due()) {
         let until = (due + BATCH_WINDOW).max(clock.now());
@@ -124,7 +126,8 @@ impl Gateway {
         let client = self.client().clone();
         let forget = async move {
             if let Err(error) = garbage::forget(&client, &published).await {
-                // A leftover cleanup record is harmless: it is checked against the catalog before anything is deleted.
+                // Only log the failure. A leftover cleanup record is harmless, because nothing is deleted while the
+                // catalog still refers to it.
                 tracing::warn!(?published, %error, "a note about published rows was not taken back");
             }
         };
@@ -136,7 +139,8 @@ impl Gateway {
         self.collect_all(storage_ids.into_iter().map(Garbage::Storage).collect());
     }
 
-    /// Like `collect`, but first waits for the snapshots that may still read these storage ids.
+    /// Deletes all keys under these storage ids (key prefixes of tables) in the background, once no older snapshot that
+    /// could read them is open.
     pub(crate) fn collect_after_snapshots(self: &Arc<Self>, storage_ids: Vec<u32>) {
         if storage_ids.is_empty() {
             return;
@@ -154,7 +158,8 @@ impl Gateway {
         self.config().spawn.spawn(collect.boxed());
     }
 
-    /// Like `collect`, for the entries of dropped indexes, given as (storage id, index id).
+    /// Deletes the entries of dropped indexes in the background. Each is given as (the table's storage id, the index
+    /// id).
     pub(crate) fn collect_indexes(self: &Arc<Self>, indexes: Vec<(u32, u32)>) {
         self.collect_all(indexes.into_iter().map(|(storage_id, index)| Garbage::Index(storage_id, index)).collect());
     }
@@ -167,7 +172,7 @@ impl Gateway {
         }
     }
 
-    /// Deletes the garbage that dead gateways have left.
+    /// Deletes the dropped tables and indexes that dead gateways have left undeleted.
     async fn sweep_garbage(&self) -> SqlResult<()> {
         let GatewayConfig { client, pd, clock, .. } = self.config();
         let owners: BTreeSet<u64> =
@@ -189,7 +194,8 @@ impl Gateway {
     }
 }
 
-/// Periodically cleans up after dead gateways and resends the placement rules, until this gateway is dropped.
+/// Runs until this gateway is dropped. Periodically deletes the temporary tables and dropped data that dead gateways
+/// have left, and resends the replica placement rules to PD.
 pub(crate) async fn sweep(gateway: Weak<Gateway>) {
     while let Some(this) = gateway.upgrade() {
         if let Err(error) = this.drop_orphans().await {

@@ -79,12 +79,12 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// A gateway that has not started yet.
+    /// Creates a gateway. It accepts no sessions until `start` has been called.
     pub fn new(config: GatewayConfig) -> Arc<Self> {
         Self::with_plant(config, PlantedSlot::default())
     }
 
-    /// Creates a gateway with a planted bug, to test that the simulator finds it.
+    /// Creates a gateway with a deliberately injected bug, to test that the simulator finds the bug.
     pub fn with_plant(config: GatewayConfig, plant: PlantedSlot) -> Arc<Self> {
         let row_ids = RowIds::new(Arc::clone(&config.pd));
         let pools = Arc::new(Pools::new(config.client.clone()));
@@ -141,12 +141,13 @@ impl Gateway {
         self.started_us
     }
 
-    /// The id under which the gateway holds its catalog lease; 0 before the start.
+    /// Returns the id under which the gateway holds its catalog lease; 0 until the gateway has started.
     pub fn id(&self) -> u64 {
         self.id.get().copied().unwrap_or(0)
     }
 
-    /// From now on the default login rule of this node is `trust`, until a role has a password.
+    /// Lets clients log in to this node without a password (`trust`) under the default login rules, until a role has
+    /// one.
     pub fn trust_until_password(&self) {
         self.trusting.store(true, Ordering::Relaxed);
     }
@@ -161,18 +162,20 @@ impl Gateway {
         current.is_some_and(|catalog| !catalog.roles().has_passwords() && catalog.roles().login_rules.is_none())
     }
 
-    /// Whether a role may log in and has the privileges of `pg_monitor`, by the last catalog that this node has seen.
+    /// Returns whether a role may log in and has the privileges of `pg_monitor`, according to this node's newest
+    /// catalog.
     pub fn may_monitor(&self, user: &str) -> bool {
         let Some(catalog) = self.catalog.get().map(|catalog| catalog.current()) else { return false };
         login::admit(catalog.roles(), user).is_ok_and(|role| catalog.acts_as(role.oid, MONITOR))
     }
 
-    /// Whether a role is a superuser, by the last catalog that this node has seen.
+    /// Returns whether a role is a superuser, according to this node's newest catalog.
     pub fn is_superuser(&self, user: &str) -> bool {
         self.known_catalog().roles().named(user).is_some_and(|role| role.superuser)
     }
 
-    /// The time since PD last renewed the catalog lease, about a second at most while all is well. `None` without a lease.
+    /// Returns the time since PD last renewed the catalog lease, normally a second at most. `None` without a valid
+    /// lease.
     pub fn lease_age(&self) -> Option<Duration> {
         self.catalog.get().filter(|catalog| catalog.holds()).map(|catalog| catalog.age())
     }
@@ -219,7 +222,7 @@ impl Gateway {
     /// Handles a CancelRequest for a session on any node. A wrong secret or process id is silently ignored.
     pub async fn cancel(&self, pid: u32, secret: Bytes) {
         let signal = SignalRequest { pid, terminate: false, secret };
-        // An empty secret would pass as a trusted signal from `pg_cancel_backend`.
+        // Ignore a request with an empty secret, which would be mistaken for a trusted signal from `pg_cancel_backend`.
         if signal.secret.is_empty() || self.backends.signal(&signal) {
             return;
         }
@@ -260,7 +263,7 @@ impl Gateway {
         self.planner.runs()
     }
 
-    /// How often a statement was run again after a conflict, without the client's knowledge.
+    /// Returns how many times statements were retried after a conflict, transparently to their clients.
     pub fn retries(&self) -> u64 {
         self.statements().retries.load(Ordering::Relaxed)
     }
@@ -269,15 +272,16 @@ impl Gateway {
         self.statements().retries.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A role's privileges on a KV namespace, by the last catalog that this node has seen. `None` if it may not log in.
+    /// Returns a role's privileges on a namespace of the public KV service, according to this node's newest catalog.
+    /// Returns `None` if the role may not log in.
     pub fn namespace_privileges(&self, user: &str, namespace: &str) -> Option<catalog::role::NamespaceGrant> {
         let catalog = self.known_catalog();
         let role = login::admit(catalog.roles(), user).ok()?;
         Some(catalog.roles().namespace_privileges(role.oid, namespace))
     }
 
-    /// Returns the key range of the table `name` or `schema.name`. Fails with 42P01 if it is unknown, and 57P03 before
-    /// the start.
+    /// Returns the key range of the table `name` or `schema.name`. Fails with 42P01 if the table is unknown, and with
+    /// 57P03 if the gateway has not started.
     pub fn table_range(&self, name: &str) -> SqlResult<KeyRange> {
         let catalog = self.catalog.get().ok_or_else(|| SqlError::unavailable("the catalog is not loaded yet"))?;
         let (schema, table) = name.split_once('.').map_or((None, name), |(schema, table)| (Some(schema), table));
@@ -312,7 +316,7 @@ impl Gateway {
     pub(crate) fn statements(&self) -> &Statements {
         &self.counters.1
     }
-    /// Returns the gateway's garbage queue, locked.
+    /// Locks and returns the queue of dropped tables and indexes whose keys await deletion.
     pub(crate) fn garbage(&self) -> parking_lot::MutexGuard<'_, GarbageQueue> {
         self.garbage.lock()
     }
@@ -330,13 +334,13 @@ impl Gateway {
         self.catalog.get().map(|catalog| catalog.of(database)).unwrap_or_default()
     }
 
-    /// The first of `count` consecutive ids for tables and other objects.
+    /// Allocates `count` consecutive ids for tables and other catalog objects, and returns the first.
     pub(crate) async fn new_ids(&self, count: u32) -> SqlResult<u32> {
         self.ids.0.take(self.client(), count, self.known_catalog().highest_id()).await
     }
 
-    /// Writes catalog changes in `txn`, and returns the catalog version to publish after the commit. The session's
-    /// table `locks` are released by that version.
+    /// Writes catalog changes in `txn`, and returns the catalog version to publish after the commit. `locks` names a
+    /// session and the tables whose locks the same commit releases.
     pub(crate) async fn write_catalog(
         &self,
         txn: &kv::Txn,
@@ -382,14 +386,15 @@ impl Gateway {
         Ok(())
     }
 
-    /// Handles another session's request for a strong (DDL) table lock, and returns the conflicting locks of this
-    /// gateway's sessions. A gateway that has not started can ignore it, because it reads all locks when it starts.
+    /// Handles a session's request for a DDL table lock. Returns the conflicting locks that this gateway's sessions
+    /// hold. A gateway that has not started yet can ignore the request, because it reads all table locks when it
+    /// starts.
     async fn call_back(&self, call: CallBackRequest) -> GatewayResponse {
         let Some(catalog) = self.catalog.get() else { return GatewayResponse::default() };
         let session = SessionId { gateway: call.gateway_id, pid: call.pid };
         let holder = Holder { session, turn: call.turn, modes: Modes::from_bits(call.modes as u8) };
         let gateway_id = self.id();
-        // A requester on this gateway checks the local locks directly, so it needs no list of them.
+        // A session of this gateway inspects the local table locks itself, so the answer need not list them.
         let uses = match session.gateway == gateway_id {
             true => Vec::new(),
             false => {

@@ -1,14 +1,15 @@
-//! Sends the catalog's placement rules to PD.
+//! Sends the replica placement rules in the catalog to PD.
 //!
-//! The gateway that publishes a catalog version sends its rules before its client hears of the commit. It may die in between,
-//! so every gateway also sends the newest rules now and then. PD keeps those of the highest version.
+//! The gateway that commits a schema change sends the rules before it answers the client. It may die before that, so
+//! every gateway also resends the newest rules periodically. PD keeps the rules of the highest catalog version.
 
 use catalog::{CatalogSnapshot, error::SqlResult, store};
 
 use super::Gateway;
 
 impl Gateway {
-    /// Sends the placement rules to PD after a catalog change, if the new catalog or the one `before` has any.
+    /// Sends the replica placement rules to PD after a catalog change. Does nothing if neither the old catalog `before`
+    /// nor the new one has any rules.
     pub(super) async fn announce_placement(&self, before: &CatalogSnapshot) {
         if (self.known_catalog().has_placement() || before.has_placement())
             && let Err(error) = self.send_placement().await

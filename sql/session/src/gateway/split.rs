@@ -12,8 +12,8 @@ use crate::config::GatewayConfig;
 const LOOK_AFTER: Duration = Duration::from_millis(5);
 /// The longest pause between polls of PD for a running split.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
-/// Attempts of a split, about five seconds in all. PD temporarily refuses a region that has no leader or is being
-/// changed.
+/// Maximum attempts to have PD split a region, about five seconds in all. PD temporarily refuses a region that has no
+/// leader or is being changed.
 const ATTEMPTS: u32 = 25;
 /// The longest pause between attempts. PD learns of a new region only shortly after the split.
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(250);

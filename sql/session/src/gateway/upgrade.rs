@@ -10,7 +10,8 @@ use kv::{CommitOptions, CommitTsFloor};
 
 use crate::gateway::Gateway;
 
-/// How often the upgrade of one database is tried. Each conflict means that another gateway has changed its catalog.
+/// Maximum attempts to upgrade one database's stored definitions. An attempt fails if another gateway changes the
+/// catalog at the same time.
 const ATTEMPTS: usize = 20;
 
 impl Gateway {

@@ -18,8 +18,8 @@ use proto::{Timestamp, wire::TableUse};
 use crate::gateway::Gateway;
 use crate::table_locks::{FIRST_PAUSE, MAX_PAUSE, TableLockRequest};
 
-/// A dummy table id for a waiter that has locked no table. Deadlock detection can only record a wait at a row that the
-/// waiter has locked, and a shared lock on this id's row blocks no one.
+/// A dummy table id for a waiting transaction that has locked no table. Deadlock detection can record a wait only at a
+/// row that the waiter has locked. So the waiter takes a shared lock on the row for this id, which blocks no one.
 const NO_TABLE: u32 = 0;
 
 /// A session's process id and its transaction's start timestamp, which is 0 if it has none yet.
@@ -28,7 +28,7 @@ type Writer = (u32, u64);
 /// The transactions that write a table and that a DDL statement is still waiting for.
 #[derive(Debug, Default)]
 struct Writers {
-    /// The remaining writers, by the id of each gateway that has answered.
+    /// The writing transactions that have not ended yet, by gateway id. Gateways that have not answered are absent.
     there: BTreeMap<u64, BTreeSet<Writer>>,
 }
 
@@ -39,7 +39,7 @@ impl Writers {
             self.there.insert(gateway, now);
             return;
         };
-        // A writer first seen without a timestamp may have one by now.
+        // A writer that had no start timestamp (0) in the earlier answer may have one now, so match it by process id.
         let known = |(pid, _): &Writer| there.contains(&(*pid, 0));
         let still: BTreeSet<Writer> =
             now.iter().filter(|writer| there.contains(writer) || known(writer)).copied().collect();
@@ -59,8 +59,8 @@ impl Writers {
 }
 
 impl Gateway {
-    /// Waits for all transactions on any node that currently write `table`. `waiter` is the waiting transaction, which
-    /// has locked the table. Fails with 40P01 on a deadlock, and 55P03 at the lock timeout.
+    /// Waits until the transactions that currently write `table`, on any node, have ended. `waiter` is the caller's
+    /// transaction, which has locked the table. Fails with 40P01 on a deadlock, and 55P03 at the lock timeout.
     pub(crate) async fn writers_ended(
         &self,
         table: u32,
@@ -74,14 +74,15 @@ impl Gateway {
         self.holders_ended((table, writes), (waiter, table), ask).await
     }
 
-    /// Like `writers_ended`, for the transactions that lock `table` in any mode. `waiter` has not locked the table.
+    /// Waits until the transactions that currently lock `table` in any mode have ended. `waiter` is the caller's
+    /// transaction, which has not locked the table.
     pub(crate) async fn users_ended(&self, table: u32, waiter: &Txn, ask: &TableLockRequest) -> SqlResult<()> {
         waiter.lock_rows(&[record::queue_key(NO_TABLE)], &ask.row_lock(kv::RowLockMode::KeyShare)).await?;
         self.holders_ended((table, |modes: Modes| !modes.is_empty()), (Some(waiter), NO_TABLE), ask).await
     }
 
-    /// Waits for the transactions whose table lock modes satisfy `count`. For deadlock detection, `waiter` must hold
-    /// the row lock that serves as the lock queue of the table `queue`.
+    /// Waits until the transactions whose lock modes on `table` satisfy the predicate `count` have ended. So that
+    /// deadlocks are detected, `waiter` must hold the row lock that is the wait queue of the table with the id `queue`.
     async fn holders_ended(
         &self,
         (table, count): (u32, impl Fn(Modes) -> bool),
@@ -92,7 +93,8 @@ impl Gateway {
         let until = ask.until(&**clock);
         let (mut writers, mut pause) = (Writers::default(), FIRST_PAUSE);
         loop {
-            // List the live gateways first: one that starts later already knows the newest catalog.
+            // List the live gateways before asking for locks. A gateway that starts later can be ignored, because it
+            // already knows the newest catalog.
             let live = self.config().pd.live_gateways().await?;
             let own = (self.id(), self.uses());
             let others =
@@ -132,11 +134,11 @@ mod tests {
         let mut writers = Writers::default();
         writers.answered(1, BTreeSet::from([(7, 100), (8, 0)]));
         assert!(!writers.ended(&[1, 2]));
-        // Session 8 now has a timestamp, and session 9 is a new writer.
+        // Session 8 has got its start timestamp and is still awaited. Session 9 began later and is ignored.
         writers.answered(1, BTreeSet::from([(7, 100), (8, 200), (9, 300)]));
         writers.answered(2, BTreeSet::new());
         assert_eq!(writers.transactions(), [Timestamp(100), Timestamp(200)]);
-        // Sessions 7 and 8 have ended their transactions, and session 7 has begun another.
+        // The awaited transactions of sessions 7 and 8 have ended. The new transaction of session 7 is ignored.
         writers.answered(1, BTreeSet::from([(7, 400), (9, 300)]));
         assert!(writers.ended(&[1, 2]) && writers.ended(&[1]) && !writers.ended(&[1, 3]));
     }

@@ -23,12 +23,12 @@ pub struct Batches {
 }
 
 impl Batches {
-    /// Reads `range` as `txn` sees it.
+    /// Starts a scan of `range` at the snapshot of `txn`.
     pub fn new(txn: &Txn, range: KeyRange) -> Self {
         Batches { scan: txn.scan(ScanOptions { range, ..Default::default() }), page: VecDeque::new() }
     }
 
-    /// The next batch, which is never empty. `None` at the end of the range.
+    /// Returns the next batch of keys and values, which is never empty; `None` at the end of the range.
     pub async fn next(&mut self) -> SqlResult<Option<Vec<(Bytes, Bytes)>>> {
         // Reads from a local store may never suspend, so yield to let a cancel request be noticed.
         yield_now().await;
@@ -51,18 +51,18 @@ pub struct ExpectedEntry<'r> {
 /// An index and the rows of its table, as one transaction sees them.
 #[derive(Clone, Copy)]
 pub struct IndexComparison<'a> {
-    /// Reads the rows and the entries.
+    /// The transaction that reads the table's rows and the index's entries.
     pub txn: &'a Txn,
-    /// Decodes the rows.
+    /// Decodes the table's stored rows.
     pub rows: &'a TableCodec,
-    /// Computes the entries.
+    /// The index to compare; it computes the entries that a row should have.
     pub index: &'a IndexCodec,
     /// Computes the index's expressions.
     pub evaluator: SharedEvaluator<'a>,
 }
 
 impl IndexComparison<'_> {
-    /// The distinct entries of the row under `key`. Fails if an expression of the index does.
+    /// Computes the distinct index entries of the row under `key`. Fails if an index expression raises an error.
     pub fn entries_of<'r>(&self, key: &[u8], row: &'r [Datum]) -> SqlResult<Vec<ExpectedEntry<'r>>> {
         let mut entries = self.index.entries(row, key, &self.evaluator)?;
         entries.sort_by(|a, b| a.key.cmp(&b.key));
@@ -117,7 +117,7 @@ impl IndexComparison<'_> {
         Ok(dangling)
     }
 
-    /// Counts the index's entries. If the rows account for all of them, none is dangling.
+    /// Counts the index's stored entries. If as many were found by looking up the rows, no entry can be dangling.
     pub async fn entry_count(&self) -> SqlResult<usize> {
         let (mut batches, mut count) = (Batches::new(self.txn, self.index.form().range()), 0);
         while let Some(batch) = batches.next().await? {

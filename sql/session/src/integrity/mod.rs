@@ -1,12 +1,12 @@
-//! The integrity check of a table (`flaredb.check_table`): its stored rows against its indexes and constraints.
+//! Checks a table's stored rows against its indexes and constraints, for `flaredb.check_table`.
 //!
 //! ```text
 //!   rows, a page at a time ─► NOT NULL, domains, CHECK, partition bound ─► entries in each index ─► referenced rows
 //!   each index             ─► more entries than the rows account for? ─► the row of each entry
 //! ```
 //!
-//! The check reads one snapshot and takes no row locks. It skips invalid indexes and NOT VALID constraints, which promise nothing
-//! about stored rows.
+//! The check reads one snapshot and takes no row locks. It skips invalid indexes and NOT VALID constraints, which
+//! guarantee nothing about stored rows.
 
 pub mod index;
 
@@ -48,7 +48,7 @@ pub enum FaultKind {
     MissingEntry,
     /// An index has an entry that no row accounts for.
     DanglingEntry,
-    /// Several rows have one value of a unique index.
+    /// Several rows have the same value in a unique index.
     Unique,
     /// A NOT NULL column holds NULL.
     NotNull,
@@ -82,7 +82,7 @@ impl FaultKind {
 /// A row of `flaredb.check_table`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// The kind of the fault.
+    /// The kind of inconsistency that was found.
     pub kind: FaultKind,
     /// The table or partition, then a dot and the index, constraint or column if the fault concerns one.
     pub object: String,
@@ -90,8 +90,9 @@ pub struct Fault {
     pub detail: String,
 }
 
-/// Checks the table with this id and its partitions, and returns the first [`MAX_FAULTS`] faults.
-/// The caller has locked them and the tables that they reference. Domains get their time and user from `settings`.
+/// Checks the integrity of a table and its partitions, and returns the first [`MAX_FAULTS`] inconsistencies. The caller
+/// must have locked these tables and those that they reference. Domain constraints are evaluated with the time and user
+/// in `settings`.
 pub async fn check(
     catalog: &CatalogSnapshot,
     reader: &Reader,
@@ -108,7 +109,7 @@ pub async fn check(
     Ok(faults)
 }
 
-/// The check of the rows that are stored in one table.
+/// The state of the integrity check of one table or partition.
 struct TableCheck<'a> {
     catalog: &'a CatalogSnapshot,
     reader: &'a Reader,
@@ -230,8 +231,8 @@ impl TableCheck<'_> {
         Ok(count - missing.len())
     }
 
-    /// Checks an index for dangling and duplicate entries. `present` is the number of its entries that rows account
-    /// for.
+    /// Checks an index for entries without a row, and for duplicates. `present` is the number of entries that were
+    /// found by looking up the table's rows in the index.
     async fn check_index(&mut self, index: &IndexCodec, present: usize) -> SqlResult<()> {
         let (txn, target, name) = (self.txn, self.target, Some(index.descriptor.name.as_str()));
         let comparison = IndexComparison { txn, rows: &target.codec, index, evaluator: self.evaluator };

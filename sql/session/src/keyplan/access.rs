@@ -1,4 +1,4 @@
-//! Derives the keys to read from a WHERE clause. PURE.
+//! Derives the keys to read from a WHERE clause. Pure logic, without I/O.
 //!
 //! ```text
 //!   k = 5                        one point
@@ -25,14 +25,14 @@ use table::read::bounds::FittedValue;
 /// Maximum number of point lookups on the fast path. A statement with more goes to the planner and executor.
 const MAX_POINTS: usize = 1000;
 
-/// A value that a key column is compared with, cast to the column's type when it runs.
+/// An expression that a key column is compared with. Its value is cast to the column's type when the statement runs.
 #[derive(Clone, Debug)]
 pub struct KeyValue {
     scalar: Scalar,
     /// The column's type.
     to: PgType,
     comparison: Comparison,
-    /// The cast to the column's type, if the value is an integer of another width.
+    /// The cast of the value to the key column's type; needed only between integer types of different widths.
     cast: Option<Box<Function>>,
 }
 
@@ -84,7 +84,7 @@ pub struct Bound {
 pub enum Access {
     /// Point lookups, each with a value for every key column.
     Points(Arc<[Vec<KeyValue>]>),
-    /// All keys that begin with `prefix`, the next column between the bounds.
+    /// A range scan: the leading key columns equal `prefix`, and the next column lies between `low` and `high`.
     Range {
         /// Values of the first key columns.
         prefix: Vec<KeyValue>,
@@ -266,7 +266,8 @@ fn bind(
             };
             let found: Option<Vec<_>> = parts.iter().map(|part| bound(table, key, part)).collect::<Result<_, _>>()?;
             let Some(found) = found else { return Ok(false) };
-            // If that side already has a bound, the conjunct becomes a filter (both halves, for BETWEEN).
+            // A column can have only one bound of each kind. A further condition of that kind becomes a filter, and so
+            // does a whole BETWEEN if either half does.
             let taken = |(at, value): &(usize, KeyValue)| {
                 let known = &bounds[*at];
                 match value.comparison {
@@ -296,8 +297,8 @@ fn key_column(key: &[usize], expr: &TypedScalar) -> Option<usize> {
     key.iter().position(|at| *at == column)
 }
 
-/// Matches a comparison of a key column with a constant, in either order; `None` for any other condition. Refuses a
-/// column of an opaque type, whose keys only the executor can encode.
+/// Recognises a comparison of a key column with a constant, in either order. Returns `None` for any other condition.
+/// Fails for a column whose type is stored in PostgreSQL's binary form, because only the executor can encode its keys.
 fn bound(table: &TableDescriptor, key: &[usize], scalar: &Scalar) -> Result<Option<(usize, KeyValue)>, CompileError> {
     let Scalar::Call(operator, operands) = scalar else { return Ok(None) };
     let (column, constant) = match operands[..] {
@@ -367,7 +368,8 @@ fn access(bounds: Vec<ColumnBounds>) -> Result<Access, CompileError> {
         prefix.append(&mut values);
     }
     let next = bounds.next().unwrap_or_default();
-    // Conditions on later key columns were not kept as filters, so leave the statement to the planner.
+    // A range cannot express conditions on later key columns, and they are not in the filter either. So leave the
+    // statement to the planner.
     if bounds.any(|column| column.equal.is_some() || column.low.is_some() || column.high.is_some()) {
         return Err(CompileError::Unknown);
     }

@@ -26,7 +26,7 @@ pub(super) const ROWS_AT_ONCE: usize = 256;
 /// Extra rows fetched beyond a LIMIT, since the filter may reject some.
 const SPARE_ROWS: usize = 8;
 
-/// The values of key columns; `None` when no row can have them.
+/// Evaluates the values that key columns are compared with. Returns `None` if no row can have one of them.
 fn values(of: &[KeyValue], env: &Env<'_>) -> SqlResult<Option<Vec<Datum>>> {
     let mut values = Vec::with_capacity(of.len() + 1);
     for value in of {
@@ -46,7 +46,8 @@ fn points(points: &[Vec<KeyValue>], form: &KeyForm, env: &Env<'_>) -> SqlResult<
     Ok(keys)
 }
 
-/// Returns the key range for a prefix and its bounds; `None` if it is empty.
+/// Returns the range of index keys whose leading columns equal `prefix` and whose next column lies within the bounds.
+/// Returns `None` if the range is empty.
 pub(super) fn key_range(
     prefix: &[KeyValue],
     (low, high): (Option<&Bound>, Option<&Bound>),
@@ -64,7 +65,7 @@ pub(super) fn key_range(
     Ok(range(&start, &side(low)?, &side(high)?, *column))
 }
 
-/// Returns the index keys that an access reads with the given parameters.
+/// Evaluates a point lookup or range scan with the statement's parameters, and returns the index keys to read.
 pub fn spans(access: &Access, form: &KeyForm, env: &Env<'_>) -> SqlResult<Spans> {
     Ok(match access {
         Access::Points(of) => Spans::Points(points(of, form, env)?),
@@ -136,7 +137,7 @@ impl IndexRead {
         })
     }
 
-    /// The next rows; `None` at the end.
+    /// Fetches the next batch of rows through the index; `None` at the end.
     pub async fn next(&mut self) -> SqlResult<Option<Rows>> {
         if self.left == Some(0) || (self.keys.is_empty() && !self.more_keys().await?) {
             return Ok(None);

@@ -1,4 +1,4 @@
-//! Compiles simple statements to key plans: direct key accesses that bypass the planner. PURE.
+//! Compiles simple statements to key plans: direct key accesses that bypass the planner. Pure logic, without I/O.
 
 use catalog::{
     CatalogSnapshot, Table,
@@ -33,7 +33,8 @@ pub struct CompiledPlan {
 
 type Result<T> = std::result::Result<T, CompileError>;
 
-/// Compiles a statement with the parameters that the client declared.
+/// Compiles a simple statement to direct key accesses. Fails with `CompileError::Unknown` if the statement needs the
+/// planner and the executor.
 pub fn compile(statement: &Statement, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<CompiledPlan> {
     match statement {
         _ if catalog.hides_builtins(&["now", "transaction_timestamp", "nextval"]) => Err(CompileError::Unknown),
@@ -106,7 +107,7 @@ fn read(query: &Query, catalog: &CatalogSnapshot, params: StatementInputs) -> Re
             limit.is_some() || !prefix.is_empty() || (low.is_some() && high.is_some())
         }
     };
-    // Leave wide ranges to the executor, whose scans run in parallel and filter at the store.
+    // Leave wide range scans to the executor, which scans in parallel and pushes filters down to the stores.
     if !short || (limit.is_some() && selection.filter.is_some() && selection.index.is_none()) {
         return Err(CompileError::Unknown);
     }
@@ -185,7 +186,8 @@ enum Order {
     Descending,
 }
 
-/// Returns the scan direction that satisfies ORDER BY. Refuses an order that the key does not provide.
+/// Returns the scan direction that satisfies ORDER BY. Fails with `CompileError::Unknown` if the rows would need a
+/// sort.
 fn order(
     compiler: &mut Compiler<'_>,
     (query, select): (&Query, &Select),
@@ -223,7 +225,8 @@ fn order(
     Ok(order)
 }
 
-/// The table's column that an item of ORDER BY names. A bare name means an output column first, so an alias of that name is refused.
+/// Returns the position of the table column that an ORDER BY item names. A bare name that is also an alias in the
+/// select list means that output column, and is left to the planner.
 pub(super) fn sorted_column(compiler: &mut Compiler<'_>, select: &Select, expr: &Expr) -> Result<usize> {
     let is_alias = |name| {
         let has_it = |item: &SelectItem| matches!(item, SelectItem::ExprWithAlias { alias, .. } if folded(alias) == folded(name));
@@ -247,7 +250,7 @@ fn ordered_by(table: &Table, selection: &Selection) -> Vec<IndexColumn> {
 
 /// Returns the scan direction that gives a key column the wanted order; `None` if neither does.
 fn direction(wanted: &OrderByOptions, column: &IndexColumn, table: &Table) -> Option<Order> {
-    // Values of such a type are not encoded in sort order, so a key scan cannot satisfy ORDER BY.
+    // Types stored in PostgreSQL's binary form are not encoded in sort order, so a key scan cannot satisfy ORDER BY.
     if table.columns[column.at].column_type.is_opaque() {
         return None;
     }
@@ -264,7 +267,7 @@ fn direction(wanted: &OrderByOptions, column: &IndexColumn, table: &Table) -> Op
     (descending != column.descending && (!nulls || nulls_first != column.nulls_first)).then_some(Order::Descending)
 }
 
-/// The columns INSERT names, as positions; all visible ones when it names none.
+/// Returns the positions of the columns that an INSERT lists, or of all visible columns if it has no column list.
 pub fn insert_columns(table: &Table, columns: &[ObjectName]) -> SqlResult<Vec<usize>> {
     if columns.is_empty() {
         return Ok(table.visible().map(|(at, _)| at).collect());
@@ -306,7 +309,7 @@ pub fn check_insert(insert: &Insert) -> SqlResult<()> {
     if foreign { Err(SqlError::syntax("syntax error in INSERT")) } else { Ok(()) }
 }
 
-/// The column's DEFAULT; NULL when it has none. Fails with 0A000 for a column with a sequence.
+/// Returns a column's compiled DEFAULT, or NULL if it has none. Fails with 0A000 if the default comes from a sequence.
 pub fn default_scalar(table: &Table, at: usize) -> SqlResult<Scalar> {
     match (crate::scalar::default::of(table, at)?, &table.columns[at].default) {
         (None, Some(_)) => Err(SqlError::unsupported("this use of a default that is drawn from a sequence")),
@@ -368,7 +371,7 @@ fn alias(insert: &Insert) -> Option<String> {
     insert.table_alias.as_ref().map(|alias| folded(&alias.alias))
 }
 
-/// A RETURNING clause over the table's rows.
+/// Compiles an optional RETURNING list over the table's rows. Also returns the updated parameter types.
 pub fn returning(
     table: &Table,
     alias: Option<String>,
@@ -397,7 +400,7 @@ fn insert_row(compiler: &mut Compiler<'_>, table: &Table, columns: &[usize], row
     values.into_iter().enumerate().map(value).collect()
 }
 
-/// A column's DEFAULT, drawn from its sequence if it has one.
+/// Compiles a column's default: the next value of its sequence if it has one, and otherwise its DEFAULT expression.
 fn drawn_or_default(compiler: &mut Compiler<'_>, table: &Table, at: usize) -> Result<Scalar> {
     let column = &table.columns[at];
     match column.sequence {
@@ -414,7 +417,7 @@ pub fn is_default(expr: &Expr) -> bool {
     matches!(expr, Expr::Identifier(name) if name.quote_style.is_none() && name.value.eq_ignore_ascii_case("default"))
 }
 
-/// SET's columns and expressions. Fails with 0A000 for tuples.
+/// Returns the SET list of an UPDATE as (column position, expression). Fails with 0A000 for `SET (a, b) = …`.
 pub fn assignment_targets<'a>(update: &'a Update, table: &Table) -> SqlResult<Vec<(usize, &'a Expr)>> {
     let mut targets: Vec<(usize, &Expr)> = Vec::with_capacity(update.assignments.len());
     for assignment in &update.assignments {
@@ -489,8 +492,8 @@ fn modify(
     Ok(CompiledPlan { plan: KeyPlan::Modify(plan), params })
 }
 
-/// Returns whether the fast path can lock or change the selected rows. During a lock wait, a row's primary key may be
-/// updated to another of the selected keys, and only the general executor follows such a row.
+/// Returns whether the fast path may lock or change the selected rows. It may not for several primary keys: during a
+/// lock wait a row's key could be updated to another of those keys, and only the executor follows such a row.
 fn can_lock(selection: &Selection) -> bool {
     matches!(&selection.access, Access::Points(points) if points.len() == 1 || selection.index.is_some())
 }

@@ -1,4 +1,4 @@
-//! Rejects explicit values for GENERATED ALWAYS identity columns. PURE.
+//! Rejects explicit values for GENERATED ALWAYS identity columns. Pure logic, without I/O.
 
 use catalog::{
     Identity, TableDescriptor,

@@ -1,4 +1,5 @@
-//! Key plans: statements compiled to key accesses, which need neither the planner nor the session's thread.
+//! Key plans, the fast path: simple statements compiled to direct key accesses. They need neither the planner nor a
+//! dedicated thread for the session.
 //!
 //! ```text
 //!   SELECT v FROM t WHERE k = $1             key ← $1; get; project
@@ -7,9 +8,9 @@
 //!   INSERT INTO t VALUES ($1, now())         row ← values, defaults; insert
 //! ```
 //!
-//! `compile` builds a plan from a statement, or refuses it, in which case the executor runs it. `run` executes plans.
-//! The literals of the simple protocol are turned into parameters first, so one plan serves all statements of the same
-//! shape. Key plans have no joins, grouping or subqueries.
+//! `compile` builds a plan from a statement. A statement that it does not support runs in the executor instead. `run`
+//! executes plans. The literals of the simple protocol are turned into parameters first, so one plan serves all
+//! statements that differ only in literals. Key plans have no joins, grouping or subqueries.
 
 pub mod access;
 pub mod by_index;
@@ -31,11 +32,11 @@ pub use access::{Access, Selection};
 /// A simple statement compiled to direct key accesses, which bypass the planner and the executor.
 #[derive(Clone, Debug)]
 pub enum KeyPlan {
-    /// SELECT
+    /// A SELECT from one table, by point lookups or one range scan.
     Read(ReadPlan),
-    /// INSERT … VALUES
+    /// An INSERT with a VALUES list.
     Insert(InsertPlan),
-    /// UPDATE and DELETE
+    /// An UPDATE or DELETE of rows that are found by point lookups.
     Modify(ModifyPlan),
 }
 
@@ -57,7 +58,7 @@ impl KeyPlan {
         };
         self.target().indexes.get(selection.index?)
     }
-    /// The oid of the index that the plan reads: a secondary index, or the primary key's.
+    /// Returns the oid of the index that the plan reads: a secondary index, or else the primary key.
     pub fn scanned(&self) -> u32 {
         self.index().map_or_else(|| oids::primary_index(&self.target().table), |index| oids::of(index.descriptor.id))
     }
@@ -91,10 +92,10 @@ impl KeyPlan {
     }
 }
 
-/// SELECT by key.
+/// The plan of a SELECT that reads one table by point lookups or one range scan.
 #[derive(Clone, Debug)]
 pub struct ReadPlan {
-    /// The table.
+    /// The table to read.
     pub target: Target,
     /// The compiled WHERE clause.
     pub selection: Selection,
@@ -104,35 +105,35 @@ pub struct ReadPlan {
     pub wanted: Vec<bool>,
     /// Whether a range is scanned backwards.
     pub reverse: bool,
-    /// LIMIT
+    /// The LIMIT expression, if the query has one.
     pub limit: Option<Scalar>,
     /// The locking clause, such as FOR UPDATE. If there is one, the rows are always read by point lookups.
     pub lock: Option<RowLockClause>,
 }
 
-/// INSERT … VALUES.
+/// The plan of an INSERT with a VALUES list.
 #[derive(Clone, Debug)]
 pub struct InsertPlan {
-    /// The table.
+    /// The table to insert into.
     pub target: Target,
     /// For each row, an expression per column. The hidden row id has a NULL placeholder.
     pub rows: Vec<Vec<Scalar>>,
     /// For each row, the sequences to take a value from; the row's expressions read these values as columns. Empty if
     /// no row uses a sequence.
     pub draws: Vec<Vec<Sequence>>,
-    /// RETURNING
+    /// The compiled RETURNING list, if the statement has one.
     pub returning: Option<Projection>,
 }
 
 /// UPDATE or DELETE by key.
 #[derive(Clone, Debug)]
 pub struct ModifyPlan {
-    /// The table.
+    /// The table whose rows are updated or deleted.
     pub target: Target,
     /// The compiled WHERE clause; always point lookups, never a range.
     pub selection: Selection,
     /// The SET list as (column position, expression); `None` for DELETE.
     pub assignments: Option<Vec<(usize, Scalar)>>,
-    /// RETURNING
+    /// The compiled RETURNING list, if the statement has one.
     pub returning: Option<Projection>,
 }

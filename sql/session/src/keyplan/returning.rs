@@ -1,4 +1,4 @@
-//! Compiles select lists and RETURNING lists over the rows of one table. PURE.
+//! Compiles select lists and RETURNING lists over the rows of one table. Pure logic, without I/O.
 
 use catalog::{
     TableDescriptor,
@@ -90,7 +90,7 @@ impl Projection {
         )
     }
 
-    /// Types of the columns.
+    /// Returns the types of the result columns.
     pub fn types(&self) -> Vec<ColumnType> {
         self.fields.iter().map(|field| field.column_type).collect()
     }
@@ -115,7 +115,7 @@ impl Projection {
         Ok(())
     }
 
-    /// Appends the list's values for a row.
+    /// Evaluates the select list for the row in `env`, and appends the values to `out`.
     pub fn eval(&self, env: &Env<'_>, out: &mut Vec<Datum>) -> SqlResult<()> {
         for scalar in &self.scalars {
             out.push(scalar.eval(env)?);
@@ -148,7 +148,8 @@ pub fn column_field(table: &TableDescriptor, at: usize, name: String) -> Field {
     }
 }
 
-/// The name PostgreSQL gives to an unnamed expression, where that is simple.
+/// Returns the column name that PostgreSQL gives to an expression without an alias. Fails with `CompileError::Unknown`
+/// except in simple cases.
 fn name_of(expr: &Expr) -> Result<String, CompileError> {
     Ok(match expr {
         Expr::Identifier(name) => folded(name),

@@ -45,7 +45,7 @@ pub struct Rows {
 
 /// The result of a read: a few rows, or a streaming scan.
 pub enum Read {
-    /// The complete rows of point lookups.
+    /// All result rows of a read by point lookups.
     Rows(Rows),
     /// A scan of a primary key range.
     Range(Box<RangeScan>),
@@ -70,8 +70,8 @@ fn point_keys(points: &[Vec<KeyValue>], codec: &TableCodec, env: &Env<'_>) -> Sq
     Ok(keys)
 }
 
-/// Returns the row keys for a statement's point lookups, which may go through a unique index. As in PostgreSQL, the row
-/// that has the value now is rechecked once it is locked, and another row that gets the value meanwhile is not seen.
+/// Returns the primary keys for a statement's point lookups, which may go through a unique index. The index is read
+/// only once: as in PostgreSQL, a row that takes the indexed value during a later lock wait is not seen.
 async fn row_keys(
     points: &[Vec<KeyValue>],
     selection: &Selection,
@@ -85,7 +85,7 @@ async fn row_keys(
     }
 }
 
-/// Returns the row key if the plan reads exactly one primary key, which needs no snapshot; `None` otherwise.
+/// If the plan looks up exactly one primary key, returns its encoded key. Such a read needs no snapshot.
 pub fn single_key(plan: &ReadPlan, env: &Env<'_>) -> SqlResult<Option<Vec<Bytes>>> {
     match &plan.selection.access {
         Access::Points(points) if points.len() == 1 && plan.limit.is_none() && plan.selection.index.is_none() => {
@@ -126,7 +126,7 @@ pub fn spans(plan: &KeyPlan, env: &Env<'_>) -> SqlResult<Option<Spans>> {
     }))
 }
 
-/// Appends the projections of the stored rows that the filter lets through.
+/// Decodes stored rows, and appends the select list's values to `out` for each row that passes the WHERE filter.
 pub fn project<'r>(
     plan: &ReadPlan,
     stored: impl IntoIterator<Item = (&'r Bytes, &'r Bytes)>,
@@ -236,7 +236,7 @@ async fn lock_points(
 pub enum RangePage {
     /// Rows whose selected columns are plain table columns, not decoded yet.
     Stored(StoredRows),
-    /// Filtered or computed rows.
+    /// Decoded result rows, after the WHERE filter and the select list were applied.
     Computed(Rows),
 }
 
@@ -250,7 +250,7 @@ pub struct RangeScan {
 }
 
 impl RangeScan {
-    /// The next rows; `None` at the end.
+    /// Returns the next batch of the scan's rows; `None` at the end of the range.
     pub async fn next(&mut self) -> SqlResult<Option<RangePage>> {
         let Some(page) = self.scan.next_page().await? else { return Ok(None) };
         let KeyPlan::Read(plan) = &*self.plan else { return Ok(None) };
@@ -393,8 +393,8 @@ async fn chosen(plan: &ModifyPlan, work: &ExecutionState<'_>, txn: &Txn) -> SqlR
     let Some(locking) = work.locking(plan.target.table.storage_id) else {
         return seen_rows(&plan.target, &plan.selection, work, txn, keys).await;
     };
-    // Read the row from a local replica without locking it only if no key column changes: the commit checks only for
-    // the row locks that would block a plain UPDATE or a DELETE.
+    // Try to read the row from a local replica without locking it; the commit validates the read. Not if a key column
+    // is assigned, because the commit checks only for the row locks that block a plain UPDATE or a DELETE.
     if let [key] = &keys[..]
         && work.may_speculate
         && !assigns_key(plan)
@@ -477,8 +477,10 @@ async fn seen_rows(
     Ok(rows)
 }
 
-/// Locks the rows under `keys` with `lock`, and returns the newest versions that pass the filter. With a
-/// transaction-wide snapshot or a filter, only matching rows of the snapshot are locked, so other rows cause no wait.
+/// Locks the rows under `keys` by calling `lock`, and returns those of their newest versions that pass the filter.
+///
+/// If there is a filter, or the isolation level keeps one snapshot, only the rows that match in the snapshot are
+/// locked. The other rows then cause no lock wait.
 async fn locked_rows<L>(
     target: &Target,
     selection: &Selection,
@@ -515,7 +517,8 @@ where
         }
         let Some(value) = locked.value.filter(|_| !locked.skipped) else { continue };
         let row = target.codec.decode(&key, &value)?;
-        // The filter repeats the conditions of a secondary index, but not those of the primary key.
+        // Recheck the locked row. The filter includes the conditions on a secondary index, but not those on the primary
+        // key, so compare the key too.
         match (selection.index.is_some() || key == asked) && passes(selection, &work.env(&row))? {
             true => rows.push((key, row)),
             false => unwanted.push(key),

@@ -11,7 +11,7 @@ use table::codec::{
     table::Cell,
 };
 
-/// A value of a stored row.
+/// One column value of a stored row. Text is borrowed from the stored bytes rather than copied.
 pub enum Value<'a> {
     /// The bytes of a text; `char(n)` without its trailing blanks.
     Text(&'a [u8]),
@@ -76,7 +76,7 @@ impl StoredRows {
         Ok(values)
     }
 
-    /// One value of the result, as a datum.
+    /// Decodes the value at this row and result column.
     pub fn datum(&self, row: usize, column: usize) -> SqlResult<Datum> {
         let ((key, stored), target) = (&self.rows[row], self.plan.target());
         let (wanted, mut found) = (self.columns[column], Datum::Null);

@@ -1,4 +1,5 @@
-//! Login rules, in the format of `pg_hba.conf` (manual, 21.1). The first rule that matches a client decides. PURE.
+//! Login rules, in the format of `pg_hba.conf` (manual, 21.1). The first rule that matches a client decides. Pure
+//! logic, without I/O.
 
 use core::net::IpAddr;
 
@@ -23,13 +24,13 @@ pub enum Method {
 /// The option `clientcert`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientCert {
-    /// Any certificate of the cluster's CA.
+    /// `verify-ca`: the client needs any certificate signed by the cluster's CA.
     VerifyCa,
     /// A certificate of the cluster's CA whose common name is the user's name.
     VerifyFull,
 }
 
-/// An item of a list. A quoted word is a name, never a keyword.
+/// A word of a login rule, such as a database or user name. A quoted word is always a name, never a keyword like `all`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Word {
     /// The word without its quotes.
@@ -59,7 +60,7 @@ pub struct Rule {
 /// The reason why a line of the rules is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BadRule {
-    /// PostgreSQL refuses the line too.
+    /// The line is invalid, in PostgreSQL too. Holds the error message.
     Invalid(String),
     /// The line uses this PostgreSQL feature, which is not supported.
     Unsupported(String),
@@ -74,7 +75,7 @@ pub struct LoginRequest<'a> {
     pub database: &'a str,
     /// The client's IP address.
     pub address: IpAddr,
-    /// The connection is encrypted.
+    /// Whether the connection uses TLS.
     pub tls: bool,
     /// The common name of the client's verified certificate.
     pub certificate: Option<&'a str>,
@@ -84,7 +85,8 @@ fn invalid(message: impl Into<String>) -> BadRule {
     BadRule::Invalid(message.into())
 }
 
-/// Reads all lines, of which one at least must be a rule. An error comes with the number of its line.
+/// Parses login rules in the format of `pg_hba.conf`. Fails with the line number and the reason if a line is invalid,
+/// or if there is no rule at all.
 pub fn parse(text: &str) -> Result<Vec<Rule>, (usize, BadRule)> {
     let mut rules = Vec::new();
     for (line, text) in (1..).zip(text.lines()) {

@@ -1,4 +1,4 @@
-//! Delays logins after failed attempts. PURE.
+//! Delays logins after failed attempts. Pure logic, without I/O.
 //!
 //! The results of attempts for one user and address are sent one at a time, each a pause after the previous failure. A
 //! success waits too, so neither parallel connections nor hanging up early speed up guessing. Other addresses are not
@@ -15,7 +15,8 @@ use sha2::{Digest, Sha256};
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 /// Maximum number of doublings: the longest pause is 3.2 s.
 const DOUBLINGS: u32 = 6;
-/// A client that would wait longer is refused regardless of its password. Shorter than the login timeout.
+/// The longest delay of a login attempt. One that would wait longer is refused, even with the right password. Must be
+/// shorter than the login timeout.
 const LONGEST_WAIT: Duration = Duration::from_secs(8);
 /// Failures are forgotten after this time without another one.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
@@ -35,7 +36,7 @@ impl Throttle {
     /// Counts an attempt, and returns how long to delay its result. `None` means that the client is refused regardless
     /// of its password.
     pub fn attempt(&mut self, now: Instant, address: IpAddr, user: &str, succeeded: bool) -> Option<Duration> {
-        // The hash bounds the memory of a long name.
+        // Hash the user name, so that a long name takes no more memory.
         let key = (address, Sha256::digest(user).into());
         let known = self.0.get(&key).copied().filter(|(_, next)| now.since(*next) < FORGET_AFTER);
         let (failures, next) = known.unwrap_or((0, now));

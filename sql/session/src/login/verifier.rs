@@ -1,11 +1,11 @@
-//! SCRAM-SHA-256 verifiers (RFC 5803). PURE.
+//! SCRAM-SHA-256 verifiers (RFC 5803). Pure logic, without I/O.
 
 use std::{fmt, str::FromStr};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use sha2::{Digest, Sha256};
 
-/// How PostgreSQL names the method in a verifier.
+/// The prefix of a SCRAM verifier in PostgreSQL's text form.
 const METHOD: &str = "SCRAM-SHA-256";
 
 /// Bytes of a SHA-256.
@@ -21,7 +21,7 @@ const ITERATIONS: usize = 4096;
 /// `SCRAM-SHA-256$iterations:salt$stored key:server key`, the last three in base64.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Verifier {
-    /// Rounds of hashing.
+    /// The PBKDF2 iteration count with which the password was hashed.
     pub iterations: usize,
     /// The salt that is hashed with the password.
     pub salt: Vec<u8>,

@@ -21,9 +21,9 @@ use crate::statement::{
     normalise::{self, Literal},
 };
 
-/// Limit for the estimated size of all entries. Enough for a few thousand statements.
+/// Maximum estimated size of the statement cache. Enough for a few thousand statements.
 const MAX_BYTES: usize = 64 << 20;
-/// Estimated factor by which a statement's trees and plan multiply the size of its entry.
+/// A cache entry with a plan is estimated to take this many times the memory of one without.
 const PLAN_FACTOR: usize = 32;
 /// Estimated bytes of an entry, excluding its texts.
 const ENTRY_BYTES: usize = 512;
@@ -37,7 +37,7 @@ pub struct CacheScope<'a> {
     pub catalog: &'a Arc<CatalogSnapshot>,
     /// The values of the settings that analysis and constant folding read.
     pub settings_key: &'a Arc<str>,
-    /// The settings by which literals are read.
+    /// The session settings, such as TimeZone and DateStyle, that are used to parse literals.
     pub format: &'a FormatSettings,
 }
 
@@ -74,7 +74,8 @@ impl CacheScope<'_> {
         literals: impl Iterator<Item = &'a Literal>,
         types: &[PgType],
     ) -> Option<Vec<Datum>> {
-        // Clear the time, so that 'now' and 'today' fail here: the transaction may not have begun yet.
+        // Clear the current time, so that literals like 'now' and 'today' fail to parse and bypass the cache. They need
+        // the transaction's start time, and the transaction may not have begun yet.
         let timeless = (self.format.now_us != 0).then(|| FormatSettings { now_us: 0, ..self.format.clone() });
         let format = timeless.as_ref().unwrap_or(self.format);
         literals
@@ -87,10 +88,11 @@ impl CacheScope<'_> {
 #[derive(Default)]
 struct Entry {
     plan: Option<Arc<StatementPlan>>,
-    /// For an entry keyed by exact text: the inputs needed to analyse a prepared statement again.
+    /// The parsed statement and its name resolution context, needed to analyse a prepared statement again. Only in
+    /// entries that are keyed by exact text.
     source: Option<(Command, Arc<Analysis>)>,
-    /// For an entry keyed by the text without literals: each literal that has never varied, and `None` for each one
-    /// that became a parameter.
+    /// For each literal of the statement: its text if it was the same in all runs, or `None` if it has become a
+    /// parameter. Only in entries that are keyed by the text without literals.
     constants: Vec<Option<String>>,
     /// For an entry keyed by the text without literals: the catalog version at which it last failed to compile to
     /// direct key accesses, so that the attempt is not repeated.
@@ -109,7 +111,7 @@ impl Entry {
     }
 }
 
-/// The entries, and their estimated bytes.
+/// An LRU cache of planned statements, and the estimated total bytes of its entries.
 pub(super) struct StatementCache(Mutex<(LruCache<Key, Arc<Entry>>, usize)>);
 
 impl Default for StatementCache {
@@ -152,7 +154,8 @@ impl StatementPlanner {
         Some((entry.valid_plan(scope.catalog)?, command, analysis))
     }
 
-    /// Offers the cache a statement that [`Self::find_text`] has not found. Called before the statement runs.
+    /// Reports a statement that [`Self::find_text`] has not found, before it runs. Its plan is cached on the second
+    /// miss, if it can be shared.
     pub fn offer_text(
         &self,
         (sql, command): (&str, &Command),
@@ -192,7 +195,8 @@ impl StatementPlanner {
         scope.values(sql, varying, &plan.param_types).map(|values| (plan, values))
     }
 
-    /// Offers the cache a simple-protocol statement that [`Self::find_shape`] has not found.
+    /// Reports a simple-protocol statement that [`Self::find_shape`] has not found. If possible, caches a plan for all
+    /// statements that differ from it only in their literals.
     pub fn offer_shape(&self, sql: &str, plan: &StatementPlan, analysis: &Analysis, scope: CacheScope<'_>) {
         let Some((key, literals)) = is_shareable(plan).then(|| scope.shape_key(sql)).flatten() else { return };
         let (known, version) = (self.cache.get(&key), Some(scope.catalog.version));
@@ -236,8 +240,8 @@ impl StatementPlanner {
         self.cache.put(key, entry);
     }
 
-    /// Plans the statement with parameters for the `varying` literals, if that changes nothing else in its analysis (as
-    /// it would for `ORDER BY 1`).
+    /// Plans the statement with parameters in place of the `varying` literals. Returns `None` if that would change its
+    /// meaning, as it would for `ORDER BY 1`.
     fn parameterize(
         sql: &str,
         varying: &[Literal],
@@ -265,8 +269,8 @@ fn is_shareable(plan: &StatementPlan) -> bool {
         }
 }
 
-/// Analyses two texts, the first at a shifted date and time, so that the trees differ if there is a literal such as
-/// `'today'`.
+/// Analyses two statement texts for comparison, the first with the clock moved forward. A time-dependent literal such
+/// as `'today'` therefore makes the results differ.
 fn analyze_twice(
     texts: [&str; 2],
     declared: [&[PgType]; 2],
@@ -278,8 +282,8 @@ fn analyze_twice(
     Some([first, QueryStatement::analyze(texts[1], catalog, declared[1], facts).ok()?])
 }
 
-/// Returns whether a literal of this type can be parsed like a parameter: it names no object and cannot have a nested
-/// `'now'`.
+/// Returns whether a literal of this type can safely become a parameter. It cannot if the type names a catalog object,
+/// like `regclass`, or may contain a nested `'now'`.
 fn has_plain_input(pg_type: PgType) -> bool {
     use pg::oid::{INT4_ARRAY, INT8_ARRAY, TEXT_ARRAY};
     match pg_type.row().category {
@@ -288,8 +292,8 @@ fn has_plain_input(pg_type: PgType) -> bool {
     }
 }
 
-/// Returns the text with parameters for these literals, and the original text. Both are padded so that their tokens
-/// have the same offsets.
+/// Returns two versions of `sql`: one with `$n` in place of these literals, and one with the literals. Both are padded
+/// with spaces so that their tokens have the same offsets.
 fn aligned_texts(sql: &str, literals: &[Literal]) -> [String; 2] {
     let (mut texts, mut copied) = ([String::new(), String::new()], 0);
     for (number, literal) in (1..).zip(literals) {

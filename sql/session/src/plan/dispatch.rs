@@ -140,8 +140,8 @@ impl StatementPlanner {
         self.analyze(sql, catalog, options, None)
     }
 
-    /// Analyses a statement for the executor. `refused` is the error with which the fast path (key plan) rejected it;
-    /// that error is reported instead if the analysis fails with 0A000.
+    /// Analyses a statement for the executor. `refused` is the error with which the fast-path compiler has rejected the
+    /// statement, if any. It is reported if the analyser fails with 0A000 (not supported).
     pub fn analyze(
         &self,
         sql: &str,
@@ -154,7 +154,8 @@ impl StatementPlanner {
         }
         let plan =
             QueryStatement::analyze(sql, catalog, options.declared, options.facts).map_err(|error| match refused {
-                // Prefer the fast-path compiler's error, except for an unknown table, which may be a system table.
+                // If the analyser only says "not supported", report the fast-path compiler's error instead. Not for an
+                // unknown table, though: that compiler does not know the system tables.
                 Some(refused)
                     if error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED
                         && refused.sqlstate != SqlState::UNDEFINED_TABLE =>
@@ -239,7 +240,7 @@ fn check_cursor(cursor: &pg::DeclareCursor, query: &StatementPlan) -> SqlResult<
 /// Returns whether a compile error may be due to a limit of the fast path rather than to a faulty statement.
 fn may_be_unknown(error: &SqlError) -> bool {
     let state = error.sqlstate.0;
-    // Class 22 is included because only the analyser reports the position of an invalid value.
+    // Data exceptions (class 22) are left to the analyser too, because only it reports the invalid value's position.
     ["0A", "22", "42", "XX"].iter().any(|class| state.starts_with(class))
 }
 

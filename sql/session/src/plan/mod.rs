@@ -33,24 +33,24 @@ pub enum PlanKind {
     Empty,
     /// Runs as direct key accesses, bypassing the planner and the executor.
     Key(Arc<KeyPlan>),
-    /// Is planned by cost and runs in the executor.
+    /// A statement that goes through the cost-based planner and runs in the executor.
     Query(Arc<QueryStatement>),
-    /// Transaction control, SET and the like, which need no query plan.
+    /// A command that needs no query plan, such as BEGIN, COMMIT or SET.
     Command(Arc<Statement>),
 
     /// DDL for views, types, functions and the like, with its command tag.
     Define(&'static str),
-    /// CREATE TABLE AS.
+    /// A CREATE TABLE AS statement, which creates a table and fills it from a query.
     CreateAs(Arc<pg::ddl::CreateTableAs>),
-    /// COPY.
+    /// A COPY FROM STDIN or COPY TO STDOUT statement.
     Copy(Arc<CopyStatement>),
-    /// DECLARE.
+    /// A DECLARE statement, which opens a cursor.
     Declare(Arc<DeclareStatement>),
-    /// EXPLAIN.
+    /// An EXPLAIN of another statement.
     Explain(Arc<ExplainStatement>),
-    /// PREPARE.
+    /// A PREPARE statement, which creates a named prepared statement.
     Prepare(Arc<PrepareStatement>),
-    /// FETCH and MOVE.
+    /// A FETCH or MOVE on a cursor.
     Fetch(Arc<pg::Fetch>),
     /// Table DDL and other utility statements, which run without the planner and the executor.
     Utility,
@@ -59,7 +59,7 @@ pub enum PlanKind {
 /// A statement and how it is run against one version of the catalog.
 #[derive(Clone, Debug)]
 pub struct StatementPlan {
-    /// How the statement is run.
+    /// How the statement runs: as direct key accesses, in the executor, or as a command.
     pub kind: PlanKind,
     /// The [`CatalogSnapshot::plan_version`] that the plan was made for; 0 if it does not depend on the catalog.
     pub version: u64,
@@ -99,14 +99,15 @@ pub struct Analysis {
     pub facts: pg::SessionSnapshot,
 }
 
-/// The work that foreign keys and deferrable constraints require of a statement.
+/// The checks of foreign keys and deferrable constraints that a write statement needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConstraintChecks {
-    /// No such constraint is affected.
+    /// The statement affects no foreign key and no deferrable constraint.
     No,
-    /// New rows are checked at the end of the statement, for their parent rows and for deferrable uniqueness.
+    /// The statement inserts rows. At its end, they are checked against foreign keys and deferrable unique constraints.
     NewRows,
-    /// Keys may change or disappear, so rows are locked before the change and checked at the end of the statement.
+    /// The statement may update or delete values that such constraints cover. Rows are locked before the change, and
+    /// the constraints are checked at the end of the statement.
     Keys,
 }
 
@@ -120,7 +121,8 @@ impl ConstraintChecks {
         let unique = table.indexes.iter().filter(|index| index.unique);
         let keys =
             table.key.iter().copied().chain(unique.flat_map(|index| index.columns.iter().map(|column| column.at)));
-        // A primary key change counts too, because a deferred check finds its row by that key.
+        // With a deferrable index, changing the primary key needs checks too, because a deferred check finds its row by
+        // that key.
         let shared = table.indexes.iter().filter(|index| index.is_deferrable());
         let shared = shared.flat_map(|index| &index.columns).any(|column| assigned.contains(&column.at));
         let linked = own || shared || (table.is_linked() && keys.into_iter().any(|at| assigned.contains(&at)));
@@ -144,7 +146,7 @@ impl ConstraintChecks {
         }
     }
 
-    /// Returns the table locks of a statement on `table`, including those that its foreign keys need.
+    /// Returns the table locks that a statement on `table` needs, including those on tables linked by foreign keys.
     fn reached(self, table: u32, mode: Mode, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
         match self {
             ConstraintChecks::No => vec![(table, mode)],
@@ -182,7 +184,7 @@ impl StatementPlan {
             fields: plan.projection().map(|projection| projection.fields.clone().into()),
             tables: linked.reached(table, mode, catalog),
             writes: plan.writes() || plan.locks(),
-            // The fast path supports only stable and immutable functions.
+            // A fast-path read never calls a volatile function, and this flag is only consulted for reads.
             volatile: false,
             kind: PlanKind::Key(Arc::new(plan)),
             version: catalog.plan_version(),
@@ -225,7 +227,7 @@ impl StatementPlan {
             || matches!(&self.kind, PlanKind::Query(statement) if statement.is_valid(catalog))
     }
 
-    /// The oids of the relations and functions that the statement names.
+    /// Returns the oids of the relations and functions that the statement refers to.
     pub fn dependencies(&self) -> BTreeSet<u32> {
         match &self.kind {
             PlanKind::Key(plan) => BTreeSet::from([pg::oids::oid_of(plan.target().table.id)]),

@@ -16,7 +16,7 @@ use pg::{AnalyzerCatalog, Kind, Statement, Value, WriteKind};
 
 use crate::field::Field;
 
-/// An analysed statement of a client.
+/// A client's statement after analysis, ready to be planned and run by the executor.
 #[derive(Debug, Default)]
 pub struct QueryStatement {
     /// The queries to run, in order: the statement itself, or its rewriting by rules (manual, 41.4).
@@ -35,7 +35,7 @@ pub struct QueryStatement {
     pub has_domain_parameters: bool,
     /// The table locks of all queries, except those that are only known after planning.
     pub locks: Vec<(u32, Mode)>,
-    /// The text whose names determined which objects the analyser's catalog contains, and that catalog.
+    /// The catalog that the analyser used, which holds only the objects named in a text; and that text.
     pub(super) names: (String, Arc<AnalyzerCatalog>),
     valid_for: ValidCatalog,
 }
@@ -45,7 +45,8 @@ fn unsupported() -> SqlError {
 }
 
 impl QueryStatement {
-    /// Analyses the text of one statement. `declared` are the types that the client has given to its first parameters.
+    /// Parses and analyses one statement. `declared` are the parameter types that the client has specified, from `$1`
+    /// on.
     pub fn analyze(
         sql: &str,
         catalog: &Arc<CatalogSnapshot>,
@@ -55,7 +56,8 @@ impl QueryStatement {
         let located = |error| SqlError::located(error, sql);
         let mut parsed = pg::parse(sql).map_err(located)?;
         let (Some(parsed), true) = (parsed.pop(), parsed.is_empty()) else { return Err(unsupported()) };
-        // A client may declare a parameter with a type that the text does not name.
+        // Also load the types of the declared parameters into the analyser's catalog, since the text need not name
+        // them.
         let types = declared.iter().filter_map(|pg_type| catalog.object(pg::oids::object_of(pg_type.oid())?));
         let naming = types.fold(sql.to_owned(), |text, known| text + "\n" + &quoted(&known.name));
         let names = analyzer_catalog::of(&naming, catalog)?;
@@ -106,7 +108,7 @@ impl QueryStatement {
         QueryStatement { queries: vec![query], main: Some(0), ..Self::default() }
     }
 
-    /// The query whose rows and count the client gets.
+    /// Returns the query that produces the client's result rows and row count; `None` if rules have removed it.
     pub fn main_query(&self) -> Option<&Arc<CachedQuery>> {
         self.queries.get(self.main?)
     }
@@ -116,7 +118,7 @@ impl QueryStatement {
         self.tag.is_none() && self.write_kind.is_none() && matches!(&self.queries[..], [query] if !query.writes)
     }
 
-    /// Converts parameter datums to the executor's values.
+    /// Converts the bound parameter values from `Datum` to the executor's `Value` type.
     pub fn parameters(&self, params: &[Datum]) -> SqlResult<Vec<Value>> {
         params.iter().zip(&self.parameter_types).map(|(datum, to)| values::value(datum, to.plain())).collect()
     }
@@ -139,7 +141,7 @@ impl QueryStatement {
             && matches!((&self.queries[..], &other.queries[..]), ([own], [other]) if own.statement().is_instance(values, other.statement()))
     }
 
-    /// The result's columns; `None` when it has no result.
+    /// Returns the result columns for RowDescription; `None` if the statement returns no rows.
     pub(super) fn fields(&self) -> SqlResult<Option<Arc<[Field]>>> {
         let has_result = |query: &&Arc<CachedQuery>| match &query.statement().query().write {
             Some(write) => write.returning.is_some(),
@@ -157,7 +159,8 @@ impl QueryStatement {
 }
 
 fn field(column: pg::Column, catalog: &CatalogSnapshot) -> SqlResult<Field> {
-    // To a client the row type of a table or a view is `record`, and so is a composite type that contains one.
+    // Report the row type of a table or view to the client as `record`, and likewise a composite type that contains
+    // one.
     let is_known = pg::oids::object_of(column.oid).is_none() || user_types::row(column.oid).is_some();
     let record =
         || PgType::from_oid(if pg::types::is_array(column.oid) { pg::oid::RECORD_ARRAY } else { pg::oid::RECORD });

@@ -1,5 +1,5 @@
 //! Compiles sqlparser's expressions to [`Scalar`]s. This module decides which expressions are supported, and `pg`
-//! decides their types. PURE.
+//! decides their types. Pure logic, without I/O.
 
 use std::fmt::Display;
 
@@ -18,7 +18,7 @@ use sqlparser::ast::{
 use super::{Env, Function, Scalar};
 use crate::statement::{identifier::folded, type_names};
 
-/// Maximum nesting depth of an expression compiled here. Deeper ones are left to the executor.
+/// Maximum nesting depth of an expression on the fast path. A statement with a deeper one runs in the executor.
 const MAX_DEPTH: usize = 64;
 /// Highest number of a parameter, as the protocol counts them in 16 bits.
 const MAX_PARAMS: usize = u16::MAX as usize;
@@ -33,7 +33,8 @@ pub enum CompileError {
 }
 
 impl CompileError {
-    /// Converts to an error, for callers that have no fallback. `Unknown` becomes 0A000 and names `what`.
+    /// Converts to an SQL error, for callers that cannot fall back to the executor. An unsupported expression gives
+    /// 0A000, with `what` as the name of the feature.
     pub fn into_error(self, what: impl Display) -> SqlError {
         match self {
             CompileError::Error(error) => error,
@@ -51,7 +52,7 @@ impl From<SqlError> for CompileError {
 /// A compiled expression and its type.
 #[derive(Clone, Debug)]
 pub struct TypedScalar {
-    /// The expression.
+    /// The compiled expression.
     pub scalar: Scalar,
     /// The expression's type; `Unknown` for a string literal or NULL that has no type yet.
     pub column_type: ColumnType,
@@ -77,8 +78,8 @@ impl StatementInputs {
         }
         self.types[at]
     }
-    /// Returns the final parameter types. Fails if one is still unknown, so that the executor takes over and reports
-    /// it.
+    /// Returns the final parameter types. Fails if a type could not be inferred; the statement then goes to the
+    /// analyser, which reports the error.
     pub fn finish(self) -> Result<Vec<PgType>, CompileError> {
         if self.types.contains(&PgType::Unknown) { Err(CompileError::Unknown) } else { Ok(self.types) }
     }
@@ -90,8 +91,8 @@ pub struct Compiler<'a> {
     table: Option<(&'a TableDescriptor, String)>,
     /// The parameter types so far, and the settings for literals.
     pub params: StatementInputs,
-    /// Present only where `nextval` is allowed. Lists the sequences that the current row uses; the expressions read
-    /// their values as columns, in this order.
+    /// The catalog, and the sequences on which the current row's expressions call `nextval`. The expressions read the
+    /// sequences' values as columns, in this order. `None` where `nextval` is not allowed.
     draws: Option<(&'a CatalogSnapshot, Vec<Sequence>)>,
     depth: usize,
 }
@@ -102,7 +103,8 @@ fn typed(scalar: Scalar, column_type: impl Into<ColumnType>) -> TypedScalar {
     TypedScalar { scalar, column_type: column_type.into() }
 }
 
-/// Whether the value of a literal may depend on TimeZone, DateStyle, IntervalStyle or the clock. A date that begins with its year does not.
+/// Returns whether a literal's value may depend on TimeZone, DateStyle, IntervalStyle or the clock. A date that starts
+/// with a four-digit year is the same under all settings.
 fn depends_on_session(literal: &str, pg_type: PgType) -> bool {
     match pg_type {
         PgType::Date | PgType::Timestamp => literal.bytes().take_while(u8::is_ascii_digit).count() != 4,
@@ -119,7 +121,7 @@ impl<'a> Compiler<'a> {
     pub fn drawing(catalog: &'a CatalogSnapshot, params: StatementInputs) -> Self {
         Compiler { table: None, params, draws: Some((catalog, Vec::new())), depth: 0 }
     }
-    /// Takes the sequences that the expressions compiled since the last call use.
+    /// Returns the sequences used by the expressions compiled since the last call, and clears that list.
     pub fn take_draws(&mut self) -> Vec<Sequence> {
         self.draws.as_mut().map(|(_, draws)| std::mem::take(draws)).unwrap_or_default()
     }
@@ -138,8 +140,8 @@ impl<'a> Compiler<'a> {
         Compiler { table: Some((table, alias)), params, draws: None, depth: 0 }
     }
 
-    /// Compiles an operand. Rejects types kept in binary form and OID alias types: only the executor computes with
-    /// them.
+    /// Compiles an operand. Fails with `CompileError::Unknown` for a type that only the executor can compute with: one
+    /// without a native `Datum` form, or an OID alias type such as `regclass`.
     fn operand(&mut self, expr: &Expr) -> CompileResult {
         let typed = self.expr(expr)?;
         let pg_type = typed.column_type.pg_type;
@@ -203,7 +205,8 @@ impl<'a> Compiler<'a> {
         for (condition, result) in branches.into_iter().rev() {
             scalar = Scalar::Case(Box::new([condition, result.scalar, scalar]));
         }
-        // PostgreSQL computes an operator over parameters at planning, and so raises its error in any branch.
+        // PostgreSQL evaluates an operator over parameters during planning, so its error is raised even in a CASE
+        // branch that is not taken. Leave such an expression to the executor, which does the same.
         let has_constant_call = scalar.any(&mut |part| matches!(part, Scalar::Call(..)) && part.is_constant());
         if has_constant_call || self.draws.is_some() {
             Err(CompileError::Unknown)
@@ -260,7 +263,8 @@ impl<'a> Compiler<'a> {
             }
             Scalar::Literal(Datum::Null) => typed(Scalar::Literal(Datum::Null), to),
             Scalar::Literal(Datum::Text(text)) => {
-                // Report a literal that is invalid under any settings now, while its position is known.
+                // The value depends on the session, so it is parsed at run time. But if it is invalid under all
+                // settings, report that now, while its position in the statement is known.
                 if let Err(error) = catalog::types::text::parse_plain(&text, to, &FormatSettings::default())
                     && ![SqlState::FEATURE_NOT_SUPPORTED, SqlState("22008")].contains(&error.sqlstate)
                 {
@@ -333,7 +337,8 @@ impl<'a> Compiler<'a> {
     fn binary(&mut self, left: &Expr, op: &BinaryOperator, right: &Expr) -> CompileResult {
         use BinaryOperator as B;
         let (left, right) = (self.operand(left)?, self.operand(right)?);
-        // Next to a NULL, PostgreSQL's constant folding may drop the other operand, and with it that operand's errors.
+        // If one operand is NULL, PostgreSQL's constant folding may skip the other operand and so never raise its
+        // errors. Leave such an expression to the executor.
         let drops = |null: &TypedScalar, other: &TypedScalar| {
             matches!(null.scalar, Scalar::Literal(Datum::Null))
                 && !matches!(other.scalar, Scalar::Literal(_) | Scalar::Column(_) | Scalar::Param(_))
@@ -429,7 +434,7 @@ pub fn assignment(input: TypedScalar, to: ColumnType, column: &str) -> Result<Sc
     })
 }
 
-/// Casts an expression to `to`. Refuses if the context allows no such cast.
+/// Casts an expression to the type `to`. Fails with `CompileError::Unknown` if `context` allows no such cast.
 fn cast(input: TypedScalar, to: ColumnType, context: CastContext) -> CompileResult {
     let from = input.column_type;
     let is_varying = |own: ColumnType| matches!(own.pg_type, PgType::Text | PgType::Varchar);
@@ -442,16 +447,16 @@ fn cast(input: TypedScalar, to: ColumnType, context: CastContext) -> CompileResu
     call(Function::cast(from, to, context).ok_or(CompileError::Unknown)?, vec![input.scalar])
 }
 
-/// Builds a call, and folds it if it is constant. As in PostgreSQL, its error is then raised even if no row needs the
-/// value.
+/// Builds an operator or cast call, and evaluates it at once if it is constant. As in PostgreSQL, an error such as
+/// division by zero is then raised even if no row needs the value.
 fn call(function: Function, arguments: Vec<Scalar>) -> CompileResult {
     let is_constant = function.is_immutable() && arguments.iter().all(|own| matches!(own, Scalar::Literal(_)));
     let (gives, scalar) = (function.gives, Scalar::Call(Box::new(function), arguments));
     Ok(typed(if is_constant { Scalar::Literal(scalar.eval(&Env::of_row(&[]))?) } else { scalar }, gives))
 }
 
-/// Returns the zero-based index of `$n`. Fails with 42P02 for a number out of range, and refuses a placeholder that is
-/// no number.
+/// Returns the zero-based index of the parameter `$n`. Fails with 42P02 if `n` is out of range, and with
+/// `CompileError::Unknown` for any other form of placeholder.
 fn param_index(name: &str) -> Result<usize, CompileError> {
     let number = name.strip_prefix('$').ok_or(CompileError::Unknown)?;
     match number.parse::<usize>() {
@@ -461,7 +466,7 @@ fn param_index(name: &str) -> Result<usize, CompileError> {
     }
 }
 
-/// A number as PostgreSQL types it: integer, bigint or numeric, whichever holds it.
+/// Compiles a numeric literal. As in PostgreSQL, its type is the first of integer, bigint and numeric that can hold it.
 fn number(digits: &str) -> CompileResult {
     if let Ok(value) = digits.parse::<i32>() {
         return Ok(typed(Scalar::Literal(Datum::Int4(value)), PgType::Int4));

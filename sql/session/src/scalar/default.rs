@@ -15,7 +15,7 @@ pub fn compile(text: &str, column: &ColumnDescriptor, callable: &ReferencedRouti
     stored(text).and_then(simple).map_or_else(general, Ok)
 }
 
-/// The compiled default of the column at this position; `None` if it has none, or draws it from its sequence.
+/// Returns the compiled DEFAULT of the column at position `at`; `None` if it has none, or takes it from a sequence.
 pub fn of(table: &Table, at: usize) -> SqlResult<Option<Scalar>> {
     type Defaults = Vec<Option<SqlResult<Scalar>>>;
     static COMPILED: LazyLock<DescriptorCache<Defaults>> = LazyLock::new(DescriptorCache::default);

@@ -1,4 +1,5 @@
-//! Operators and casts over datums. The crate `pg` chooses and computes them. PURE.
+//! Operators and casts on `Datum` values. The crate `pg` resolves and evaluates them by PostgreSQL's rules. Pure logic,
+//! without I/O.
 
 use std::sync::Arc;
 
@@ -14,9 +15,9 @@ use super::Env;
 #[derive(Clone, Debug)]
 pub struct Function {
     builtin: Arc<Builtin>,
-    /// The types of its one or two arguments.
+    /// The argument types; there are one or two.
     pub takes: Vec<ColumnType>,
-    /// The type of its result.
+    /// The result type.
     pub gives: ColumnType,
 }
 
@@ -29,15 +30,15 @@ impl Function {
         Some(Function { takes, gives: known(&builtin.gives)?, builtin })
     }
 
-    /// Returns the cast between two types. `None` if the context allows none, or if a type is not
-    /// [known](PgType::is_known).
+    /// Returns the cast between two types. Returns `None` if `context` allows no such cast, or if a type has no native
+    /// `Datum` form ([`PgType::is_known`]).
     pub fn cast(from: ColumnType, to: ColumnType, context: CastContext) -> Option<Function> {
         let are_known = from.pg_type.is_known() && to.pg_type.is_known();
         let builtin = are_known.then(|| Builtin::cast(from.pg_type.oid(), (to.pg_type.oid(), to.type_mod), context))?;
         Some(Function { builtin: Arc::new(builtin?), takes: vec![from], gives: to })
     }
 
-    /// The operator's name; empty for a cast.
+    /// Returns the operator's symbol, such as `+`; empty for a cast.
     pub fn name(&self) -> &'static str {
         self.builtin.name
     }

@@ -1,12 +1,12 @@
-//! Expressions over one row of datums: those of key plans, DEFAULT and CHECK. PURE.
+//! Scalar expressions over one row, for fast-path statements (key plans), DEFAULT and CHECK. Pure logic, without I/O.
 //!
 //! ```text
 //!   sqlparser's Expr ──compile: columns, literals, parameters──▶ Scalar ──eval──▶ Datum
 //!                          └── function: `pg` chooses and computes each operator and cast
 //! ```
 //!
-//! The compiler admits literals, parameters, columns, arithmetic, comparisons, AND, OR, NOT, IS NULL, CASE WHEN, casts and CURRENT_TIMESTAMP.
-//! It refuses other expressions, and the statement goes to the executor.
+//! The compiler supports literals, parameters, columns, arithmetic, comparisons, AND, OR, NOT, IS NULL, CASE WHEN,
+//! casts and CURRENT_TIMESTAMP. A statement with any other expression runs in the executor.
 
 mod compile;
 pub mod default;
@@ -30,7 +30,7 @@ use table::expression::Expression;
 pub enum Scalar {
     /// A constant.
     Literal(Datum),
-    /// A literal that is parsed when the statement runs, because its value may depend on the session.
+    /// A string literal that is converted to its type at run time, because the value may depend on session settings.
     Input(Text, PgType),
     /// A parameter, counted from 0.
     Param(usize),
@@ -42,13 +42,13 @@ pub enum Scalar {
     Call(Box<Function>, Vec<Scalar>),
     /// Applies a column's type modifier to a value. Fails with 22001 or 22003 if the value does not fit.
     Fit(Box<Scalar>, ColumnType),
-    /// AND
+    /// The logical AND of two conditions.
     And(Box<Scalar>, Box<Scalar>),
-    /// OR
+    /// The logical OR of two conditions.
     Or(Box<Scalar>, Box<Scalar>),
-    /// NOT
+    /// The logical NOT of a condition.
     Not(Box<Scalar>),
-    /// IS NULL
+    /// The test `operand IS NULL`.
     IsNull(Box<Scalar>),
     /// CASE WHEN: a condition, the value where it is true, and the value elsewhere.
     Case(Box<[Scalar; 3]>),
@@ -59,7 +59,7 @@ pub enum Scalar {
 /// The inputs of an expression's evaluation.
 #[derive(Clone, Copy)]
 pub struct Env<'a> {
-    /// The row; empty where there is none.
+    /// The row that column references read; empty if the expression has no input row.
     pub row: &'a [Datum],
     /// The parameter values, already converted to their types.
     pub params: &'a [Datum],
@@ -136,7 +136,7 @@ impl Scalar {
     pub fn is_volatile(&self) -> bool {
         self.any(&mut |part| matches!(part, Scalar::General(expression) if expression.is_volatile()))
     }
-    /// Returns whether the expression reads no column.
+    /// Returns whether the expression has no column reference, so that it does not depend on the row.
     pub fn is_constant(&self) -> bool {
         !self.any(&mut |part| match part {
             Scalar::General(expression) => expression.columns().next().is_some(),

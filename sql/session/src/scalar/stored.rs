@@ -1,4 +1,4 @@
-//! Parses stored expressions for the [`Compiler`](super::Compiler). PURE.
+//! Parses stored expressions for the [`Compiler`](super::Compiler). Pure logic, without I/O.
 
 use sqlparser::{
     ast::{BinaryOperator, Expr, UnaryOperator},

@@ -1,5 +1,5 @@
-//! READ ONLY (PostgreSQL manual, SET TRANSACTION). Key plans, the executor, the statements of functions, COPY and schema changes all
-//! pass [`Session::admit`] before they write. Temporary tables and sequences stay writable.
+//! Enforces READ ONLY transactions (PostgreSQL manual, SET TRANSACTION). Every kind of statement that writes calls
+//! [`Session::admit`] first. Temporary tables and temporary sequences stay writable.
 
 use catalog::error::{SqlError, SqlResult, SqlState};
 use executor::plan_cache::CachedQuery;
@@ -11,10 +11,11 @@ use crate::{
 };
 
 impl Session {
-    /// Checks a statement against the transaction's access mode (READ ONLY or not), and passes the mode to the
-    /// session's sequences, since any expression may call `nextval`. In a read-only transaction, fails with 25006 if
-    /// `forbidden` returns a command name. Its argument is false under AS OF SYSTEM TIME, where even temporary tables
-    /// must not be written.
+    /// Fails with 25006 if the transaction is read-only and `forbidden` returns a command name for the error.
+    /// `forbidden` is passed `false` if the transaction reads a past snapshot, where even temporary tables must not be
+    /// written.
+    ///
+    /// Also passes the access mode to the session's sequences, since any expression may call `nextval`.
     fn admit(&mut self, forbidden: impl FnOnce(bool) -> Option<&'static str>) -> SqlResult<()> {
         let open = self.open(false)?;
         let (read_only, is_current) = (open.read_only, open.past.is_none() && !open.near);
@@ -49,7 +50,8 @@ impl Session {
         }
     }
 
-    /// Like `admit_plan`, for an analysed statement of the client or of a function.
+    /// Fails with 25006 if an analysed query writes or locks rows in a read-only transaction. Temporary tables are
+    /// exempt, unless the transaction reads a past snapshot.
     pub(super) fn admit_query(&mut self, query: &CachedQuery) -> SqlResult<()> {
         let is_temporary = |oid: u32| {
             let schema = query.catalog().securable(oid).and_then(|relation| relation.schema);
@@ -62,13 +64,14 @@ impl Session {
         })
     }
 
-    /// Tells the session's sequences whether the transaction is read-only, before expressions run outside of a query.
+    /// Passes the transaction's READ ONLY mode to the session's sequences, so that `nextval` respects it. Call it
+    /// before evaluating expressions outside of a query.
     pub(super) fn admit_read(&mut self) -> SqlResult<()> {
         self.admit(|_| None)
     }
 
-    /// Sets the access mode of the open transaction. Fails with 25001 for READ WRITE once a read-only transaction has
-    /// read or set a savepoint.
+    /// Makes the open transaction READ ONLY or READ WRITE. Switching to READ WRITE fails with 25001 after the first
+    /// query or a savepoint.
     pub(super) fn set_read_only(&mut self, read_only: bool) -> SqlResult<()> {
         let open = self.open(false)?;
         let too_late = |message: &str| Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));

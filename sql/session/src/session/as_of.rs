@@ -27,8 +27,8 @@ use crate::{
     statement::{AsOfTime, NEARBY},
 };
 
-/// Maximum age of the cached PD timestamp from which a follower read's snapshot is derived. Together with [`NEARBY`] it
-/// gives the documented staleness bound.
+/// Maximum age of the cached PD timestamp from which a follower read computes its snapshot. Such a read is therefore
+/// stale by at most this plus [`NEARBY`].
 const RECENT: Duration = Duration::from_secs(1);
 
 impl Session {
@@ -55,7 +55,7 @@ impl Session {
         Ok(())
     }
 
-    /// BEGIN or SET TRANSACTION with AS OF SYSTEM TIME.
+    /// Runs a BEGIN or SET TRANSACTION with AS OF SYSTEM TIME, after which the transaction reads the data of that time.
     pub(super) async fn command_as_of(
         &mut self,
         statement: &Arc<Statement>,

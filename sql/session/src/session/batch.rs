@@ -1,5 +1,5 @@
-//! Retries of a multi-statement Query message outside of a block. Its statements form one transaction, which is run
-//! again after 40001 as long as no result has been sent to the client.
+//! Retries a multi-statement Query message outside of a transaction block. Its statements form one transaction. After a
+//! serialization failure (40001) they run again, provided that no result has been sent to the client yet.
 //!
 //! ```text
 //!   statements ─► steps, buffered ──► commit ─► sent to the client
@@ -23,7 +23,7 @@ use crate::statement::Command;
 /// Maximum number of protocol responses held back so that a multi-statement Query can be retried. More would delay the
 /// client too much.
 const MAX_STEPS: usize = 1000;
-/// Maximum number of result rows held back so that a multi-statement Query can be retried.
+/// Maximum number of result rows that are buffered, unsent, so that a multi-statement Query can be retried.
 const MAX_ROWS: usize = 10_000;
 
 /// The statements of a Query message, and their results, which are held back so that a retry is possible.
@@ -38,7 +38,7 @@ pub(super) struct Batch {
 }
 
 enum Stage {
-    /// Results are buffered, and nothing has been sent.
+    /// Results are buffered and none has been sent, so the statements can still be retried.
     Holding,
     /// The buffer was full: buffered results are being sent, and later ones are sent as they are produced.
     Leaving,
@@ -47,8 +47,8 @@ enum Stage {
 }
 
 impl Batch {
-    /// Creates a batch for two or more queries or DML statements. Otherwise returns `queue`: other statements cannot be
-    /// retried here, and a single one retries by itself.
+    /// Creates a retryable batch if there are at least two statements and all are queries or DML. Otherwise returns
+    /// `queue` as `Err`: other kinds of statement cannot be retried here, and a single statement has its own retries.
     pub(super) fn new(queue: Box<Queue>, statements: Vec<SimpleStatement>) -> Result<Box<Self>, Box<Queue>> {
         let rows = |parsed: &SimpleStatement| match &parsed.read {
             ClassifiedStatement::Command(Command::Sql(statement)) => matches!(

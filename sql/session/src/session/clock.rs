@@ -1,4 +1,5 @@
-//! The times of a session that advance within a transaction (PostgreSQL manual, 9.9.5).
+//! The clock behind `statement_timestamp()` and `clock_timestamp()`. Unlike `now()`, they advance within a transaction
+//! (PostgreSQL manual, 9.9.5).
 
 use std::{
     fmt,
@@ -10,7 +11,7 @@ use std::{
 
 use catalog::types::values::to_epoch;
 
-/// The gateway's wall clock, and the start of the session's statement.
+/// The wall clock for `clock_timestamp()`, and the running statement's start time for `statement_timestamp()`.
 pub(super) struct StatementClock {
     wall: Arc<dyn kv::Clock>,
     statement_start: AtomicI64,

@@ -1,4 +1,4 @@
-//! Statements that are not about rows: transactions, settings, schema, prepared statements.
+//! Runs the commands that are neither queries nor DML: transaction control, SET and SHOW, DDL, PREPARE and EXECUTE.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -262,7 +262,7 @@ impl Session {
         Ok(RunningStatement::done("SET"))
     }
 
-    /// SET, or with `local` SET LOCAL: until the transaction ends.
+    /// Runs SET for one setting. With `local` it is SET LOCAL, whose effect ends with the transaction.
     fn set_one(&mut self, name: &str, values: &[Expr], (local, single): (bool, bool)) -> SqlResult<()> {
         if local && !self.admits_local(single)? {
             return Ok(());
@@ -275,7 +275,8 @@ impl Session {
             && (word.value.eq_ignore_ascii_case("default")
                 || (name.eq_ignore_ascii_case("timezone") && word.value.eq_ignore_ascii_case("local"))));
         if name.eq_ignore_ascii_case("transaction_isolation") && !is_default {
-            // This setting belongs to the transaction, so the session's settings only validate the value.
+            // The isolation level is stored in the transaction. The session's settings are only used to validate the
+            // value.
             let level = self.settings.checked_level(&words.join(" "))?;
             return if self.in_block() { self.set_isolation(Isolation::named(&level)?) } else { Ok(()) };
         }
@@ -308,7 +309,7 @@ impl Session {
         }
     }
 
-    /// A result of text columns.
+    /// Returns a completed statement with this command tag and these rows, whose columns are all of type text.
     fn text_rows(&self, tag: &str, rows: Vec<Vec<Datum>>) -> RunningStatement {
         let width = rows.first().map_or(1, Vec::len);
         let types = vec![PgType::Text.plain(); width];
@@ -415,7 +416,7 @@ impl Session {
         self.start(&mut portal, single).await
     }
 
-    /// PREPARE.
+    /// Runs PREPARE: plans the inner statement and stores it under its name.
     pub(super) fn prepare_named(&mut self, prepare: &PrepareStatement, text: &str) -> SqlResult<RunningStatement> {
         let InnerStatement { sql, at, command } = &prepare.inner;
         let catalog = self.snapshot();
@@ -425,7 +426,8 @@ impl Session {
         Ok(RunningStatement::done("PREPARE"))
     }
 
-    /// Runs a schema change. If it is `single`, it is committed here, and retried after a conflict.
+    /// Runs a schema change. `single` means that it is its own transaction: it is then committed here, and retried
+    /// after a conflict.
     pub(super) async fn schema_change(
         &mut self,
         statement: SchemaStatement<'_>,
@@ -498,8 +500,8 @@ impl Session {
         self.lock_changed(&statement).await
     }
 
-    /// Like `begin_change`, for a statement outside of a transaction block. A table rewrite that can run beside writers
-    /// postpones its ACCESS EXCLUSIVE lock, and that pending lock is returned.
+    /// Authorizes a schema change outside of a transaction block, and takes its table locks. An online table rewrite
+    /// takes its ACCESS EXCLUSIVE lock only near its end; in that case the postponed lock is returned.
     async fn begin_online(&mut self, statement: SchemaStatement<'_>) -> SqlResult<Option<LateLock>> {
         self.admit_change(statement).await?;
         if let SchemaStatement::Ddl(ddl, sql) = statement {
@@ -594,7 +596,8 @@ impl Session {
         }
         self.keep_changes(pending)?;
         if locks_late {
-            // If no rows had to be copied, the postponed ACCESS EXCLUSIVE lock has not been taken yet.
+            // An online ALTER takes its ACCESS EXCLUSIVE lock at the end of its table rewrite. If it needed no rewrite,
+            // take the lock now.
             self.lock_changed(&statement).await?;
         }
         Ok(Some(tag))
@@ -614,7 +617,7 @@ impl Session {
         Ok(())
     }
 
-    /// The session's settings with the time of its transaction.
+    /// Returns the session's format settings, with the transaction's start time as the current time.
     pub(super) fn timed_settings(&self) -> FormatSettings {
         self.settings_at(self.now_us())
     }
@@ -632,7 +635,7 @@ impl Session {
         Ok(())
     }
 
-    /// Makes a statement's changes in `pending`. Returns the command tag.
+    /// Runs a DDL statement, adding its changes to the uncommitted schema changes `pending`. Returns the command tag.
     async fn apply(
         &mut self,
         pending: &mut PendingDdl,
@@ -692,7 +695,7 @@ impl Session {
             true => all.clone(),
             false => pending.catalog.searched().path.to_vec(),
         };
-        // The body of a function may name temporary tables.
+        // Include the temporary schema for CREATE FUNCTION, because the function's body may refer to temporary tables.
         let has_body = matches!(tag, "CREATE FUNCTION" | "CREATE PROCEDURE") && !schemas.is_empty();
         if makes
             && ((has_body && all.contains(&schema)) || catalog::directory::words(sql).contains("pg_temp"))
@@ -764,7 +767,7 @@ fn level_name(level: &TransactionIsolationLevel) -> &'static str {
     }
 }
 
-/// A value of SET: a word, a string, a number.
+/// Converts a value in a SET statement, such as a word, a string or a number, to the setting's text.
 fn setting_text(expr: &Expr) -> SqlResult<String> {
     Ok(match expr {
         Expr::Identifier(word) => word.value.clone(),
@@ -785,7 +788,7 @@ fn setting_text(expr: &Expr) -> SqlResult<String> {
     })
 }
 
-/// The columns of commands that give rows.
+/// Returns the result columns of a SHOW statement; `None` for any other statement.
 pub(super) fn command_fields(statement: &Statement) -> Option<Arc<[Field]>> {
     match statement {
         Statement::ShowVariable { variable } => {
@@ -799,7 +802,7 @@ pub(super) fn command_fields(statement: &Statement) -> Option<Arc<[Field]>> {
     }
 }
 
-/// The setting SHOW asks for.
+/// Returns the name of the setting that a SHOW statement asks for.
 fn show_name(variable: &[Ident]) -> String {
     let words: Vec<String> = variable.iter().map(|ident| ident.value.to_lowercase()).collect();
     match words.join(" ").as_str() {

@@ -30,7 +30,7 @@ impl Gateway {
         })
     }
 
-    /// A session of `postgres` in a database.
+    /// Creates an internal session in `database` for the superuser `postgres`, without authentication.
     pub(crate) fn administrator(self: &Arc<Self>, database: &str) -> SqlResult<Session> {
         let catalog = self.leased_catalog()?;
         let parameters = [("default_transaction_read_only", "off"), ("statement_timeout", "0"), ("role", "none")];
@@ -40,9 +40,10 @@ impl Gateway {
         Session::new(Arc::clone(self), Arc::clone(catalog), (&startup, catalog::role::POSTGRES_OID, database))
     }
 
-    /// Creates a session for a client that has authenticated as [`Gateway::proof`] requires. Fails with 28000 if the
-    /// role may not log in, 3D000 for an unknown database, 42501 without CONNECT, 53300 over the role's or database's
-    /// connection limit on this node, and 57P03 before the start.
+    /// Creates a session for a client that has authenticated as [`Gateway::proof`] requires.
+    ///
+    /// Fails with 28000 if the role may not log in, 3D000 for an unknown database, and 42501 without CONNECT. Fails
+    /// with 53300 if a connection limit is reached on this node, and 57P03 if the gateway has not started.
     pub fn connect(self: &Arc<Self>, startup: Startup) -> SqlResult<Session> {
         let catalog = self.leased_catalog()?;
         let current = catalog.current();
@@ -82,7 +83,7 @@ impl Gateway {
         Ok(session)
     }
 
-    /// [`Gateway::connect`] for a caller in this process.
+    /// Creates a session like [`Gateway::connect`], for a caller in this process rather than a network client.
     pub fn connect_local(self: &Arc<Self>, startup: Startup) -> SqlResult<LocalSession> {
         self.connect(startup).map(LocalSession::new)
     }

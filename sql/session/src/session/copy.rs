@@ -43,9 +43,9 @@ use crate::{
     statement::{Command, CopyStatement, check_no_parameters, copy::Kind, parse_one},
 };
 
-/// Rows that are written or put into the transaction's buffer at a time.
+/// The number of rows that COPY processes in one batch.
 const ROWS_AT_ONCE: usize = 1000;
-/// Input bytes after which the parsed rows are stored, however few they are.
+/// COPY FROM stores its parsed rows after this many bytes of input, even if they do not fill a batch.
 const BYTES_AT_ONCE: usize = 16 << 20;
 
 /// The state of a running COPY … TO STDOUT.
@@ -56,7 +56,7 @@ pub(super) struct CopyOut {
     count: u64,
 }
 
-/// The next step that a COPY TO sends.
+/// The protocol response that a COPY TO sends next.
 enum Stage {
     Response,
     Rows,
@@ -71,9 +71,9 @@ pub(super) struct CopyIn {
     sink: Sink,
     /// The columns filled from a sequence: position, sequence, and the cast to the column's type.
     drawn: Vec<(usize, Sequence, Scalar)>,
-    /// Parsed rows that have not been passed to the sink yet.
+    /// The rows that have been parsed but not stored yet.
     rows: Vec<Vec<Datum>>,
-    /// Input bytes received since rows were last passed to the sink.
+    /// The number of input bytes received since rows were last stored.
     unstored: usize,
     announced: bool,
     count: u64,
@@ -89,7 +89,7 @@ enum Sink {
     Bulk(Box<BulkWriter>),
     /// No destination is chosen yet: rows are collected until there are enough for a bulk load.
     Undecided,
-    /// Rows go into the transaction's write buffer, which spills when it is full.
+    /// Rows go into the transaction's write buffer, which is written to the stores when it is full.
     Buffer,
     /// Rows go through an INSERT in the executor, e.g. for triggers or partitions.
     Insert(Box<CopyInsert>),
@@ -167,7 +167,7 @@ impl Session {
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "COPY (SELECT INTO) is not supported"));
         }
         let prepared = self.prepare_command(text, command, Vec::new()).map_err(placed)?;
-        // `simple` lets the query be replanned even if its column types have changed by then.
+        // Mark the query as `simple`, so that it may be replanned even if that changes its column types.
         let mut query = Portal::new(Arc::new(PreparedStatement { simple: true, ..prepared }), Vec::new());
         if let PlanKind::Query(plan) = &query.plan.kind
             && let Some(error) = &plan.no_copy
@@ -358,7 +358,8 @@ impl Session {
                 if simple {
                     self.end_implicit();
                 }
-                // Rows are written some lines after they were read, so only errors within a line have a line number.
+                // Name at least the table in the error's context. An error from writing a batch of rows has no line
+                // number, because later lines have been read by then.
                 Err(error.with_place(format!("COPY {}", copy.target.table.name)))
             }
         }
@@ -381,7 +382,7 @@ impl Session {
         }
     }
 
-    /// Chooses between a bulk load and the transaction's write buffer, before the first rows are stored.
+    /// Decides whether COPY FROM uses a bulk load or the transaction's write buffer. Called before any row is stored.
     async fn decide(&mut self, copy: &mut CopyIn) -> SqlResult<()> {
         let has_many = copy.rows.len() >= staging::LEAST_ROWS || copy.unstored > BYTES_AT_ONCE;
         copy.sink = match self.begin_load(&copy.target.table, has_many).await? {
@@ -394,7 +395,7 @@ impl Session {
         Ok(())
     }
 
-    /// Stores the rows parsed so far, by the method chosen for this COPY.
+    /// Stores the rows that COPY FROM has parsed so far: by a bulk load, in the write buffer, or for a later INSERT.
     async fn store_copied(&mut self, copy: &mut CopyIn) -> SqlResult<()> {
         if matches!(copy.sink, Sink::Undecided) {
             self.decide(copy).await?;

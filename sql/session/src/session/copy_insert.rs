@@ -20,7 +20,7 @@ use crate::{copy::columns_of, statement::CopyStatement};
 /// The alias of the copied rows in the INSERT.
 const ALIAS: &str = "copied";
 
-/// The INSERT of a COPY, and its rows so far.
+/// A COPY FROM that runs as one INSERT in the executor, with the rows that it has received so far.
 pub(super) struct CopyInsert {
     table: Table,
     /// The positions of the copied columns.
@@ -101,7 +101,7 @@ impl CopyInsert {
     }
 }
 
-/// Returns the catalog without a table's rules, which the analyser would otherwise apply.
+/// Returns the catalog without the table's rewrite rules (CREATE RULE), because rules do not apply to COPY.
 fn without_rules<'a>(catalog: &'a CatalogSnapshot, table: &Table) -> Cow<'a, CatalogSnapshot> {
     let mut rest = Cow::Borrowed(catalog);
     for rule in catalog.users_of(table.id).filter(|user| user.kind == pg::ObjectKind::Rule && user.goes_with(table.id))

@@ -1,4 +1,4 @@
-//! CREATE TABLE AS and SELECT INTO: the table is made and filled in one transaction.
+//! Runs CREATE TABLE AS and SELECT INTO. The table is created and filled in one transaction.
 
 use std::sync::Arc;
 
@@ -88,7 +88,8 @@ impl Session {
         }
     }
 
-    /// Creates the empty table, and returns the name to fill it under. `None` if IF NOT EXISTS found that it exists.
+    /// Creates the empty table of a CREATE TABLE AS, and returns its name, which may be a scratch name until it is
+    /// filled. Returns `None` if the table exists and the statement says IF NOT EXISTS.
     pub(super) async fn create_result_table(
         &mut self,
         create: &CreateTableAs,
@@ -132,7 +133,7 @@ impl Session {
         Ok(())
     }
 
-    /// The columns of the new table. `types` are those of the query's parameters.
+    /// Derives the new table's column definitions from the query's result. `types` are the query's parameter types.
     fn result_columns(&mut self, create: &CreateTableAs, types: &[PgType]) -> SqlResult<Vec<ColumnDefinition>> {
         let query = parse_one(&create.query)
             .and_then(|query| self.prepare_command(create.query.clone(), query, types.to_vec()));

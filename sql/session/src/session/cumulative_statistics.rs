@@ -11,15 +11,15 @@ use table::{
 
 use super::Session;
 
-/// The statistics as one statement sees them.
+/// A snapshot of the cumulative statistics (the `pg_stat_*` counters), taken once for a statement.
 pub(super) struct CumulativeStatistics {
     totals: Totals,
-    /// The summaries of ANALYZE, by storage id.
+    /// The table statistics that ANALYZE has collected, by the table's storage id (its key prefix).
     summaries: BTreeMap<u32, Summary>,
     sessions: BTreeMap<u32, i32>,
 }
 
-/// The counter that a function reads, by the end of the function's name.
+/// Maps the name of each `pg_stat_get_<name>` function to the counter that it returns.
 const COUNTERS: [(&str, Counter); 6] = [
     ("numscans", Counter::Scans),
     ("tuples_inserted", Counter::Inserted),
@@ -69,8 +69,8 @@ impl Session {
         })
     }
 
-    /// `pg_stat_reset()` or `pg_stat_statements_reset(role, database, query id)`, on all nodes. Fails with 42501 unless
-    /// the user is a superuser.
+    /// Runs `pg_stat_reset()` or `pg_stat_statements_reset(role, database, query id)` on all nodes. Fails with 42501
+    /// unless the user is a superuser.
     pub(super) async fn reset_statistics(&mut self, name: &str, arguments: &[Datum]) -> SqlResult<()> {
         if !self.snapshot().is_superuser() {
             return Err(denied(format!("permission denied for function {name}")));

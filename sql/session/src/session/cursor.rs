@@ -1,7 +1,8 @@
 //! DECLARE, FETCH, MOVE and CLOSE, for clients and for PL/pgSQL.
 //!
-//! A cursor is a portal like those of the extended protocol, in the same name space. Its query sees the tables as they were when
-//! it was opened. It ends with its transaction, unless it is held: then COMMIT stores the rows that are left.
+//! A cursor is a portal, and shares its name space with the portals of the extended protocol. Its query sees the tables
+//! as they were when it was opened. It ends with its transaction, unless it is declared WITH HOLD: then COMMIT stores
+//! its remaining rows.
 
 use std::sync::Arc;
 
@@ -118,7 +119,7 @@ impl Session {
         }
     }
 
-    /// The cursor of a running FOR loop is pinned: it cannot be closed, and outlives a COMMIT in the loop.
+    /// Pins or unpins the cursor of a PL/pgSQL FOR loop. A pinned cursor cannot be closed, and survives a COMMIT.
     pub(super) fn pin_cursor(&mut self, name: &str, is_pinned: bool) {
         if let Some(Portal { cursor: Some(cursor), hold, .. }) = self.portals.get_mut(name) {
             (cursor.is_pinned, *hold) = (is_pinned, if is_pinned { HoldState::Wanted } else { HoldState::No });
@@ -130,14 +131,15 @@ impl Session {
         self.portals.get(name).and_then(|portal| portal.plan.queries().last().cloned()).ok_or_else(|| no_cursor(name))
     }
 
-    /// The result formats of a statement in a Query message: binary for FETCH from a BINARY cursor. Bind has formats of its own.
+    /// Returns the result formats of a simple-protocol statement: binary for FETCH from a BINARY cursor, and otherwise
+    /// an empty list, which means text.
     pub(super) fn simple_formats(&self, command: &Command) -> Vec<Format> {
         let Command::Fetch(fetch) = command else { return Vec::new() };
         let cursor = self.portals.get(&fetch.name).and_then(|portal| portal.cursor);
         Vec::from_iter(cursor.filter(|cursor| cursor.is_binary).map(|_| Format::Binary))
     }
 
-    /// The columns of FETCH, EXECUTE and SHOW; `None` for any other statement.
+    /// Returns the result columns of a FETCH, EXECUTE or SHOW; `None` for any other statement.
     pub(super) fn named_fields(&self, command: &Command) -> Option<Arc<[Field]>> {
         match command {
             Command::Fetch(fetch) if !fetch.moves => self.portals.get(&fetch.name)?.plan.fields.clone(),
@@ -151,7 +153,8 @@ impl Session {
         }
     }
 
-    /// Runs `work` on a portal, which is started first if it comes straight from Bind. After an error it can only be closed.
+    /// Runs `work` on the named portal, and first starts the portal if it has only been bound. After an error the
+    /// portal is marked as failed, and can only be closed.
     fn with_portal<T>(
         &mut self,
         name: &str,
@@ -170,7 +173,7 @@ impl Session {
         result
     }
 
-    /// FETCH and MOVE of a client. The rows of FETCH are streamed.
+    /// Runs a client's FETCH or MOVE. The rows of a FETCH are read later, as they are sent.
     pub(super) fn fetch_from(&mut self, fetch: &Fetch) -> SqlResult<RunningStatement> {
         self.with_portal(&fetch.name, |session, portal| {
             let mut left = match (portal.query_rows(), fetch.motion) {
@@ -218,7 +221,7 @@ impl Session {
         Ok(())
     }
 
-    /// FETCH of PL/pgSQL, or MOVE without `keeps_rows`. Returns the rows and their number.
+    /// Runs a PL/pgSQL FETCH, or a MOVE if `keeps_rows` is false. Returns the fetched rows and the row count.
     pub(super) fn fetch_cursor(
         &mut self,
         name: &str,
@@ -240,7 +243,7 @@ impl Session {
         })
     }
 
-    /// CLOSE.
+    /// Runs CLOSE for one cursor or for all.
     pub(super) fn close_cursor(&mut self, cursor: &CloseCursor) -> SqlResult<RunningStatement> {
         match cursor {
             CloseCursor::All => {
@@ -278,8 +281,8 @@ impl Session {
         });
     }
 
-    /// Before a savepoint, materializes the cursors that ROLLBACK TO would disturb: by releasing their row locks, or by
-    /// copying a table created in this transaction to new storage.
+    /// Before a savepoint, stores the remaining rows of the cursors that a ROLLBACK TO would break. It would do so by
+    /// releasing their row locks, or by moving a table created in this transaction to new storage.
     pub(super) async fn materialize_cursors(&mut self) -> SqlResult<()> {
         let (catalog, pending) = (self.snapshot(), self.open(false)?.pending.clone());
         let unpublished = pending.as_ref().map_or(&[][..], |pending| &pending.unpublished);

@@ -1,4 +1,5 @@
-//! The session as the evaluator of stored expressions, for statements that go through a table's rows without a plan.
+//! Evaluates stored expressions, such as CHECKs and index keys, in a session. Used by statements that scan a table
+//! without a query plan, such as CREATE INDEX.
 
 use catalog::error::{SqlError, SqlResult};
 use parking_lot::Mutex;
@@ -12,7 +13,7 @@ use super::{Session, host::HostScope};
 pub(super) struct SessionEvaluator<'a>(Mutex<&'a mut Session>);
 
 impl<'a> SessionEvaluator<'a> {
-    /// Wraps a session, which must be running on its own thread.
+    /// Creates an evaluator that uses `session`. The session must already be running on its dedicated thread.
     pub fn new(session: &'a mut Session) -> Self {
         SessionEvaluator(Mutex::new(session))
     }

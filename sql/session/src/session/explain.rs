@@ -1,4 +1,5 @@
-//! EXPLAIN. It takes the locks and the plan that the statement itself would. With ANALYZE the statement runs, and its rows are dropped.
+//! Runs EXPLAIN. It takes the same locks and chooses the same plan as the explained statement would. With ANALYZE the
+//! statement also runs, and its result rows are discarded.
 
 use std::{sync::Arc, time::Duration};
 
@@ -91,7 +92,7 @@ impl Session {
         returned.map(|()| if has_rows { explain::render(&queries, explain.options) } else { Vec::new() })
     }
 
-    /// Explains a query, a write, EXECUTE or DECLARE.
+    /// Produces the EXPLAIN output for an inner statement that is a query, DML, EXECUTE or DECLARE.
     async fn explain_inner(
         &mut self,
         inner: &InnerStatement,

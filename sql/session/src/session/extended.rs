@@ -47,13 +47,13 @@ impl Session {
         Ok(())
     }
 
-    /// Fails the open transaction after an error was sent to the client, including a protocol error. With
-    /// `is_extended`, the messages up to Sync are skipped.
+    /// Aborts the open transaction after an error, such as a protocol error, was sent to the client. `is_extended`
+    /// means that the error was in the extended protocol, where the client's messages are then skipped up to Sync.
     pub fn fail_message(&mut self, is_extended: bool) {
         self.fail(!is_extended);
     }
 
-    /// An error of Parse, Bind or Describe fails the transaction too.
+    /// Passes on the result of Parse, Bind or Describe. If it is an error, also aborts the transaction.
     fn noting_failure<T>(&mut self, result: SqlResult<T>) -> SqlResult<T> {
         if result.is_err() {
             self.fail(false);
@@ -138,7 +138,7 @@ impl Session {
         Ok(PreparedStatement { command, declared, analysis, ..PreparedStatement::new(sql, plan) })
     }
 
-    /// Describe of a prepared statement.
+    /// Handles Describe of a prepared statement: returns its parameter types and result columns.
     pub async fn describe_statement(&mut self, name: &str) -> SqlResult<StatementDescription> {
         let described = self.statement(name).map(|prepared| StatementDescription {
             param_oids: prepared.plan.param_types.iter().map(|pg_type| pg_type.oid()).collect(),
@@ -147,7 +147,8 @@ impl Session {
         self.noting_failure(described)
     }
 
-    /// Bind: gives a statement its parameters. Formats are none (all text), one (for all) or one for each.
+    /// Handles Bind: creates a portal from a prepared statement and parameter values. A list of formats is empty (all
+    /// text), has one element (for all values), or has one for each value.
     pub async fn bind(
         &mut self,
         portal: &str,
@@ -325,7 +326,8 @@ impl Session {
         Ok(step)
     }
 
-    /// A portal that fails in a transaction block keeps its name until the rollback. Returns the error.
+    /// Marks a portal as failed, and returns `error`. In a failed transaction the portal keeps its name until the
+    /// rollback; otherwise it is dropped.
     fn fail_portal(&mut self, name: &str, portal: Portal, error: SqlError) -> SqlError {
         if self.status() == TransactionStatus::Failed {
             self.portals.insert(name.to_owned(), Portal { progress: Progress::Failed, ..portal });
@@ -358,7 +360,8 @@ impl Session {
         self.portals.remove(name);
     }
 
-    /// Sync: ends an implicit transaction (commits it, or rolls it back after an error). An error is reported before ReadyForQuery.
+    /// Handles Sync: commits an implicit transaction, or rolls it back after an error. The caller must report an error
+    /// from this call before ReadyForQuery.
     pub async fn sync(&mut self) -> SqlResult<()> {
         self.active = ActiveWork::Nothing;
         self.copy_in = None;

@@ -30,7 +30,8 @@ pub(super) struct HostState {
 }
 
 impl SessionHost<'_> {
-    /// Returns the catalog as of a function's last call into the session.
+    /// Returns the catalog that running functions see. It is refreshed only when a function calls back into the
+    /// session, for example to run a statement.
     pub(super) fn function_catalog(&self) -> Arc<CatalogSnapshot> {
         Arc::clone(self.calls.catalog.borrow_mut().get_or_insert_with(|| self.session.borrow().snapshot()))
     }

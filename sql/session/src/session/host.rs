@@ -41,7 +41,8 @@ impl Default for HostScope<'_> {
 }
 
 impl Session {
-    /// Runs `work` with an expression runtime for the analyser catalog `names`. Call only on the session's thread.
+    /// Runs `work` with a runtime that evaluates expressions and calls functions in this session. `names` is the
+    /// catalog that they were analysed with. Must be called on the session's dedicated thread.
     pub(super) fn with_runtime<T>(
         &mut self,
         names: &Arc<AnalyzerCatalog>,

@@ -4,8 +4,8 @@
 //!   login role ── SET SESSION AUTHORIZATION ──► session user ── SET ROLE ──► role ── SECURITY DEFINER ──► current user
 //! ```
 //!
-//! The first two steps are settings, so transactions and savepoints undo them. The last step is a settings frame, which
-//! ends with its function. Roles are held by oid, so a session never switches to a new role that reuses a name.
+//! The first two steps are settings, so a rollback undoes them. The last step lasts until the SECURITY DEFINER function
+//! returns. Roles are remembered by oid, so a session never switches to a new role that reuses a name.
 
 use std::collections::BTreeMap;
 
@@ -112,7 +112,8 @@ impl Session {
         }
     }
 
-    /// Fails with 22023 for an unknown role, 42501 for a role that the session may not become.
+    /// Returns the session's roles after SET ROLE or SET SESSION AUTHORIZATION to `name`. Fails with 22023 for an
+    /// unknown role, and with 42501 for one that the session may not switch to.
     fn new_identity(&self, setting: &str, name: Option<&str>) -> SqlResult<Identity> {
         if self.settings.definer().is_some() {
             return Err(denied(format!("cannot set parameter \"{setting}\" within security-definer function")));
@@ -156,7 +157,8 @@ impl Session {
     /// Applies a function's SET clauses (`name=value`) and its SECURITY DEFINER user, if any. Returns the depth to pass
     /// to [`Session::leave_frames`], which undoes them.
     pub(super) fn enter_frame(&mut self, settings: &[String], user: Option<u32>) -> SqlResult<usize> {
-        // Save the settings first, so that the end of the transaction does not restore the function's SET values.
+        // Save the settings for the transaction's end before applying the SET clauses. Otherwise the saved copy could
+        // contain the function's values, and restoring it would bring them back.
         self.before_setting();
         let (depth, catalog) = (self.settings.frames(), self.snapshot());
         for (name, _) in settings.iter().filter_map(|setting| setting.split_once('=')) {

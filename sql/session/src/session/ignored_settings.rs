@@ -1,4 +1,5 @@
-//! PostgreSQL settings that have no effect here: those of its planner, memory, vacuum and logging. PURE.
+//! PostgreSQL settings that have no effect here: those of its planner, memory, vacuum and logging. Pure logic, without
+//! I/O.
 //!
 //! They are accepted, validated and shown, so that applications that set them keep working. Names and defaults are from
 //! PostgreSQL 15. No setting that would change a result is among them.

@@ -1,4 +1,5 @@
-//! `flaredb.check_table` and `flaredb ctl check`: the privileges, the locks and the snapshot of an integrity check ([`crate::integrity`]).
+//! Runs the integrity check ([`crate::integrity`]) for `flaredb.check_table` and `flaredb ctl check`. This module
+//! checks the privileges, and takes the locks and the snapshot.
 
 use std::sync::Arc;
 
@@ -26,7 +27,7 @@ const FUNCTION: &str = "flaredb.check_table";
 /// The database of a table that `ctl check` names without one.
 const DEFAULT_DATABASE: &str = "postgres";
 
-/// The tables that a check reads: the table with this id, its partitions, and the tables that they reference.
+/// Returns the tables that an integrity check reads: this table, its partitions, and the tables that they reference.
 fn tables_read(catalog: &CatalogSnapshot, table: u32) -> Vec<u32> {
     let reached = catalog.with_partitions(table).into_iter().flat_map(|member| catalog.reached_by_insert(member.id));
     reached.map(|(id, _)| id).collect()
@@ -57,8 +58,8 @@ fn authorize(catalog: &CatalogSnapshot, table: &Table) -> SqlResult<()> {
 }
 
 impl Session {
-    /// Implements [`pg::check_table::NAME`]. Returns the inconsistencies in the table with this oid as one `text[]`,
-    /// with three elements (kind, object, detail) for each.
+    /// Implements the function behind `flaredb.check_table` ([`pg::check_table::NAME`]). Returns the inconsistencies of
+    /// the table with this oid as one `text[]`, with three elements for each: kind, object and detail.
     pub(super) async fn call_check_table(&mut self, oid: &Datum) -> SqlResult<Datum> {
         let oid = oid.as_i64().and_then(|oid| u32::try_from(oid).ok()).unwrap_or_default();
         let faults = self.check_table(oid).await?;
@@ -101,7 +102,8 @@ impl Session {
         Ok((reader, filling))
     }
 
-    /// Checks the named table, or without a name all permanent tables, each in a transaction of its own.
+    /// Checks the integrity of the table `name`, or of all permanent tables if `name` is empty. Each table is checked
+    /// in a separate transaction.
     async fn check_database(&mut self, name: &str, response: &mut CheckTablesResponse) -> SqlResult<()> {
         self.catalog.held().await?;
         let catalog = self.snapshot();

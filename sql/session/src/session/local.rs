@@ -30,7 +30,8 @@ impl LocalSession {
         LocalSession { session: Some(Box::new(session)), backend, thread: SessionThread::default() }
     }
 
-    /// Lets the session run only while its call is polled. On a runtime with one thread, sessions then interleave in a fixed order.
+    /// Makes the session run only while one of its methods is being polled. On a single-threaded runtime, sessions then
+    /// interleave deterministically.
     #[must_use]
     pub fn in_lockstep(self) -> Self {
         LocalSession { thread: SessionThread::in_lockstep(), ..self }
@@ -52,22 +53,22 @@ impl LocalSession {
         result
     }
 
-    /// See [`Session::backend`].
+    /// Returns the state that other sessions can access; see [`Session::backend`].
     pub fn backend(&self) -> &Arc<Backend> {
         &self.backend
     }
 
-    /// See [`Session::simple`].
+    /// Handles a Query message; see [`Session::simple`].
     pub async fn simple(&mut self, sql: &str) -> SqlResult<()> {
         self.session.as_mut().ok_or_else(ended)?.simple(sql).await
     }
 
-    /// See [`Session::parse`].
+    /// Handles a Parse message; see [`Session::parse`].
     pub async fn parse(&mut self, name: &str, sql: &str, param_oids: &[u32]) -> SqlResult<()> {
         self.session.as_mut().ok_or_else(ended)?.parse(name, sql, param_oids).await
     }
 
-    /// See [`Session::bind`].
+    /// Handles a Bind message; see [`Session::bind`].
     pub async fn bind(
         &mut self,
         portal: &str,
@@ -79,33 +80,33 @@ impl LocalSession {
         self.session.as_mut().ok_or_else(ended)?.bind(portal, statement, param_formats, params, result_formats).await
     }
 
-    /// See [`Session::execute`].
+    /// Handles an Execute message; see [`Session::execute`].
     pub async fn execute(&mut self, portal: &str, max_rows: u32, last: bool) -> SqlResult<()> {
         let portal = portal.to_owned();
         self.call(move |session| async move { session.execute(&portal, max_rows, last).await }.boxed()).await
     }
 
-    /// See [`Session::next`].
+    /// Returns the next protocol response; see [`Session::next`].
     pub async fn next(&mut self) -> SqlResult<Option<Step>> {
         self.call(|session| session.next().boxed()).await
     }
 
-    /// See [`Session::sync`].
+    /// Handles a Sync message; see [`Session::sync`].
     pub async fn sync(&mut self) -> SqlResult<()> {
         self.call(|session| session.sync().boxed()).await
     }
 
-    /// See [`Session::copy_data`].
+    /// Handles a CopyData message; see [`Session::copy_data`].
     pub async fn copy_data(&mut self, data: Bytes) -> SqlResult<()> {
         self.call(|session| session.copy_data(data)).await
     }
 
-    /// See [`Session::copy_done`].
+    /// Handles a CopyDone message; see [`Session::copy_done`].
     pub async fn copy_done(&mut self) -> SqlResult<()> {
         self.call(|session| session.copy_done()).await
     }
 
-    /// See [`Session::close`].
+    /// Ends the session; see [`Session::close`].
     pub async fn close(&mut self) {
         // Ignore the error: it only means that the session has already ended.
         drop(self.call(|session| session.close().map(Ok).boxed()).await);

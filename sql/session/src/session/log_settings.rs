@@ -1,14 +1,14 @@
-//! The settings that control a session's logging and tracing (manual, 20.8). PURE.
+//! The settings that control a session's logging and tracing (manual, 20.8). Pure logic, without I/O.
 //!
-//! ALTER SYSTEM sets them for all sessions, also those that are open. A session's own value, or a default of its role or
-//! database, takes precedence.
+//! ALTER SYSTEM changes them for all sessions, including open ones. A value set by the session, or a default of its
+//! role or database, takes precedence.
 
 use std::time::Duration;
 
 /// The fraction of statements that are traced, 0 to 1.
 pub(super) const TRACE_SAMPLE_RATE: &str = "flaredb.trace_sample_rate";
 
-/// The names of these settings.
+/// The names of the logging and tracing settings.
 pub(super) const NAMES: [&str; 9] = [
     "deadlock_timeout",
     "log_connections",
@@ -29,13 +29,13 @@ pub enum LogClass {
     None,
     /// CREATE, ALTER, DROP, GRANT and other changes of the schema.
     Ddl,
-    /// INSERT, UPDATE, DELETE, MERGE, TRUNCATE and COPY FROM.
+    /// Statements that modify rows: INSERT, UPDATE, DELETE, MERGE, TRUNCATE and COPY FROM.
     Mod,
     /// Every statement.
     All,
 }
 
-/// The parsed values of the settings.
+/// The parsed values of a session's logging and tracing settings.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LogSettings {
     pub statement: LogClass,
@@ -44,7 +44,7 @@ pub(super) struct LogSettings {
     pub duration: bool,
     /// `deadlock_timeout`, if `log_lock_waits` is on.
     pub lock_waits_after: Option<Duration>,
-    /// Bytes of each logged parameter; `None` means no limit.
+    /// Maximum number of bytes logged of each parameter value; `None` means no limit.
     pub parameter_max_length: Option<usize>,
     pub trace_sample_rate: f64,
 }

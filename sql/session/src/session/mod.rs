@@ -300,7 +300,8 @@ impl Session {
         notices.retain(|notice| self.settings.shows(notice.severity));
         notices
     }
-    /// ParameterStatus messages since the last call (after connect: all that are reported).
+    /// Returns the changed settings to send as ParameterStatus messages, and clears that list. The first call returns
+    /// all settings that are reported to clients.
     pub fn take_parameter_changes(&mut self) -> Vec<(String, String)> {
         let changes = std::mem::take(&mut self.changes);
         if let Some((_, name)) = changes.iter().rfind(|(setting, _)| setting == "application_name") {
@@ -308,7 +309,8 @@ impl Session {
         }
         changes
     }
-    /// Ends the session: rolls back what is open, and drops its temporary objects. Dropping the session only rolls back.
+    /// Ends the session: rolls back any open transaction, and drops the session's temporary objects. Merely dropping
+    /// the `Session` rolls back too, but leaves the temporary objects.
     pub fn close(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             (self.active, self.copy_in) = (ActiveWork::Nothing, None);

@@ -97,7 +97,8 @@ impl StatementHost for SessionHost<'_> {
         let (query, mut rows) = (self.cached_query(statement)?, Rows::new());
         let demand = limit.filter(|_| !query.writes).map_or(Demand::All, Demand::AtMost);
         let count = self.request(|session| {
-            // A CALL with output arguments runs as a nested query, in which a COMMIT would bypass these checks.
+            // A CALL with output arguments runs as a nested query, and may commit. So run the postponed uniqueness
+            // checks of earlier INSERTs first.
             if self.scope.may_commit && !query.statement().query().out_args.is_empty() {
                 self.verify_carried_keys()?;
             }

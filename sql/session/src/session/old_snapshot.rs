@@ -13,8 +13,8 @@ use table::{
 use super::Session;
 
 impl Session {
-    /// Prepares `reader` for these locked tables. Fails with 55000 if a table has changed since the time of AS OF
-    /// SYSTEM TIME, and with 40001 if the snapshot is too old to read a table.
+    /// Makes sure that `reader` can read these tables at its snapshot, even if they were rewritten since. Fails with
+    /// 40001 if it cannot, and with 55000 if a table has changed since the time of AS OF SYSTEM TIME.
     pub(super) async fn usable(&mut self, tables: &[(u32, Mode)], reader: &mut Reader) -> SqlResult<()> {
         if tables.is_empty() {
             return Ok(());
@@ -23,7 +23,8 @@ impl Session {
         if self.is_past() {
             return self.unchanged_since(tables, &catalog);
         }
-        // A snapshot that is not taken yet will be newer than every table rewrite, so nothing needs preparing.
+        // If the snapshot is not taken yet, it will be newer than any rewrite of these tables and can read them as
+        // usual.
         let Some(read_ts) = reader.main().read_ts_taken() else { return Ok(()) };
         let is_fixed = self.open(false)?.fixed_snapshot() == Some(read_ts);
         for &(id, _) in tables {
@@ -43,8 +44,8 @@ impl Session {
         Ok(())
     }
 
-    /// Returns whether scans of these tables may have to add rows that the snapshot sees but that a read by key no
-    /// longer returns ([`table::dead_rows`]).
+    /// Returns whether the snapshot may see rows of these tables that a read by key no longer returns, because the
+    /// table was rewritten or a key was reused. Scans must then add those rows ([`table::dead_rows`]).
     pub(super) fn may_have_dead_rows(&mut self, tables: &[Table], catalog: &CatalogSnapshot) -> bool {
         let Some(open) = self.transaction.open() else { return false };
         let Some((txn, read_ts)) = open.txn.as_ref().zip(open.fixed_snapshot()) else { return false };

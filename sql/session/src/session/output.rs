@@ -20,7 +20,7 @@ const ACLITEM_TYPES: [u32; 2] = [1033, 1034];
 /// Collects the rows of one batch.
 #[derive(Default)]
 pub(super) struct RowBuffer {
-    /// The values, row after row.
+    /// The column values of all buffered rows, in row-major order.
     pub values: Vec<Value>,
     pub count: usize,
     bytes: usize,

@@ -36,21 +36,21 @@ pub(super) struct PreparedStatement {
     /// The parameter types, as declared by the client or inferred at the first planning.
     pub declared: Vec<PgType>,
     pub plan: Arc<StatementPlan>,
-    /// `None` for a statement that was not analysed, and after DISCARD PLANS.
+    /// The context in which the statement's names were resolved. `None` if it was not analysed, or after DISCARD PLANS.
     pub analysis: Option<Arc<Analysis>>,
     /// Whether the plan was found in the cache by the text without literals. `command` is then only a placeholder.
     pub unparsed: bool,
-    /// Whether it comes from the simple protocol, which describes the result at run time. Replanning may then change
-    /// its columns.
+    /// Whether the statement comes from the simple protocol. Its result is then described only when it runs, so
+    /// replanning may change its columns.
     pub simple: bool,
-    /// The data for `pg_prepared_statements` or `pg_cursors`, if it has a name.
+    /// The data shown in `pg_prepared_statements` or `pg_cursors`; `None` for an unnamed statement.
     pub named: Option<PreparedSource>,
     /// The statement to run for [`crate::plan::PlanKind::Utility`].
     pub utility: Option<Arc<dyn UtilityStatement>>,
 }
 
 impl PreparedStatement {
-    /// Creates an unnamed prepared statement without a parse tree.
+    /// Creates an unnamed prepared statement from an existing plan, without parsing its text.
     pub(super) fn new(sql: String, plan: Arc<StatementPlan>) -> Self {
         let (command, declared) = (Command::Empty, Vec::new());
         PreparedStatement {
@@ -70,34 +70,34 @@ impl PreparedStatement {
 /// The options of DECLARE or OPEN.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CursorOptions {
-    /// SCROLL or NO SCROLL.
+    /// `Some(true)` for SCROLL, `Some(false)` for NO SCROLL, and `None` if neither was given.
     pub scroll: Option<bool>,
     pub is_binary: bool,
-    /// Whether a FOR loop of PL/pgSQL is reading the cursor.
+    /// Whether a PL/pgSQL FOR loop is reading the cursor, which therefore cannot be closed.
     pub is_pinned: bool,
 }
 
-/// A statement with its parameters.
+/// A portal: a prepared statement with bound parameter values, and the state of its execution.
 pub(super) struct Portal {
     pub prepared: Arc<PreparedStatement>,
     pub plan: Arc<StatementPlan>,
     pub params: Vec<Datum>,
     pub formats: Vec<Format>,
-    /// The cursor's options; `None` for a portal of the protocol.
+    /// The options of DECLARE or OPEN; `None` if the portal is not a cursor.
     pub cursor: Option<CursorOptions>,
     pub progress: Progress,
     pub hold: HoldState,
-    /// Whether the rows are fetched in parts, so that none may be computed ahead.
+    /// Whether the client fetches the rows in several parts. No row may then be computed before it is requested.
     pub is_paged: bool,
-    /// Whether the portal starts at Bind, before its first Execute. It then runs in the executor, because the fast path
-    /// would already read, lock and fail at Bind.
+    /// Whether the portal is started at Bind rather than at its first Execute. Such a portal must use the executor,
+    /// because a fast-path plan would read and lock its rows, and raise its errors, already at Bind.
     pub starts_at_bind: bool,
-    /// Whether the query has begun to compute rows. From then on, the simple protocol describes the result even before
-    /// an error.
+    /// Whether the query has begun to compute rows. If it fails after that, the simple protocol still sends
+    /// RowDescription before the error.
     pub is_streaming: bool,
     /// The number of rows that the current Execute has sent; `None` during the first Execute.
     pub resumed_rows: Option<u64>,
-    /// When the statement started, if statements are counted.
+    /// When the statement started; recorded only while `pg_stat_statements` is collecting statistics.
     pub started: Option<kv::Instant>,
     /// How many of the transaction's savepoints are older than the portal. ROLLBACK TO one of those closes it.
     pub savepoints: usize,
@@ -110,9 +110,9 @@ pub(super) enum HoldState {
     No,
     /// Declared WITH HOLD, in a transaction that is still open.
     Wanted,
-    /// All rows are stored, and the transaction is about to commit.
+    /// The cursor's remaining rows are stored, and its transaction is about to commit.
     Stored,
-    /// All rows are stored, and the transaction has ended.
+    /// The cursor's remaining rows are stored, and it has outlived its transaction.
     Done,
 }
 
@@ -207,7 +207,7 @@ pub(super) enum Source {
     CopyOut(Box<CopyOut>),
     /// The client sends rows.
     CopyIn,
-    /// FETCH: the portal of that name, and how many of its rows are still wanted; negative for a backward FETCH.
+    /// The rows of a FETCH: the cursor's name, and the number of rows still to read (negative for a backward FETCH).
     Cursor {
         name: String,
         left: i64,
@@ -216,12 +216,12 @@ pub(super) enum Source {
 
 /// The command tag for CommandComplete.
 pub(super) enum Tag {
-    /// `SELECT` and the number of rows sent.
+    /// The tag `SELECT n`, where n is the number of rows sent.
     Select,
-    /// `FETCH` and the number of rows sent.
+    /// The tag `FETCH n`, where n is the number of rows sent.
     Fetch,
     Fixed(String),
-    /// EmptyQueryResponse.
+    /// No tag: the statement is empty, and the client gets EmptyQueryResponse.
     Empty,
 }
 
@@ -268,7 +268,7 @@ impl RunningStatement {
         }
     }
 
-    /// How many rows an INSERT has written.
+    /// Returns the number of rows that a completed INSERT has written, taken from its command tag.
     pub(super) fn inserted(&self) -> SqlResult<u64> {
         let count = match &self.tag {
             Tag::Fixed(tag) => tag.strip_prefix("INSERT 0 ").and_then(|count| count.parse().ok()),

@@ -45,7 +45,7 @@ pub(super) struct QueryOptions {
     pub plan: Option<Arc<CachedPlan>>,
     /// Whether to measure the plan's nodes, for EXPLAIN ANALYZE.
     pub instruments: bool,
-    /// See [`HostScope::may_commit`].
+    /// Whether the query may run COMMIT: it is a CALL or DO outside of a transaction block.
     pub may_commit: bool,
 }
 
@@ -75,7 +75,7 @@ struct SessionPlanMaker<'a> {
     parameters: &'a [Value],
     /// The transaction's snapshot, if taken. The planner must not use indexes built after it.
     read_ts: Option<Timestamp>,
-    /// See [`PlanRequest::has_dead_rows`].
+    /// Whether the snapshot may see several rows with the same unique key ([`PlanRequest::has_dead_rows`]).
     has_dead_rows: bool,
 }
 
@@ -136,7 +136,8 @@ impl PlanMaker for SessionPlanMaker<'_> {
 }
 
 impl Session {
-    /// Locks the tables that a query names, and checks its privileges. `false`: the query has to be analysed again.
+    /// Locks the tables that a query names, and checks the user's privileges. Returns `false` if the catalog has
+    /// changed so that the query must be analysed again.
     pub(super) fn lock_query(&mut self, query: &CachedQuery) -> SqlResult<bool> {
         self.open(false)?;
         if !self.lock_while_valid(query, &query.locks)? {
@@ -159,7 +160,7 @@ impl Session {
         }
     }
 
-    /// The plan that an execution with these parameters would run.
+    /// Returns the plan that the query would run with these parameter values.
     pub(super) fn plan_query(&mut self, query: &CachedQuery, parameters: &[Value]) -> SqlResult<Arc<Plan>> {
         self.choose_plan(query, parameters, &QueryOptions::default()).map(|chosen| Arc::clone(&chosen.plan))
     }
@@ -229,7 +230,8 @@ impl Session {
                     (reader.within(&self.transaction.fills).as_statement(), filling)
                 }
             };
-            // Snapshots are taken lazily. Take this one now, before a function can wait.
+            // Snapshots are normally taken at the first read. Take it now if the query calls a function that may wait,
+            // so that the query does not see commits made during that wait.
             if query.may_wait && (!plan.scanned.is_empty() || query.statement().calls_users()) {
                 reader.main().read_ts().await?;
             }
@@ -259,8 +261,8 @@ impl Session {
         })
     }
 
-    /// Returns the not yet committed tables that enclosing statements write, plus those that this query writes directly
-    /// or through foreign keys.
+    /// Returns the tables that this transaction has created and that are being written: by this query, directly or
+    /// through foreign key actions, or by the statements that enclose it.
     fn fills_with(&self, query: &CachedQuery, reader: &Reader) -> OpenFills {
         let (mut fills, catalog, newest) = (self.transaction.fills.clone(), query.catalog(), reader.reading_newest());
         let written = query.tables.iter().filter(|(_, mode)| *mode == Mode::RowExclusive);
@@ -340,7 +342,7 @@ impl Session {
 }
 
 impl RunningQuery {
-    /// Takes the query's snapshot now, and not at its first read.
+    /// Takes the query's snapshot now, instead of lazily at its first read.
     pub(super) fn fix_snapshot(&self, session: &Session) -> SqlResult<()> {
         Ok(session.guard().block_on(self.reader.main().read_ts())?.map(drop)?)
     }

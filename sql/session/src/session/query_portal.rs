@@ -25,7 +25,7 @@ use crate::plan::QueryStatement;
 /// The number of rows that the planner assumes a client will fetch from a cursor.
 const CURSOR_ROWS: u64 = 1000;
 
-/// The result of a query.
+/// A portal's source of rows from the executor: the running query, and the rows that it has already produced.
 pub(super) struct QueryRows {
     pub query: Arc<CachedQuery>,
     /// The running query; `None` once it has returned all its rows.
@@ -49,8 +49,8 @@ impl QueryRows {
 }
 
 impl Portal {
-    /// Returns how many rows the planner should expect to be fetched. The row limit of an Execute message is ignored,
-    /// so that it does not displace a cached plan.
+    /// Returns how many rows the planner should expect the client to fetch. The row limit of an Execute message is
+    /// ignored, because planning for it would replace the cached plan.
     fn planned_demand(&self) -> Demand {
         if self.cursor.is_some() { Demand::About(CURSOR_ROWS) } else { Demand::All }
     }
@@ -153,7 +153,8 @@ impl Session {
         Arc::new(RowShape { types: shape.types.clone(), settings: self.settings.format.clone() })
     }
 
-    /// Moves over `left` rows, backward if that is negative, or until `buffer` is full. Sets `left` to the rest, or to 0 at the end.
+    /// Reads up to `left` rows from a cursor into `buffer`, backward if `left` is negative. Stops early if the buffer
+    /// is full. Updates `left` to the number of rows still to read, or to 0 at the end of the result.
     pub(super) fn read_rows(
         &mut self,
         source: &mut QueryRows,
@@ -201,8 +202,8 @@ impl Session {
         Ok(count)
     }
 
-    /// Positions the cursor next to the first row that FETCH returns. Returns the signed number of rows to read from
-    /// there (manual, FETCH).
+    /// Moves the cursor next to the first row that a FETCH with this `motion` returns. Returns how many rows to read
+    /// from there; a negative number means backward (PostgreSQL manual, FETCH).
     pub(super) fn seek(&mut self, source: &mut QueryRows, motion: CursorMotion) -> SqlResult<i64> {
         let position = source.rows.position();
         let offset = match motion {

@@ -1,8 +1,8 @@
-//! Keeps the plans of prepared statements and portals in step with the catalog, the search path and the user.
+//! Replans prepared statements and portals when the catalog, the search path or the user changes.
 //!
-//! A statement is replanned after any catalog change that may affect it. As in PostgreSQL, it is reanalysed less often:
-//! while its [`Analysis`] is valid, names refer to the same objects and literals have the same values. A portal keeps
-//! the search path of its Bind or DECLARE.
+//! A statement is replanned after any catalog change that may affect it. As in PostgreSQL, its names are resolved again
+//! less often: while its [`Analysis`] is valid, they refer to the same objects, and literals keep their values. A
+//! portal keeps the search path that was in effect at its Bind or DECLARE.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use crate::{
     statement::{Command, parse_one},
 };
 
-/// `catalog` with the search path of the portal's Bind or DECLARE.
+/// Returns `catalog` as seen with the search path that was in effect at the portal's Bind or DECLARE.
 fn portal_catalog(portal: &Portal, catalog: &Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
     match portal.prepared.analysis.as_ref().map(|analysis| analysis.catalog.searched()) {
         Some(own) if !own.has_same_path(catalog.searched()) => {
@@ -32,8 +32,8 @@ fn portal_catalog(portal: &Portal, catalog: &Arc<CatalogSnapshot>) -> Arc<Catalo
     }
 }
 
-/// Returns a statement's text with the current names of its enum labels. `None` if none was renamed, or if the
-/// statement must be reanalysed anyway.
+/// After ALTER TYPE … RENAME VALUE, returns a prepared statement's text with the new enum labels in its literals.
+/// Returns `None` if no label was renamed, or if the statement must be reanalysed anyway.
 fn with_renamed_labels(prepared: &PreparedStatement, now: &CatalogSnapshot) -> Option<String> {
     let Analysis { catalog: before, facts } = &**prepared.analysis.as_ref()?;
     if before.of_kind(pg::ObjectKind::Type).all(|known| now.object(known.id) == Some(known))
@@ -48,8 +48,8 @@ fn with_renamed_labels(prepared: &PreparedStatement, now: &CatalogSnapshot) -> O
 }
 
 impl Session {
-    /// The prepared statement of this name, resolved by the session's present search path. Fails with 26000 if there is
-    /// none.
+    /// Returns the prepared statement with this name, replanned if the search path has changed since it was analysed.
+    /// Fails with 26000 if there is none.
     pub(super) fn statement(&mut self, name: &str) -> SqlResult<Arc<PreparedStatement>> {
         let prepared = Arc::clone(self.statements.get(name).ok_or_else(|| no_statement(name))?);
         if !matches!(prepared.plan.kind, PlanKind::Key(_) | PlanKind::Query(_)) {
@@ -62,7 +62,7 @@ impl Session {
         }
     }
 
-    /// DISCARD PLANS: each prepared statement is analysed again at its next use.
+    /// Runs DISCARD PLANS: each prepared statement will be analysed again at its next use.
     pub(super) fn discard_plans(&mut self) {
         self.statements.values_mut().for_each(|prepared| Arc::make_mut(prepared).analysis = None);
     }
@@ -80,8 +80,9 @@ impl Session {
         Ok(())
     }
 
-    /// Switches a portal from the fast path (key plan) to the executor if its index or table was rebuilt after the
-    /// snapshot, if the snapshot may see rows that a read by key misses, or if it [`Portal::starts_at_bind`].
+    /// Switches a portal from the fast path (direct key accesses) to the executor in three cases: its index is newer
+    /// than the transaction's snapshot, the snapshot may see rows that a read by key misses, or the portal is started
+    /// at Bind ([`Portal::starts_at_bind`]).
     pub(super) fn fit_key_plan_to_snapshot(
         &mut self,
         portal: &mut Portal,

@@ -42,14 +42,15 @@ pub(super) const MAX_RETRIES: u32 = 100;
 pub(super) const FIRST_PAUSE: Duration = Duration::from_micros(500);
 /// Maximum retries of a single multi-step schema change after conflicts.
 const STEP_RETRIES: u32 = 3;
-/// Longest pause before a retry.
+/// The longest pause before a statement is retried after a conflict.
 pub(super) const MAX_PAUSE: Duration = Duration::from_millis(50);
 
-/// A fast-path scan that has sent this many rows moves to the session's own thread, under admission control.
+/// After this many rows, a fast-path scan moves from the async task to the session's dedicated thread, where admission
+/// control limits its CPU use.
 const LONG_SCAN_ROWS: u64 = 2048;
 
-/// Runs `work` until it ends, is cancelled, or times out. The future does not borrow the session, because parts of it
-/// (running streams) are not `Sync`.
+/// Runs `work`, and interrupts it on a cancel request or a timeout. The returned future does not borrow the session,
+/// because a session is not `Sync`.
 pub(super) fn guarded<T, F>(session: &Session, work: F) -> impl Future<Output = SqlResult<T>> + use<T, F>
 where
     F: Future<Output = SqlResult<T>>,
@@ -175,7 +176,8 @@ impl Session {
         })
     }
 
-    /// Runs a utility statement of a function. Returns the row count of its command tag.
+    /// Runs a utility statement, such as DDL, that a function has issued. Returns the row count in its command tag, or
+    /// 0.
     pub(super) async fn run_utility(&mut self, text: &str) -> SqlResult<u64> {
         let prepared =
             self.prepare_read(text.to_owned(), super::utility::read(text, &self.backend.database.name)?, Vec::new())?;
@@ -295,7 +297,7 @@ impl Session {
             self.begin_without_snapshot()?;
         }
         let locking = match &plan.kind {
-            // Lock and read the row in one request, which costs no more than the read alone.
+            // A write by key always locks its rows: the read request takes the lock too, at no extra cost.
             PlanKind::Key(key_plan) if key_plan.reads_for_write() => Some(self.locking(&portal.prepared.sql)?),
             _ if !single || again || plan.linked == ConstraintChecks::Keys => Some(self.locking(&portal.prepared.sql)?),
             _ => None,
@@ -304,14 +306,16 @@ impl Session {
         self.run_plan(plan, &portal.params, (single, is_blind), (locking, links)).await
     }
 
-    /// Whether the statement reads nothing but the rows that it locks.
+    /// Returns whether the statement is a write that needs no snapshot, because it reads only rows that it locks.
     fn is_blind_write(&mut self, plan: &StatementPlan) -> SqlResult<bool> {
         let is_by_key = matches!(&plan.kind, PlanKind::Key(key_plan) if key_plan.writes_without_snapshot());
         Ok(is_by_key && plan.linked == ConstraintChecks::No && !self.open(false)?.isolation.keeps_snapshot())
     }
 
-    /// Begins the transaction with a timestamp fetched earlier, which saves a round trip to PD. A write that reads only
-    /// the rows it locks, and a READ COMMITTED block, never read at their start timestamp: it is only an id.
+    /// Begins the transaction with a prefetched timestamp if one is available, which saves a round trip to PD.
+    ///
+    /// That is safe only if the start timestamp serves merely as an id and is never read at: in a READ COMMITTED block,
+    /// or for a write that reads only the rows it locks.
     fn begin_without_snapshot(&mut self) -> SqlResult<()> {
         let open = self.open(false)?;
         if open.txn.is_none()
@@ -374,7 +378,8 @@ impl Session {
         Ok(bound)
     }
 
-    /// In a transaction block, PREPARE takes the transaction's snapshot and locks the tables that its statement names.
+    /// After PREPARE in a transaction block, takes the transaction's snapshot and locks the tables that the prepared
+    /// statement names. If that fails, the prepared statement is removed.
     async fn lock_prepared(&mut self, name: &str) -> SqlResult<()> {
         let Some(prepared) = self.statements.get(name).filter(|_| self.in_block()).cloned() else { return Ok(()) };
         self.lock_named_tables(&prepared).await.inspect_err(|_| _ = self.statements.remove(name))
@@ -428,7 +433,8 @@ impl Session {
         Ok(false)
     }
 
-    /// Tries to take the table locks of a query or DML without waiting. It was planned against the catalog `snapshot`.
+    /// Tries to take the table locks of a query or DML statement without waiting. `snapshot` is the catalog that the
+    /// statement was planned against.
     pub(super) fn enter_fence(
         &self,
         tables: &[(u32, Mode)],
@@ -443,15 +449,15 @@ impl Session {
         self.transaction.fence.check().map(|()| entered)
     }
 
-    /// Checks that the rows read so far may be sent: no table has changed under them, and the catalog lease is still
-    /// valid.
+    /// Checks that the rows read so far are safe to send to the client: their tables' definitions have not changed, and
+    /// this gateway's lease on the catalog has not expired.
     pub(super) fn checked(&self) -> SqlResult<()> {
         self.transaction.fence.check()?;
         self.catalog.check()
     }
 
-    /// Fast path for a single statement that reads one key: reads the newest version without a snapshot. `None` if the
-    /// plan does not qualify.
+    /// Runs a single-statement read of one primary key by reading the row's newest version, without taking a snapshot.
+    /// Returns `None` for any other plan.
     async fn read_latest(&mut self, plan: &StatementPlan, params: &[Datum]) -> SqlResult<Option<RunningStatement>> {
         let PlanKind::Key(key_plan) = &plan.kind else { return Ok(None) };
         let KeyPlan::Read(read) = &**key_plan else { return Ok(None) };
@@ -661,8 +667,8 @@ impl RunningStatement {
     }
 }
 
-/// Returns whether an error may be caused by reading an outdated row from a follower replica. Only lost connections,
-/// unknown commit outcomes, lack of resources and cancels cannot.
+/// Returns whether an error may be due to an outdated row read from a follower. That holds for all errors except a lost
+/// connection, an unknown commit outcome, a lack of resources and a cancel.
 fn may_come_from_stale_row(error: &SqlError) -> bool {
     !["08", "40003", "53", "57"].iter().any(|class| error.sqlstate.0.starts_with(class))
 }

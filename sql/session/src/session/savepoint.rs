@@ -40,7 +40,7 @@ impl Session {
         Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message))
     }
 
-    /// SAVEPOINT.
+    /// Runs SAVEPOINT. Fails with 25P01 outside of a transaction block.
     pub(super) async fn savepoint(&mut self, name: String) -> SqlResult<RunningStatement> {
         self.in_block_for("SAVEPOINT")?;
         self.place_savepoint(name).await?;
@@ -150,7 +150,8 @@ impl Session {
         self.backend.pending.lock().roll_back_to(open.savepoints[at].said);
         open.deferred.lock().roll_back_to(&open.savepoints[at].deferred);
         let (values, ended) = open.savepoints[at].settings.clone();
-        // If no setting had changed before the savepoint, both commit and rollback keep the restored values.
+        // If the first SET came after the savepoint, it is undone now, so COMMIT and ROLLBACK both keep the restored
+        // values.
         let unchanged = || ChangedSettings { rolled_back: values.clone(), committed: values.clone() };
         open.settings = open.settings.is_some().then(|| ended.unwrap_or_else(unchanged));
         let changes = self.settings.restore(&values);
@@ -178,7 +179,8 @@ impl Session {
         }
         open.pending = restored.map(Arc::new);
         if !moves.is_empty() {
-            // The rollback copied tables to new storage ids, so update the savepoint for a further ROLLBACK TO.
+            // The rollback has restored some tables by copying them to new key prefixes. Update the savepoint to match,
+            // because it can be rolled back to again.
             let schema = DdlSavepoint::now(&gateway, open.pending.as_ref(), None).await;
             open.savepoints[at].schema = schema?;
         }

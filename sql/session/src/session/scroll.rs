@@ -16,7 +16,7 @@ const BACKWARD_BYTES: usize = 16 << 20;
 /// A cursor's stored rows and its position. The module documentation has the layout.
 #[derive(Debug)]
 pub(super) struct CursorRows {
-    /// SCROLL or NO SCROLL.
+    /// `Some(true)` for SCROLL, `Some(false)` for NO SCROLL, and `None` if neither was given.
     scroll: Option<bool>,
     forgotten: u64,
     older: RowStore,
@@ -61,7 +61,7 @@ impl CursorRows {
         self.newer.push(row.inspect(|value| self.newer_bytes += size_of::<Value>() + value_bytes(value)))
     }
 
-    /// Moves onto the query's next row, which the caller takes straight from the query.
+    /// Advances the cursor to a row that the query has just produced. Stores the row if the cursor may move backward.
     pub fn pass<'a>(&mut self, row: impl Iterator<Item = &'a Value>) -> SqlResult<()> {
         self.position += 1;
         if !self.is_scrollable() {
@@ -101,7 +101,7 @@ impl CursorRows {
 mod tests {
     use super::*;
 
-    /// A cursor on the last of 40 rows of a mebibyte each.
+    /// Returns a cursor that is positioned on the last of 40 rows of 1 MiB each.
     fn cursor(scroll: Option<bool>) -> CursorRows {
         let mut rows = CursorRows::new(scroll, &SpillSpace::in_memory(1 << 20));
         (1..=40).for_each(|number| rows.pass([Value::Int4(number), Value::Text("x".repeat(1 << 20))].iter()).unwrap());

@@ -17,7 +17,7 @@ use super::Session;
 /// between a few.
 const MAX_SEEN: usize = 4;
 
-/// The session's cached views of the current catalog, the most recently used first.
+/// The session's cached views of the catalog, one for each user and search path, the most recently used first.
 #[derive(Default)]
 pub(super) struct View(Mutex<Vec<CachedView>>);
 
@@ -26,9 +26,9 @@ struct CachedView {
     path: Arc<[String]>,
     session: (SessionRoles, bool, Option<u64>),
     seen: Arc<CatalogSnapshot>,
-    /// The schemas of `path` that exist and that the user may use.
+    /// The effective search path: those schemas of the `search_path` setting that exist and that the user may use.
     schemas: Arc<[String]>,
-    /// The cached `pg::SessionSnapshot` for this user and search path, with the settings generation it was built from.
+    /// The cached session state for evaluating expressions, and the `Settings::generation` that it was built at.
     facts: Option<(u64, Arc<pg::SessionSnapshot>)>,
 }
 
@@ -73,12 +73,12 @@ impl Session {
         }
     }
 
-    /// The catalog at the transaction's snapshot, if that is older than `catalog`.
+    /// Returns the catalog as of the transaction's snapshot, if that is an older version than `catalog`.
     fn older_catalog(&self, catalog: &CatalogSnapshot) -> Option<&CatalogSnapshot> {
         self.transaction.snapshot_catalog.as_deref().filter(|older| older.version < catalog.version)
     }
 
-    /// The session's settings with its search path, for a transaction that began at `now_us`.
+    /// Returns the session's format settings with its effective search path, and with `now_us` as the current time.
     pub(super) fn settings_at(&self, now_us: i64) -> FormatSettings {
         // Called for its side effect: it moves the current user's and search path's cache entry to the front.
         self.snapshot();
@@ -91,14 +91,16 @@ impl Session {
         self.facts_in(self.snapshot())
     }
 
-    /// [`Self::facts`] with the search path and the user of `catalog`.
+    /// Returns the session state for analysis and evaluation, like [`Self::facts`], but with the search path and the
+    /// user of `catalog`.
     pub(super) fn facts_in(&self, catalog: Arc<CatalogSnapshot>) -> pg::SessionSnapshot {
         let (schemas, user) = (pg::authority::Authority::schemas(&*catalog), pg::User::of(catalog));
         let (database, pid) = (self.backend.database.name.clone(), self.backend.pid as i32);
         pg::SessionSnapshot { schemas, user, database, pid, ..values::facts(&self.settings.format, self.now_us()) }
     }
 
-    /// [`Self::facts`], made again only after a change of the catalog or of a setting.
+    /// Returns a cached [`Self::facts`], the session state for analysis and evaluation. It is rebuilt only after the
+    /// catalog or a setting has changed.
     pub(super) fn shared_facts(&self) -> Arc<pg::SessionSnapshot> {
         let (catalog, generation, start) = (self.snapshot(), self.settings.generation, values::to_epoch(self.now_us()));
         let mut view = self.view.0.lock();

@@ -1,4 +1,5 @@
-//! The session's part of SERIALIZABLE: DEFERRABLE (PostgreSQL manual, SET TRANSACTION), and concurrent schema changes.
+//! The parts of SERIALIZABLE that the session implements: safe snapshots for DEFERRABLE transactions (PostgreSQL
+//! manual, SET TRANSACTION), and conflicts with concurrent schema changes.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -18,7 +19,7 @@ use crate::statement::parse::transaction_control;
 
 /// The first pause between polls of the transactions that a safe snapshot waits for. It doubles each time.
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
-/// The longest pause between these polls.
+/// The longest pause between polls of the transactions that a safe snapshot waits for.
 const MAX_PAUSE: Duration = Duration::from_millis(200);
 
 impl OpenTransaction {
@@ -31,8 +32,8 @@ impl OpenTransaction {
     }
 }
 
-/// Adds the definitions of these enum types to a serializable transaction's read set. A scan by label does not cover a
-/// label that is added later, so the transaction must serialize before the one that adds it.
+/// Adds the definitions of these enum types to a serializable transaction's read set. A scan over an enum's labels
+/// misses a label that is added later, so this transaction must be ordered before the one that adds it.
 pub(super) async fn read_enum_definitions(txn: &Txn, ids: &BTreeSet<u32>) -> SqlResult<()> {
     if txn.is_serializable() {
         let keys = ids.iter().map(|id| store::id_key(store::OBJECTS, *id)).filter(|key| !txn.has_read(key));
@@ -118,8 +119,8 @@ impl Session {
         }
     }
 
-    /// Returns whether a table of the transaction has got new storage, indexes or partitions since its snapshot. Others
-    /// may then have read its rows under keys that this transaction does not write.
+    /// Returns whether a table that the transaction uses was rewritten, or got new indexes or partitions, after its
+    /// snapshot. Conflict detection could then miss other transactions that have read the same rows under other keys.
     pub(super) fn has_newer_table(&self, txn: &Txn) -> bool {
         let (catalog, snapshot) = (self.snapshot(), txn.first_snapshot());
         let is_newer = |table| catalog.usable_from(table) > snapshot || catalog.is_created_since(table, snapshot);

@@ -1,5 +1,4 @@
-//! The built-in functions that read or change the session, or that wait. The session evaluates them for the running
-//! statement.
+//! The built-in functions that need the running session, such as `set_config`, `pg_sleep` and the advisory locks.
 //!
 //! Functions that only read the catalog are in `catalog::system::functions`.
 
@@ -23,7 +22,7 @@ const MAX_WAIT: Duration = Duration::from_secs(365 * 24 * 3600);
 /// How often `pg_terminate_backend` checks whether the session has ended.
 const TERMINATION_POLL: Duration = Duration::from_millis(20);
 const MICROS_A_DAY: i64 = 24 * 3600 * 1_000_000;
-/// The settings that belong to the transaction, and that `set_config` cannot change.
+/// The settings that are modes of the current transaction. `set_config` cannot change them.
 const OF_TRANSACTION: [&str; 3] = ["transaction_isolation", "transaction_read_only", "transaction_deferrable"];
 
 /// The result of a function that returns `void`.
@@ -107,7 +106,8 @@ impl Session {
         }
     }
 
-    /// Signals a session on any node, and returns whether there is one. A second argument is how many milliseconds to wait for its end.
+    /// Implements `pg_cancel_backend` and `pg_terminate_backend` for a session on any node. Returns whether the session
+    /// exists. With a timeout in milliseconds as the second argument, waits and returns whether the session has ended.
     async fn signal(&mut self, arguments: &[Datum], terminate: bool) -> SqlResult<Datum> {
         let timeout_ms = u64::try_from(arguments.get(1).and_then(|timeout| timeout.as_i64()).unwrap_or(0))
             .map_err(|_| SqlError::new(SqlState("22003"), "\"timeout\" must not be negative"))?;
@@ -156,7 +156,7 @@ impl Session {
         Ok(if value.called { Datum::Int8(value.last) } else { Datum::Null })
     }
 
-    /// All settings as SHOW gives them.
+    /// Returns a copy of the settings as SHOW reports them, including the current transaction's modes.
     pub(super) fn seen_settings(&self) -> SqlResult<Settings> {
         let mut settings = self.settings.clone();
         let (read_only, deferrable) = match &self.transaction.state {
@@ -237,7 +237,7 @@ struct AdvisoryCall {
 enum Kind {
     /// Waits for the lock, and returns void.
     Lock(Scope),
-    /// Does not wait, and returns whether the lock was taken.
+    /// A `pg_try_advisory_*` function: does not wait, and returns whether it got the lock.
     Try(Scope),
     /// Releases the lock, and returns whether it was held.
     Unlock,

@@ -1,4 +1,5 @@
-//! The settings of a session: SET, SHOW, RESET, and what ParameterStatus reports. PURE.
+//! A session's settings: SET, SHOW and RESET, and the changes that ParameterStatus reports to the client. Pure logic,
+//! without I/O.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -33,21 +34,21 @@ const MAX_OWN: usize = 1000;
 /// The values that a setting accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
-    /// Cannot be changed, only shown.
+    /// A read-only setting, which can be shown but not changed.
     Fixed,
     /// Any text. It is stored and shown, but may have no effect here.
     Free,
-    /// One of these, in lower case.
+    /// One of the listed words, which are in lower case.
     OneOf(&'static [&'static str]),
-    /// Only the default is implemented. Another value is 0A000.
+    /// Only the default value is supported. Setting another one fails with 0A000.
     DefaultOnly,
     /// An integer within these bounds.
     Integer(i32, i32),
-    /// Milliseconds, with an optional unit.
+    /// A duration with an optional unit; the default unit is milliseconds.
     Duration,
     /// Like `Duration`, but at least 1 ms.
     PositiveDuration,
-    /// A time zone.
+    /// A time zone name or a UTC offset.
     TimeZone,
     /// How dates are written, and the order of day, month and year.
     DateStyle,
@@ -55,7 +56,7 @@ enum Kind {
     Encoding,
     /// A list of schema names.
     SearchPath,
-    /// A text search configuration.
+    /// The name of a text search configuration.
     TextSearch,
     /// Like `Duration`, or -1 for "off".
     DurationOrOff,
@@ -197,14 +198,14 @@ pub(super) const SEARCH_PATH: &str = "search_path";
 const TEXT_SEARCH: &str = "default_text_search_config";
 /// The setting that chooses between current reads from leaders and stale reads from the nearest replica.
 const READ_FROM: &str = "flaredb.read_from";
-/// The setting that controls which query blocks the columnar engine runs.
+/// The setting that controls which parts of a query run in the columnar engine instead of the row executor.
 const COLUMNAR: &str = "flaredb.columnar";
 /// The settings that analysis and constant folding read, beside the search path and the user.
 const ANALYSIS_SETTINGS: [&str; 6] =
     ["TimeZone", "DateStyle", "IntervalStyle", TEXT_SEARCH, "bytea_output", "extra_float_digits"];
 
 const INTERVAL_STYLES: &[&str] = &["postgres", "postgres_verbose", "sql_standard", "iso_8601"];
-/// Severities, least first.
+/// The values of `client_min_messages`, from the least to the most severe.
 const MESSAGES: &[&str] = &["debug5", "debug4", "debug3", "debug2", "debug1", "log", "notice", "warning", "error"];
 const LEVELS: &[&str] = &["read uncommitted", "read committed", "repeatable read", "serializable"];
 
@@ -227,12 +228,12 @@ pub struct Settings {
     pub(super) analysis_key: Arc<str>,
     /// Incremented at each change that may affect `format`, except for its current time.
     pub(super) generation: u64,
-    /// The committed roles record, which also holds the ALTER SYSTEM values. They apply unless the session overrides
-    /// them.
+    /// The catalog's committed `Roles` record, which also stores the values of ALTER SYSTEM. Those values apply unless
+    /// the session has set its own.
     system: Option<Arc<Roles>>,
 }
 
-/// Settings that are parsed when they change.
+/// The typed values of frequently read settings. They are parsed once, when a setting changes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ParsedSettings {
     pub statement_timeout: Option<Duration>,
@@ -242,7 +243,7 @@ pub(super) struct ParsedSettings {
     pub default_isolation: Isolation,
     pub default_read_only: bool,
     pub default_deferrable: bool,
-    /// Read-only statements and transactions read from the nearest replicas, some seconds behind.
+    /// Whether read-only statements and transactions read from the nearest replica, at a snapshot a few seconds old.
     pub reads_nearest: bool,
     pub columnar: ColumnarMode,
     pub plan_cache_mode: PlanCacheMode,
@@ -251,7 +252,7 @@ pub(super) struct ParsedSettings {
     replica: bool,
 }
 
-/// The oids behind SET SESSION AUTHORIZATION and SET ROLE.
+/// The oids of the session user (SET SESSION AUTHORIZATION) and of the role chosen by SET ROLE, if any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Identity {
     pub session_user: u32,
@@ -328,7 +329,7 @@ enum SettingSlot {
     Row(usize),
     /// A custom setting, with its dotted name in lower case.
     Own(String),
-    /// A PostgreSQL setting without effect, stored among the custom ones.
+    /// A PostgreSQL setting that FlareDB accepts but ignores. Its value is stored with those of the custom settings.
     Idle(&'static IgnoredSetting),
 }
 
@@ -482,7 +483,7 @@ impl Settings {
         let reported = ROWS.iter().zip(&self.values.rows).filter(|(row, _)| row.reported);
         reported.map(|(row, value)| (row.name.to_owned(), value.clone())).collect()
     }
-    /// SHOW: the setting's value. Fails with 42704 for an unknown one.
+    /// Returns a setting's value as SHOW prints it. Fails with 42704 for an unknown setting.
     pub fn show(&self, name: &str) -> SqlResult<&str> {
         match place(name)? {
             SettingSlot::Row(at) => Ok(self.value(at)),
@@ -597,7 +598,7 @@ impl Settings {
         let changed = Vec::from_iter((0..ROWS.len()).filter(|at| self.values.rows[*at] != values.0.rows[*at]));
         changed.into_iter().filter_map(|at| self.store(at, values.0.rows[at].clone())).collect()
     }
-    /// The search path's names, whether or not there are such schemas.
+    /// Returns the schema names in `search_path`, including those of schemas that do not exist.
     pub(super) fn path(&self) -> &Arc<[String]> {
         &self.path
     }
@@ -620,7 +621,8 @@ impl Settings {
         least <= MESSAGES.iter().position(|known| *known == place)
     }
 
-    /// Copies the custom settings into `format`, where functions read them without access to the session.
+    /// Copies the custom settings (those with a dot, like `app.user`) into `format`, so that functions without access
+    /// to the session can read them.
     fn tell_extensions(&mut self) {
         if self.values.own != *self.format.extensions {
             self.format.extensions = Arc::new(self.values.own.clone());
@@ -637,7 +639,8 @@ impl Settings {
         self.system.as_ref().and_then(|roles| roles.system_settings.get(row.name)).map_or(row.default, String::as_str)
     }
 
-    /// Loads the ALTER SYSTEM values, which are stored in the newest committed roles record.
+    /// Applies the current ALTER SYSTEM values. They are stored in `roles`, the catalog's newest committed roles
+    /// record.
     pub(super) fn reload(&mut self, roles: &Arc<Roles>) {
         if !self.system.as_ref().is_some_and(|known| Arc::ptr_eq(known, roles)) {
             self.system = Some(Arc::clone(roles));
@@ -821,7 +824,7 @@ fn interval_style(value: &str) -> IntervalStyle {
     }
 }
 
-/// Milliseconds in the largest unit that holds them, as SHOW gives them.
+/// Formats a duration as SHOW does: in the largest unit that divides it, such as `2s` for 2000 ms.
 fn shown_duration(milliseconds: u64) -> String {
     let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1000, "s"), (1, "ms")];
     let unit = units.iter().find(|(size, _)| milliseconds > 0 && milliseconds.is_multiple_of(*size));
@@ -853,7 +856,7 @@ pub(super) fn duration(value: &str) -> Option<u64> {
 mod tests {
     use super::*;
 
-    /// A setting without a description would be open to every user.
+    /// Every PostgreSQL setting needs its `pg_settings.context`. Without one, any user could change the setting.
     #[test]
     fn every_setting_of_postgresql_says_who_may_change_it() {
         let undescribed = Settings::default().all().map(|(name, _)| name).collect::<Vec<_>>();

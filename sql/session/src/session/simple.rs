@@ -1,4 +1,4 @@
-//! The Query message: several statements, each with its own portal.
+//! The simple query protocol: runs the statements of a Query message, each in its own portal.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -31,7 +31,7 @@ pub(super) struct Queue {
     described: bool,
     /// The number of statements started so far.
     begun: usize,
-    /// The error that follows the row description just sent.
+    /// A statement's error that is held back until the client has been sent the statement's RowDescription.
     failure: Option<SqlError>,
 }
 
@@ -95,8 +95,8 @@ impl Session {
         Ok(())
     }
 
-    /// Returns a portal for a statement from the gateway's cache, without parsing it. Only single-statement texts are
-    /// cached.
+    /// Looks up a Query message's text in the gateway's statement cache, and returns a portal for it without parsing.
+    /// Only texts with a single statement are cached.
     fn known(&mut self, sql: &str) -> Option<Portal> {
         self.transaction.check().ok()?;
         let (sql, catalog, planner) = (trimmed(sql), self.snapshot(), self.gateway.planner());

@@ -18,9 +18,9 @@ use proto::{
 
 use super::Session;
 
-/// Maximum number of ranges measured concurrently.
+/// Maximum number of key ranges whose size is requested from the stores at the same time.
 const MAX_PARALLEL: usize = 8;
-/// `pg_tablespace`: `pg_default` has all tables, `pg_global` has none.
+/// The oids and names of the built-in tablespaces. All tables count as stored in `pg_default`.
 const TABLESPACES: [(u32, &str); 2] = [(1663, "pg_default"), (1664, "pg_global")];
 
 impl Session {

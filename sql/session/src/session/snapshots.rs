@@ -1,6 +1,7 @@
 //! Exported snapshots (PostgreSQL manual, 9.27.5): sessions on any nodes read at the same timestamp.
 //!
-//! An identifier has the exporter's process id and the timestamp. The exporter's open transaction keeps the versions from garbage collection.
+//! A snapshot's identifier consists of the exporting session's process id and the timestamp. The exporter's open
+//! transaction keeps garbage collection from removing the row versions at that timestamp.
 
 use catalog::error::{SqlError, SqlResult, SqlState};
 use proto::Timestamp;
@@ -30,7 +31,8 @@ impl Session {
         Ok(format!("{:08X}-{:016X}-1", self.backend.pid, txn.read_ts().await?.0))
     }
 
-    /// SET TRANSACTION SNAPSHOT. Fails with 22023 unless the exporting transaction is still open, in the same database.
+    /// Runs SET TRANSACTION SNAPSHOT. Fails with 22023 unless the exporting transaction is still open, and with 0A000
+    /// if it is in another database.
     pub(super) async fn import_snapshot(&mut self, identifier: &str) -> SqlResult<RunningStatement> {
         let open = self.open(false)?;
         if open.txn.is_some() || open.pending.is_some() || !open.savepoints.is_empty() {
@@ -49,8 +51,8 @@ impl Session {
         let message = format!("invalid snapshot identifier: \"{identifier}\"");
         let invalid = || SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message.clone());
         let ((pid, ts), client) = (parse(identifier).ok_or_else(invalid)?, self.gateway.client().clone());
-        // Begin first, so that this transaction holds back garbage collection. The exporter then only has to be open at
-        // the check below.
+        // Begin the transaction before checking that the exporter's is still open. If it is, one of the two has held
+        // back garbage collection at all times.
         let txn = client.begin_with_snapshot(ts).await?;
         let mut sessions = client.gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
         let exporter = sessions.find(|session| session.pid == pid && (1..=ts.0).contains(&session.transaction));

@@ -1,7 +1,7 @@
-//! Bulk loads of COPY and INSERT … SELECT. An unpublished table is loaded directly.
+//! Bulk loads for COPY and INSERT … SELECT. A table that the same transaction has created is loaded directly.
 //!
-//! A published table that never had a row (a *blank* table) can be *staged*: its rows are loaded under a new storage
-//! id.
+//! An existing table that never had a row (a *blank* table) can be *staged*: its rows are loaded under a new storage
+//! id, that is, a new key prefix.
 //!
 //! ```text
 //!   rows ──► new storage id ──► table still blank, and locked without a wait? ── yes ──► COMMIT swaps the descriptor
@@ -33,8 +33,8 @@ use table::write::{BulkWriter, ConflictCheck, Target, WriteOptions};
 /// The row count from which a bulk load saves more time than its catalog change costs.
 pub(super) const LEAST_ROWS: usize = 10_000;
 
-/// A table, and its copy under the new storage id that a bulk load fills. Dropping this value deletes the loaded rows,
-/// unless the transaction has taken them over.
+/// An empty table, and the replacement under a new key prefix that a bulk load fills. Dropping this value deletes the
+/// loaded rows, unless they have become part of the transaction.
 pub(super) struct StagedTable {
     gateway: Arc<Gateway>,
     table: Table,
@@ -50,15 +50,16 @@ impl Drop for StagedTable {
     }
 }
 
-/// Returns whether a table may be bulk-loaded into new storage: new rows need no check against other rows, and no index
-/// is being built.
+/// Returns whether a table can be bulk-loaded. Its new rows must need no foreign key or deferrable constraint check,
+/// and none of its indexes may still be under construction.
 pub(super) fn suits(table: &Table) -> bool {
     !table.checks_new_rows() && table.stored_indexes().all(|(_, public)| public)
 }
 
 impl Session {
-    /// Begins a bulk load, if the table allows one. `may_stage` allows loading an existing empty table into new
-    /// storage; it is set for a statement with many rows that is its own transaction.
+    /// Begins a bulk load into `table`; returns `None` if that is not possible. A table that this transaction created
+    /// always qualifies. An existing empty table can qualify only with `may_stage`, which is set for a statement with
+    /// many rows that is its own transaction.
     pub(super) async fn begin_load(&mut self, table: &Table, may_stage: bool) -> SqlResult<Option<BulkWriter>> {
         let (storage, gateway) = (table.storage_id, Arc::clone(&self.gateway));
         let writer = |table: &Table| {

@@ -1,4 +1,5 @@
-//! `options` of the start-up packet, a command line for the server: `-c name=value -csearch_path="a",public --jit=off`. PURE.
+//! Parses the `options` parameter of the startup packet, which holds settings in the form of server command-line
+//! switches: `-c name=value -csearch_path="a",public --jit=off`. Pure logic, without I/O.
 
 use catalog::error::{SqlError, SqlResult, SqlState};
 

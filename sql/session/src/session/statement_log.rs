@@ -1,4 +1,4 @@
-//! Writes a session's logins, statements and their durations to the server's log, as `log_settings` ask for.
+//! Logs a session's logins, statements and durations, according to settings such as `log_statement`.
 
 use std::{fmt::Write, time::Duration};
 
@@ -28,7 +28,7 @@ macro_rules! sql_log {
 }
 
 impl Session {
-    /// Takes over the settings of ALTER SYSTEM if they have changed since the last statement.
+    /// Applies the values of ALTER SYSTEM to the session, if they have changed since its last statement.
     pub(super) fn reload_system_settings(&mut self) {
         self.settings.reload(self.catalog.current().roles());
     }
@@ -69,9 +69,10 @@ impl Session {
         }
     }
 
-    /// Logs a Query or Execute message that has ended after `elapsed`, if it was slow, or failed while statements are logged.
+    /// Logs a finished Query or Execute message with its duration `elapsed`. The text is included if the message was
+    /// slow, or if it failed while `log_statement` is on.
     ///
-    /// `portal` is the name in the Execute message.
+    /// `portal` is the portal name of an Execute message.
     pub fn log_duration(&self, portal: Option<&str>, elapsed: Duration, error: Option<&SqlError>) {
         let settings = &self.settings.typed.log;
         let duration_ms = elapsed.as_micros() as f64 / 1000.0;

@@ -32,17 +32,17 @@ pub struct CopyFormat {
 pub enum Step {
     /// RowDescription; only in the simple protocol.
     Fields(Arc<[Field]>),
-    /// DataRows.
+    /// A batch of result rows, sent as one DataRow message each.
     Rows(RowBatch),
     /// PortalSuspended: `max_rows` were sent and there may be more.
     Suspended,
     /// CommandComplete with this tag.
     Done(String),
-    /// EmptyQueryResponse.
+    /// EmptyQueryResponse: the answer to an empty statement.
     Empty,
     /// CopyInResponse. The protocol now feeds `Session::copy_data`, `copy_done` or `copy_fail`, then asks for the next step.
     CopyIn(CopyFormat),
-    /// CopyOutResponse; [`Step::CopyData`] follow, then [`Step::CopyEnd`].
+    /// CopyOutResponse, which starts a COPY TO. It is followed by [`Step::CopyData`] steps and one [`Step::CopyEnd`].
     CopyOut(CopyFormat),
     /// A batch of CopyData messages.
     CopyData(CopyMessages),
@@ -50,18 +50,18 @@ pub enum Step {
     CopyEnd,
 }
 
-/// Types and settings all rows of a result share.
+/// The column types and the output format settings of a result.
 #[derive(Debug)]
 pub struct RowShape {
     /// The types of the columns.
     pub types: Vec<ColumnType>,
-    /// The session's format settings at the statement's start.
+    /// The settings for formatting values, such as TimeZone and DateStyle, as of the statement's start.
     pub settings: FormatSettings,
 }
 
 #[derive(Clone, Debug)]
 enum RowData {
-    /// The values, row after row.
+    /// The column values of all rows, in row-major order.
     Datums(Vec<Datum>),
     Arrow(RecordBatch),
     Stored(StoredRows),
@@ -137,7 +137,7 @@ impl RowBatch {
             RowData::Stored(rows) => rows.bytes(),
         }
     }
-    /// Value of a row (below [`RowBatch::len`]) and column.
+    /// Returns the value at this row and column. `row` must be less than [`RowBatch::len`].
     pub fn datum(&self, row: usize, column: usize) -> SqlResult<Datum> {
         match &self.data {
             RowData::Datums(datums) => Ok(datums[row * self.shape.types.len() + column].clone()),

@@ -20,8 +20,8 @@ use crate::{
 };
 use table::write::locking;
 
-/// The ids and names of what LOCK TABLE locks for a name: a table with its descendants, or a view with all that it
-/// reads (manual, LOCK). Fails with 42501 without a privilege that allows `mode`.
+/// Returns the ids and names of the relations that LOCK TABLE locks for `name`: a table and its descendants, or a view
+/// and all that it reads. Fails with 42501 if the user lacks the privilege for `mode`.
 fn lock_targets(
     catalog: &CatalogSnapshot,
     name: &RelationName,
@@ -67,7 +67,7 @@ impl Session {
         TableLockRequest { wait: true, timeout: self.lock_timeout(), label: locking::label(sql) }
     }
 
-    /// Runs LOCK TABLE. Fails with 25P01 outside of a transaction block (`single`), and with 55P03 for NOWAIT.
+    /// Runs LOCK TABLE. Fails with 25P01 outside of a transaction block, and with 55P03 if NOWAIT would have to wait.
     pub(super) async fn lock_tables(&mut self, lock: &Lock, sql: &str, single: bool) -> SqlResult<RunningStatement> {
         if single && !self.in_block() {
             let message = "LOCK TABLE can only be used in transaction blocks";
@@ -123,14 +123,14 @@ impl Session {
         }
     }
 
-    /// Returns whether this transaction created the table, sequence or object with this id, so that no other sees it.
+    /// Returns whether the catalog object with this id was created by this transaction, so that no other one sees it.
     pub(super) fn is_own(&self, id: u32) -> bool {
         !self.catalog.current().has(id)
     }
 
-    /// Locks the records of the owners and privileges that a statement has changed in `pending`, until the transaction ends.
-    /// Returns `false` if another transaction has changed one of them first. This gateway's catalog then includes that
-    /// change.
+    /// Row-locks the owner and ACL records that a statement has changed, until the transaction ends. Returns `false` if
+    /// another transaction has changed one of them first. This gateway's catalog then includes that change, so the
+    /// statement can be retried.
     pub(super) async fn lock_protections(&mut self, pending: &PendingDdl, tag: &str) -> SqlResult<bool> {
         let earlier = self.open(false)?.pending.clone();
         let mut changes = Vec::from_iter(&pending.changes.protections);
@@ -170,7 +170,7 @@ impl Session {
         if fence.held(table).cover(mode) {
             return Ok(());
         }
-        // One request fetches both timestamps.
+        // Begin both transactions concurrently, so that one request to PD fetches both start timestamps.
         let client = self.gateway.client().clone();
         let (txn, entering) = futures::future::join(self.begun(), client.begin()).await;
         let (txn, entering) = (txn?, entering?);
@@ -182,7 +182,8 @@ impl Session {
     }
 
     async fn use_table(&mut self, (table, name): (u32, &str), mode: Mode, ask: &TableLockRequest) -> SqlResult<()> {
-        // Lock by id, without checking the catalog version.
+        // The table is already identified by its id, so pass 0 for both catalog versions to skip the check for a stale
+        // plan.
         while let FenceOutcome::Blocked(table, mode) = self.transaction.fence.enter(&[(table, mode)], false, 0, || 0) {
             if !self.wait_for_table((table, mode), ask).await? {
                 return Err(not_available(name));

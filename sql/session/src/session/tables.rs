@@ -31,7 +31,7 @@ pub(super) struct PreparedSource {
     pub statement: String,
     /// The creation time, in microseconds since 1970.
     pub at_us: u64,
-    /// Whether it was created by an SQL statement rather than a protocol message.
+    /// Whether the statement or cursor was created by SQL (PREPARE, DECLARE) rather than by a protocol message.
     pub by_sql: bool,
     /// The number of runs with a custom plan, and with a generic plan.
     pub plan_counts: Arc<[AtomicI64; 2]>,
@@ -57,7 +57,7 @@ static DESCRIBED: LazyLock<HashMap<String, SettingDescription>> = LazyLock::new(
     include_str!("settings.txt").lines().filter(|line| !line.starts_with('#')).filter_map(line).collect()
 });
 
-/// Bytes or milliseconds of each unit.
+/// The units of settings, each with its size in bytes (memory units) or in milliseconds (time units).
 const UNITS: [(&str, f64); 13] = [
     ("B", 1.0),
     ("kB", 1024.0),
@@ -87,7 +87,8 @@ fn in_unit(value: &str, unit: &str) -> String {
     }
 }
 
-/// `pg_settings.context` of a setting, which says who may change it and when; empty for a setting that PostgreSQL lacks.
+/// Returns a setting's `pg_settings.context`, which says who may change it and when. Returns an empty string for a
+/// setting that PostgreSQL does not have.
 pub(super) fn context_of(name: &str) -> &'static str {
     DESCRIBED.get(&name.to_lowercase()).map_or("", |known| known.rest[0].1)
 }
@@ -138,7 +139,7 @@ impl Session {
         }
     }
 
-    /// The rows of a table about this session; `None` for another table.
+    /// Returns the rows of a system view that the session itself fills, such as `pg_settings`; `None` for any other.
     pub(super) fn own_table(&self, name: &str) -> SqlResult<Option<SystemTable>> {
         Ok(Some(match name {
             "pg_settings" => pg_settings(&self.seen_settings()?),
@@ -187,7 +188,7 @@ impl Session {
     }
 }
 
-/// The login rules. They were checked when they were set, so no row has an error.
+/// Builds `pg_hba_file_rules` from the login rules. Its `error` column is NULL, because rules are validated when set.
 fn pg_hba_file_rules(rules: &[Rule]) -> SystemTable {
     let word = |text: &str| Value::Text(text.to_owned());
     let list = |words: &[Word]| privileges::array(words.iter().map(|word| word.text.clone()));

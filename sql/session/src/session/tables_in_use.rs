@@ -29,7 +29,8 @@ impl Session {
             let mut deferred = self.open(false)?.deferred.lock();
             (deferred.firing_tables(), deferred.foreign_key_tables(), deferred.unique_values(is_changed)?)
         };
-        // PostgreSQL queues the check of a deferred unique constraint only for a value that had a duplicate.
+        // A deferred unique check counts as pending only if the value has a duplicate, because PostgreSQL queues it
+        // only then.
         for ((table, index), values) in unique_values {
             let Some(table) = before.by_id(table) else { continue };
             let Some(index) = table.indexes.iter().find(|known| known.id == index) else { continue };
@@ -41,7 +42,8 @@ impl Session {
         }
         let is_open = |name: &str, portal: &Portal| match portal.cursor {
             Some(_) => portal.hold != HoldState::Done,
-            // PostgreSQL has closed the unnamed portal by now, and has run a write to its end.
+            // Count only named portals that read. At this point PostgreSQL would have closed the unnamed portal, and
+            // would have run a writing one to completion.
             None => !name.is_empty() && matches!(portal.progress, Progress::Running(_)) && !portal.plan.changes_rows(),
         };
         let cursors = self.portals.iter().filter_map(|(name, portal)| is_open(name, portal).then_some(portal));

@@ -1,4 +1,4 @@
-//! Cleanup of temporary tables: ON COMMIT, DISCARD TEMP, the end of the session, and the death of its node.
+//! Cleans up temporary tables: for ON COMMIT and DISCARD TEMP, when their session ends, and when its node has died.
 
 use std::sync::Arc;
 
@@ -52,7 +52,7 @@ impl Session {
         changed.map(drop)
     }
 
-    /// Drops all that is in the session's temporary schema.
+    /// Drops all objects in the session's temporary schema.
     pub(super) async fn drop_temporary(&mut self) {
         if self.has_temporary {
             // In a transaction block the flag stays set, because a ROLLBACK would bring the tables back.

@@ -1,4 +1,4 @@
-//! The setting TimeZone, as PostgreSQL reads it. PURE.
+//! Parses values of the TimeZone setting by PostgreSQL's rules. Pure logic, without I/O.
 //!
 //! | written | stored as |
 //! | --- | --- |

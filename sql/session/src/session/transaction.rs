@@ -1,4 +1,4 @@
-//! The session's transaction: none, open, or failed; BEGIN to COMMIT.
+//! The session's transaction from BEGIN to COMMIT or ROLLBACK, with its states: idle, open and failed.
 
 use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
@@ -73,7 +73,8 @@ pub(super) struct OpenTransaction {
 }
 
 impl OpenTransaction {
-    /// The snapshot of the next statement, if it has been taken already.
+    /// Returns the timestamp that all further statements read at, if the transaction keeps one snapshot and has taken
+    /// it.
     pub(super) fn fixed_snapshot(&self) -> Option<Timestamp> {
         self.txn.as_ref().filter(|_| self.isolation.keeps_snapshot() && !self.unread)?.read_ts_taken()
     }
@@ -92,27 +93,27 @@ pub(super) struct ChangedSettings {
 pub(super) struct Savepoint {
     pub name: String,
     pub place: kv::Savepoint,
-    /// For a PL/pgSQL block: the savepoints in the separate KV transactions through which enclosing statements write
-    /// tables created in this transaction.
+    /// Further savepoints, set only for a PL/pgSQL exception block. Enclosing statements write the tables created in
+    /// this transaction through separate KV transactions, and each of those needs its own savepoint.
     pub fills: Vec<(kv::Txn, kv::Savepoint)>,
     /// The access mode at the savepoint. RELEASE restores it too.
     pub read_only: bool,
-    /// How far the transaction's list of row locks had grown; ROLLBACK TO releases the later ones.
+    /// The position in the transaction's list of row locks at the savepoint. ROLLBACK TO releases the later locks.
     pub rows: kv::LockPlace,
     /// The background release, started by an error, of the row locks taken since the savepoint. It must finish before
     /// rows are locked again.
     pub unlocking: Option<LockRelease>,
     /// The number of transaction-level advisory locks taken before the savepoint.
     pub advisory: usize,
-    /// The numbers of table locks taken before the savepoint: weak (query and DML) and strong (DDL) ones.
+    /// The numbers of table locks held at the savepoint: first in the modes of queries and DML, then in the DDL modes.
     pub tables: (usize, usize),
     /// The schema changes at the savepoint.
     pub schema: savepoint::DdlSavepoint,
-    /// The end of the pending NOTIFY and LISTEN actions at the savepoint.
+    /// The position in the queued NOTIFY and LISTEN actions at the savepoint. ROLLBACK TO discards the later ones.
     pub said: crate::notification::NotificationSavepoint,
     /// The settings at the savepoint.
     pub settings: (Values, Option<ChangedSettings>),
-    /// The end of the deferred constraint checks at the savepoint.
+    /// The position in the queue of deferred constraint checks at the savepoint. ROLLBACK TO discards the later ones.
     pub deferred: DeferredSavepoint,
 }
 
@@ -137,17 +138,18 @@ pub(super) struct Transaction {
     pub message_us: Option<u64>,
     /// The counter for the generated names of functions' unnamed cursors.
     pub unnamed_cursors: u64,
-    /// The queries whose executors are on the stack, the innermost last.
+    /// The running queries, the innermost last. Queries nest when one calls a function or trigger that runs another.
     pub active_queries: Vec<Arc<CachedQuery>>,
-    /// The tables created in this transaction that the running queries write.
+    /// The tables that this transaction has created and that the running queries are writing to.
     pub fills: OpenFills,
     /// A procedure has ended a transaction during the client's statement. Such a statement must not run again.
     pub was_ended_by_procedure: bool,
-    /// The client's statement has computed its write from a follower's version of the row ([`Txn::get_speculative`]).
+    /// Whether the running statement has computed its write from a row read from a follower, which may be outdated
+    /// ([`Txn::get_speculative`]).
     pub is_speculative: bool,
     /// How often the client's statement, with its functions and triggers, has called `nextval`.
     pub nextval_calls: u64,
-    /// The catalog of the first query, if the transaction keeps that query's snapshot.
+    /// The catalog as of the transaction's first query, under isolation levels that keep one snapshot.
     pub snapshot_catalog: Option<Arc<CatalogSnapshot>>,
     /// How the transaction's snapshot reads each table that was rewritten after it, by storage id. `None` means that no
     /// special handling is needed.
@@ -209,7 +211,7 @@ impl Session {
         })
     }
 
-    /// Reapplies the transaction's pending schema changes to the newest catalog.
+    /// Reapplies the transaction's uncommitted schema changes on top of the newest committed catalog.
     pub(super) fn rebase(&mut self) {
         let current = self.catalog.of(self.backend.database.id);
         if let State::Open(open) = &mut self.transaction.state
@@ -268,8 +270,8 @@ impl Session {
         })
     }
 
-    /// Takes the transaction's snapshot before its first query waits for a table, as PostgreSQL does. `None` if it
-    /// already has one, or keeps none.
+    /// Takes the transaction's snapshot before its first query waits for a table lock, as PostgreSQL does. Returns its
+    /// timestamp, or `None` under READ COMMITTED or if the snapshot was already taken.
     pub(super) async fn snapshot_before_wait(&mut self) -> SqlResult<Option<Timestamp>> {
         let open = self.open(false)?;
         if !open.isolation.keeps_snapshot() || open.fixed_snapshot().is_some() {
@@ -309,8 +311,8 @@ impl Session {
         self.open(false)
     }
 
-    /// Returns a statement's row reader. If the transaction has tables that others cannot see yet, also returns the
-    /// separate KV transaction for writing them.
+    /// Returns the reader through which a statement accesses rows. If the transaction has created or rewritten tables,
+    /// also returns a separate KV transaction in which the statement writes to those tables.
     pub(super) async fn reader(&mut self) -> SqlResult<(Reader, Option<Txn>)> {
         let mut reader = Reader::new(self.txn().await?, Arc::clone(self.gateway.counters()));
         self.add_old_snapshots(&mut reader);
@@ -361,7 +363,8 @@ impl Session {
     pub(super) async fn commit(&mut self) -> SqlResult<()> {
         self.transaction.message_us = None;
         let committed = if matches!(self.transaction.state, State::Open(_)) {
-            // Hide error details by the current role's privileges: the commit may restore a role that sees more.
+            // Capture the current role now, for removing the error details that it may not see. The commit may switch
+            // back to a more privileged role.
             let catalog = self.snapshot();
             match std::panic::AssertUnwindSafe(self.commit_said()).catch_unwind().await {
                 Ok(committed) => committed.map_err(|error| catalog.redacted(error)),
@@ -478,7 +481,7 @@ impl Session {
     ) -> SqlResult<Option<Version>> {
         // A ROLLBACK TO may still be releasing table locks.
         self.transaction.tables.left().await;
-        // A transaction that fails before its commit still has its row locks.
+        // If the commit may not begin, roll back here, because the transaction still holds its row locks.
         self.transaction.fence.begin_commit().inspect_err(|_| txn.rollback())?;
         let mut version = None;
         if let Some(pending) = pending.filter(|pending| !pending.changes.is_empty()) {
@@ -516,7 +519,7 @@ impl Session {
     }
 
     /// Publishes a committed schema change to all gateways, and schedules the deletion of the data that it dropped.
-    /// Returns `false` if not every gateway has acknowledged the new catalog.
+    /// Returns `false`, and warns the client, if some gateway has not acknowledged the new catalog.
     async fn published(&mut self, version: Version, pending: PendingDdl) -> bool {
         let published = self.gateway.publish(version).await;
         match &published {
@@ -539,7 +542,7 @@ impl Session {
         published.is_ok()
     }
 
-    /// Rolls back what is open.
+    /// Rolls back the open or failed transaction, if there is one.
     pub(super) fn rollback(&mut self) {
         let (pending, queues) = match &mut self.transaction.state {
             State::Open(open) | State::Failed { kept: Some(open), .. } => {
@@ -650,7 +653,8 @@ impl Session {
         self.backend.pending.lock().take();
     }
 
-    /// Saves the settings before their first change in a transaction, so that its end can restore them.
+    /// Saves the settings before the transaction first changes one, so that ROLLBACK, or the end of a SET LOCAL, can
+    /// restore them.
     pub(super) fn before_setting(&mut self) {
         if let State::Open(open) = &mut self.transaction.state
             && open.settings.is_none()

@@ -18,7 +18,7 @@ pub(super) struct DeferredTriggers {
 }
 
 impl Session {
-    /// TRUNCATE with its triggers.
+    /// Runs TRUNCATE, and fires the tables' BEFORE and AFTER TRUNCATE triggers.
     pub(super) async fn truncate(
         &mut self,
         change: SchemaStatement<'_>,

@@ -27,8 +27,8 @@ use table::{
 use super::{Session, host::SessionHost, query::QueryOptions};
 use crate::thread;
 
-/// The number of INSERTs in a statement's functions that check uniqueness at once. Later INSERTs batch their checks, so
-/// their errors may lack context.
+/// The first this many INSERTs that a statement's functions run check uniqueness immediately. Later INSERTs batch their
+/// checks, so their errors may lack the context of the function.
 const UNBATCHED_INSERTS: u64 = 16;
 /// Maximum number of analysed foreign key actions that a session caches.
 const MAX_ACTIONS: usize = 64;
@@ -38,17 +38,18 @@ thread_local! {
     static ACTIONS: RefCell<Vec<Arc<CachedQuery>>> = RefCell::default();
 }
 
-/// The INSERT statements of the functions that one statement calls.
+/// Tracks the INSERTs that are run by the functions of one statement, in order to batch their uniqueness checks.
 #[derive(Default)]
 pub(super) struct NestedInserts {
     count: Cell<u64>,
-    /// The number of open blocks with EXCEPTION in these functions.
+    /// The number of open PL/pgSQL blocks with an EXCEPTION clause. Checks are not batched inside of one.
     pub subtransactions: Cell<usize>,
     keys: RefCell<CarriedKeys>,
 }
 
 impl SessionHost<'_> {
-    /// Returns whether a function's INSERT may defer its uniqueness checks to [`SessionHost::verify_carried_keys`].
+    /// Returns whether an INSERT in a function may postpone its uniqueness checks, so that
+    /// [`SessionHost::verify_carried_keys`] runs them in one batch.
     pub(super) fn may_carry_keys(&self, query: &CachedQuery) -> bool {
         let NestedInserts { count, subtransactions, .. } = &self.inserts;
         query.write_kind == Some(WriteKind::Insert)

@@ -66,7 +66,8 @@ impl Session {
                 self.backend.keep_xid_snapshot(text.clone());
                 text
             }
-            // Nothing records which transactions ran when the snapshot was taken.
+            // The transactions that were running when the snapshot was taken are not recorded, so the result cannot be
+            // computed afterwards.
             (Some(_), XidSnapshot::Missed) => {
                 let feature = "a first pg_current_snapshot() after the statement that took the transaction's snapshot";
                 return Err(SqlError::unsupported(feature).with_hint("Call it in the transaction's first query."));
@@ -76,7 +77,8 @@ impl Session {
         opaque::parse(&Text::from(text), of.plain(), &FormatSettings::default())
     }
 
-    /// `pg_xact_status`. The outcome of a transaction that has ended is not recorded, so asking for it fails with 0A000.
+    /// Implements `pg_xact_status`. Fails with 0A000 for a transaction that has ended, because outcomes are not
+    /// recorded.
     pub(super) async fn xid_status(&mut self, xid: &Datum) -> SqlResult<Datum> {
         let xid = match xid {
             Datum::Other(bytes) => bytes[..].try_into().map(u64::from_be_bytes).unwrap_or_default(),
@@ -88,7 +90,7 @@ impl Session {
         }
     }
 
-    /// Formats the snapshot in which all ids from `xmax` on, and those of running transactions, are invisible.
+    /// Formats a snapshot as `xmin:xmax:xip_list`. The list has the ids below `xmax` of the other running transactions.
     async fn snapshot_text(&mut self, xmax: u64) -> SqlResult<String> {
         let mut running = running_xids(&self.gateway).await?;
         running.retain(|xid| (1..xmax).contains(xid));
@@ -100,13 +102,14 @@ impl Session {
     }
 }
 
-/// Asks all nodes for the id of each session's transaction, which is 0 where there is none.
+/// Asks all nodes for the transaction id of each session. A session without one reports 0.
 async fn running_xids(gateway: &Gateway) -> SqlResult<Vec<u64>> {
     loop {
         let gateways = gateway.client().gateways().await?;
         let sessions = gateways.iter().flat_map(|(_, gateway)| &gateway.sessions);
         let xids = Vec::from_iter(sessions.map(|session| session.xid));
-        // A pending id may turn out to be older than the caller's snapshot.
+        // Wait while a transaction is still fetching its id, because that id may turn out to be below the snapshot's
+        // `xmax`.
         if !xids.contains(&PENDING_XID) {
             return Ok(xids);
         }

@@ -1,4 +1,5 @@
-//! Parses `AS OF SYSTEM TIME` in a query, BEGIN or SET TRANSACTION, which reads data as of a past time. PURE.
+//! Parses `AS OF SYSTEM TIME` in a query, BEGIN or SET TRANSACTION, which reads data as of a past time. Pure logic,
+//! without I/O.
 //!
 //! ```text
 //!   SELECT … FROM t AS OF SYSTEM TIME '-10s' WHERE …         ten seconds ago
@@ -27,7 +28,7 @@ use super::parse::characters;
 pub enum AsOfTime {
     /// A quoted string: an interval, a time, or a cluster timestamp.
     Text(String),
-    /// INTERVAL '…'.
+    /// The text of an `INTERVAL '…'`, which is relative to the current time.
     Interval(String),
     /// An unquoted cluster timestamp.
     Number(String),
@@ -35,16 +36,16 @@ pub enum AsOfTime {
     Nearby,
 }
 
-/// The time of a clause, and the clause's span in the text.
+/// A parsed AS OF SYSTEM TIME clause: its time, and its span in the statement's text.
 pub type Clause = (AsOfTime, Span);
 
-/// A cheap test whether `sql` may contain the clause.
+/// Returns whether `sql` may contain AS OF SYSTEM TIME. This cheap test can give false positives.
 pub fn may_look_back(sql: &str) -> bool {
     sql.as_bytes().windows(6).any(|word| word.eq_ignore_ascii_case(b"system"))
 }
 
-/// Removes the clause from a statement's tokens, unless it is inside parentheses. Returns the other tokens and the
-/// clause.
+/// Removes the AS OF SYSTEM TIME clause from a statement's tokens, unless it is inside parentheses. Returns the
+/// remaining tokens and the clause.
 pub fn take(tokens: Vec<TokenWithSpan>) -> SqlResult<(Vec<TokenWithSpan>, Option<Clause>)> {
     let (mut rest, mut moment) = (Vec::with_capacity(tokens.len()), None);
     let (mut depth, mut at) = (0_usize, 0);
@@ -123,7 +124,7 @@ fn parse_moment(tokens: &[TokenWithSpan], at: usize) -> SqlResult<(AsOfTime, usi
     }
 }
 
-/// If `follower_read_timestamp()` is at `at`, returns the index after it.
+/// If the tokens from index `at` on are `follower_read_timestamp()`, returns the index of the token after them.
 fn nearby(tokens: &[TokenWithSpan], at: usize) -> Option<usize> {
     let (open, parenthesis) = solid(tokens, word(tokens, at, "follower_read_timestamp")?)?;
     let (close, end) = solid(tokens, open + 1)?;
@@ -170,11 +171,11 @@ impl AsOfTime {
     }
 }
 
-/// How far `follower_read_timestamp()` lags behind now. Leaders' resolved timestamps lag by one second, and are sent
-/// every half second.
+/// How far in the past `follower_read_timestamp()` lies. It must be older than the resolved timestamp up to which
+/// followers can serve reads. That lags by one second, and leaders send it every half second.
 pub const NEARBY: Duration = Duration::from_secs(3);
 
-/// Bits of a timestamp's milliseconds.
+/// The number of bits in the physical (millisecond) part of a cluster timestamp.
 const MS_BITS: u32 = u64::BITS - proto::timestamp::LOGICAL_BITS;
 
 /// Parses a cluster timestamp such as `1767225600000.7`.

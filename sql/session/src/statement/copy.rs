@@ -1,4 +1,4 @@
-//! COPY and what its options mean, by the rules of PostgreSQL 15. PURE.
+//! Parses COPY statements and validates their options, by the rules of PostgreSQL 15. Pure logic, without I/O.
 
 use catalog::error::{SqlError, SqlResult, SqlState};
 use pg::copy::{CopyOptionValue, RawCopyOption};
@@ -10,7 +10,7 @@ use crate::statement::encoding::encoding;
 pub struct CopyStatement {
     /// The table or query, the columns, and the direction.
     pub what: pg::Copy,
-    /// The format options.
+    /// The data format and its options, such as the delimiter and the NULL string.
     pub layout: Layout,
 }
 
@@ -40,9 +40,9 @@ pub struct Layout {
 /// The data format of COPY.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Lines of fields with escapes.
+    /// The text format: one line per row, with backslash escapes in the fields.
     Text,
-    /// Lines of fields with quotes.
+    /// The CSV format: one line per row, with quoted fields where necessary.
     Csv,
     /// The binary output of the types' send functions.
     Binary,
@@ -59,7 +59,7 @@ pub enum Header {
     Match,
 }
 
-/// Columns that an option names.
+/// The columns that FORCE_QUOTE, FORCE_NULL or FORCE_NOT_NULL applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Columns {
     /// All columns: `*`.
@@ -89,7 +89,7 @@ pub fn parse(sql: &str) -> SqlResult<CopyStatement> {
     Ok(CopyStatement { what, layout })
 }
 
-/// Adds the option's position to those errors for which PostgreSQL reports one.
+/// Adds the position of a COPY option in `sql` to its error, if PostgreSQL reports a position for that error.
 fn placed(error: SqlError, option: &RawCopyOption, sql: &str) -> SqlError {
     let has_place = ["conflicting", "option \"", "argument to option", "COPY format"];
     let before =

@@ -1,10 +1,10 @@
-//! DECLARE and the query in it. PURE.
+//! Parses DECLARE … CURSOR, including its query. Pure logic, without I/O.
 
 use catalog::error::{SqlError, SqlResult};
 
 use super::{Command, parse_one};
 
-/// DECLARE … CURSOR.
+/// A parsed DECLARE … CURSOR statement.
 #[derive(Clone, Debug)]
 pub struct DeclareStatement {
     /// The cursor's name, options and query text.

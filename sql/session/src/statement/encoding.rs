@@ -1,4 +1,4 @@
-//! The names of client encodings. PURE.
+//! Recognises the names of the supported client encodings. Pure logic, without I/O.
 
 /// Returns "UTF8" if `value` names UTF-8 or SQL_ASCII. Like PostgreSQL, compares only letters and digits: asyncpg sends
 /// `'utf-8'` with the quotes.

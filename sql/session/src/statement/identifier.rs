@@ -1,4 +1,5 @@
-//! sqlparser's identifiers as PostgreSQL reads them: folded to lower case unless quoted, and qualified by a schema. PURE.
+//! sqlparser's identifiers as PostgreSQL reads them: folded to lower case unless quoted, and qualified by a schema.
+//! Pure logic, without I/O.
 
 use catalog::{
     error::{SqlError, SqlResult},
@@ -7,7 +8,7 @@ use catalog::{
 };
 use sqlparser::ast::{Ident, ObjectName};
 
-/// The name an identifier means: ASCII letters in lower case unless quoted, cut at 63 bytes.
+/// Returns an identifier's name as PostgreSQL reads it: lower-cased unless quoted, and truncated to 63 bytes.
 pub fn folded(ident: &Ident) -> String {
     let mut name = if ident.quote_style.is_some() { ident.value.clone() } else { ident.value.to_ascii_lowercase() };
     if name.len() > MAX_NAME_BYTES {
@@ -17,7 +18,7 @@ pub fn folded(ident: &Ident) -> String {
     name
 }
 
-/// The name of a relation. Fails with 42601 for more than three parts.
+/// Converts a possibly qualified name to a relation name. Fails with 42601 if it has more than three parts.
 pub fn relation_name(name: &ObjectName) -> SqlResult<RelationName> {
     if name.0.len() > 3 {
         return Err(SqlError::syntax(format!("improper qualified name (too many dotted names): {name}")));

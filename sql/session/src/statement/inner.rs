@@ -1,4 +1,4 @@
-//! Parses EXPLAIN and PREPARE, which contain another statement. PURE.
+//! Parses EXPLAIN and PREPARE, which contain another statement. Pure logic, without I/O.
 
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
@@ -14,13 +14,13 @@ use super::{Command, copy, parse_one};
 pub struct InnerStatement {
     /// The nested statement's text.
     pub sql: String,
-    /// The number of characters before it in the outer statement, for error positions.
+    /// The nested statement's offset in the outer statement, in characters, for error positions.
     pub at: u32,
     /// The parsed statement.
     pub command: Command,
 }
 
-/// EXPLAIN.
+/// A parsed EXPLAIN statement.
 #[derive(Clone, Debug)]
 pub struct ExplainStatement {
     /// The statement to explain.
@@ -30,7 +30,7 @@ pub struct ExplainStatement {
 }
 
 impl ExplainStatement {
-    /// The type of the result's column.
+    /// Returns the type of EXPLAIN's single result column, which depends on the FORMAT option.
     pub fn result_type(&self) -> PgType {
         match self.options.format {
             Format::Json => PgType::Json,
@@ -40,7 +40,7 @@ impl ExplainStatement {
     }
 }
 
-/// PREPARE.
+/// A parsed PREPARE statement.
 #[derive(Clone, Debug)]
 pub struct PrepareStatement {
     /// The name of the prepared statement.
@@ -90,7 +90,7 @@ fn format(option: &RawCopyOption) -> SqlResult<Format> {
     }
 }
 
-/// SETTINGS, BUFFERS and WAL are accepted and add nothing.
+/// Validates one option of EXPLAIN. SETTINGS, BUFFERS and WAL are accepted, but add nothing to the output.
 fn check_option(option: &RawCopyOption, analyze: bool) -> SqlResult<()> {
     match option.name.as_str() {
         "wal" | "timing" if copy::boolean(option)? && !analyze => {

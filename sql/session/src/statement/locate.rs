@@ -1,4 +1,4 @@
-//! Finds the position in a statement's text for an error about an unknown name. PURE.
+//! Finds the position in a statement's text for an error about an unknown name. Pure logic, without I/O.
 //!
 //! The code that detects a missing column or table has no access to the text. So this module takes the name from the
 //! error message, and searches the statement's tokens for it in the places where such a name can occur.
@@ -9,7 +9,7 @@ use sqlparser::{
     tokenizer::{Token, TokenWithSpan, Tokenizer, Word},
 };
 
-/// Adds to the error the position of its name in `sql`, if that is found.
+/// For an error about an unknown column, table or function, adds the position of that name in `sql` if it can be found.
 pub fn locate(error: SqlError, sql: &str) -> SqlError {
     if error.position.is_some() {
         return error;
@@ -26,7 +26,8 @@ pub fn locate(error: SqlError, sql: &str) -> SqlError {
     }
 }
 
-/// Locates the name of a message `column "x" …`, `column t.x …` or `column reference "x" …`.
+/// Returns the position in `sql` of the column that an error message names, as `column "x"`, `column t.x` or `column
+/// reference "x"`.
 fn column(message: &str, sql: &str) -> Option<u32> {
     let rest = message.strip_prefix("column ")?;
     match quoted(rest.strip_prefix("reference ").unwrap_or(rest)) {
@@ -42,7 +43,7 @@ fn column(message: &str, sql: &str) -> Option<u32> {
     }
 }
 
-/// Locates the name of a message `relation "t" …` or `missing FROM-clause entry for table "t"`.
+/// Returns the position in `sql` of the table named in a "relation …" or "missing FROM-clause entry …" error message.
 fn table(message: &str, sql: &str) -> Option<u32> {
     if let Some(rest) = message.strip_prefix("missing FROM-clause entry for table ") {
         let name = quoted(rest)?;
@@ -57,7 +58,7 @@ fn table(message: &str, sql: &str) -> Option<u32> {
     }
 }
 
-/// Locates the name of a message `function f…`.
+/// Returns the position in `sql` of the function that an error message names, as `function f(…)`.
 fn function(message: &str, sql: &str) -> Option<u32> {
     let name = message.strip_prefix("function ")?.split(['(', ' ']).next()?;
     search(sql, |tokens, at| is(tokens, at, name) && tokens.precedes(at, &Token::LParen))

@@ -1,4 +1,4 @@
-//! Splits and parses a client's text into statements. PURE.
+//! Splits and parses a client's text into statements. Pure logic, without I/O.
 
 pub mod as_of;
 pub mod copy;
@@ -48,25 +48,25 @@ pub enum Command {
     Empty,
     /// A query or DML statement that sqlparser did not parse. It cannot use the fast path and runs in the executor.
     Rows,
-    /// DDL that the crate `pg` runs, for objects other than tables and sequences, with its command tag.
+    /// DDL for an object other than a table or a sequence, such as a view or a function. Holds the command tag.
     Define(&'static str),
-    /// CREATE TABLE AS, SELECT INTO.
+    /// A CREATE TABLE AS or SELECT INTO statement.
     CreateAs(Arc<pg::ddl::CreateTableAs>),
-    /// DDL or another utility statement, parsed by PostgreSQL's grammar. The session dispatches on its node.
+    /// DDL or another utility statement, as a parse tree of PostgreSQL's grammar rather than of sqlparser.
     Utility(Arc<pg::ParsedStatement>),
     /// A statement parsed by sqlparser.
     Sql(Arc<ast::Statement>),
     /// A query, BEGIN or SET TRANSACTION with AS OF SYSTEM TIME: the time, the statement, and its text without the
     /// clause.
     AsOf(Arc<AsOfTime>, Arc<ast::Statement>, Arc<str>),
-    /// EXPLAIN.
+    /// An EXPLAIN of another statement.
     Explain(Arc<ExplainStatement>),
-    /// PREPARE.
+    /// A PREPARE statement, which creates a named prepared statement.
     Prepare(Arc<PrepareStatement>),
-    /// DECLARE … CURSOR.
+    /// A DECLARE statement, which opens a cursor.
     Declare(Arc<DeclareStatement>),
-    /// FETCH and MOVE.
+    /// A FETCH or MOVE on a cursor.
     Fetch(Arc<pg::Fetch>),
-    /// COPY.
+    /// A COPY FROM STDIN or COPY TO STDOUT statement.
     Copy(Arc<CopyStatement>),
 }

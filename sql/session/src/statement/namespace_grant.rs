@@ -1,4 +1,5 @@
-//! Parses GRANT and REVOKE on namespaces of the public KV service, which PostgreSQL's grammar does not have. PURE.
+//! Parses GRANT and REVOKE on namespaces of the public KV service, which PostgreSQL's grammar does not have. Pure
+//! logic, without I/O.
 //!
 //! ```text
 //!   GRANT  { SELECT | UPDATE | ALL [PRIVILEGES] } [, …] ON NAMESPACE name [, …] TO   { role | PUBLIC } [, …]
@@ -15,7 +16,7 @@ use sqlparser::{
 
 use super::identifier::folded;
 
-/// Returns the statement, or `None` if the text does not have this form.
+/// Parses a GRANT or REVOKE … ON NAMESPACE. Returns `None` for any other text.
 pub fn parse(sql: &str) -> Option<RoleStatement> {
     statement(&mut Parser::new(&PostgreSqlDialect {}).try_with_sql(sql).ok()?).ok()
 }

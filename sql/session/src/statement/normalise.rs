@@ -15,24 +15,25 @@ use std::borrow::Cow;
 
 use catalog::types::PgType;
 
-/// Statements with more literals are planned afresh each time: such a statement is a bulk load written as one
-/// INSERT, and its text would only fill the cache.
+/// Maximum number of literals in a statement whose plan is cached. A statement with more is usually a bulk INSERT,
+/// which would only fill the cache.
 pub const MAX_LITERALS: usize = 256;
 
-/// Longer statements are not cached either, because they too would only fill the cache.
+/// Maximum length in bytes of a statement whose plan is cached. Longer ones would only fill the cache.
 pub const MAX_SHAPE_BYTES: usize = 16 * 1024;
 
-/// A minus before these literals gives them a narrower type, so they are not replaced by `?`.
+/// The literals that get a narrower type when negated: -2147483648 is an integer, but 2147483648 is a bigint. They are
+/// therefore never replaced by a placeholder.
 const TYPED_BY_SIGN: [&str; 2] = ["2147483648", "9223372036854775808"];
 
 /// The lexical form of a literal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum LiteralKind {
-    /// Digits only.
+    /// A number that consists only of digits.
     Integer,
-    /// With a point or an exponent.
+    /// A number with a decimal point or an exponent.
     Decimal,
-    /// In single quotes, without escapes other than a doubled quote.
+    /// A string in single quotes, with no escapes other than a doubled quote.
     String,
 }
 
@@ -115,7 +116,7 @@ pub fn shape(sql: &str) -> Option<Shape> {
     Some(shape)
 }
 
-/// The statement with further parameters in the place of its literals, as `pg_stat_statements` shows it.
+/// Returns `sql` with each literal replaced by a new parameter `$n`, as `pg_stat_statements` shows statements.
 pub fn with_parameters(sql: &str) -> String {
     let (mut scanner, mut literals, mut number) = (Scanner { bytes: sql.as_bytes(), at: 0 }, Vec::new(), 0_u64);
     loop {

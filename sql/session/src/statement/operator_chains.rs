@@ -1,7 +1,8 @@
-//! Bounds the chains of operators in a statement, before it is parsed. PURE.
+//! Limits the length of operator chains such as `a + b + c`, before a statement is parsed. Pure logic, without I/O.
 //!
-//! The parser reads `a + b + c` in a loop, so its recursion limit does not bound the depth of that tree, but all later
-//! steps recurse. Chains along one path into nested parentheses add up; those of sibling operands do not.
+//! The parser reads such a chain in a loop, so its recursion limit does not bound the depth of the resulting tree. But
+//! all later steps recurse over that tree. The length of a chain inside parentheses is added to that of the enclosing
+//! chain; of several parenthesised operands, only the longest counts.
 
 use catalog::error::{SqlError, SqlResult};
 use sqlparser::{
@@ -17,13 +18,13 @@ const MAX_TERMS: usize = 100;
 const MAX_CONDITIONS: usize = 1000;
 /// Maximum number of UNIONs, INTERSECTs and EXCEPTs in a statement. They form a left-deep tree.
 const MAX_SET_OPERATIONS: usize = 100;
-/// The higher limit for set operations that are mostly UNIONs, which the planner flattens. Applies only if sqlparser
-/// does not parse the statement.
+/// Maximum number of set operations if most of them are UNIONs, which the planner flattens. This higher limit applies
+/// only to statements that are parsed by PostgreSQL's grammar instead of sqlparser.
 const MAX_UNIONS: usize = 1000;
 /// Maximum nesting depth of parentheses, brackets and CASE. The parser's own limit is lower.
 const MAX_GROUPS: usize = 1000;
 
-/// The kinds of operators. Each is a position in [`Lengths`].
+/// The kinds of operators, whose chains are counted separately. Each kind is an index into [`Lengths`].
 #[derive(Clone, Copy)]
 enum Kind {
     Term,
@@ -45,9 +46,9 @@ struct Group {
     is_between: bool,
     /// The number of operators of each kind in the current chain, such as `a + b + c`.
     own: Lengths,
-    /// The longest operator chains inside the parentheses nested in the current chain.
+    /// For each kind of operator, the length of the longest chain within the current chain's parenthesised operands.
     inner: Lengths,
-    /// The longest operator chains found at this level so far.
+    /// For each kind of operator, the length of the longest finished chain at this nesting level.
     longest: Lengths,
 }
 
@@ -56,7 +57,7 @@ impl Group {
         self.own[kind as usize] += 1;
     }
 
-    /// Ends the current operator chains of the first `kinds` operator kinds.
+    /// Ends the current chains of the first `kinds` operator kinds, and records their lengths in `longest`.
     fn end_chains(&mut self, kinds: usize) {
         for at in 0..kinds {
             self.longest[at] = self.longest[at].max(self.own[at] + self.inner[at]);
@@ -115,7 +116,7 @@ pub(super) fn check(tokens: &[TokenWithSpan]) -> SqlResult<()> {
     check_scaled(tokens, 1, MAX_SET_OPERATIONS)
 }
 
-/// [`check`] for a statement that sqlparser does not read.
+/// Like [`check`], for a statement that is parsed by PostgreSQL's grammar. It allows more UNIONs.
 pub(super) fn check_for_grammar(tokens: &[TokenWithSpan]) -> SqlResult<()> {
     check_scaled(tokens, 1, MAX_UNIONS)
 }

@@ -1,4 +1,4 @@
-//! Parses one statement's text into a [`Command`], with PostgreSQL's syntax errors. PURE.
+//! Parses one statement's text into a [`Command`], with PostgreSQL's syntax errors. Pure logic, without I/O.
 
 use std::sync::Arc;
 
@@ -32,7 +32,8 @@ fn check_length_in_bytes(sql: &str) -> SqlResult<()> {
     Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message))
 }
 
-/// Fails with 54000 if a text is too long, or 54001 if it is nested too deeply, for PostgreSQL's grammar.
+/// Checks a text before PostgreSQL's grammar parses it. Fails with 54000 if it is too long, and with 54001 if it is
+/// nested too deeply.
 pub fn check_size(sql: &str) -> SqlResult<()> {
     check_length_in_bytes(sql)?;
     if nesting(sql) > MAX_DEPTH { Err(SqlError::too_complex()) } else { Ok(()) }
@@ -134,7 +135,7 @@ fn several_commands() -> SqlError {
     SqlError::syntax("cannot insert multiple commands into a prepared statement")
 }
 
-/// Parses with PostgreSQL's grammar: all DDL, and each statement that sqlparser declines.
+/// Parses a statement with PostgreSQL's grammar. Used for all DDL, and for any statement that sqlparser cannot parse.
 fn by_grammar(sql: &str) -> SqlResult<Command> {
     check_size(sql)?;
     let mut all = pg::parse(sql).map_err(|error| SqlError::located(error, sql))?;
@@ -149,7 +150,8 @@ fn by_grammar(sql: &str) -> SqlResult<Command> {
     })
 }
 
-/// Converts BEGIN or SET TRANSACTION to sqlparser's tree, which the session runs. DEFERRABLE is left out.
+/// Converts a BEGIN or SET TRANSACTION from PostgreSQL's parse tree to sqlparser's, which is the form that the session
+/// runs. DEFERRABLE is omitted, because sqlparser cannot represent it.
 pub(crate) fn transaction_control(statement: &TransactionModes) -> ast::Statement {
     use ast::{TransactionAccessMode as Access, TransactionIsolationLevel as Level, TransactionMode as Mode};
     let level = statement.isolation.as_deref().map(|level| match level {

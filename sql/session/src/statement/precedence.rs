@@ -1,5 +1,5 @@
 //! Corrects the cases in which sqlparser 0.63 parses operators differently from PostgreSQL (manual, section 4.1.6).
-//! PURE.
+//! Pure logic, without I/O.
 //!
 //! | written | PostgreSQL | sqlparser |
 //! | --- | --- | --- |
@@ -56,7 +56,7 @@ fn is_power(expr: &Expr) -> bool {
     matches!(expr, Expr::BinaryOp { op: BinaryOperator::PGExp, .. })
 }
 
-/// Gives the first operand of `a ^ b ^ …` a sign.
+/// Applies the sign `op` to the leftmost operand of `a ^ b ^ …`, because a sign binds tighter than `^` in PostgreSQL.
 fn sign(expr: &mut Expr, op: UnaryOperator) {
     match expr {
         Expr::BinaryOp { left, op: BinaryOperator::PGExp, .. } => sign(left, op),

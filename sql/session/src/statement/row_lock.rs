@@ -1,4 +1,4 @@
-//! Parses the locking clauses FOR UPDATE, FOR NO KEY UPDATE, FOR SHARE and FOR KEY SHARE. PURE.
+//! Parses the locking clauses FOR UPDATE, FOR NO KEY UPDATE, FOR SHARE and FOR KEY SHARE. Pure logic, without I/O.
 //!
 //! sqlparser supports only two of the four modes, one table after OF, and no LIMIT after the clause. So the clauses are
 //! removed from the tokens before parsing. Those of the top-level query are then added to the tree in an [`encoded`]
@@ -82,7 +82,7 @@ fn spelled(clause: RowLockClause) -> Vec<Token> {
     tokens
 }
 
-/// Reads words, skipping blanks.
+/// A cursor over a statement's tokens that skips whitespace.
 struct Words<'a> {
     tokens: &'a [TokenWithSpan],
     at: usize,
@@ -150,7 +150,7 @@ impl Words<'_> {
     }
 }
 
-/// The query that a statement's clauses belong to.
+/// Returns the query that a top-level FOR UPDATE or similar clause applies to: a SELECT, or the source of an INSERT.
 pub fn query_of(statement: &mut Statement) -> Option<&mut Query> {
     match statement {
         Statement::Query(query) => Some(query),
@@ -159,7 +159,8 @@ pub fn query_of(statement: &mut Statement) -> Option<&mut Query> {
     }
 }
 
-/// Encodes a clause for sqlparser's tree: the name after OF consists of the mode's name, followed by the tables.
+/// Encodes a locking clause in sqlparser's tree, which cannot represent all modes or several tables. The mode's name
+/// and the tables become the parts of one qualified name after OF.
 pub fn encoded(clause: RowLockClause) -> LockClause {
     let mut parts = vec![Ident::with_quote('"', clause.mode.as_str_name())];
     parts.extend(clause.of);
@@ -174,7 +175,7 @@ pub fn encoded(clause: RowLockClause) -> LockClause {
     }
 }
 
-/// The reverse of [`encoded`]; `None` for a clause that sqlparser made.
+/// Decodes a locking clause that [`encoded`] has made. Returns `None` for any other clause.
 pub fn decoded(clause: &LockClause) -> Option<RowLockClause> {
     let mut parts = clause.of.as_ref()?.0.iter().map(|part| part.as_ident().cloned());
     let mode = RowLockMode::from_str_name(&parts.next()??.value)?;

@@ -1,4 +1,4 @@
-//! Cuts a query string at its semicolons. PURE.
+//! Splits a query string into its statements, at the semicolons. Pure logic, without I/O.
 
 /// Returns the non-blank statements of a query string, without their semicolons. Semicolons within parentheses (a
 /// rule's actions) or BEGIN ATOMIC … END (a function's body) do not split.

@@ -1,4 +1,5 @@
-//! Parses the SPLIT clause of `ALTER TABLE`, `ALTER INDEX` and `CREATE TABLE`, which sets region boundaries. PURE.
+//! Parses the SPLIT clause of `ALTER TABLE`, `ALTER INDEX` and `CREATE TABLE`, which sets region boundaries. Pure
+//! logic, without I/O.
 //!
 //! ```text
 //!   ALTER TABLE [IF EXISTS] t  SPLIT AT VALUES (1), (2, 'x')          prefixes of the primary key
@@ -30,7 +31,7 @@ use super::{
 pub struct SplitStatement {
     /// The table or index to split.
     pub target: Target,
-    /// The split points.
+    /// Where to split: at given values, or into a number of equal regions.
     pub borders: SplitPoints,
 }
 
@@ -51,7 +52,7 @@ pub enum Target {
         /// IF EXISTS: a missing index is not an error.
         if_exists: bool,
     },
-    /// A table that is created first.
+    /// The new table of a CREATE TABLE … SPLIT, which is created before it is split.
     Create(Box<CreateTable>),
 }
 
@@ -92,7 +93,7 @@ fn is_word(token: &TokenWithSpan, word: &str) -> bool {
     matches!(&token.token, Token::Word(w) if w.quote_style.is_none() && w.value.eq_ignore_ascii_case(word))
 }
 
-/// Returns the index of the clause's first token.
+/// Returns the index of the first `SPLIT AT` or `SPLIT INTO` outside of parentheses.
 fn clause(tokens: &[TokenWithSpan]) -> Option<usize> {
     let mut depth = 0;
     for (at, token) in tokens.iter().enumerate() {

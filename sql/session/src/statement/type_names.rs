@@ -41,7 +41,7 @@ pub fn column_type(data_type: &DataType) -> SqlResult<ColumnType> {
         D::Array(ArrayElemTypeDef::SquareBracket(element, _)) => {
             let element = column_type(element)?;
             match element.pg_type.array() {
-                // The modifier is that of the elements.
+                // An array keeps its element's type modifier, as in `varchar(10)[]`.
                 Some(array) => ColumnType { pg_type: array, ..element },
                 // PostgreSQL has one type for arrays of any dimension.
                 None => element,
@@ -58,7 +58,8 @@ fn of_postgresql(name: &str) -> SqlResult<ColumnType> {
     Ok(ColumnType { pg_type, type_mod })
 }
 
-/// The type that a text names: `int`, `pg_catalog.int4`, `varchar(10)`, `text[]`. Can fail with 42704 or 0A000.
+/// Resolves a type name such as `int`, `pg_catalog.int4`, `varchar(10)` or `text[]`. Fails with 42704 for an unknown
+/// type, and with 0A000 for an unsupported one.
 pub fn named(name: &str) -> SqlResult<PgType> {
     if let Some(row) = TYPES.iter().find(|row| row.name == name || row.sql_name == name) {
         return Ok(row.pg_type);

@@ -15,7 +15,8 @@ use planner::plan::{SystemRelation, SystemScan};
 
 use crate::{cluster, sequence::Sequences};
 
-/// All rows of the relation that a scan reads. Fails with 0A000 for a table that FlareDB does not fill yet.
+/// Returns all rows of the system table, system view or sequence that `scan` reads. Fails with 0A000 for a system table
+/// that FlareDB does not implement.
 pub async fn of_scan(
     scan: &SystemScan,
     snapshot: &Arc<CatalogSnapshot>,

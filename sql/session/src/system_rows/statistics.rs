@@ -1,4 +1,4 @@
-//! `pg_stats`, and the sizes in `pg_class` (manual, 54.27).
+//! Builds `pg_stats`, and the size estimates in `pg_class`, from the results of ANALYZE (PostgreSQL manual, 54.27).
 
 use std::collections::BTreeMap;
 
@@ -23,10 +23,10 @@ use table::{
 
 /// Maximum number of most common values, and of histogram buckets: PostgreSQL's `default_statistics_target`.
 const TARGET: usize = 100;
-/// Bytes of PostgreSQL's page.
+/// PostgreSQL's page size, which is the unit of `pg_class.relpages`.
 const PAGE_BYTES: u64 = 8192;
 
-/// `pg_class` with `reltuples` and `relpages` of the analysed tables.
+/// Returns `pg_class` with `reltuples` and `relpages` filled in for the tables that ANALYZE has sampled.
 pub async fn with_sizes(
     pg_class: &SystemTable,
     snapshot: &CatalogSnapshot,
@@ -49,7 +49,7 @@ pub async fn with_sizes(
     Ok(sized)
 }
 
-/// Returns `pg_stats`. It shows only the columns that the user may read, of tables without row security for the user.
+/// Builds `pg_stats`. It omits columns that the user may not read, and tables whose row security applies to the user.
 pub async fn pg_stats(snapshot: &CatalogSnapshot, client: &kv::Client) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_stats");
     for table in Vec::from_iter(snapshot.tables().filter(|table| !snapshot.has_row_security(table, snapshot.user()))) {
@@ -103,7 +103,8 @@ fn describe(
     Ok(())
 }
 
-/// The most common values with their counts, and the bounds of equally filled buckets of the other values. Nothing for a type without a sort key.
+/// Computes a column's most common values with their counts, and an equi-depth histogram of its other values. Both are
+/// empty for a type that `sort_key` cannot order.
 fn distribution<'a>(
     sample: impl Iterator<Item = &'a Datum>,
     of: ColumnType,
@@ -132,7 +133,7 @@ fn distribution<'a>(
     )
 }
 
-/// Returns bytes that sort like the value. `None` for arrays, ranges and other compound types.
+/// Encodes a value as bytes whose order is that of the values. Returns `None` for a type without such an encoding.
 fn sort_key(datum: &Datum, of: ColumnType) -> Option<Vec<u8>> {
     let oid = of.pg_type.oid();
     if pg::keys::has(oid) {

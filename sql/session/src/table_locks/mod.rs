@@ -1,5 +1,4 @@
-//! Table locks: those of LOCK TABLE, and those that every statement and schema change takes (PostgreSQL manual,
-//! 13.3.1).
+//! Table locks, both those of LOCK TABLE and those that statements take implicitly (PostgreSQL manual, 13.3.1).
 //!
 //! ```text
 //!   weak modes     ACCESS SHARE, ROW SHARE and ROW EXCLUSIVE, which queries and DML take. A gateway's catalog lease
@@ -11,9 +10,10 @@
 //!   release        leave the record ─► lower the barriers ─► release the row lock
 //! ```
 //!
-//! A schema change leaves the record in its own commit, and lowers the barriers once the change is published. Its
-//! session may die in between. So every reader of a record also reads the catalog version, and waits until its gateway
-//! has that version.
+//! The holder record is the replicated list of the sessions that hold a strong lock on a table. A schema change removes
+//! its session from the record in its own commit, and lowers the barriers once the change is published. The session may
+//! die in between. So every reader of a record also reads the catalog version, and waits until its gateway has that
+//! version.
 //!
 //! As with advisory locks ([`crate::advisory`]), the record is authoritative: if the queue is lost, the next request
 //! still waits for the record's holders. A gateway that starts, or whose lease has expired, reads all records before it
@@ -61,18 +61,18 @@ use crate::config::GatewayConfig;
 
 pub(crate) use self::weak::WeakLockRequest;
 
-/// Maximum number of strong (DDL or LOCK TABLE) locks per transaction. Each takes a row lock in some leader's memory,
-/// and a stored record.
+/// Maximum number of DDL or LOCK TABLE locks per transaction. Each costs a stored record, and a row lock in a region
+/// leader's memory.
 const MAX_LOCKS: usize = 10_000;
-/// Backoff for waits that have to poll, because nothing notifies them.
+/// The first pause between polls while waiting for a table lock whose release sends no notification.
 pub(crate) const FIRST_PAUSE: Duration = Duration::from_millis(10);
 pub(crate) const MAX_PAUSE: Duration = Duration::from_millis(200);
-/// How long a gateway waits for its sessions to release a table before it answers another's lock request. The first
-/// wait is short, so that a deadlock is detected early.
+/// How long another gateway may wait for its sessions to release a table before it answers a request for a DDL lock.
+/// This applies to the first round, and is short so that deadlocks are detected early.
 const FIRST_LOOK: Duration = Duration::from_millis(5);
 const LOOK: Duration = Duration::from_millis(400);
 
-/// A session's strong table locks: those, like DDL's, that can conflict with queries or DML.
+/// A session's strong table locks. Strong modes, such as those of DDL, are the ones that need other gateways' consent.
 pub(crate) struct TableLocks {
     config: GatewayConfig,
     catalog: Arc<LeasedCatalog>,
@@ -106,7 +106,7 @@ impl TableLockRequest {
         self.timeout.map(|limit| clock.now() + limit)
     }
 
-    /// Returns a row lock request with the same options.
+    /// Returns a row lock request in `mode`, with this table lock request's NOWAIT, timeout and label.
     pub(crate) fn row_lock(&self, mode: RowLockMode) -> RowLock {
         let on_locked = match (self.wait, self.timeout) {
             (false, _) => OnLocked::Refuse,
@@ -128,7 +128,7 @@ impl TableLocks {
         self.state.lock().held.len()
     }
 
-    /// The session, and the tables that its transaction locks.
+    /// Returns the session's id, and the ids of the tables on which its transaction holds DDL locks.
     pub(crate) fn held(&self) -> (SessionId, Vec<u32>) {
         let tables = BTreeSet::from_iter(self.state.lock().held.iter().map(|(table, _)| *table));
         (self.me, tables.into_iter().collect())

@@ -1,5 +1,5 @@
-//! Acquisition and release of strong table locks: the modes that DDL and LOCK TABLE take beyond those of queries and
-//! DML.
+//! Acquires and releases strong table locks, that is, all modes stronger than ROW EXCLUSIVE. DDL and LOCK TABLE take
+//! them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -58,8 +58,8 @@ enum Attempt {
     Deadlock(Box<Deadlock>),
 }
 
-/// How often a lock request lets the same transaction go first to resolve a deadlock, before it counts as a real one.
-/// The older of the two yields once more, so that the younger one gets the error.
+/// How many times a lock request moves behind the same transaction to resolve a suspected deadlock, before the deadlock
+/// counts as real. The older of the two transactions yields once more, so that the younger one gets the error.
 const MAX_YIELDS: usize = 2;
 /// How long a lock request that has yielded its place waits before it queues again.
 const YIELD_PAUSE: std::time::Duration = std::time::Duration::from_millis(20);
@@ -106,8 +106,8 @@ impl TableLocks {
         }
     }
 
-    /// Queues for the table lock, adds the session to the stored list of holders, and has all gateways acknowledge the
-    /// lock. Unless the lock is granted, the last two steps are undone.
+    /// Makes one attempt to take a table lock: waits in the table's queue, adds the session to the stored list of
+    /// holders, and has all gateways acknowledge the lock. If the lock is not granted, the last two steps are undone.
     async fn attempt(
         self: &Arc<Self>,
         (txn, entering): (&Txn, Txn),
@@ -140,8 +140,8 @@ impl TableLocks {
         fence.hold(table, mode);
         self.state.lock().held.push((table, mode));
         taking.taken = true;
-        // Check that the catalog lease has not lapsed so far. If it expires later, `SchemaFence` aborts the
-        // transaction.
+        // The lock is valid only if this gateway's catalog lease has not expired during the attempt. If the lease
+        // expires later, `SchemaFence` aborts the transaction.
         match self.catalog.lapses() == lapses && self.catalog.holds() {
             true => Ok(Attempt::Granted),
             false => Err(SqlError::serialization("The gateway's catalog lease ran out.")),
@@ -253,7 +253,8 @@ impl TableLocks {
                 return Ok(if round.done { Attempt::Granted } else { Attempt::Unavailable });
             }
             if round.in_the_way.is_empty() && clock.now().since(began) < MAX_PAUSE {
-                // A gateway does not answer. It may be dead, but that is certain only when its lease has expired.
+                // Some gateway has not answered, so pause and ask again. It counts as dead only once its lease has
+                // expired.
                 clock.sleep(MAX_PAUSE).await;
             }
             (look, in_the_way) = (LOOK, round.in_the_way);
@@ -335,8 +336,8 @@ impl TableLocks {
         self.give_back(self.held_since(0), queues);
     }
 
-    /// Like `end`, after a published schema change. Its commit has already removed the session from the stored holder
-    /// lists, so this only unblocks the gateways and the queued waiters.
+    /// Releases the table locks after a schema change was committed and published. The commit has already removed the
+    /// session from the stored holder lists, so this only unblocks the gateways and the queued waiters.
     pub(crate) fn end_published(&self, queues: Option<DetachedRows>) {
         for table in self.held_since(0) {
             let turn = self.state.lock().next_turn();
@@ -345,7 +346,7 @@ impl TableLocks {
         drop(queues);
     }
 
-    /// Releases, in the background, the locks taken since `place`.
+    /// Releases all but the first `place` table locks in the background, for ROLLBACK TO.
     pub(crate) fn end_since(self: &Arc<Self>, place: usize) {
         self.give_back(self.held_since(place), None);
     }
@@ -365,8 +366,8 @@ impl TableLocks {
         }
     }
 
-    /// Starts a background task that reduces the session's stored locks on these tables to the modes that it still
-    /// holds.
+    /// Releases table locks in the background. For each of `tables`, it updates the stored list of holders to the modes
+    /// that the session still holds.
     fn give_back(self: &Arc<Self>, tables: impl IntoIterator<Item = u32>, queues: Option<DetachedRows>) {
         let tables: Vec<u32> = tables.into_iter().collect();
         if tables.is_empty() {

@@ -1,4 +1,5 @@
-//! Makes queries and DML wait at a barrier: a gateway's in-memory note of another session's strong (DDL) table lock.
+//! Makes queries and DML wait while another session has a conflicting DDL lock on their table. Each gateway keeps such
+//! locks in memory, as *barriers*.
 
 use std::{pin::pin, time::Duration};
 
@@ -16,7 +17,8 @@ use super::{MAX_PAUSE, TableLockRequest, TableLocks};
 
 /// One in this many polls of a table's stored lock holders also asks all nodes whether those sessions are alive.
 const LOOKS_FOR_DEAD: u32 = 10;
-/// How long a blocked statement sleeps while another one polls the table's stored lock holders.
+/// How long a statement that waits for a table lock sleeps, if another waiter on this gateway is already polling the
+/// lock's holders.
 const IDLE_PAUSE: Duration = Duration::from_secs(1);
 
 /// A table lock request of a query or DML that is blocked by another session's strong (DDL) lock.
@@ -80,11 +82,11 @@ impl TableLocks {
         }
     }
 
-    /// Removes this gateway's blocks (barriers) on the table whose session is no longer a stored lock holder; with
-    /// `thorough` also those of dead sessions.
+    /// Removes this gateway's stale barriers on the table. A barrier is the in-memory copy of a DDL lock, and is stale
+    /// if its session is no longer in the stored list of holders. With `thorough`, also removes those of dead sessions.
     async fn look(&self, wanted: WeakLockRequest, thorough: bool) -> SqlResult<()> {
-        // List this gateway's blocks on the table before reading the stored holders, so that a newer holder's block is
-        // never taken for stale.
+        // List the barriers before reading the stored holders. In the other order, the barrier of a lock taken in
+        // between would look stale.
         let seen = self.catalog.barriers().on(wanted.table);
         let against = seen.iter().filter(|holder| holder.session != self.me);
         let against: Vec<Holder> = against.copied().collect();
@@ -96,7 +98,8 @@ impl TableLocks {
         let (stand, mut gone): (Vec<Holder>, Vec<Holder>) = against.into_iter().partition(stands);
         if thorough {
             gone.extend(self.dead(&stand).await?);
-            // Read again, to reach the catalog version that a session may have committed just before it died.
+            // Read the holders again, which also updates this gateway's catalog. A dead session may have committed a
+            // schema change just before it died.
             self.read(wanted.table).await?;
         }
         self.catalog.barriers().lower(wanted.table, &gone);

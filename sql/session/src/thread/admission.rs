@@ -1,9 +1,9 @@
-//! Admission control: bounds the sessions' threads that compute at the same time. The driver of `run_queue.rs`.
+//! CPU admission control: limits how many session threads compute at once. `run_queue.rs` has the scheduling policy.
 //!
-//! The kernel shares the cores evenly among threads, so hundreds of busy sessions would starve the threads of Raft and
-//! of the catalog lease. A session's thread therefore needs a slot to start, to begin a statement, and to pass an
-//! interrupt check. It releases the slot whenever it waits. The code of `kv` has no such check, so no request, latch or
-//! commit waits for a slot.
+//! The kernel shares the cores evenly among threads, so hundreds of busy sessions would starve the threads that run
+//! Raft and renew the catalog lease. A session's thread therefore needs a CPU slot to start, to begin a statement, and
+//! to continue after a check for interrupts. It releases the slot whenever it waits. The KV layer has no such checks,
+//! so none of its requests, latches or commits waits for a slot.
 
 use std::{
     cell::RefCell,
@@ -83,7 +83,7 @@ impl Admission {
         }
     }
 
-    /// Frees a CPU slot, and hands all free ones to waiting threads.
+    /// Releases the CPU slot `freed`, if given, and then grants all free slots to waiting threads.
     fn dispatch(&'static self, mut freed: Option<u64>) {
         loop {
             let (now, mut queue) = (self.clock.now(), self.queue.lock());
@@ -111,13 +111,14 @@ struct Usage {
     slot: Option<(Slot, Instant)>,
     /// How much of the current time slice was used before the thread last waited.
     time: Duration,
-    /// The thread's CPU time at the end of its first time slice. Slices are measured by the wall clock, which also
-    /// advances while the kernel runs other threads.
+    /// The thread's CPU time at the end of the statement's first time slice. Later use is measured from here in CPU
+    /// time, because the wall clock that ends slices also advances while the kernel runs other threads.
     cpu_time: Option<Duration>,
-    /// The number of slices of CPU time used since `cpu_time`. From 1 on, the statement counts as long.
+    /// How many time slices of CPU the statement has used after its first. If at least one, it counts as long-running.
     slices: u8,
     checks: u32,
-    /// The thread's run and wait times at the end of a long statement's last time slice.
+    /// The thread's total CPU time and time spent waiting for a core, as of the end of its last time slice. Only
+    /// tracked for a long-running statement.
     counted: Option<SliceTimes>,
     /// A pause to take after the thread gets its next CPU slot, which throttles a long statement.
     pause: Duration,
@@ -167,7 +168,7 @@ impl Usage {
 }
 
 thread_local! {
-    /// `None` on a thread without admission control, as in the simulator.
+    /// The CPU usage of this thread's statement. `None` without admission control, as in the simulator.
     static USAGE: RefCell<Option<Usage>> = const { RefCell::new(None) };
 }
 
@@ -222,7 +223,7 @@ pub fn end_slice() {
     });
 }
 
-/// Resets the thread's usage, so that its next statement starts as a short one.
+/// Resets the thread's CPU usage, so that its next statement starts with the priority of a short-running one.
 pub(super) fn reset_usage() {
     // Load before storing, to avoid needless writes to a shared cache line.
     if !SAW_SHORT.load(Relaxed) && with_usage(|usage| usage.slices).is_none_or(|slices| slices == 0) {

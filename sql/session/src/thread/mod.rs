@@ -1,4 +1,4 @@
-//! The session's thread: the driver that lets the synchronous executor wait for the asynchronous `kv`.
+//! Gives a session a dedicated thread on demand, so that the synchronous executor can block on asynchronous `kv` calls.
 //!
 //! ```text
 //!   task     polls the connection's future ── enter() ──┐                       ┌─► polls it again
@@ -6,8 +6,8 @@
 //! ```
 //!
 //! The whole future moves to the thread, so consecutive statements need no thread switch. Each thread serves one
-//! session; there is no pool that waiting sessions could exhaust. Without a tokio runtime, as in the simulator, task
-//! and thread run in lockstep.
+//! session; there is no pool that waiting sessions could exhaust. Without a tokio runtime, as in the simulator, the
+//! task and the thread run in lockstep: only one of them runs at a time.
 
 mod admission;
 mod run_queue;
@@ -31,10 +31,10 @@ pub use waiter::is_dedicated;
 pub(crate) use waiter::{block_on, is_abandoned, note_ready_for_query};
 use worker::Worker;
 
-/// The handshake by which a future asks the task that polls it for a thread.
+/// The state of the handshake in which a session's future asks its async task to move it to a dedicated thread.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ThreadHandoff {
-    /// No [`SessionThread`] polls the future.
+    /// The future is not polled by a [`SessionThread`], so it cannot get a thread.
     Absent,
     Open,
     Accepted,
@@ -60,12 +60,13 @@ impl SessionThread {
         SessionThread { admission: Some(admission), ..SessionThread::default() }
     }
 
-    /// Creates a `SessionThread` whose threads run only while the task is polled, even on a tokio runtime.
+    /// Creates a deterministic `SessionThread`: its thread runs only while the async task is being polled, even on a
+    /// tokio runtime.
     pub(crate) fn in_lockstep() -> Self {
         SessionThread { is_lockstep: true, ..SessionThread::default() }
     }
 
-    /// The session's thread, or a new one. `None` when the system refuses a thread.
+    /// Takes the session's existing thread, or starts a new one. Returns `None` if the OS cannot start a thread.
     async fn take_worker(&mut self, predecessors: u32) -> Option<Worker> {
         let slot = match (&self.worker, self.admission) {
             (Some(_), _) => return self.worker.take(),
@@ -82,7 +83,8 @@ impl SessionThread {
         self.run(enter()).await
     }
 
-    /// Runs a future that uses a [`crate::Session`]. Dropping the call fails the waits of the future, and then drops it.
+    /// Runs a future that uses a [`crate::Session`], moving it to a dedicated thread when it asks for one. If the
+    /// returned future is dropped, the blocking waits of `future` fail, and it is then dropped too.
     pub fn run<T: Send + 'static>(
         &mut self,
         future: impl Future<Output = T> + Send + 'static,
@@ -117,7 +119,7 @@ impl SessionThread {
     }
 }
 
-/// Runs a future that makes and ends a session.
+/// Runs a future that uses an internal, short-lived session, on a `SessionThread` of its own.
 pub(crate) async fn drive<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> T {
     SessionThread::default().run(future).await
 }
@@ -167,7 +169,7 @@ mod tests {
 
     use super::*;
 
-    /// A wake-up of the outer future must not be lost while the thread is blocked in an inner wait.
+    /// Tests that a wake-up of the outer future is not lost while the thread is blocked in an inner `block_on`.
     async fn nested_waits() {
         let (sender, receiver) = oneshot::channel();
         enter().await.unwrap();

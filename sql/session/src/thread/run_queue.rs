@@ -1,4 +1,4 @@
-//! Which of the sessions' threads run, and which one is next: a multilevel feedback queue. PURE.
+//! Which of the sessions' threads run, and which one is next: a multilevel feedback queue. Pure logic, without I/O.
 //!
 //! A thread that resumes after a wait goes first, then a new statement, then the statement that has used the fewest
 //! time slices. Long statements never hold all slots and usually leave half of them free, so a short statement finds
@@ -29,10 +29,11 @@ const MAX_COUNTED_SLICES: u8 = 8;
 const STARVED_WAIT_PER_RUN: u32 = 5;
 /// While CPU is scarce, long statements stay throttled for this long after the last short statement.
 const YIELD_FOR: Duration = Duration::from_secs(2);
-/// The longest pause of a throttled long statement. Well below [`MAX_HOLD`], because it keeps its CPU slot meanwhile.
+/// The longest pause imposed on a long-running statement while CPU is scarce. The statement keeps its CPU slot during
+/// the pause, so this must be well below [`MAX_HOLD`].
 const MAX_PAUSE: Duration = Duration::from_millis(200);
 
-/// The kernel's scheduling times of a thread over some period.
+/// How long a thread has run on a core and waited for one during some period, as the kernel reports it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SliceTimes {
     pub ran: Duration,
@@ -43,13 +44,13 @@ pub(super) struct SliceTimes {
 /// The priority of a thread's request for a CPU slot. Smaller values are more urgent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Priority {
-    /// A short statement resumes after a wait, with the rest of its slice.
+    /// A short-running statement resumes after a wait, and has not used up its time slice.
     Resume,
-    /// A long statement resumes after a wait, with the rest of its slice.
+    /// A long-running statement resumes after a wait, and has not used up its time slice.
     ResumeLong,
-    /// A statement begins, or is still short.
+    /// A statement begins, or needs another time slice but does not count as long-running yet.
     Start,
-    /// A long statement has used up this many slices.
+    /// A long-running statement needs another time slice, and has already used this many.
     Expired(u8),
 }
 
@@ -74,18 +75,19 @@ pub(super) struct RunQueue<W> {
     grants: u64,
     /// The waiting threads by priority, each with its arrival time. No list is empty.
     levels: BTreeMap<Priority, VecDeque<(Instant, W)>>,
-    /// When a waiter was last served out of priority order, to prevent starvation. That happens at fixed intervals.
+    /// When the last anti-starvation turn was given. Such turns come at fixed intervals, and may ignore the priorities.
     extra_turn_at: Instant,
-    /// Only every second out-of-order turn goes to the longest waiter, because on a slow machine every turn is one.
+    /// Whether the next anti-starvation turn goes to the thread that has waited longest. Only every second one does,
+    /// because on a slow machine all turns are of that kind, and priorities would otherwise never apply.
     takes_oldest: bool,
-    /// Alternates between the oldest and the newest waiter of a priority, so that a new statement behind a burst does
-    /// not wait for the whole burst.
+    /// Whether the next slot goes to the newest waiter of a priority instead of the oldest. The two alternate, so that
+    /// a statement that arrives after a burst need not wait for the whole burst.
     takes_newest: bool,
     /// A decaying sum of the run and wait times of long statements' recent time slices.
     recent: SliceTimes,
-    /// Short statements count as present until this time.
+    /// Until this time, short statements are assumed to be competing for CPU, so that long ones may be throttled.
     has_short_until: Instant,
-    /// Whether the process is starved, so that long statements run one at a time.
+    /// Whether the process gets too little CPU from the OS. Long-running statements then run one at a time.
     is_yielding: bool,
 }
 
@@ -108,8 +110,8 @@ impl<W> RunQueue<W> {
         }
     }
 
-    /// Records a long statement's time slice, and returns how long it must pause before the next one. `saw_short` says
-    /// that a short statement has ended since the last call.
+    /// Records that a long-running statement has finished a time slice. Returns how long it must pause before the next
+    /// one. `saw_short` is true if a short statement has ended since the last call.
     pub fn end_long_slice(&mut self, times: SliceTimes, saw_short: bool, now: Instant) -> Duration {
         self.recent =
             SliceTimes { ran: self.recent.ran * 7 / 8 + times.ran, waited: self.recent.waited * 7 / 8 + times.waited };
@@ -122,7 +124,8 @@ impl<W> RunQueue<W> {
         if self.is_yielding { times.waited.min(MAX_PAUSE) } else { Duration::ZERO }
     }
 
-    /// Grants a slot and returns its number, if one is free and no equally urgent waiter could take it.
+    /// Grants a CPU slot without waiting, and returns its number. Returns `None` if no slot is free, or if a waiter of
+    /// the same or a higher priority could take it.
     pub fn try_acquire(&mut self, priority: Priority, now: Instant) -> Option<u64> {
         let is_first = self.levels.range(..=priority).all(|(urgent, _)| !self.has_room(*urgent, false));
         (is_first && self.has_room(priority, false)).then(|| self.grant(priority, now))
@@ -140,10 +143,11 @@ impl<W> RunQueue<W> {
         }
     }
 
-    /// The next waiter that may run, with the number of its slot.
+    /// Grants a CPU slot to the next waiting thread that may run. Returns that waiter and the slot's number.
     pub fn pop(&mut self, now: Instant) -> Option<(W, u64)> {
         while self.holders.pop_front_if(|holder| now.since(holder.since) >= MAX_HOLD).is_some() {}
-        // Long statements get some turns however many short ones run.
+        // At fixed intervals, give an anti-starvation turn, so that long statements progress however many short ones
+        // run.
         let is_due = now.since(self.extra_turn_at) >= SLICE / self.cores as u32;
         let is_by_age = is_due && self.takes_oldest;
         let mut eligible = self.levels.iter().filter(|(priority, _)| self.has_room(**priority, is_due));

@@ -18,15 +18,16 @@ use table::memory::thread_bytes;
 
 use super::admission::{end_slice, reset_usage};
 
-/// After this many ReadyForQuery messages without needing its own thread, a session moves back to its async task. Tasks
-/// share wake-ups and network messages to other nodes, which after about this many statements outweighs the cost of a
-/// new thread.
+/// A session gives up its dedicated thread after this many ReadyForQuery messages without needing it. Sessions on async
+/// tasks share wake-ups and messages to other nodes. After about this many statements, that saving outweighs the cost
+/// of starting a new thread later.
 const MAX_UNUSED_ROUNDS: u32 = 16;
 /// `MAX_UNUSED_ROUNDS` for a thread that holds compiled functions, which a new thread would have to compile again.
 const MAX_UNUSED_ROUNDS_WITH_FUNCTIONS: u32 = 1000;
-/// An idle session gives up its first thread after this time: a stack and the allocator's caches take some 100 KiB.
+/// The idle time after which a session gives up its first thread. A thread's stack and allocator caches take 100 KiB or
+/// so.
 const FIRST_IDLE_TIMEOUT: Duration = Duration::from_millis(20);
-/// The idle timeout doubles with each further thread of the session, at most this many times.
+/// Each time a session needs a new thread, its idle timeout doubles, at most this many times.
 const MAX_DOUBLINGS: u32 = 6;
 /// The idle timeout of a thread that holds compiled functions.
 const IDLE_TIMEOUT_WITH_FUNCTIONS: Duration = Duration::from_secs(60);
@@ -41,7 +42,7 @@ pub(super) type Job = BoxFuture<'static, ()>;
 thread_local! {
     /// The thread's `Waiter` and waker. Set only on a session's thread.
     static CURRENT: OnceCell<(Arc<Waiter>, Waker)> = const { OnceCell::new() };
-    /// ReadyForQuery messages since the session last needed this thread.
+    /// The number of ReadyForQuery messages since the session last needed this dedicated thread.
     static UNUSED_ROUNDS: Cell<u32> = const { Cell::new(0) };
     /// The thread's lowest memory use at a ReadyForQuery since it last dropped its compiled functions, in bytes.
     static LEAST_BYTES: Cell<i64> = const { Cell::new(0) };
@@ -54,13 +55,14 @@ pub(super) enum Stage {
     Idle,
     Submitted(Job),
     Running,
-    /// In lockstep: the thread is paused until the task is polled.
+    /// The thread is paused until the async task is polled again. Only in the deterministic (lockstep) mode.
     Suspended,
-    /// The thread is done with the job. An unfinished job goes back to the task.
+    /// The thread has stopped polling the future. Holds the future if it is unfinished, for the async task to continue.
     Ended(Option<Job>),
 }
 
-/// What a task and its thread share. It is also the waker of all futures on the thread.
+/// The state shared by a session's async task and its dedicated thread. It is also the waker of the futures that the
+/// thread polls.
 #[derive(Default)]
 pub(super) struct Waiter {
     /// Whether the task blocks while the thread runs, which makes simulator runs deterministic.
@@ -96,7 +98,7 @@ impl Waiter {
         self.changed.notify_all();
     }
 
-    /// The thread's main loop: runs jobs until the task is dropped.
+    /// The main loop of a session's thread: polls the futures handed to it, until the session's async task is dropped.
     pub fn serve(self: &Arc<Self>) {
         CURRENT.with(|current| {
             let (_, waker) = current.get_or_init(|| (Arc::clone(self), Waker::from(Arc::clone(self))));
@@ -180,7 +182,7 @@ pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> SqlResult<T> {
     })
 }
 
-/// Whether the caller runs on a session's thread whose task is gone.
+/// Returns whether the caller runs on a session's dedicated thread whose async task has been dropped.
 pub(crate) fn is_abandoned() -> bool {
     CURRENT.with(|current| current.get().is_some_and(|(waiter, _)| waiter.is_abandoned.load(SeqCst)))
 }

@@ -15,14 +15,14 @@ use super::{
 };
 use crate::statement::parse::THREAD_STACK_BYTES;
 
-/// A running thread, which ends when this is dropped.
+/// The handle of a session's dedicated thread. Dropping it ends the thread.
 pub(super) struct Worker {
     waiter: Arc<Waiter>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Worker {
-    /// Starts the thread; `None` if the system refuses.
+    /// Starts a dedicated thread for a session. Returns `None` if the OS cannot start a thread.
     pub fn start(slot: Option<Slot>, is_lockstep: bool, predecessors: u32) -> Option<Self> {
         let runtime = Handle::try_current().ok();
         let is_lockstep = is_lockstep || runtime.is_none();

@@ -185,7 +185,8 @@ async fn the_nearest_replicas_are_read_some_seconds_behind_by_what_only_reads() 
     assert_eq!(state(&mut s, "set transaction read write").await, SqlState::ACTIVE_SQL_TRANSACTION);
     run(&mut s, &["rollback"]).await;
     becomes(&local, &mut s, "select v from t", "2").await;
-    // After DDL the old snapshot does not match the table's definition, so queries read the current data.
+    // After DDL on the table, a stale snapshot no longer fits its definition, so follower reads fall back to current
+    // data.
     run(&mut s, &["update t set v = 4", "create index i on t (v)"]).await;
     assert_eq!(rows(&mut s, "select v from t where v > 3").await.unwrap(), ["4"]);
     run(&mut s, &["truncate t"]).await;

@@ -223,8 +223,8 @@ async fn an_index_is_built_under_writers() {
     assert_eq!(disagreement(&local).await, None);
 }
 
-/// Longest wait for the entries of an aborted index build to be deleted. They are kept as long as a reader may need
-/// them to find out whether a transaction committed.
+/// The longest wait for the entries of an aborted index build to be deleted. The deletion is delayed, because clients
+/// may still look among those keys for the outcome of a commit.
 const GARBAGE_MAX: Duration = Duration::from_secs(60);
 
 /// Counts the committed entries of all secondary indexes of a table's storage.
@@ -303,8 +303,8 @@ async fn an_older_snapshot_uses_a_new_index_only_of_an_unchanged_table() {
     assert_eq!(run(&mut session, "SELECT k FROM t WHERE v = 8").await.expect("a row"), Some(1));
 }
 
-/// A gateway may die after it commits a schema change and before it publishes it. The commit has already released the
-/// table lock.
+/// Simulates a gateway that dies after committing a schema change, which releases the table lock, but before publishing
+/// it. The next holder of the lock must see the change anyway.
 #[tokio::test]
 async fn the_next_holder_of_a_table_lock_knows_a_change_that_was_never_published() {
     let local = local();

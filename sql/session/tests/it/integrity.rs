@@ -1,4 +1,5 @@
-//! `flaredb.check_table` finds each kind of damage, and REINDEX repairs indexes. The damage is written below SQL, key by key.
+//! Checks that `flaredb.check_table` finds each kind of corruption, and that REINDEX repairs indexes. The tests corrupt
+//! tables by writing keys directly in the KV layer.
 
 use std::cell::Cell;
 
@@ -51,7 +52,7 @@ impl Database {
         self.run(&format!("SELECT kind || ' ' || object FROM flaredb.check_table('{table}') ORDER BY 1")).await
     }
 
-    /// Commits what `write` does to the keys of the table `t`.
+    /// Corrupts the table `t`: lets `write` change its raw keys in a KV transaction, and commits that.
     async fn damage(&self, write: impl FnOnce(&Txn, &Target)) {
         let txn = self.local.client.begin().await.expect("a transaction");
         let catalog = store::load(&txn).await.expect("the catalog");

@@ -99,7 +99,7 @@ fn generated_expressions_agree() {
     checked.unwrap_or_else(|failed| panic!("{failed}"));
 }
 
-/// Expressions of columns and literals, well typed more often than not.
+/// Generates random expressions over columns and literals. Most of them are well typed.
 fn expression() -> impl Strategy<Value = String> {
     let number = prop_oneof![
         prop::sample::select(vec!["k", "i2", "i4", "i8", "f4", "f8", "n"]).prop_map(str::to_owned),
@@ -174,7 +174,7 @@ async fn start() -> (Arc<Gateway>, LocalSession) {
     (gateway, session)
 }
 
-/// A statement's result: types and rows as text, or the SQLSTATE.
+/// Runs a statement. Returns its column types and rows as text, or the SQLSTATE of its error.
 async fn ask(session: &mut LocalSession, sql: &str) -> Result<String, String> {
     let failed = |error: session::SqlError| error.sqlstate.to_string();
     session.simple(sql).await.map_err(failed)?;

@@ -9,7 +9,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::support::{connect, gateway, local, rows};
 
-/// The tables are never analysed, so the plans depend on no sample.
+/// The schema of the golden plans. ANALYZE is never run, so the plans do not depend on sampled statistics.
 const SCHEMA: &str = "
     CREATE TABLE author (id int PRIMARY KEY, name text UNIQUE, born date);
     CREATE TABLE book (id int PRIMARY KEY, author int, year int, pages int);

@@ -1,6 +1,8 @@
-//! Golden scripts of sessions over a local kv layer. `> select 1` runs in session 1, `> 2: select 1` in session 2. A statement
-//! that waits for another session prints `[waits]`, and its result when it is done; `> 2: result` waits for that.
-//! `UPDATE_GOLDENFILES=1 cargo test -p session --test it session` rewrites them.
+//! Golden scripts of sessions over a local kv layer. `> select 1` runs in session 1, and `> 2: select 1` in session 2.
+//! A statement that waits for another session prints `[waits]`, and its result is printed once it ends. `> 2: result`
+//! waits for that result.
+//!
+//! `UPDATE_GOLDENFILES=1 cargo test -p session --test it session` regenerates the expected output.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,8 +29,9 @@ fn script(path: &std::path::Path) {
 }
 
 fn spilling_script(path: &std::path::Path) {
-    // These scripts give other results, because spilled writes are locked before COMMIT: a child waits for an
-    // uncommitted parent, and of two transactions that each read what the other writes, the first to commit fails.
+    // Skip the scripts whose results differ when writes reach the stores, and are locked, before COMMIT. A child row
+    // then waits for an uncommitted parent row. And if two transactions each read what the other writes, the first to
+    // commit fails.
     let earlier = ["foreign_key_races", "serializable"];
     if !earlier.iter().any(|name| path.ends_with(name)) {
         run(path, support::spilling);
@@ -99,7 +102,7 @@ impl<'a> Sessions<'a> {
         out
     }
 
-    /// Whether some statement is still running, that is, has neither ended nor waits for a row lock.
+    /// Returns whether some statement is still running, rather than finished or waiting for a row lock.
     fn unsettled(&self) -> bool {
         let waiting = self.sessions.values().filter(|slot| matches!(slot, Slot::Waiting(task) if !task.is_finished()));
         let waiters: BTreeSet<_> = self.local.service.row_waits().into_iter().map(|wait| wait.waiter).collect();

@@ -23,7 +23,8 @@ async fn load(local: &LocalKv) -> CatalogSnapshot {
     store::load(&local.client.begin().await.expect("a transaction")).await.expect("the catalog")
 }
 
-/// Creates the schema, and replaces its records by unbound ones. The view `broken` then names a missing table.
+/// Creates the test schema, and rewrites its definitions in the old format, with unresolved names. The view `broken` is
+/// made to name a missing table.
 async fn write_old_catalog(local: &LocalKv, gateway: &Arc<Gateway>) {
     let mut session = connect(gateway);
     let table = ["CREATE SCHEMA app", "SET search_path = app", "CREATE TABLE t (n int, s text CHECK (true))"];

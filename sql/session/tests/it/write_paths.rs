@@ -15,19 +15,21 @@ use super::support::{connect, gateway, local, rows};
 /// An insert of this many rows into a table that never had a row becomes a bulk load.
 const MANY: usize = 10_001;
 
-/// How a constraint restricts the write paths of its table.
+/// The kind of a constraint, by which ways of writing rows it rules out for its table.
 #[derive(Clone, Copy, PartialEq)]
 enum Class {
     /// Each row is checked as it is written.
     Row,
     /// Rows are checked at the end of the statement, so even an empty table is not bulk-loaded.
     Linked,
-    /// The analyser computes the rows, so INSERT cannot use the fast path and COPY runs as an INSERT.
+    /// Only the executor can compute or check the values (generated columns, domains). So INSERT cannot use the fast
+    /// path, and COPY runs as an INSERT.
     Computed,
 }
 
-/// A test case: the DDL of `t (id, v)`, the type of `v`, a value that is invalid in the last row, the expected
-/// SQLSTATE, and the class. Row 1 has the value 1.
+/// A test case: the definition of a table `t (id, v)`, the type of `v`, a value of `v` that violates the constraint,
+/// the expected SQLSTATE, and the kind of constraint. The violating value goes into the last row; row 1 has the value
+/// 1.
 type Constraint = (&'static str, &'static str, Option<&'static str>, &'static str, Class);
 
 #[rustfmt::skip]
@@ -56,12 +58,12 @@ const SETUP: &str =
     "CREATE TABLE parent (id int PRIMARY KEY, twin int, UNIQUE (id, twin)); INSERT INTO parent VALUES (1, 1), (2, 2);
     CREATE ROLE guest";
 
-/// Write-locked by [`create_types`], during which the process may forget the types that come later in its list. Tests
-/// hold the read lock while they use the types.
+/// Guards the process-wide type cache. [`create_types`] takes the write lock, because the cache may lack some of the
+/// types while they are being created. Tests hold the read lock while they use the types.
 static TYPES: tokio::sync::RwLock<()> = tokio::sync::RwLock::const_new(());
 
-/// Creates the tests' types. The process caches types by id across all clusters, so all tests that need types must
-/// create the same ones first.
+/// Creates the types that the tests use. The type cache is keyed by id and shared by all test clusters in the process,
+/// so every test that needs types must create the same ones first.
 pub async fn create_types(session: &mut LocalSession) {
     let create = "CREATE DOMAIN positive AS int CHECK (VALUE > 0); CREATE DOMAIN required AS int NOT NULL;
         CREATE TYPE boxed AS (n positive)";
@@ -94,7 +96,7 @@ fn good_value(type_name: &str, id: usize) -> String {
 }
 
 impl WritePath {
-    /// Runs the statements, and ends their transaction.
+    /// Runs this write path's statements with `value` in the last row, and then rolls back any open transaction.
     async fn write(self, session: &mut LocalSession, type_name: &str, value: Option<&str>) -> SqlResult<()> {
         let (before, last) = self.rows;
         let mut data = String::from_iter((before + 1..last).map(|id| format!("{id}\t{}\n", good_value(type_name, id))));

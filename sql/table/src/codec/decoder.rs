@@ -1,4 +1,4 @@
-//! Decodes selected columns of rows and of index entries directly into `Value`s. PURE.
+//! Decodes selected columns of rows and of index entries directly into `Value`s. Pure logic, without I/O.
 //!
 //! A text is copied into the allocation of the value that it replaces, so a scan allocates nothing for most columns.
 
@@ -153,8 +153,8 @@ impl RowDecoder {
         Ok(())
     }
 
-    /// Caches the enum labels of a row, which saves their lookup in later rows. Use it only on a decoder that lives for
-    /// one statement.
+    /// Caches the enum labels that occur in the stored row `value`, which saves their lookup in later rows. The cache
+    /// is never invalidated, so use this only on a decoder that lives for one statement.
     pub fn learn_labels(&mut self, value: &[u8]) -> SqlResult<()> {
         for target in self.fields.iter_mut().filter(|target| target.is_opaque && target.labels.len() < MAX_LABELS) {
             if target.column_type.pg_type.row().category != 'E' {

@@ -1,4 +1,5 @@
-//! The encoding of secondary index entries, and the key layout that primary and secondary indexes share. PURE.
+//! The encoding of secondary index entries, and the key layout that primary and secondary indexes share. Pure logic,
+//! without I/O.
 //!
 //! ```text
 //!   key    keyspace ‖ storage id ‖ index id ‖ the index's columns ‖ the row key's columns      non-unique form
@@ -17,8 +18,8 @@
 //!   guard  keyspace ‖ storage id ‖ index id ‖ 03 ‖ the index's columns
 //! ```
 //!
-//! The columns of a special index are the values of its expressions, or their sort keys as bytea ([`KeyOrder`]). The
-//! columns of an inverted index are the number of the index key and one of that key's terms.
+//! The columns of an expression or partial index are the values of its expressions, or their sort keys as bytea
+//! ([`KeyOrder`]). An inverted index has two columns: the number of the index key, and one of that key's search terms.
 
 use std::sync::Arc;
 
@@ -46,10 +47,11 @@ use crate::expression::{Evaluator, Expression};
 
 /// The format version of an entry's value.
 const VERSION: u8 = 1;
-/// The marker byte of a guard key, which is locked while a deferrable unique value is checked. No encoded first column
-/// starts with this byte.
+/// The marker byte of a guard key: a key without a value, which a transaction locks while it checks a deferrable unique
+/// constraint. No encoded first column starts with this byte, so guard keys cannot collide with index entries.
 const GUARD: u8 = 3;
-/// A non-unique expression or partial index truncates texts to this many characters. Its readers recheck the rows.
+/// A non-unique expression or partial index stores only this many characters of a text. Scans of such an index
+/// therefore recheck their conditions on the rows.
 const KEPT_CHARACTERS: usize = 200;
 
 /// The key layout of a primary or secondary index: its prefix and columns, without the row key suffix.
@@ -92,7 +94,8 @@ impl KeyForm {
     pub fn is_primary(&self) -> bool {
         self.index == PRIMARY_INDEX
     }
-    /// Returns the encoded columns of a key or guard key, without the prefix, the guard byte and the shard.
+    /// Returns the encoded column values in an index key, without the key prefix, the shard byte, and the marker byte
+    /// of a lock-only (guard) key.
     pub fn values_in<'a>(&self, key: &'a [u8]) -> &'a [u8] {
         let is_guard = !self.is_primary() && key.get(PREFIX_LEN) == Some(&GUARD);
         self.shards.values_in(&key[usize::from(is_guard)..])
@@ -131,7 +134,8 @@ pub struct Entry {
 /// Encodes and decodes the entries of one index.
 #[derive(Clone, Debug)]
 pub struct IndexCodec {
-    /// The index. For an expression index, column positions refer to the row of the expressions' values.
+    /// The index's descriptor. For an expression index, its column positions refer to the list of key expressions, not
+    /// to the table's columns.
     pub descriptor: IndexDescriptor,
     form: KeyForm,
     /// The hash shards of the table's rows, and the hashed column. Entries store row keys without the shard byte.
@@ -141,25 +145,25 @@ pub struct IndexCodec {
 }
 
 /// The definition of an expression, partial or inverted index, which the planner matches against a query's conditions.
-/// In its expressions, a register number is a column's position in the table.
+/// Its expressions refer to a column by the column's position in the table.
 #[derive(Clone, Debug)]
 pub struct IndexDefinition {
     /// The key expressions, after constant folding.
     pub keys: Vec<Expr>,
     /// The predicate of a partial index, after constant folding.
     pub predicate: Option<Expr>,
-    /// Whether the index is inverted: it has one entry for each term of a key.
+    /// Whether the index is inverted (like GIN): a row has one entry for each search term extracted from a key.
     pub inverted: bool,
     /// For each key of an inverted index, which kind of search terms its entries hold.
     pub terms: Vec<Option<TermKind>>,
 }
 
-/// The module that extracts the terms of an inverted index's key.
+/// The kind of search terms that an inverted index extracts from a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TermKind {
-    /// The elements or other parts of a value, from [`pg::terms`].
+    /// The terms are parts of the value, such as the elements of an array ([`pg::terms`]).
     Parts,
-    /// The terms of a point or a network address, from [`pg::spatial_terms`].
+    /// The terms are derived from a point or a network address ([`pg::spatial_terms`]).
     Spatial,
 }
 
@@ -177,13 +181,14 @@ impl TermKind {
 #[derive(Debug)]
 struct IndexExpressions {
     keys: Vec<Expression>,
-    /// For each key that is stored as a sort key, the oid of its base type (with all domains resolved).
+    /// For each index key that is stored as an order-preserving sort key, the oid of its type with domains resolved.
+    /// `None` for a key that is stored as its value.
     sort_types: Vec<Option<u32>>,
     predicate: Option<Expression>,
     labels: Vec<String>,
     inverted: bool,
     terms: Vec<Option<TermKind>>,
-    /// The definition for the planner; `None` if an expression is not immutable.
+    /// The definition that the planner matches against queries. `None` if an expression is not immutable.
     definition: Option<IndexDefinition>,
 }
 
@@ -218,7 +223,8 @@ impl IndexExpressions {
         self.keys.iter().chain(&self.predicate)
     }
 
-    /// Returns the stored form of the index key number `place`: the value itself, or its sort key.
+    /// Converts `datum`, the value of the index key at position `place`, to its stored form: the value itself, or its
+    /// order-preserving sort key.
     fn stored(&self, place: usize, datum: Datum) -> SqlResult<Datum> {
         let Some(of) = self.sort_types[place].filter(|_| !datum.is_null()) else { return Ok(datum) };
         Ok(Datum::Bytea(pg::eval::stored_sort_key(of, &values::value(&datum, self.keys[place].gives())?)?.into()))
@@ -340,8 +346,8 @@ impl IndexCodec {
         self.compiled()?.definition.as_ref()
     }
 
-    /// Whether an expression calls a user-defined function. If such a function's result changes, stale entries remain
-    /// until REINDEX, so readers fetch and recheck each row.
+    /// Whether an expression of the index calls a user-defined function. If such a function's results change, the index
+    /// has stale entries until REINDEX. So scans of it fetch and recheck each row.
     pub fn calls_users(&self) -> bool {
         self.compiled().is_some_and(|computed| computed.expressions().any(Expression::calls_users))
     }
@@ -351,13 +357,14 @@ impl IndexCodec {
         self.compiled()?.keys.get(key).map(Expression::gives)
     }
 
-    /// Returns the table position of a key of an expression or partial index; `None` unless that key is a plain column.
+    /// If key number `key` of an expression or partial index is a plain column, returns that column's position in the
+    /// table.
     pub fn key_column(&self, key: usize) -> Option<usize> {
         self.compiled()?.keys.get(key)?.as_column()
     }
 
-    /// Returns the leading index columns that are all among `columns`. Empty if the index may lack a row that has no
-    /// NULL in `columns`.
+    /// Returns the longest prefix of the index's columns that lies within `columns`, as positions in the table. The
+    /// result is empty if the index cannot be relied on to contain every row whose `columns` are all non-NULL.
     pub fn leading_columns(&self, columns: &[usize]) -> Vec<usize> {
         let has_all_rows = self.definition().is_some_and(|own| {
             !own.inverted && !self.calls_users() && own.predicate.iter().all(|test| only_excludes_nulls(test, columns))
@@ -389,7 +396,8 @@ impl IndexCodec {
         }
     }
 
-    /// Returns the column values of an inverted index's entry for one term of the key number `key`.
+    /// Returns the two column values of an inverted index entry: the position `key` of the index key, and the search
+    /// term.
     pub fn term(key: usize, term: &[u8]) -> Vec<Datum> {
         vec![Datum::Int2(key as i16), Datum::Bytea(Bytes::copy_from_slice(term))]
     }
@@ -451,8 +459,8 @@ impl IndexCodec {
         Ok(Entry { key: stored_key(key, self.form.shards, &self.form.columns)?, value, unique })
     }
 
-    /// Returns the guard key that is locked while the unique value `key` (from [`KeyForm::key_of`]) is checked. Fails
-    /// with 54000 if it is too long.
+    /// Returns the guard key of the unique value `key` (from [`KeyForm::key_of`]). A transaction locks the guard key
+    /// while it checks the value for duplicates. Fails with 54000 if the guard key is too long.
     pub fn guard(&self, key: &[u8]) -> SqlResult<Bytes> {
         let (prefix, values) = key.split_at(PREFIX_LEN.min(key.len()));
         let mut guard = BytesMut::with_capacity(key.len() + 1);
@@ -469,7 +477,7 @@ impl IndexCodec {
         Ok(row.freeze())
     }
 
-    /// Like `row_key`, but writes the key to the empty buffer `row`.
+    /// Writes the key of the row that an index entry points to into the empty buffer `row`. Otherwise like `row_key`.
     pub fn append_row_key(&self, key: &[u8], value: &[u8], row: &mut BytesMut) -> SqlResult<()> {
         let (version, suffix) = value.split_first().ok_or_else(|| corrupt("it is empty"))?;
         if *version != VERSION {

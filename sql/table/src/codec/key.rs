@@ -1,4 +1,4 @@
-//! Order-preserving, prefix-free encodings of key columns. PURE.
+//! Order-preserving, prefix-free encodings of key columns. Pure logic, without I/O.
 //!
 //! ```text
 //!   boolean                  1 byte, 0 or 1
@@ -34,7 +34,7 @@ const NEGATIVE: u8 = 0x01;
 const ZERO: u8 = 0x02;
 const POSITIVE: u8 = 0x03;
 const NAN: u8 = 0x04;
-/// Makes exponents from −38 to 38 positive.
+/// The bias that is added to a numeric's decimal exponent (−38 to 38), so that it sorts as an unsigned number.
 const EXPONENT_BIAS: i32 = 0x8000;
 
 /// How a column is encoded in a key.
@@ -48,7 +48,7 @@ pub struct KeyColumn {
     pub descending: bool,
     /// Whether NULLs sort before all values.
     pub nulls_first: bool,
-    /// See [`ColumnDescriptor::has_legacy_keys`].
+    /// Whether the column uses the key encoding of older FlareDB versions; see [`ColumnDescriptor::has_legacy_keys`].
     pub is_legacy: bool,
 }
 
@@ -57,7 +57,7 @@ impl KeyColumn {
     pub fn primary(pg_type: PgType) -> Self {
         KeyColumn { pg_type, nullable: false, descending: false, nulls_first: false, is_legacy: false }
     }
-    /// Like `primary`, with the key type and legacy flag of a table's column.
+    /// Returns the encoding of a table's column as part of a primary key: ascending and never NULL.
     pub fn of(column: &ColumnDescriptor) -> Self {
         KeyColumn { is_legacy: column.has_legacy_keys, ..KeyColumn::primary(column.column_type.key_type()) }
     }
@@ -65,11 +65,13 @@ impl KeyColumn {
     pub fn trims_blanks(self) -> bool {
         self.pg_type == PgType::Bpchar && !self.is_legacy
     }
-    /// Whether each encoded value is preceded by its sort key.
+    /// Whether each encoded value is preceded by an order-preserving sort key. This applies to types without a native
+    /// `Datum` representation, except in the legacy encoding.
     pub fn has_prefix(self) -> bool {
         !self.pg_type.is_known() && !self.is_legacy
     }
-    /// Returns the prefix of all keys that start with `prefix` and have a non-NULL value in this nullable column next.
+    /// Appends the not-NULL marker to `prefix`, which holds the key columns before this nullable one. The result is the
+    /// prefix of all such keys in which this column is not NULL.
     pub fn values_behind(self, prefix: &[u8]) -> Bytes {
         let mut out = BytesMut::from(prefix);
         out.put_u8(NOT_NULL);

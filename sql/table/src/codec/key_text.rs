@@ -1,4 +1,4 @@
-//! Formats keys as readable text, for EXPLAIN and for region boundaries. PURE.
+//! Formats keys as readable text, for EXPLAIN and for region boundaries. Pure logic, without I/O.
 
 use catalog::{
     TableDescriptor,

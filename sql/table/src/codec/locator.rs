@@ -1,4 +1,4 @@
-//! Locators: the values of the system column `ctid`. PURE.
+//! Locators: the values of the system column `ctid`. Pure logic, without I/O.
 //!
 //! ```text
 //!   one integer key or row id k < 2^30      number = k ‖ 16 bits of the hash          exact
@@ -21,14 +21,15 @@ use sha2::{Digest, Sha256};
 
 use super::TableCodec;
 
-/// The number of `ctid` values in each of the two forms that contain the row's integer key.
+/// The size of each of the two ranges of `ctid` values that embed the row's integer key (see the module's table).
 const FORM_SIZE: u64 = 1 << 46;
-/// The number of row-version hash bits in each of the two `ctid` forms that contain the row's integer key.
+/// How many bits of the row's hash a `ctid` has next to an embedded integer key: 16 for keys below 2^30, and 8 for keys
+/// below 2^38.
 const VERSION_BITS: [u32; 2] = [16, 8];
-/// Locators below this number are exact: they contain the row's key.
+/// A `ctid` whose number is below this limit embeds the row's key, and so identifies the row exactly.
 const EXACT: u64 = 2 * FORM_SIZE;
-/// The number of offsets in a block. PostgreSQL never uses offset 0, and clients use it as the boundary of `ctid` range
-/// scans.
+/// The number of offsets per block in a `ctid`, which is a pair (block, offset). Offsets start at 1: PostgreSQL never
+/// uses offset 0, and clients use it as the boundary of `ctid` range scans.
 const OFFSETS: u64 = u16::MAX as u64;
 
 /// A row's locator: the number behind its `ctid`, which identifies one version of the row.
@@ -80,18 +81,18 @@ impl Locator {
         TableCodec::new(table).key_of(&[value]).ok()
     }
 
-    /// Returns the locator's number as bytes, which are equal only for equal locators.
+    /// Returns the `ctid` as 8 bytes that identify it uniquely.
     pub fn to_bytes(self) -> [u8; 8] {
         self.0.to_be_bytes()
     }
 
-    /// Returns the locator as a value of type `tid`.
+    /// Returns this `ctid` as a value of type `tid`, with the block number and the offset packed into one integer.
     pub fn value(self) -> Value {
         Value::Int8(((self.0 / OFFSETS) << 16 | (self.0 % OFFSETS + 1)).cast_signed())
     }
 }
 
-/// Returns error 54000 for a hashed `ctid` that may match more than one row.
+/// Returns error 54000 for a `ctid` that is only a hash of its row, and so may match more than one row.
 pub fn ambiguous() -> SqlError {
     SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "ctid does not identify the rows of this table")
         .with_hint("Use the primary key.")

@@ -1,4 +1,4 @@
-//! How a table's rows become keys and values. PURE.
+//! How a table's rows become keys and values. Pure logic, without I/O.
 //!
 //! ```text
 //!   key    keyspace u32 ‖ storage id u32 ‖ index u32 ‖ key column ‖ key column ‖ …     (see key.rs)

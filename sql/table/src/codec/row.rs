@@ -1,4 +1,4 @@
-//! The encoding of a row's non-key columns as a kv value. PURE.
+//! The encoding of a row's non-key columns as a kv value. Pure logic, without I/O.
 //!
 //! ```text
 //!   value   version u8 = 1 ‖ field*            fields in the order of column ids; NULL: no field
@@ -18,7 +18,7 @@ use catalog::{
     types::{ColumnType, Datum, Decimal, PgType, Text},
 };
 
-/// The version of the format above.
+/// The format version, which is the first byte of every stored row value.
 pub const VERSION: u8 = 1;
 /// Maximum size of a row, in bytes. A row must fit into one Raft proposal.
 pub const MAX_ROW_BYTES: usize = 4 << 20;
@@ -49,12 +49,13 @@ fn unzigzag(value: u64) -> i64 {
     (value >> 1) as i64 ^ -((value & 1) as i64)
 }
 
-/// Starts a row's value.
+/// Starts encoding a row's value, by writing the format version byte.
 pub fn start(out: &mut BytesMut) {
     out.put_u8(VERSION);
 }
 
-/// Appends a column; ids must ascend. NULL appends nothing.
+/// Appends one column's field to an encoded row. Calls must come in ascending order of `column_id`. A NULL appends
+/// nothing.
 pub fn push(column_id: u32, datum: &Datum, out: &mut BytesMut) {
     let tag = |kind: u64, out: &mut BytesMut| put_varint(u64::from(column_id) << 3 | kind, out);
     let bytes = |bytes: &[u8], out: &mut BytesMut| {
@@ -84,7 +85,8 @@ pub fn push(column_id: u32, datum: &Datum, out: &mut BytesMut) {
             let mantissa = v.mantissa().to_be_bytes();
             let sign = if v.mantissa() < 0 { 0xff } else { 0 };
             let skip = mantissa.iter().take_while(|byte| **byte == sign).count();
-            // Keep one byte whose top bit is the sign.
+            // Leading sign bytes are dropped. Keep one if the top bit of the first remaining byte would not show the
+            // sign.
             let skip = if skip > 0 && (skip == 16 || mantissa[skip] >> 7 != sign >> 7) { skip - 1 } else { skip };
             let mut packed = [0; 17];
             packed[0] = v.scale();
@@ -116,12 +118,12 @@ pub enum Payload<'a> {
     Bytes(&'a [u8]),
 }
 
-/// A row's value, to be decoded.
+/// The encoded bytes of a stored row, either in a shareable buffer or borrowed.
 #[derive(Clone, Copy)]
 pub enum StoredValue<'a> {
-    /// Variable-length fields share the value's buffer.
+    /// A reference-counted buffer. Decoded variable-length fields share it instead of being copied.
     Shared(&'a Bytes),
-    /// Variable-length fields are copied when they are decoded.
+    /// Borrowed bytes. Variable-length fields are copied when they are decoded.
     Lent(&'a [u8]),
 }
 

@@ -1,4 +1,4 @@
-//! Hash-sharded keys, which spread the inserts of an ascending key over regions. PURE.
+//! Hash-sharded keys, which spread the inserts of an ascending key over regions. Pure logic, without I/O.
 //!
 //! ```text
 //!   unsharded   keyspace ‖ storage id ‖ index id ‖                first column ‖ …
@@ -13,7 +13,8 @@ use proto::{KeyRange, keyspace::PREFIX_LEN};
 
 use super::key::{self, KeyColumn};
 
-/// The key byte of shard 0. It is greater than any byte that can follow the prefix in an unsharded secondary index.
+/// The byte that marks shard 0 in a key; shard n has this byte plus n. It is greater than any byte that can follow the
+/// key prefix in an unsharded secondary index.
 const FIRST_SHARD: u8 = 0x10;
 
 /// The hash shards of an index. The default is an index without shards.
@@ -21,7 +22,8 @@ const FIRST_SHARD: u8 = 0x10;
 pub struct Shards(u8);
 
 impl Shards {
-    /// `count` is 0, or 2 to [`catalog::descriptor::MAX_HASH_SHARDS`].
+    /// Creates the sharding of an index with `count` hash shards: 0 for none, or 2 to
+    /// [`catalog::descriptor::MAX_HASH_SHARDS`].
     pub fn new(count: u8) -> Self {
         Shards(count)
     }
@@ -42,7 +44,8 @@ impl Shards {
         key.get(PREFIX_LEN + usize::from(self.is_sharded())..).unwrap_or_default()
     }
 
-    /// Inserts the shard byte into an unsharded key or key prefix. Does nothing if the `first` column is incomplete.
+    /// Inserts the shard byte, computed from the hash of the `first` column, into an unsharded key or key prefix. Does
+    /// nothing if the key does not contain the whole first column.
     #[inline]
     pub fn assign(self, key: &mut BytesMut, first: KeyColumn) {
         if !self.is_sharded() {

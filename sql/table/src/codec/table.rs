@@ -1,4 +1,4 @@
-//! Encodes the rows of one table as keys and values, and decodes them. PURE.
+//! Encodes the rows of one table as keys and values, and decodes them. Pure logic, without I/O.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use catalog::{
@@ -15,7 +15,8 @@ use super::{
     row::{self, Payload, StoredValue},
 };
 
-/// Converts an unsharded key of these columns to its stored form. Fails with 54000 if it is too long.
+/// Converts an encoded key to its stored form, by inserting the shard byte if the index is hash-sharded. Fails with
+/// 54000 if the key is too long.
 pub(super) fn stored_key(mut key: BytesMut, shards: Shards, columns: &[(usize, KeyColumn)]) -> SqlResult<Bytes> {
     if let Some((_, first)) = columns.first() {
         shards.assign(&mut key, *first);
@@ -229,8 +230,8 @@ impl TableCodec {
     }
 }
 
-/// Whether this column's values can be decoded exactly from a key. They cannot if distinct values share a key, such as
-/// −0 and 0, or values with the same canonical form.
+/// Whether this column's values can be decoded exactly from a key. That is not possible if distinguishable values have
+/// the same key encoding, as −0 and 0 do.
 pub(super) fn is_in_key(column: &ColumnDescriptor) -> bool {
     let of = column.column_type;
     !matches!(of.pg_type, PgType::Float4 | PgType::Float8)
@@ -253,7 +254,7 @@ pub fn alone(column: &ColumnDescriptor, value: &Datum) -> Bytes {
     out.freeze()
 }
 
-/// The reverse of [`alone`].
+/// Decodes the value from a one-column row that [`alone`] has encoded.
 pub(super) fn value_of(row: &Bytes, column_type: ColumnType) -> SqlResult<Datum> {
     let field = row::Fields::new(StoredValue::Shared(row))?.next_field()?;
     field.map_or(Ok(Datum::Null), |(_, payload)| StoredValue::Shared(row).datum(payload, column_type))

@@ -36,7 +36,8 @@ pub struct DeferredSavepoint {
     named: BTreeMap<u32, bool>,
 }
 
-/// The pending events of one constraint and table: all of its events from log position `first` on.
+/// The deferred events of one constraint on one table that have yet to run. These are all its events in the log from
+/// position `first` on.
 #[derive(Clone, Debug)]
 struct PendingEvents {
     first: usize,
@@ -51,7 +52,8 @@ enum Source {
     Trigger,
 }
 
-/// Values of unique constraints, by the ids of table and index. `None` stands for all values.
+/// The values that await a deferred unique check, by (table id, index id). `None` means that the whole index must be
+/// checked.
 type UniqueValues = BTreeMap<(u32, u32), Option<Vec<Vec<Datum>>>>;
 
 impl DeferredSavepoint {
@@ -84,8 +86,8 @@ impl DeferredEvents {
         self.now.pending.is_empty()
     }
 
-    /// Takes the events whose constraints are no longer deferred, or with `all` every event. Returns `None` if there
-    /// are none.
+    /// Removes and returns the events whose constraints are no longer deferred, or all events if `all` is true. Returns
+    /// `None` if there are none.
     pub fn take_due(&mut self, all: bool, spill: &SpillSpace) -> SqlResult<Option<EventQueue>> {
         let pending = std::mem::take(&mut self.now.pending).into_iter();
         let (due, waiting) =
@@ -130,8 +132,8 @@ impl DeferredEvents {
         self.tables(Source::Trigger)
     }
 
-    /// Returns the values with a pending unique check in the wanted tables, by table id and index id. `None` stands for
-    /// all values of the index.
+    /// Returns the values that await a deferred unique check, by table id and index id, for the tables that `is_wanted`
+    /// accepts. `None` means that the whole index must be checked.
     pub fn unique_values(&mut self, is_wanted: impl Fn(u32) -> bool) -> SqlResult<UniqueValues> {
         /// Maximum number of values of one index to collect. Beyond it, the whole index is checked.
         const MAX_VALUES: usize = 10_000;
@@ -149,7 +151,7 @@ impl DeferredEvents {
         Ok(found)
     }
 
-    /// SET CONSTRAINTS ALL.
+    /// Applies SET CONSTRAINTS ALL, which overrides the modes set earlier for single constraints.
     pub fn set_all(&mut self, is_deferred: bool) {
         self.now.all = Some(is_deferred);
         self.now.named.clear();

@@ -1,4 +1,5 @@
-//! The checks, actions and trigger calls that a written row causes, and their encoding in a queue that may spill. PURE.
+//! The checks, actions and trigger calls that a written row causes, and their encoding in a queue that may spill. Pure
+//! logic, without I/O.
 
 use bytes::{Buf, BufMut, Bytes};
 use catalog::{
@@ -17,11 +18,11 @@ pub struct Event {
     pub constraint: u32,
     /// Whether the event may be deferred until COMMIT.
     pub deferral: Deferral,
-    /// The work to do.
+    /// The check, action or trigger call to run, with its arguments.
     pub kind: EventKind,
 }
 
-/// The kinds of events.
+/// The work that a written row can cause: a constraint check, a referential action or a trigger call.
 #[derive(Clone, Debug)]
 pub enum EventKind {
     /// Check that a written row has a parent, if the row still has these values.
@@ -51,7 +52,7 @@ pub enum EventKind {
 /// The arguments of an AFTER trigger.
 #[derive(Clone, Debug)]
 pub struct TriggerEvent {
-    /// `TG_OP`.
+    /// The operation that fired the trigger (`TG_OP`).
     pub operation: Operation,
     /// The trigger's index in the running statement's list of triggers. It is meaningless once the event is deferred.
     pub slot: u32,

@@ -28,15 +28,15 @@ use crate::{reader::Reader, spill::SpillSpace, write::RowLocking};
 /// The session state that constraint enforcement needs.
 #[derive(Clone)]
 pub struct ConstraintState {
-    /// The tables and their constraints.
+    /// The catalog snapshot with the definitions of the tables and their constraints.
     pub catalog: Arc<CatalogSnapshot>,
-    /// How rows are locked.
+    /// The isolation level and lock timeout with which the checks lock rows.
     pub locking: RowLocking,
     /// The transaction's deferred events.
     pub deferred: Arc<Mutex<DeferredEvents>>,
     /// `session_replication_role` is `replica`: foreign keys and ordinary triggers are off.
     pub replica: bool,
-    /// Memory and files for events.
+    /// The memory pool and temporary files that hold queued events.
     pub spill: SpillSpace,
     /// The bug that a test has injected into the gateway, if any, to check that the simulator finds it.
     pub plant: PlantedSlot,

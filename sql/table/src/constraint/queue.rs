@@ -48,15 +48,16 @@ pub enum RowChange<'a> {
 
 /// Work that [`ConstraintEnforcer::advance`] hands to its caller.
 pub enum Step {
-    /// The caller must lock these tables (by id), and continue with the catalog as of after the locks.
+    /// The caller must lock these tables (by id), and then continue with the catalog that is current after locking.
     LockTables(Vec<(u32, Mode)>),
-    /// Fire the trigger of this event.
+    /// The caller must fire the AFTER trigger of this event.
     Trigger(Event),
     /// Run a foreign key's action, and add the events of that statement to the same queue.
     Action(Statement),
 }
 
-/// A written table and the foreign keys that reference it, oldest first, each with the id of its child table.
+/// A table that the statement has written. `referrers` lists the foreign keys that reference it, oldest first, each
+/// with the id of the referencing table.
 struct WrittenTable {
     target: Arc<Target>,
     referrers: Vec<(u32, ForeignKeyDescriptor)>,
@@ -65,7 +66,7 @@ struct WrittenTable {
 /// The events of one statement, first in, first out. The queue may spill to disk.
 pub struct EventQueue {
     records: RecordStore,
-    /// The next record to run.
+    /// The index in `records` of the next event to run.
     position: usize,
     /// The queue position up to which the rows referenced by foreign key checks have been locked in advance.
     prefetched_to: usize,
@@ -75,13 +76,13 @@ pub struct EventQueue {
     pub(super) actions: VecDeque<Statement>,
     /// The written tables, by id.
     tables: BTreeMap<u32, Arc<WrittenTable>>,
-    /// The table locks already requested from the caller.
+    /// The table locks that the queue has already asked its caller to take.
     locks: Vec<(u32, Mode)>,
     is_bulk_load: bool,
 }
 
 impl EventQueue {
-    /// An empty queue.
+    /// Creates an empty queue, which takes its memory and temporary files from `spill`.
     pub fn new(spill: &SpillSpace) -> Self {
         let (groups, actions, tables, locks) = Default::default();
         let records = RecordStore::new(spill);
@@ -149,7 +150,8 @@ impl ConstraintEnforcer<'_> {
             return Ok(Arc::clone(known));
         }
         let catalog = &self.state.catalog;
-        // Skip partitioned children: their partitions hold the rows, and have copies of the constraints.
+        // Skip referencing tables that are partitioned: their partitions hold the rows, and have their own copies of
+        // the foreign key.
         let keys = catalog.keys_on(table).into_iter().filter(|(child, _)| child.family.partitioned_by.is_none());
         let mut referrers =
             keys.map(|(child, key)| Ok((child.id, catalog.key_within(key, table)?))).collect::<SqlResult<Vec<_>>>()?;
@@ -165,8 +167,8 @@ impl ConstraintEnforcer<'_> {
         Ok(written)
     }
 
-    /// Runs all events. The caller must have locked every table that they reach, and know that no trigger fires there.
-    /// Fails with 23503 or 23505 on a violation.
+    /// Runs all queued events. The caller must have locked every table that the events read or write, and must know
+    /// that no trigger fires on those tables. Fails with 23503 or 23505 on a violation.
     pub async fn enforce(&self, queue: &mut EventQueue, settings: &FormatSettings) -> SqlResult<()> {
         while let Some(step) = self.advance(queue, settings).await? {
             if !matches!(step, Step::LockTables(_)) {
@@ -204,7 +206,8 @@ impl ConstraintEnforcer<'_> {
         }
     }
 
-    /// Groups the due events up to and including the next trigger. Returns the additional table locks that they need.
+    /// Takes the next batch of events from the queue, up to and including the next trigger call, and groups similar
+    /// ones. Events of deferred constraints are set aside. Returns the additional table locks that the batch needs.
     fn next_batch(&self, queue: &mut EventQueue) -> SqlResult<Vec<(u32, Mode)>> {
         let (mut batch, mut trigger) = (Vec::new(), None);
         while batch.len() < BATCH_EVENTS
@@ -253,8 +256,8 @@ impl ConstraintEnforcer<'_> {
         }
     }
 
-    /// Locks the referenced rows of several foreign key checks in one round trip. In a long queue this includes the
-    /// checks behind the next triggers.
+    /// Locks the referenced rows of several foreign key checks in one round trip. In a long queue, it also looks ahead
+    /// to the checks that are queued after the next trigger calls.
     async fn prefetch(&self, queue: &mut EventQueue) -> SqlResult<()> {
         let is_short = queue.groups.iter().map(Vec::len).sum::<usize>() <= ORDERED_EVENTS;
         let ahead = if is_short && queue.position > ORDERED_EVENTS { BATCH_EVENTS } else { 0 };

@@ -45,7 +45,8 @@ const LOOKS_AT_ONCE: usize = 1024;
 /// The key and value of an index entry.
 type IndexEntry = (Bytes, Bytes);
 
-/// Returns a written row's values in a unique index, if they need a check: they have changed, and no NULL exempts them.
+/// Returns a written row's values in the columns of a deferrable unique index. Returns `None` if they need no check:
+/// they are unchanged, or a NULL exempts them.
 pub(super) fn new_values(index: &IndexCodec, old: Option<&[Datum]>, new: &[Datum]) -> SqlResult<Option<Vec<Datum>>> {
     let (form, values) = (index.form(), values_of(&index.descriptor, new));
     if index.descriptor.nulls_distinct && values.iter().any(Datum::is_null) {
@@ -66,8 +67,8 @@ pub async fn all_distinct(txn: &Txn, table: &Table, index: &IndexDescriptor) -> 
     each_violation(txn, table, index, ControlFlow::Break).await?.map_or(Ok(()), Err)
 }
 
-/// Passes each violation that [`all_distinct`] would find to `report`. Stops when `report` breaks, and returns its
-/// value.
+/// Scans a whole unique index, and passes each violation that [`all_distinct`] would fail with to `report`. If `report`
+/// returns `Break`, stops and returns that value.
 pub async fn each_violation<B>(
     txn: &Txn,
     table: &Table,
@@ -172,8 +173,8 @@ impl ConstraintEnforcer<'_> {
         Err(restless())
     }
 
-    /// Locks a guard key for each unique value, so that no other transaction can check these values until this one
-    /// ends.
+    /// Locks the guard key (a lock-only key derived from the value) of each unique value. No other transaction can then
+    /// check these values until this one ends.
     async fn meet(&self, txn: &Txn, guards: &[Bytes]) -> SqlResult<()> {
         if self.state.plant.has(Planted::LookAlone) {
             return Ok(());

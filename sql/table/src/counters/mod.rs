@@ -74,8 +74,8 @@ impl Counters {
         self.0.retain(|(_, oid), _| *oid != own && database.table_with(*oid).is_none());
     }
 
-    /// Removes the counters of dropped objects. Tables with ids above all in `catalog` may be uncommitted, so their
-    /// counters stay.
+    /// Removes the counters of dropped objects. A table whose id is higher than any in `catalog` may be new and not yet
+    /// committed, so its counters are kept.
     pub fn prune(&self, catalog: &CatalogSnapshot) {
         let is_new = |oid: u32| pg::oids::table_of(oid).is_some_and(|id| id > catalog.highest_id());
         let is_database = |oid: u32| catalog.databases().any(|known| oids::database(known.id) == oid);

@@ -21,10 +21,10 @@ use parking_lot::Mutex;
 pub use queue::MemoryPressure;
 use queue::MemoryQueue;
 
-/// A transaction checks the process's size each time it has grown by this many bytes.
+/// A transaction checks the process's memory use each time it has allocated this many more bytes.
 const STEP_BYTES: i64 = 4 << 20;
-/// The factor by which memory may grow unnoticed before the next check, relative to the last observed growth. A buffer
-/// that has doubled fills its new half, and is copied at its next doubling: three times its last growth.
+/// How much memory may grow before the next check, as a multiple of the last observed growth. A buffer that has just
+/// doubled will fill its new half (1×), and is then copied at its next doubling (2×).
 const UNSEEN_GROWTH: usize = 3;
 
 /// A statement counts as large, and may have to wait for memory, once it has grown by this many bytes.
@@ -44,18 +44,19 @@ pub trait Meter: Send + Sync {
 static METER: OnceLock<&'static dyn Meter> = OnceLock::new();
 static QUEUE: Mutex<MemoryQueue> = Mutex::new(MemoryQueue::new());
 
-/// Installs the process's meter. Only the first call has an effect. Without a meter, no transaction is refused memory.
+/// Installs the meter that measures the process's memory use. Only the first call has an effect. Without a meter, no
+/// transaction is refused memory.
 pub fn measure_with(meter: &'static dyn Meter) {
     METER.get_or_init(|| meter);
 }
 
-/// See [`Meter::thread_bytes`].
+/// Returns the net bytes that this thread has allocated ([`Meter::thread_bytes`]), or 0 if no meter is installed.
 pub fn thread_bytes() -> i64 {
     METER.get().map_or(0, |meter| meter.thread_bytes())
 }
 
-/// Runs a computation of `pg` on this thread. Fails with 53200 if it grows beyond the process's memory limit, and with
-/// 57014 once `stopped` is set.
+/// Runs `compute` on this thread, with memory and cancellation checks at the interrupt points of the crate `pg`. Fails
+/// with 53200 if the process would exceed its memory limit, and with 57014 once `stopped` is set.
 pub fn bounded<T>(stopped: Option<Arc<AtomicBool>>, compute: impl FnOnce() -> pg::Result<T>) -> pg::Result<T> {
     let (account, mut known) = (Account::default(), thread_bytes());
     let check = move |more: usize| {
@@ -72,9 +73,9 @@ pub fn bounded<T>(stopped: Option<Arc<AtomicBool>>, compute: impl FnOnce() -> pg
 /// Tracks the memory growth of a session's transaction and of its running statement. One thread uses it at a time.
 #[derive(Debug, Default)]
 pub struct Account {
-    /// Bytes that the transaction has allocated since it last checked the process's size.
+    /// Bytes that the transaction has allocated since it last checked the process's memory use.
     unchecked: AtomicI64,
-    /// Bytes that the statement has allocated since it last asked the memory admission queue.
+    /// Bytes that the statement has allocated since it last asked the memory admission queue for permission to grow.
     unrequested: AtomicI64,
     /// The statement's number in the memory admission queue; 0 while the statement uses little memory.
     number: AtomicU64,
@@ -90,8 +91,8 @@ impl Account {
         }
     }
 
-    /// Adds the calling thread's net allocation since its last call. The thread must serve only one session. Returns an
-    /// estimate of the bytes that may become resident unnoticed before the next call.
+    /// Charges this account with the calling thread's net allocation since the thread's previous call. The thread must
+    /// serve only one session. Returns an estimate of how many more bytes may become resident before the next call.
     pub fn add_thread(&self) -> usize {
         thread_local! {
             static KNOWN: std::cell::Cell<i64> = const { std::cell::Cell::new(0) };
@@ -156,7 +157,7 @@ impl Account {
         }
     }
 
-    /// Resets the account. Called when the transaction ends.
+    /// Resets the recorded memory growth. Called when the transaction ends.
     pub fn end_transaction(&self) {
         self.unchecked.store(0, Relaxed);
         self.end_statement();

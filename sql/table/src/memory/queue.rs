@@ -1,4 +1,4 @@
-//! Decides which large statement may allocate while memory is short. PURE.
+//! Decides which large statement may allocate while memory is short. Pure logic, without I/O.
 //!
 //! Statements that grow concurrently would all reach the limit before any of them ends. So under pressure only one
 //! statement has the turn to grow, and the others wait in arrival order. The turn passes on when that statement ends,
@@ -12,29 +12,33 @@ use std::{
 
 /// Growth of less than this many bytes is ignored as noise.
 const LEAST_GROWTH: usize = 4 << 20;
-/// The right to allocate passes to the next statement if the process has not grown for this long: under high pressure,
-/// and under critical pressure.
+/// While memory is short, only one statement may allocate. That right passes to the next statement if the process's
+/// memory use has not grown for this long. The first duration applies under high pressure, the second under critical
+/// pressure.
 const LEVEL_FOR: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(12));
 /// A waiter that has not retried for this long is removed from the queue.
 const SILENT_FOR: Duration = Duration::from_secs(5);
-/// How long the statement that may allocate waits at the memory limit for other large statements to end.
+/// When the one statement that may allocate reaches the memory limit, it waits this long for other large statements to
+/// end before it fails.
 const AT_LIMIT_FOR: Duration = Duration::from_secs(10);
 
 /// How close the process's memory use, excluding caches, is to its limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemoryPressure {
-    /// All statements may grow.
+    /// Memory is plentiful: all statements may allocate.
     Low,
-    /// One statement grows at a time.
+    /// Memory is short: only one large statement at a time may allocate.
     High,
-    /// One statement grows at a time, and the remaining memory may be just enough for it.
+    /// Memory is nearly exhausted: only one large statement at a time may allocate, and the rest may be just enough for
+    /// that one.
     Critical,
 }
 
 /// The one statement that may allocate while memory is short.
 struct GrowthTurn {
     statement: u64,
-    /// The process's peak memory use during this turn, in bytes, and when it was reached.
+    /// The process's peak memory use, in bytes, since this statement got the right to allocate, and the time of that
+    /// peak.
     peak: (usize, Duration),
     /// When the statement was first refused memory at the limit.
     at_limit: Option<Duration>,
@@ -106,7 +110,7 @@ impl MemoryQueue {
 mod tests {
     use super::{MemoryPressure::*, *};
 
-    /// Returns those of the statements 1 to 3 that are admitted when they ask in this order.
+    /// Lets the statements 1, 2 and 3 ask for memory, in this order, and returns those that are admitted.
     fn admitted(queue: &mut MemoryQueue, pressure: MemoryPressure, mib: usize, second: u64) -> Vec<u64> {
         let now = Duration::from_secs(second);
         Vec::from_iter((1..=3).filter(|statement| queue.admits(*statement, (pressure, mib << 20), now)))

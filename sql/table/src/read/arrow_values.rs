@@ -1,4 +1,5 @@
-//! Converts whole Arrow columns to values and back. `catalog::types::arrow` maps column types to Arrow types. PURE.
+//! Converts whole Arrow columns to values and back. `catalog::types::arrow` maps column types to Arrow types. Pure
+//! logic, without I/O.
 
 use arrow::{
     array::{Array, ArrayRef, AsArray},

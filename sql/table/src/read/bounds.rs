@@ -1,4 +1,4 @@
-//! Computes key ranges from the bounds on one column. PURE.
+//! Computes key ranges from the bounds on one column. Pure logic, without I/O.
 
 use bytes::{Bytes, BytesMut};
 use catalog::types::Datum;
@@ -10,25 +10,25 @@ use crate::codec::key::KeyColumn;
 /// bound.
 pub const MAX_SPANS: usize = 1024;
 
-/// The keys to read.
+/// The keys that a scan reads: either single keys or key ranges.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Spans {
-    /// These keys, in key order, each once.
+    /// Single keys, sorted and without duplicates.
     Points(Vec<Bytes>),
-    /// All keys of these ranges, in key order, not overlapping.
+    /// Key ranges, sorted and not overlapping.
     Ranges(Vec<KeyRange>),
 }
 
-/// A bound converted to a column's type, whose range it may exceed.
+/// The result of converting a comparison bound to a column's type. The bound may lie outside the type's range.
 #[derive(Clone, Debug, PartialEq)]
 pub enum FittedValue {
     /// A value of the column's type.
     Value(Datum),
-    /// Above all values of the type.
+    /// The bound is greater than all values of the column's type.
     Above,
-    /// Below all values of the type.
+    /// The bound is less than all values of the column's type.
     Below,
-    /// NULL, which no row matches.
+    /// The bound is NULL, so no row matches.
     Nothing,
 }
 

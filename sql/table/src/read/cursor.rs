@@ -5,8 +5,8 @@
 //!   ranges ── scan ──► pages ───┴─ of a secondary index: get ──► rows
 //! ```
 //!
-//! A cursor never blocks: when its buffer is empty, its owner calls [`IndexRead::fill`]. Each batch is larger than the
-//! one before.
+//! A cursor never blocks: when its buffer is empty, the caller refills it with [`IndexRead::fill`]. Each refill fetches
+//! more rows than the one before, up to a limit.
 
 use std::collections::VecDeque;
 
@@ -20,7 +20,7 @@ use smallvec::SmallVec;
 use super::{key_filter::KeyFilter, shard_merge};
 use crate::codec::{IndexCodec, Shards};
 
-/// Number of rows in the first batch of a reader that wants all rows.
+/// Number of rows in a cursor's first batch, if the caller expects to read all rows.
 pub const FIRST_BATCH_ROWS: usize = 256;
 /// The factor by which each batch is larger than the one before.
 const BATCH_GROWTH: usize = 4;
@@ -88,8 +88,8 @@ impl IndexCursor {
         self.keys.front().filter(|_| self.keys.len() == 1)
     }
 
-    /// For a hash-sharded index, treats the cursor's ranges as unsharded, and merges the entries of all shards in value
-    /// order.
+    /// Makes a cursor over a hash-sharded index return its entries in value order, by merging all shards. The cursor's
+    /// ranges must be given without the shard byte.
     pub fn merging(self, shards: Shards) -> Self {
         IndexCursor { merged: shards, ..self }
     }
@@ -144,8 +144,8 @@ impl IndexCursor {
         self.pages.front()?.rows.read(&mut self.offset)
     }
 
-    /// Puts new scan responses in front of the buffered ones. Trailing ranges that returned nothing yet go back to
-    /// `ranges`, to be read again together.
+    /// Buffers new scan responses, in front of those that are already buffered. Ranges at the end that have returned no
+    /// rows yet are put back into `ranges`, so that one later request reads them together.
     fn accept(&mut self, pages: impl DoubleEndedIterator<Item = SpanPage>) {
         self.offset = 0;
         for page in pages.rev() {
@@ -158,19 +158,19 @@ impl IndexCursor {
     }
 }
 
-/// How the cursors of one scan are read.
+/// The transaction and options with which the cursors of one scan are filled.
 #[derive(Clone, Copy)]
 pub struct IndexRead<'a> {
-    /// The transaction, with the statement's view of its writes.
+    /// The transaction handle to read through. It determines which of the transaction's own writes the statement sees.
     pub txn: &'a Txn,
-    /// The secondary index whose entries are resolved to rows. With `None`, cursors return the keys and values that
-    /// they read.
+    /// If set, the cursors read this secondary index, and return the table rows that its entries point to. With `None`,
+    /// they return the keys and values that they read.
     pub rows_of: Option<&'a IndexCodec>,
     /// Whether each range is read backwards.
     pub reverse: bool,
 }
 
-/// Keys to get, each with the position of its cursor.
+/// Keys to fetch in one request. `owners` holds, for each key, the position of the cursor that gets the result.
 #[derive(Default)]
 struct KeyBatch {
     keys: SmallVec<[Bytes; 4]>,
@@ -202,9 +202,9 @@ impl KeyBatch {
 }
 
 impl IndexRead<'_> {
-    /// Fetches more rows for the first cursor, which must be pending, and for as many of the others as fit into the
-    /// same requests. `row_bytes` carries the average row width from call to call, and starts at 0. Fails with XX001
-    /// for an index entry without a row.
+    /// Fetches more rows for the first cursor, which must have returned `Step::Pending`, and for as many other cursors
+    /// as fit into the same requests. `row_bytes` carries the average row width from call to call, and starts at 0.
+    /// Fails with XX001 for an index entry without a row.
     pub async fn fill(self, cursors: &mut [IndexCursor], row_bytes: &mut usize) -> SqlResult<()> {
         let most_keys = GET_BYTES.checked_div(*row_bytes).map_or(FIRST_BATCH_ROWS, |keys| keys.clamp(1, MAX_KEYS));
         let mut batch = KeyBatch::default();
@@ -242,8 +242,9 @@ impl IndexRead<'_> {
                     (count, bytes) = (count + 1, bytes + key.len() + value.len());
                     cursors[owner].rows.push((key, value));
                 }
-                // A missing row proves corruption only if the transaction has not written: it may have deleted a newer
-                // version of the row, which leaves the snapshot's entry visible.
+                // An index entry without a row proves corruption only if this transaction has written nothing.
+                // Otherwise it may have deleted a newer version of the row, which leaves the old version's entry
+                // visible in its snapshot.
                 (None, Some(index)) if self.txn.write_count() == 0 && !index.calls_users() => {
                     return Err(index.dangling());
                 }
@@ -303,7 +304,8 @@ impl IndexRead<'_> {
     }
 }
 
-/// For each cursor without a buffered row, adds the row keys of its next index entries to `batch`.
+/// Collects in `batch` the keys of the rows to fetch next: for each cursor that has no buffered row, those that its
+/// next index entries point to.
 fn take_entries(
     cursors: &mut [IndexCursor],
     index: &IndexCodec,

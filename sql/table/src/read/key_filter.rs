@@ -1,4 +1,5 @@
-//! Conditions on index columns that follow the columns bounded by the scan's spans (PostgreSQL manual, 11.3). PURE.
+//! Conditions on index columns that follow the columns bounded by the scan's spans (PostgreSQL manual, 11.3). Pure
+//! logic, without I/O.
 //!
 //! The conditions are tested on the bytes of each key, so a rejected entry is not decoded and its row is not fetched.
 //! When a page ends with a rejected entry, the scan continues at the next key that may pass (a skip scan).
@@ -18,9 +19,9 @@ use crate::codec::key::{self, KeyColumn};
 /// The values that one column of a key may have.
 #[derive(Clone, Debug)]
 pub struct KeyFilter {
-    /// The key columns before the filtered one.
+    /// The encodings of the key columns that precede the filtered column.
     pub before: Vec<KeyColumn>,
-    /// Ascending and disjoint ranges of a key's bytes from that column on.
+    /// The allowed ranges, ascending and disjoint. They are compared with the key's bytes from the filtered column on.
     pub ranges: Vec<KeyRange>,
 }
 
@@ -43,8 +44,9 @@ impl KeyFilter {
         page.rows = page.rows.filter(|key| self.rejection(key).is_none());
     }
 
-    /// Returns `None` if a key passes, and otherwise its bytes before the filtered column and the number of ranges
-    /// below it. A corrupt key passes, so that decoding it reports the error.
+    /// Tests a key against the filter, and returns `None` if it passes. For a rejected key, returns its bytes before
+    /// the filtered column, and the number of allowed ranges that lie below it. A corrupt key passes, so that decoding
+    /// it reports the error.
     fn rejection<'k>(&self, key: &'k [u8]) -> Option<(&'k [u8], usize)> {
         let mut tail = key.get(PREFIX_LEN..)?;
         self.before.iter().try_for_each(|column| key::skip(&mut tail, *column)).ok()?;

@@ -31,17 +31,17 @@ pub fn schema_of(table: &TableDescriptor, columns: &[usize]) -> Schema {
 #[derive(Debug)]
 pub struct RowShape {
     codec: TableCodec,
-    /// The index of the builder of each output column.
+    /// For each output column, the index of the Arrow column builder that produces it.
     output: Vec<usize>,
     /// The column type of each builder.
     types: Vec<ColumnType>,
-    /// The index of the builder of each table column, or `None` if the column is not wanted.
+    /// For each table column, the index of its Arrow column builder, or `None` if the scan does not return the column.
     places: Vec<Option<usize>>,
     schema: SchemaRef,
 }
 
 impl RowShape {
-    /// Creates the shape of a scan that returns the table's columns at these positions.
+    /// Prepares the decoding of the table's columns at the positions `columns` into Arrow batches.
     pub fn new(table: &TableDescriptor, columns: Vec<usize>) -> Self {
         let (mut places, mut types) = (vec![None; table.columns.len()], Vec::new());
         let place = |at: &usize| {
@@ -59,7 +59,7 @@ impl RowShape {
         &self.schema
     }
 
-    /// Starts a batch.
+    /// Creates an empty builder for one Arrow batch of these columns.
     pub fn builder(self: &Arc<Self>) -> RowBuilder {
         RowBuilder {
             builders: self.types.iter().map(|column_type| (ColumnBuilder::stored(*column_type, 0), 0)).collect(),

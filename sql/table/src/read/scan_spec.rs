@@ -30,7 +30,7 @@ pub struct ScanSpec {
     /// Positions of the wanted columns, in the order of the output.
     #[prost(uint32, repeated, tag = "5")]
     pub wanted: Vec<u32>,
-    /// See [`TableDescriptor::hash_shards`].
+    /// The number of hash shards of the primary key, or 0; see [`TableDescriptor::hash_shards`].
     #[prost(uint32, tag = "6")]
     hash_shards: u32,
 }
@@ -55,7 +55,8 @@ struct SpecColumn {
 }
 
 impl ScanSpec {
-    /// Whether both describe the same columns of the same stored rows.
+    /// Whether this spec and `other` describe the same table: the same storage id, columns and key. They may request
+    /// different columns.
     pub fn has_same_table(&self, other: &ScanSpec) -> bool {
         (self.storage_id, &self.columns, &self.key) == (other.storage_id, &other.columns, &other.key)
     }
@@ -87,7 +88,8 @@ impl ScanSpec {
         spec.encode_to_vec().into()
     }
 
-    /// Returns the shape of the requested rows, or a message if the spec is invalid.
+    /// Builds the decoder layout and Arrow schema for the requested columns. Returns an error message if the spec is
+    /// invalid.
     pub fn shape(self) -> Result<RowShape, String> {
         if self.version != SPEC_VERSION {
             return Err(format!("scan spec version {} is not known here", self.version));

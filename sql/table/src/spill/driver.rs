@@ -5,7 +5,7 @@ use std::{fs::File, io, os::unix::fs::FileExt, path::PathBuf};
 /// Where temporary files are created.
 #[derive(Debug)]
 pub(super) enum FileDriver {
-    /// In this folder, or with `None` in the system's temporary folder.
+    /// On disk, in this folder. `None` selects the system's temporary folder.
     Disk(Option<PathBuf>),
     Memory,
 }

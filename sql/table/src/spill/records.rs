@@ -10,8 +10,8 @@ use catalog::error::{SqlError, SqlResult, SqlState};
 
 use super::{Reservation, SpillFile, SpillSpace};
 
-/// The size at which a block is closed, in bytes: large enough for few system calls, small enough to merge hundreds of
-/// runs.
+/// Records are grouped into blocks of about this many bytes. That is large enough to need few system calls, and small
+/// enough to hold one block each of hundreds of sorted runs during a merge.
 const BLOCK_BYTES: usize = 64 << 10;
 /// Number of file blocks cached for random access. A window frame is read at its start, at its end and at the current
 /// row.
@@ -39,7 +39,7 @@ impl RecordCursor {
 struct Block {
     /// The indexes of the block's records.
     records: std::ops::Range<usize>,
-    /// Empty while the block is only in the file.
+    /// The block's bytes. Empty if the block has been written to the file and is not cached in memory.
     content: Vec<u8>,
     offset: u64,
     bytes: usize,

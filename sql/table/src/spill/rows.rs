@@ -1,4 +1,4 @@
-//! A [`RecordStore`] of rows of values.
+//! A buffer of rows that spills to disk when memory is short. It serializes the rows into a [`RecordStore`].
 
 use catalog::error::SqlResult;
 use pg::{
@@ -8,18 +8,18 @@ use pg::{
 
 use super::{RecordCursor, RecordStore, SpillSpace};
 
-/// A sequence of rows that can be read in order or by index, also while more are appended. It fails as [`RecordStore`]
-/// does.
+/// A sequence of rows that can be read in order or by index, also while more are appended. Its methods fail with the
+/// same errors as those of [`RecordStore`].
 #[derive(Debug)]
 pub struct RowStore(RecordStore);
 
 impl RowStore {
-    /// See [`RecordStore::new`].
+    /// Creates an empty store that stays in memory as long as the pool allows, like [`RecordStore::new`].
     pub fn new(space: &SpillSpace) -> Self {
         RowStore(RecordStore::new(space))
     }
 
-    /// See [`RecordStore::on_disk`].
+    /// Creates an empty store that always writes its full blocks to a file, like [`RecordStore::on_disk`].
     pub fn on_disk(space: &SpillSpace) -> Self {
         RowStore(RecordStore::on_disk(space))
     }

@@ -15,12 +15,13 @@ use super::driver::{FileDriver, TemporaryFile};
 /// Bytes that every reservation may use without asking the pool, so that each operator can make progress and a short
 /// statement touches no shared counter. Reservations also grow in steps of this size.
 const FLOOR_BYTES: usize = 256 << 10;
-/// A reservation's free allowance is at most the pool's size divided by this, so that small test pools cause spills.
+/// Limits the bytes that a reservation may use without asking the pool to the pool's size divided by this number. This
+/// makes the small pools of tests cause spills.
 const FLOORS_IN_POOL: usize = 16;
 /// The pool size of a gateway without configured limits.
 const DEFAULT_MEMORY_BYTES: usize = 512 << 20;
-/// Temporary files stop growing when their disk has less free space than this. The store shares that disk, and gives up
-/// its Raft leaderships at half of this.
+/// Temporary files stop growing when their disk has fewer free bytes than this. The KV store shares that disk, and
+/// gives up its Raft leaderships when the free space falls to half of this amount.
 const DISK_RESERVE_BYTES: u64 = 1 << 30;
 /// The disk's free space is checked each time a pool has written this many bytes to its files.
 const DISK_CHECK_BYTES: u64 = 16 << 20;
@@ -69,7 +70,7 @@ impl SpillSpace {
         SpillSpace(Arc::new(Pool { memory_bytes, floor, reserved, disk_bytes, on_disk, written, driver }))
     }
 
-    /// An empty reservation.
+    /// Creates a memory reservation of zero bytes in this pool.
     pub fn reservation(&self) -> Reservation {
         Reservation { space: self.clone(), floor: self.0.floor, granted: 0 }
     }
@@ -84,7 +85,8 @@ impl SpillSpace {
         self.0.memory_bytes
     }
 
-    /// Reserves bytes and returns true if the pool has them. For an engine that divides its memory itself.
+    /// Takes `bytes` from the pool, or returns false if they are not available. For an engine that divides its memory
+    /// among its operators itself (DataFusion), instead of using a `Reservation`.
     pub fn try_grow(&self, bytes: usize) -> bool {
         let fits = self.0.reserved.fetch_add(bytes, Relaxed) + bytes <= self.0.memory_bytes;
         if !fits {
@@ -93,7 +95,7 @@ impl SpillSpace {
         fits
     }
 
-    /// Reserves bytes that are already in use, even beyond the limit.
+    /// Charges the pool with `bytes` that are already allocated, even if that exceeds the pool's limit.
     pub fn grow(&self, bytes: usize) {
         self.0.reserved.fetch_add(bytes, Relaxed);
     }
@@ -119,8 +121,9 @@ pub struct Reservation {
 }
 
 impl Reservation {
-    /// Resizes the reservation to `bytes` in total. If it returns false, nothing has changed and the holder must spill.
-    /// Shrinking always succeeds. A holder gets at most half of the memory that the other holders leave free.
+    /// Resizes the reservation to `bytes` in total. If it returns false, the reservation is unchanged and the caller
+    /// must spill to disk. Shrinking always succeeds. One reservation gets at most half of the memory that all other
+    /// reservations leave free.
     #[inline]
     pub fn try_resize(&mut self, bytes: usize) -> bool {
         let needed = bytes.saturating_sub(self.floor);

@@ -5,13 +5,14 @@
 //!                    index 1    storage id u32 → the sample, a sorted run of stored rows
 //! ```
 //!
-//! The planner runs conditions over the sample, so it also estimates patterns and correlated columns (`planner::cost`).
-//! Statistics change plans, never results. They are written outside of the session's transaction, and are no part of the catalog or of a backup.
+//! The planner evaluates conditions on the sample, so it can also estimate patterns and correlated columns
+//! (`planner::cost`). Statistics change plans, never results. They are written outside of the session's transaction,
+//! and are not part of the catalog or of a backup.
 //!
-//! A gateway analyses a table automatically when its own sessions have changed enough rows, or when a plan finds no
-//! statistics for it. Until then, the row count is extrapolated from the rows that its sessions have added. An analysis
-//! ends with a scan that makes the region leaders build column blocks for the narrow columns, so that the first query
-//! finds them ready.
+//! A gateway (SQL node) analyses a table automatically when its own sessions have changed enough rows, or when the
+//! planner finds no statistics for it. Until then, the row count is extrapolated from the rows that its sessions have
+//! added. An analysis ends with a scan that makes the region leaders build their columnar cache for the narrow columns,
+//! so that the first query finds it ready.
 
 mod sample;
 
@@ -47,8 +48,8 @@ use crate::{
     read::scan_spec::ScanSpec,
 };
 
-/// Below this many rows every plan is fast. An automatic analysis of such a table does not change plans, and so does
-/// not change the order of results.
+/// A table with fewer rows than this counts as small: every plan for it is fast. The planner normally ignores the
+/// automatic statistics of a small table, so that an automatic analysis does not change the order of results.
 pub const LEAST_ROWS: u64 = 1000;
 /// A table that has at least doubled, and has grown by this many rows, is analysed as soon as a plan needs it.
 const URGENT_ROWS: u64 = 10_000;
@@ -74,8 +75,8 @@ pub const BLOCKS_FROM_ROWS: u64 = 50_000;
 
 /// Minimum number of rows in one part of a parallel scan: two blocks of the columnar cache.
 const PART_ROWS: u64 = 32_768;
-/// Maximum number of parts into which a table is cut for parallel scans. A scan of a quarter of the table still has one
-/// part for each scan partition.
+/// Maximum number of parts into which a table is cut for parallel scans. It is high enough that a scan of only a
+/// quarter of the table still has one part for each parallel task.
 const PARTS: u64 = 16;
 
 /// The statistics of one table.
@@ -128,7 +129,7 @@ impl TableStatistics {
         Some(column)
     }
 
-    /// Extrapolates the statistics of a table that has grown to `rows` rows.
+    /// Estimates the statistics of a table that has grown to `rows` rows, by scaling its earlier statistics `before`.
     fn extrapolate(before: Option<&Self>, rows: u64) -> Option<Self> {
         let Some(before) = before else {
             return Some(Self::new(
@@ -154,7 +155,8 @@ pub type StatementStatistics = BTreeMap<u32, Arc<TableStatistics>>;
 struct CacheEntry {
     read_at: Instant,
     statistics: Option<Arc<TableStatistics>>,
-    /// [`Statistics::net_rows`] at the time of the row count.
+    /// The value of [`Statistics::net_rows`] when the cached row count was taken. The difference to the current value
+    /// is the table's growth since then.
     net_rows: u64,
 }
 
@@ -171,7 +173,7 @@ struct Cache {
     bytes: usize,
 }
 
-/// One gateway's statistics cache, and its automatic analyses.
+/// One SQL node's cache of table statistics. It also runs that node's automatic ANALYZE.
 pub struct Statistics {
     client: Client,
     clock: Arc<dyn Clock>,
@@ -212,7 +214,8 @@ pub async fn summaries(client: &Client) -> SqlResult<BTreeMap<u32, Summary>> {
     Ok(all)
 }
 
-/// Returns the positions of the columns for which the columnar cache is prebuilt. Empty for a small table.
+/// Returns the positions of the narrow columns, for which ANALYZE has the stores prebuild their columnar cache. Empty
+/// for a small table.
 fn narrow_columns(table: &Table, summary: &Summary) -> Vec<usize> {
     let is_narrow = |(_, column): &(usize, &ColumnDescriptor)| {
         summary.rows >= BLOCKS_FROM_ROWS
@@ -221,8 +224,8 @@ fn narrow_columns(table: &Table, summary: &Summary) -> Vec<usize> {
     table.visible().filter(is_narrow).map(|(at, _)| at).collect()
 }
 
-/// Reads the next rows of a scan. With a background `job`, the read counts as one of its batches, and `units` says how
-/// much progress the rows represent.
+/// Reads the next rows of a scan. If the scan belongs to a background `job`, the read runs as one batch of that job,
+/// and advances the job's progress by the result of `units`.
 async fn next_page(
     scan: &mut kv::Scan,
     job: Option<&Job>,
@@ -248,8 +251,8 @@ async fn yield_once() {
 }
 
 impl Statistics {
-    /// Creates an empty cache. Automatic analyses run on `background`, or without it in the task of
-    /// [`Statistics::keep_fresh`].
+    /// Creates an empty cache. Automatic analyses run on the runtime `background`. If that is `None`, they run in the
+    /// task of [`Statistics::keep_fresh`].
     pub fn new(client: Client, clock: Arc<dyn Clock>, background: Option<Handle>, counters: Arc<Counters>) -> Self {
         let cache = Mutex::new(Cache { entries: LruCache::unbounded(), bytes: 0 });
         Statistics { client, clock, background, cache, counters, missing: Mutex::default(), wanted: Notify::new() }
@@ -316,7 +319,8 @@ impl Statistics {
         }
     }
 
-    /// Reads all committed rows of a table, and stores its statistics. An automatic analysis runs as background jobs.
+    /// Runs ANALYZE: reads all committed rows of a table, and stores its statistics. If `automatic` is true, the work
+    /// is registered as background jobs.
     pub async fn analyze(&self, table: &Table, automatic: bool) -> SqlResult<()> {
         let start = |kind| automatic.then(|| self.client.jobs().start(kind, table.rows().start, 0));
         let job = start(JobKind::Statistics);

@@ -1,4 +1,4 @@
-//! Draws a sample of rows in one pass, and computes column estimates from it. PURE.
+//! Draws a sample of rows in one pass, and computes column estimates from it. Pure logic, without I/O.
 //!
 //! The sample consists of the rows whose keys have the smallest hashes, so equal tables give equal statistics.
 
@@ -35,7 +35,7 @@ pub struct Summary {
     /// The estimates for each column, by column id.
     #[prost(btree_map = "uint32, message", tag = "3")]
     pub columns: std::collections::BTreeMap<u32, ColumnSummary>,
-    /// The end of the analysis, in microseconds since 1970 UTC; 0 in older records.
+    /// When the analysis finished, in microseconds since 1970 UTC. 0 in records of older FlareDB versions.
     #[prost(uint64, tag = "4")]
     pub analysed_us: u64,
     /// Whether the analysis was automatic rather than requested by ANALYZE.

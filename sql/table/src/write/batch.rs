@@ -1,5 +1,5 @@
-//! Writes batches of rows that are already in memory and fire no trigger: those of fast-path statements, COPY and
-//! foreign key actions.
+//! Writes batches of rows that are already in memory and fire no trigger. Used by the fast path for simple statements,
+//! by COPY and by foreign key actions.
 
 use catalog::{
     error::SqlResult,
@@ -12,8 +12,8 @@ use super::{ConflictCheck, PendingKeys, RowWriter, Target, sequential_order, tar
 
 /// After this many rows, their keys are checked for duplicates and the transaction's write buffer may spill.
 const FLUSH_ROWS: usize = 1024;
-/// Like `FLUSH_ROWS`, in bytes of row values. It is far below the amount by which a transaction's buffer may exceed its
-/// limit.
+/// Like `FLUSH_ROWS`, but counts the bytes of the rows' values. The write buffer can overshoot its limit by this much
+/// between checks, which is far less than a transaction tolerates.
 const FLUSH_BYTES: usize = 4 << 20;
 
 /// How a batch of rows is written.
@@ -37,7 +37,8 @@ impl Target {
         self.write_each(txn, rows.len(), options, insert).await
     }
 
-    /// Updates rows, which may take over each other's keys. Returns their [`sequential_order`].
+    /// Updates rows. One row may take a key that another row of the batch gives up. Returns an order in which the
+    /// updates could have run one by one ([`sequential_order`]).
     pub async fn update(&self, txn: &Txn, changes: &[Change], options: WriteOptions<'_>) -> SqlResult<Vec<usize>> {
         if let ConflictCheck::Locked(locking) = options.conflict_check {
             let is_weak =

@@ -1,5 +1,5 @@
-//! Bulk loads into a storage that no other transaction reads yet. Rows and index entries are collected, sorted and
-//! ingested without transactions.
+//! Bulk loads into a new table storage (key range) that no other transaction reads yet. Rows and index entries are
+//! collected, sorted and ingested without transactions.
 
 use std::sync::Arc;
 
@@ -24,14 +24,15 @@ use crate::{
     statistics::{BLOCKS_FROM_ROWS, NARROW_BYTES},
 };
 
-/// The memory budget for the chunks of all indexes together, in bytes.
+/// The total size, in bytes, of the buffers (chunks) in which the loaders of all secondary indexes collect entries.
 const ENTRY_BYTES: usize = 3 * CHUNK_BYTES;
 
-/// Has the stores build their columnar cache for loaded rows while the next rows are read, to speed up the first scan.
+/// Asks the stores to build their columnar cache for the rows loaded so far, while the bulk load continues. This speeds
+/// up the first scan of the table.
 struct BlockBuilder {
-    /// The columnar cache blocks below this key are built or being built.
+    /// The columnar cache is built, or being built, for all rows below this key.
     built_to: Bytes,
-    /// The end key of the rows that are being loaded.
+    /// The end key of the chunk of rows that is currently being ingested.
     loading_to: Option<Bytes>,
     /// The number of rows sampled so far, and each column's total bytes in them.
     sample: (u64, Vec<u64>),
@@ -51,9 +52,9 @@ impl BlockBuilder {
         }
     }
 
-    /// Starts building the columnar cache for the chunk that has just been loaded. Called when the next load has
-    /// started. `last_key` is `None` if keys have not been ascending: nothing is built then, because later loads would
-    /// invalidate it.
+    /// Starts building the columnar cache for the chunk of rows that has just been ingested. Called when the next
+    /// chunk's ingestion has started. `last_key` is `None` if keys have arrived out of order. Nothing is built in that
+    /// case, because later chunks would invalidate the cache.
     async fn advance(&mut self, client: &Client, table: &Table, last_key: Option<&[u8]>) {
         if let Some(building) = self.building.take()
             && let Err(error) = building.await
@@ -71,8 +72,8 @@ impl BlockBuilder {
     }
 }
 
-/// Writes rows to a storage that only its transaction knows. After a failure the written rows remain, and the storage
-/// must be garbage collected.
+/// Bulk-loads rows into a new table storage (key range) that no other transaction knows. After a failure the written
+/// rows remain, and the storage must be garbage collected.
 pub struct BulkWriter {
     client: Client,
     target: Arc<Target>,
@@ -125,7 +126,8 @@ impl BulkWriter {
         Ok(())
     }
 
-    /// Loads the remaining rows, and waits until all loads have ended and their columnar cache is built.
+    /// Ingests the remaining rows and index entries. Waits until all are ingested, and until the stores have built the
+    /// columnar cache for the rows.
     pub async fn finish(&mut self) -> SqlResult<()> {
         self.rows.finish().await?;
         for _earlier_rows_then_the_last in 0..2 {

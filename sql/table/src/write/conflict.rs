@@ -21,15 +21,17 @@ use crate::expression::Evaluator;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Arbiters {
     key: bool,
-    /// Ids of unique indexes.
+    /// The ids of the unique secondary indexes on which conflicts are handled.
     indexes: Vec<u32>,
-    /// Whether a deferrable constraint matches too. Only the indexes before it are in `indexes`.
+    /// Whether a deferrable constraint is among the arbiters. If so, `indexes` holds only the indexes with lower ids
+    /// than that constraint's.
     has_deferrable: bool,
 }
 
 impl Arbiters {
-    /// Selects the constraints of `table` that correspond to the constraints `names` of `named`, which is `table` or
-    /// one of its partitioned ancestors. `None` selects all unique constraints.
+    /// Selects the ON CONFLICT arbiters of `table`. `names` lists constraints of the table `named`, which is `table` or
+    /// one of its partitioned ancestors, and the corresponding constraints of `table` are selected. If `names` is
+    /// `None`, all unique constraints are.
     pub fn new(named: &TableDescriptor, names: Option<&[String]>, table: &TableDescriptor) -> Self {
         let is_named = |name: &String| names.is_none_or(|names| names.contains(name));
         let columns = |table: &TableDescriptor, positions: &mut dyn Iterator<Item = usize>| {
@@ -78,7 +80,8 @@ impl Arbiters {
         Ok(keys)
     }
 
-    /// Called for a row without a conflict. Fails with 55000 if a deferrable constraint would have to be checked too.
+    /// Fails with 55000 if a deferrable constraint is among the arbiters, which ON CONFLICT does not support. Called
+    /// for a row that has no conflict on the other arbiters.
     pub fn check_immediate(&self) -> SqlResult<()> {
         let message = "ON CONFLICT does not support deferrable unique constraints/exclusion constraints as arbiters";
         if self.has_deferrable {
@@ -99,18 +102,19 @@ pub struct ConflictingRow {
     pub is_own: bool,
 }
 
-/// Prefetched lock results for the keys of the next rows. A key without a value is locked, and so reserved.
+/// The results of locking, in advance, the unique keys of the next rows to insert. A key that has no row is locked too,
+/// which reserves it for the insert.
 #[derive(Default)]
 pub struct ConflictCache {
     answers: BTreeMap<Bytes, LockedRow>,
-    /// [`Txn::spill_count`] at the time of the prefetch. A later spill invalidates the cached results: they do not
-    /// reflect newer writes, and the spill removes those from the transaction's buffer.
+    /// The value of [`Txn::spill_count`] at the time of the prefetch. The cached results are valid only together with
+    /// the newer writes in the transaction's buffer. A later spill empties that buffer, and so invalidates them.
     spills: u64,
 }
 
 /// Looks for conflicts in the tables of one statement.
 pub struct ConflictSearch<'a> {
-    /// A handle of the statement that reads the transaction's newest writes.
+    /// The statement's transaction handle, which sees all of the transaction's writes so far.
     pub txn: &'a Txn,
     /// The transaction's isolation level and lock settings.
     pub locking: &'a RowLocking,
@@ -120,7 +124,8 @@ pub struct ConflictSearch<'a> {
 }
 
 impl ConflictSearch<'_> {
-    /// Probes and locks the arbiter keys of many rows in batches, up to the first key that another transaction holds.
+    /// Looks up and locks the ON CONFLICT keys of many rows in a few batched requests, and caches the results. Stops at
+    /// the first key that another transaction has locked.
     pub async fn prefetch(&self, rows: &[(&Target, Vec<Bytes>)]) -> SqlResult<ConflictCache> {
         let mut cache = ConflictCache { answers: BTreeMap::new(), spills: self.txn.spill_count() };
         let indirect = rows.iter().filter(|(target, keys)| !self.is_direct(target, keys));
@@ -152,7 +157,8 @@ impl ConflictSearch<'_> {
         Ok(cache)
     }
 
-    /// Like [`ConflictSearch::find`], but only from the cache. The outer `None` means that a request is needed.
+    /// Like [`ConflictSearch::find`], but uses only the prefetched `cache`. Returns `None` if the cache cannot answer,
+    /// and `Some(None)` if there is no conflict.
     pub fn find_cached(
         &self,
         target: &Target,
@@ -182,9 +188,9 @@ impl ConflictSearch<'_> {
         Ok(are_reserved.then_some(None))
     }
 
-    /// Returns a row that had one of `keys` a moment ago; the caller must check that it still has it. `None` means that
-    /// the keys are free and now locked. Waits for other writers. At REPEATABLE READ and above, fails with 40001 for a
-    /// row that is newer than the snapshot.
+    /// Finds an existing row that has one of the unique `keys`, waiting for other writers if necessary. The row may
+    /// have changed meanwhile, so the caller must check that it still conflicts. `None` means that the keys are free
+    /// and now locked. At REPEATABLE READ and above, fails with 40001 for a row that is newer than the snapshot.
     pub async fn find(&self, target: &Target, keys: &[Bytes]) -> SqlResult<Option<ConflictingRow>> {
         let (txn, is_direct) = (self.txn, self.is_direct(target, keys));
         let mut vanished = None;
@@ -233,8 +239,8 @@ impl ConflictSearch<'_> {
         Ok(ConflictingRow { key, value: row.value.unwrap_or_default(), is_own: row.own_change != OwnChange::None })
     }
 
-    /// Whether this is DO UPDATE with the primary key as its only arbiter. One lock then serves both the insert and the
-    /// update.
+    /// Whether the statement is ON CONFLICT DO UPDATE, and the primary key is the only key that can conflict. One row
+    /// lock then serves both the insert and the update.
     fn is_direct(&self, target: &Target, keys: &[Bytes]) -> bool {
         self.mode != RowLockMode::Probe && matches!(keys, [key] if target.index_of(key).is_none())
     }

@@ -21,8 +21,8 @@ use crate::spill::{SpillFile, SpillSpace};
 
 /// Maximum size of a chunk, in bytes. A cancellation has to wait while a chunk is sorted.
 pub const CHUNK_BYTES: usize = 12 << 20;
-/// Number of pieces into which each sorted run is cut. The merge holds one piece of each run in addition to a chunk, so
-/// it merges about this many runs at a time.
+/// Number of pieces into which each sorted run of the external sort is cut. The merge holds one piece of each run in
+/// memory, so about this many runs can be merged at a time.
 const PIECES: usize = 256;
 
 /// Loads keys into a range that no other transaction reads yet. After a failure the loaded keys remain.
@@ -40,7 +40,7 @@ pub struct Loader {
     loading: Option<BoxFuture<'static, Result<(), kv::Error>>>,
 }
 
-/// Converts a load error. A duplicate key becomes 23505.
+/// Converts a KV error of a bulk load to an SQL error. A duplicate key becomes a unique violation (23505).
 fn refusal(target: &Target, error: kv::Error) -> SqlError {
     match error {
         kv::Error::AlreadyExists { key } => target.duplicate_key(&key),
@@ -49,8 +49,8 @@ fn refusal(target: &Target, error: kv::Error) -> SqlError {
 }
 
 impl Loader {
-    /// Creates a loader. With `distinct`, a key must also not exist from an earlier load. The loader holds up to four
-    /// times `chunk_bytes` in memory.
+    /// Creates a loader that ingests keys in chunks of `chunk_bytes`, and holds up to four times that in memory. If
+    /// `distinct` is true, a key that was already ingested counts as a duplicate too.
     pub fn new(client: Client, target: Arc<Target>, space: SpillSpace, distinct: bool, chunk_bytes: usize) -> Self {
         let (chunk, last_key) = (SortedRunBuilder::default(), Some(Vec::new()));
         Loader { client, target, space, distinct, chunk_bytes, chunk, last_key, runs: None, loading: None }
@@ -71,8 +71,9 @@ impl Loader {
         self.chunk.bytes() >= self.chunk_bytes
     }
 
-    /// Starts loading the chunk, or adds it to the sorted runs. Fails with 23505 for a duplicate key, and with 53100 if
-    /// the temporary file cannot grow.
+    /// Flushes the buffered chunk of keys. If all keys so far were ascending, starts ingesting it. Otherwise writes it
+    /// to the temporary file as a sorted run. Fails with 23505 for a duplicate key, and with 53100 if the file cannot
+    /// grow.
     pub async fn advance(&mut self) -> SqlResult<()> {
         let chunk = std::mem::take(&mut self.chunk);
         if self.last_key.is_some() {
@@ -84,7 +85,8 @@ impl Loader {
             none => none.insert(Runs::new(&self.space)?),
         };
         runs.add(run, self.chunk_bytes / PIECES)?;
-        // Merge the sorted runs now, before merging them needs more memory than a chunk. This also bounds the file.
+        // Merge and ingest the sorted runs now, because a merge of more runs would need more than `chunk_bytes` of
+        // memory. This also limits the size of the temporary file.
         if runs.merge_bytes >= self.chunk_bytes { self.load_runs().await } else { Ok(()) }
     }
 
@@ -129,7 +131,8 @@ struct Piece {
 struct Runs {
     file: SpillFile,
     pieces: Vec<Piece>,
-    /// The sum of each run's largest piece: an upper bound for the bytes that a merge holds between chunks.
+    /// The sum of the sizes of each sorted run's largest piece. It is an upper bound for the bytes that the merge holds
+    /// back from one output chunk to the next.
     merge_bytes: usize,
 }
 
@@ -162,12 +165,12 @@ struct Merge {
     file: SpillFile,
     /// The unread pieces, sorted by descending first key.
     unread: Vec<Piece>,
-    /// Rows that were read but must wait, because an unread piece may have smaller keys.
+    /// Rows that were read but cannot be output yet, because an unread piece of a sorted run may have smaller keys.
     held: SortedRunBuilder,
 }
 
 impl Merge {
-    /// The next chunk, which may be empty; `None` at the end.
+    /// Returns the next chunk of merged rows, which may be empty, or `None` when all runs are consumed.
     fn next(
         &mut self,
         chunk_bytes: usize,

@@ -84,11 +84,11 @@ pub struct RowLocking {
 /// How a statement detects duplicate keys and write conflicts.
 #[derive(Clone, Copy, Debug)]
 pub enum ConflictCheck<'a> {
-    /// The commit, which follows immediately, checks whether the keys exist or have changed.
+    /// No locks are taken. The commit, which follows immediately, checks whether the keys exist or have changed.
     AtCommit,
-    /// The keys are read without locks, because no other transaction writes to the table.
+    /// The keys are checked by plain reads without locks, because no other transaction writes to the table.
     Read,
-    /// The keys are locked.
+    /// The keys are locked, and the lock request reports whether they exist or have changed.
     Locked(&'a RowLocking),
 }
 
@@ -124,8 +124,9 @@ impl RowLocking {
         RowLock { mode, on_locked, absent: false, label: self.label.clone() }
     }
 
-    /// Locks rows without waiting, up to the first that another transaction holds. Later rows stay unlocked: holding
-    /// them while waiting for an earlier row could cause a deadlock that locking row by row would not.
+    /// Locks the rows in `wanted` without waiting, and stops before the first row that another transaction has locked.
+    /// Later rows stay unlocked: holding them while waiting for an earlier row could cause a deadlock that locking row
+    /// by row would avoid.
     pub async fn lock_free_prefix(
         &self,
         txn: &Txn,
@@ -150,8 +151,9 @@ impl RowLocking {
         }
     }
 
-    /// Locks a row without waiting, and returns its value if that is also the version in the statement's snapshot, or
-    /// if no snapshot has been taken yet. Otherwise returns `None` and keeps no new lock.
+    /// Locks and reads a row in one request, without waiting. Returns the row's value if the locked version is the one
+    /// that the statement's snapshot sees, or if no snapshot has been taken yet. Otherwise returns `None` and keeps no
+    /// new lock.
     pub async fn lock_and_read(&self, txn: &Txn, key: &Bytes, mode: RowLockMode) -> SqlResult<Option<Bytes>> {
         if txn.has_spilled()
             || txn.holds_row(key, RowLockMode::KeyShare)
@@ -190,7 +192,8 @@ impl RowLocking {
         self.newer_version(txn, table, key, row, lock).await
     }
 
-    /// Like [`Self::version`], for a row whose change since the snapshot is known to conflict with the lock.
+    /// Returns the newest version of a locked row that another transaction has changed since the snapshot, following
+    /// the row if its key has changed. Fails in the same cases as [`Self::version`].
     pub async fn newer_version(
         &self,
         txn: &Txn,
@@ -220,8 +223,8 @@ impl RowLocking {
         Ok(rows)
     }
 
-    /// Like [`Self::lock`], but never waits. The inner `Err` has the key of the first row that another transaction
-    /// holds, or has changed since a REPEATABLE READ snapshot. The caller can then check that row's new values before
+    /// Like [`Self::lock`], but never waits. The inner `Err` has the key of the first row that another transaction has
+    /// locked, or has changed since a REPEATABLE READ snapshot. The caller can then check that row's new values before
     /// it waits or fails, as PostgreSQL does.
     pub async fn try_lock(
         &self,
@@ -273,8 +276,8 @@ impl RowLocking {
     }
 }
 
-/// Returns the [`RowLocking::version`] of a row that no other transaction has changed since `snapshot`, and `None` for
-/// any other row.
+/// Classifies a locked row like [`RowLocking::version`], but without any request. Returns `None` if another transaction
+/// has changed the row since `snapshot`.
 pub fn known_version(snapshot: Timestamp, row: &LockedRow) -> Option<RowVersion> {
     match row {
         LockedRow { skipped: true, .. } => Some(RowVersion::Absent),
@@ -317,8 +320,8 @@ pub fn check_duplicate(txn: &Txn, key: &Bytes, found: &LockedRow) -> SqlResult<(
     }
 }
 
-/// Resets rows to their snapshot version if they were updated without a key change, because FOR KEY SHARE does not
-/// conflict with such updates.
+/// For each row that another transaction has updated without changing a key, replaces the locked version in `rows` with
+/// the snapshot's version. FOR KEY SHARE does not conflict with such updates.
 async fn ignore_non_key_updates(
     txn: &Txn,
     table: &TableDescriptor,
@@ -360,7 +363,8 @@ pub async fn check_uncontended(txn: &Txn, keys: &[Bytes]) -> SqlResult<()> {
     Ok(())
 }
 
-/// Returns error 40001 for rows that kept changing, for example through [`MAX_ROUNDS`] retries.
+/// Returns error 40001 for a statement that gives up because other transactions keep changing its rows, for example
+/// after [`MAX_ROUNDS`] retries.
 pub fn restless() -> SqlError {
     SqlError::serialization("The rows that the statement changes went on changing.")
 }

@@ -3,7 +3,7 @@
 //! A sink takes rows of datums in the descriptor's column order, from any of these sources:
 //!
 //! ```text
-//!   key plans, COPY, foreign-key actions ─► Target::{insert, update, delete} ─┬─► RowWriter ─► PendingKeys::verify
+//!   fast path, COPY, foreign-key actions ─► Target::{insert, update, delete} ─┬─► RowWriter ─► PendingKeys::verify
 //!   the executor, row by row ─────────────────────────────────────────────────┘
 //!   bulk loads, table rewrites ───────────► BulkWriter::push
 //! ```

@@ -7,8 +7,8 @@ use kv::{OnLocked, RowLock, RowLockMode, Txn};
 
 use super::{ConflictCheck, RowLocking, Target, locking::check_duplicate, row_writer::duplicate_of};
 
-/// After this many index entries, the transaction must get a chance to spill. An inverted index can have thousands for
-/// one row.
+/// After this many index entries, the transaction must get a chance to spill its write buffer. Counting rows is not
+/// enough, because an inverted index can have thousands of entries for one row.
 const MAX_ENTRIES: usize = 200_000;
 
 /// The keys written to one table that have not been locked or checked for duplicates yet.
@@ -16,18 +16,20 @@ const MAX_ENTRIES: usize = 200_000;
 pub struct PendingKeys {
     /// New unique keys that must not exist in the stores, in write order, each with the key of its row.
     new: Vec<(Bytes, Bytes)>,
-    /// Index entries that only need a lock.
+    /// The keys of index entries that must be locked, but need no duplicate check.
     locks: Vec<Bytes>,
     /// Whether the keys will be verified by [`ConflictCheck::Read`].
     is_read: bool,
-    /// For `ConflictCheck::Read`, a view of the transaction before it wrote the first key of `new`.
+    /// With `ConflictCheck::Read`, the handle through which the keys in `new` are looked up. It sees the transaction's
+    /// state from before the first of them was written.
     before: Option<Txn>,
     /// The number of index entries written or removed, including those that need no check.
     pub(super) entries: usize,
 }
 
 impl PendingKeys {
-    /// Creates an empty list. `is_read` must be true if [`PendingKeys::verify`] will get [`ConflictCheck::Read`].
+    /// Creates an empty list. `is_read` must be true if [`PendingKeys::verify`] will be called with
+    /// [`ConflictCheck::Read`].
     pub fn new(is_read: bool) -> Self {
         PendingKeys { is_read, ..PendingKeys::default() }
     }
@@ -37,7 +39,8 @@ impl PendingKeys {
         self.new.is_empty() && self.locks.is_empty()
     }
 
-    /// Whether so many entries were written that the caller must verify the keys and let the transaction spill.
+    /// Whether so many index entries were written that the caller must verify the keys, and let the transaction spill
+    /// its write buffer.
     pub fn is_full(&self) -> bool {
         self.entries >= MAX_ENTRIES
     }
@@ -84,8 +87,8 @@ impl PendingKeys {
     }
 }
 
-/// Locks `keys` and `others`. Returns the position of the first of `keys` that exists in the stores, even if the
-/// transaction's snapshot does not see it.
+/// Locks the new unique `keys`, and the keys in `others`, which need no duplicate check. Returns the position of the
+/// first of `keys` that already exists, even if the transaction's snapshot does not see it.
 async fn lock(
     target: &Target,
     txn: &Txn,

@@ -1,12 +1,12 @@
 //! Puts one row and its index entries into a transaction's buffer, without a request to any store.
 //!
-//! The caller has locked the old row, or leaves conflict detection to the commit. That also protects non-unique index
-//! entries, whose keys end with the row's key. Other rows may compete for a unique key, so unique keys go to
-//! [`PendingKeys`], which locks and checks many at once.
+//! The caller has locked the old row, or leaves conflict detection to the commit. Either way also protects non-unique
+//! index entries, because their keys end with the row's key. Other rows may compete for a unique key, so unique keys go
+//! to [`PendingKeys`], which locks and checks many at once.
 //!
-//! An index that is not public yet is maintained like the others, and its entries are locked against the backfill. A
-//! delete-only index (`only_pruned`) gets no new entries: a gateway that does not know the index yet may change the row
-//! next, and would leave them dangling.
+//! An index that is still being built is maintained like the others, and its entries are locked against the backfill.
+//! In the delete-only phase of the build (`only_pruned`), it gets no new entries: a node that does not know the index
+//! yet may change the row next, and would leave those entries dangling.
 
 use std::collections::BTreeMap;
 
@@ -26,9 +26,9 @@ use crate::{
 
 /// Writes rows that have passed [`Target::check_row`].
 pub struct RowWriter<'a> {
-    /// The table.
+    /// The table to write to, with its codecs and checks.
     pub target: &'a Target,
-    /// A handle that reads the transaction's newest writes.
+    /// The transaction handle to write through. It sees all of the transaction's writes so far.
     pub txn: &'a Txn,
     /// The table's keys that are still to be locked and checked.
     pub pending: &'a mut PendingKeys,
@@ -42,11 +42,11 @@ pub struct RowWriter<'a> {
 pub struct NewVersion {
     /// The row's key.
     pub key: Bytes,
-    /// The row's value, if its key is new.
+    /// The row's encoded value, if the update changes its key. `None` if the row has already been overwritten in place.
     value: Option<Bytes>,
     /// The new index entries, each with the position of its index in [`Target::indexes`].
     entries: Vec<(usize, Entry)>,
-    /// The unique keys that the old version has given up.
+    /// The unique keys that the row had before the update and no longer has.
     freed: Vec<Bytes>,
 }
 
@@ -94,8 +94,8 @@ impl RowWriter<'_> {
         Ok(())
     }
 
-    /// Starts an update by removing the keys that the row gives up. Rows can take over each other's keys if all of them
-    /// begin before any finishes.
+    /// Performs the first half of an update: removes the row key and index entries that the row no longer has. Rows can
+    /// take over each other's keys if this is called for all of them before `finish_update` is called for any.
     pub fn begin_update(&mut self, change: &Change) -> SqlResult<NewVersion> {
         let (target, Change { old_key, old, row }) = (self.target, change);
         let (key, value) = (target.codec.key(row)?, target.codec.value(row)?);
@@ -181,11 +181,12 @@ pub(super) fn duplicate_of(target: &Target, key: &Bytes, row: &[Datum]) -> SqlEr
     target.index_of(key).map_or_else(|| target.duplicate(row), |index| target.duplicate_in(index, key, row))
 }
 
-/// The positions of `updates` in an order in which each row takes a key only after another has given it up.
+/// Orders `updates` so that a row takes a unique key only after the row that held it has given it up. Returns their
+/// positions in that order.
 ///
-/// PostgreSQL accepts `SET id = id + 1` only if the heap happens to have such an order. Here rows are ordered only by
-/// their keys, so the statement always succeeds, and foreign keys see the rows in the returned order. Rows that take
-/// each other's keys in a cycle have no such order: that fails with 23505 if a foreign key references their table.
+/// PostgreSQL accepts `SET id = id + 1` only if the heap happens to have such an order. FlareDB has no heap order, so
+/// it computes one: the statement succeeds, and foreign keys see the rows in the returned order. Rows that take each
+/// other's keys in a cycle have no such order. That fails with 23505 if a foreign key references their table.
 pub fn sequential_order(updates: &[(&Target, &NewVersion)]) -> SqlResult<Vec<usize>> {
     #[derive(Clone, Copy, PartialEq)]
     enum Visit {

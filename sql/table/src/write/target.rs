@@ -23,10 +23,10 @@ use crate::{
 /// Maximum number of characters of a value in an error message.
 const SHOWN_ROW: usize = 64;
 
-/// A table and how its rows are stored.
+/// A table that rows are written to, with its compiled row and index codecs and its checks.
 #[derive(Clone, Debug)]
 pub struct Target {
-    /// The table.
+    /// The table's descriptor.
     pub table: Table,
     /// The codec of the table's rows.
     pub codec: TableCodec,
@@ -43,11 +43,11 @@ pub struct Target {
 /// A row-level constraint that a row violates.
 #[derive(Clone, Copy, Debug)]
 pub enum Violation<'a> {
-    /// NOT NULL of the column at this position.
+    /// The NOT NULL constraint of the column at this position.
     NotNull(usize),
-    /// The CHECK constraint of this name.
+    /// The CHECK constraint with this name.
     Check(&'a str),
-    /// The bound of the partition.
+    /// The partition constraint: the row lies outside the partition's bound.
     Partition,
 }
 
@@ -77,8 +77,8 @@ impl Target {
         TARGETS.get(table, || Target::new(Arc::clone(table)))
     }
 
-    /// Creates the target of a table rewrite. It checks only NOT NULL and `checks`, because no other row condition can
-    /// have become false.
+    /// Creates the target for copying existing rows in a table rewrite. It checks only NOT NULL and the given `checks`,
+    /// because the rewrite cannot have broken any other constraint on a row.
     pub fn for_rewrite(table: Table, checks: Vec<Check>) -> Self {
         tracing::trace!(write_path = "rewrite");
         Target { checks, partition: None, is_rewrite: true, ..Target::new(table) }
@@ -112,7 +112,7 @@ impl Target {
             || !self.codec.key(&change.row).is_ok_and(|key| key == change.old_key)
     }
 
-    /// Whether the table is no partition, or the row lies within its bound.
+    /// Whether the row satisfies the table's partition constraint. Always true if the table is not a partition.
     pub fn is_within_bound(&self, row: &[Datum], evaluator: &dyn Evaluator) -> SqlResult<bool> {
         self.partition.as_ref().map_or(Ok(true), |bound| bound.holds(row, evaluator))
     }

@@ -6,9 +6,9 @@
 //! - An element that was added before a clear began is in no read that began after the clear was acknowledged.
 //! - No read contains an element whose insert had not begun, or was refused.
 //!
-//! Each insert also writes to a journal in the same transaction, and the journal is never cleared. It dates a slow
-//! insert: the insert came after every read whose journal lacks the element. Once the journal has the element, a clear
-//! before such a read does not excuse its absence from the set.
+//! Each insert also writes to a journal in the same transaction, and the journal is never cleared. This narrows down
+//! when a slow insert took effect: after every read whose journal lacks the element. So a clear that came before such a
+//! read cannot explain why the element is later in the journal but not in the set.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,13 +28,14 @@ pub struct Span {
 /// The inserts, clears and reads that clients performed.
 #[derive(Debug, Default)]
 pub struct History {
-    /// The interval of each element's insert.
+    /// For each element, when its insert was called and answered.
     pub added: BTreeMap<u64, Span>,
     /// Elements that certainly were not added.
     pub refused: BTreeSet<u64>,
-    /// The clears that were not refused, each with the element that was inserted together with it, if any.
+    /// When each clear of the set was called and answered, and the element inserted in the same transaction, if any.
+    /// Clears that certainly failed are left out.
     pub cleared: Vec<(Span, Option<u64>)>,
-    /// All reads.
+    /// All reads of the set, with what they saw.
     pub looks: Vec<Observation>,
 }
 
@@ -55,7 +56,8 @@ impl Observation {
     fn answered(&self) -> Duration {
         self.span.answered.unwrap_or(Duration::MAX)
     }
-    /// Returns whether this read's journal proves that `element` had not been inserted yet.
+    /// Returns whether this read came before the insert of `element`. That is proven if the read covered the element's
+    /// part of the journal (the record of all inserts) and did not find it.
     fn was_before(&self, element: u64) -> bool {
         element >= self.journal_from && !self.journal.contains(&element)
     }
@@ -63,12 +65,13 @@ impl Observation {
 
 /// The time bounds within which an element must be present or absent.
 struct ElementLifetime {
-    /// Whether the element was inserted in the transaction of a clear. The journal then shows it from the commit on,
-    /// but the set only once every gateway has loaded the new schema.
+    /// Whether the element was inserted in the same transaction that cleared the set. It then appears in the journal at
+    /// the commit, but in the set only once every SQL gateway has loaded the new schema.
     with_emptying: bool,
-    /// The element was inserted after this time.
+    /// The earliest time at which the element's insert may have taken effect.
     after: Duration,
-    /// The element is certainly present from this time on, when its insert was acknowledged.
+    /// The time at which the element's insert was acknowledged. From then on it must be in the set, until a clear
+    /// removes it.
     from: Duration,
     /// From this time on, a clear may have removed the element.
     shaky: Duration,
@@ -199,10 +202,11 @@ mod tests {
         let gone = look(span(31, 32), &[], &[1], 0);
         with(std::slice::from_ref(&gone)).unwrap();
         with(&[look(span(12, 13), &[], &[], 0), gone.clone()]).unwrap();
-        // A read after the clear proves that the insert had not happened yet, so the element must survive.
+        // A read after the clear finds the journal empty. So the insert came after the clear, and the element must
+        // survive.
         with(&[look(span(20, 21), &[], &[], 0), gone.clone()]).unwrap_err();
         with(&[look(span(20, 21), &[], &[], 0), look(span(31, 32), &[1], &[1], 0)]).unwrap();
-        // This read did not cover that part of the journal, so it proves nothing.
+        // This read starts at element 2 of the journal, so it does not show whether element 1 had been inserted.
         with(&[look(span(20, 21), &[], &[], 2), gone]).unwrap();
     }
 

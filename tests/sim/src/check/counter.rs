@@ -36,7 +36,8 @@ pub fn check(increments: &[Increment], end: u64) -> Result<(), String> {
             answered.len()
         ));
     }
-    // In call order, each increment must return more than all those that were answered before its call.
+    // Check real-time order: an increment must return a higher value than every increment that was answered before it
+    // began.
     answered.sort_unstable();
     let mut ends: Vec<(Duration, u64)> = answered.iter().map(|(_, at, value)| (*at, *value)).collect();
     ends.sort_unstable();

@@ -24,17 +24,18 @@ struct Observations {
     /// When PD last received a store's heartbeat, in simulation time. The key is (the store that PD runs on, the
     /// sender).
     heard: BTreeMap<(StoreId, StoreId), Duration>,
-    /// Each region as it was last reported to any PD.
+    /// The latest description of each region that a store has reported in a heartbeat, to any PD leader.
     regions: BTreeMap<RegionId, Region>,
 }
 
-/// Observes the heartbeats between nodes, and checks and counts the steps that PD orders. It cannot see the heartbeats
-/// of PD's own store.
+/// Watches the heartbeats between stores and PD, and checks the membership changes that PD orders in its responses. It
+/// cannot see the heartbeats of PD's own store, which do not cross the network.
 #[derive(Default)]
 pub struct PdInvariantChecker(Mutex<Observations>);
 
 impl PdInvariantChecker {
-    /// Records a heartbeat that the PD on store `pd` answered, and checks the steps in its answer.
+    /// Records a store's heartbeat to PD, which runs on store `pd`. Fails if PD's response orders an unsafe membership
+    /// change.
     pub fn exchange(
         &self,
         world: &World,

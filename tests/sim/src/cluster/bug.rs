@@ -7,15 +7,15 @@ pub enum Bug {
     /// No bug.
     #[default]
     None,
-    /// A bug in `raftstore`.
+    /// A bug injected into the Raft layer, `raftstore`.
     Store(raftstore::Planted),
-    /// A bug in the transaction layer, `kv`.
+    /// A bug injected into the transaction layer, `kv`.
     #[cfg(feature = "planted-bugs")]
     Kv(kv::planted::Planted),
-    /// A bug in PD.
+    /// A bug injected into the placement driver (PD).
     #[cfg(feature = "planted-bugs")]
     Pd(pd::Planted),
-    /// A bug in the SQL gateways.
+    /// A bug injected into the SQL layer.
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
     Sql(session::planted::Planted),
 }
@@ -41,8 +41,9 @@ impl Bug {
             _ => None,
         }
     }
-    /// Adjusts a cluster's rules so that the bug can show. For the TSO bug, GC retention is raised to an hour, because
-    /// an advancing safe point would refuse the old timestamps and so hide the bug.
+    /// Adjusts a cluster's rules so that this injected bug can be detected. For `TsoWindowNotPersisted`, GC retention
+    /// is raised to an hour. Otherwise the GC safe point would refuse the old timestamps that PD hands out again, and
+    /// hide the bug.
     pub(super) fn rules(self, rules: node::Rules) -> node::Rules {
         match self {
             #[cfg(feature = "planted-bugs")]
@@ -207,6 +208,6 @@ pub const BUGS: &[Bug] = &[
 /// The settings of a simulated cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
-    /// A bug to plant.
+    /// The bug that is deliberately injected in this run, to test that the simulator finds it.
     pub bug: Bug,
 }

@@ -44,7 +44,7 @@ pub type BootHook<C> = Box<dyn Fn(NodeIndex, Owner, C) + Send + Sync>;
 pub trait SystemUnderTest: Send + Sync + Sized + 'static {
     /// One incarnation of the software on a node, from boot to crash.
     type Incarnation: Clone + Send + Sync + 'static;
-    /// The client through which workload sessions talk to the software.
+    /// The client through which workload sessions talk to the system under test.
     type Client: Clone + Send + 'static;
     /// Starts a new incarnation from the contents of the machine's disk.
     fn boot(cluster: &Arc<Cluster<Self>>, machine: Machine) -> Self::Incarnation;
@@ -55,7 +55,7 @@ pub trait SystemUnderTest: Send + Sync + Sized + 'static {
         node: NodeIndex,
         owner: Owner,
     ) -> BoxFuture<'static, Result<Self::Client, String>>;
-    /// Returns the incarnation's store, once it has one.
+    /// Returns the store of a running node, or `None` if the node has not started it yet.
     fn store(life: &Self::Incarnation) -> Option<StoreHandle>;
 }
 
@@ -103,7 +103,7 @@ impl<S: SystemUnderTest> Cluster<S> {
         })
     }
 
-    /// Returns a node's current incarnation; `None` while it is down.
+    /// Returns the running instance (incarnation) of a node's software; `None` while the node is down.
     fn life(&self, node: NodeIndex) -> Option<S::Incarnation> {
         self.lives.lock()[node].as_ref().map(|life| life.life.clone())
     }
@@ -128,7 +128,7 @@ impl<S: SystemUnderTest> Cluster<S> {
         self.machines.len()
     }
 
-    /// The store of a node that is up.
+    /// Returns a handle to a node's store; `None` if the node is down or has no store yet.
     pub fn store(&self, node: NodeIndex) -> Option<StoreHandle> {
         self.life(node).and_then(|life| S::store(&life))
     }
@@ -161,7 +161,8 @@ impl<S: SystemUnderTest> Cluster<S> {
         }
     }
 
-    /// Sends Raft messages. `deliver` runs on the receiver's incarnation at the time of arrival.
+    /// Sends Raft messages over the simulated network. On arrival, `deliver` is called with the receiving node as it
+    /// runs then, which may be after a restart.
     fn send_raft(
         self: &Arc<Self>,
         (from, to): (NodeIndex, NodeIndex),
@@ -178,7 +179,8 @@ impl<S: SystemUnderTest> Cluster<S> {
         });
     }
 
-    /// Transfers a snapshot. `begin` runs on the receiver's incarnation at the time the transfer starts.
+    /// Transfers a Raft snapshot over the simulated network. When the transfer starts, `begin` is called with the
+    /// receiving node as it runs then.
     fn send_snapshot(
         self: &Arc<Self>,
         (from, to): (NodeIndex, NodeIndex),
@@ -230,7 +232,7 @@ impl<S: SystemUnderTest> FaultTarget for Arc<Cluster<S>> {
             self.raft_checker.died(store.store());
         }
         self.machines.crash(node);
-        // Drop the software only after the crash, so that its destructors cannot start new tasks.
+        // Drop the node's state only after its machine has crashed, so that destructors cannot start new tasks.
         drop(ended);
     }
 

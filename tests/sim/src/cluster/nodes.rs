@@ -1,4 +1,5 @@
-//! Clusters of whole nodes (founding, PD, kv service and client; everything but sockets), and the layers above them.
+//! Simulated clusters of complete nodes (bootstrap, PD, kv service and kv client, but no sockets). Each node can run an
+//! application such as a SQL gateway.
 
 use std::{
     sync::{Arc, Weak, atomic::Ordering},
@@ -64,11 +65,11 @@ pub trait Application: Send + Sync + 'static {
 
 /// A started node with its simulation context, as passed to an `Application`.
 pub struct StartedNode {
-    /// The node.
+    /// The node that has just started.
     pub node: Arc<Node>,
-    /// The simulation.
+    /// The simulation that the node runs in.
     pub world: World,
-    /// The node's current incarnation.
+    /// Identifies this boot (incarnation) of the node, so that its tasks and events end when it crashes.
     pub owner: Owner,
     /// The node's clock.
     pub clock: NodeClock,
@@ -87,7 +88,7 @@ impl Application for KvOnly {
     }
 }
 
-/// The software of a cluster of whole nodes, each with an `Application` on top.
+/// The system under test for a cluster of complete nodes, each of which also runs an `Application`.
 pub struct Nodes<T: Application> {
     application: T,
     /// The scheduling and GC rules of the cluster's PD.

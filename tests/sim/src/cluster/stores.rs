@@ -28,15 +28,17 @@ use crate::{
     workload::register::{ReadMethod, Registers, WriteOutcome},
 };
 
-/// Log limits so small that a store needs a snapshot after missing a few seconds.
+/// Raft log size limits so small that a store that misses a few seconds of writes needs a snapshot to catch up.
 pub(super) const SHORT_LOG: LogBounds = LogBounds { entries: 6, bytes: 1 << 20, cut_entries: 2 };
-/// The state sync interval, short enough for logs to be truncated within a run.
+/// The interval at which a store syncs its applied state to disk. It is short, so that Raft logs get truncated within a
+/// run.
 pub(super) const SYNC_EVERY: Duration = Duration::from_millis(300);
 
-/// The number of initial regions, numbered from 1. Each holds a register of the workload.
+/// The number of initial regions, numbered from 1. Each holds one of the keys (registers) that the workload reads and
+/// writes.
 const REGIONS: u64 = 4;
 
-/// The software of a cluster of bare stores, with its initial regions.
+/// The system under test for a cluster of only Raft stores, without PD or transactions. It holds the initial regions.
 pub struct Stores {
     regions: Vec<Region>,
 }
@@ -136,7 +138,7 @@ impl Transport for SimTransport {
     }
 }
 
-/// A session's client for bare stores. It tries one store after the other until it finds the leader.
+/// A workload session's client for a cluster without PD. To find a region's leader, it tries one store after the other.
 #[derive(Clone)]
 pub struct StoresClient {
     node: NodeIndex,
@@ -146,7 +148,7 @@ pub struct StoresClient {
     known: BTreeMap<usize, Target>,
 }
 
-/// How often a session looks for a leader before it gives up.
+/// The number of attempts that a session makes to find a region's leader before it gives up.
 const ATTEMPTS: usize = 12;
 /// How long a session waits for an answer.
 const CALL_PATIENCE: std::time::Duration = std::time::Duration::from_millis(300);
@@ -158,7 +160,7 @@ fn register_key(register: usize) -> Bytes {
     Bytes::from(vec![(register as u64 % REGIONS) as u8 + 1, b'r'])
 }
 
-/// The region of a key as a store knows it.
+/// Returns the id and epoch of the region that contains `key`, as far as this store knows.
 fn target_here(handle: &StoreHandle, key: &[u8]) -> Option<Target> {
     let views = handle.statuses().into_iter().map(|s| s.view).filter(|v| v.region.range.contains(key));
     let view = views.max_by_key(|v| v.region.epoch.version)?;
@@ -166,7 +168,8 @@ fn target_here(handle: &StoreHandle, key: &[u8]) -> Option<Target> {
 }
 
 impl StoresClient {
-    /// Runs `serve` with the store of `node`, local or remote. `None` means no answer, although it may have run.
+    /// Runs `serve` on the store of `node`, through an RPC unless that is this client's own node. Returns `None` if no
+    /// answer arrives; `serve` may have run nevertheless.
     async fn on<Answer, Serving>(
         &self,
         node: NodeIndex,
@@ -183,7 +186,7 @@ impl StoresClient {
         self.cluster.call((self.node, self.owner), node, "call", CALL_PATIENCE, serve).await.ok()
     }
 
-    /// Returns the region of a register, from the cache or else from `node`.
+    /// Returns the region that holds a register's key. Asks the store of `node` unless the region is cached.
     async fn target(&mut self, node: NodeIndex, register: usize) -> Option<Target> {
         if let Some(known) = self.known.get(&register) {
             return Some(*known);
@@ -197,7 +200,7 @@ impl StoresClient {
         found
     }
 
-    /// Forgets a register's cached region after a miss, and pauses before the next attempt.
+    /// Drops a register's cached region after a failed request, and pauses before the next attempt.
     async fn look_again(&mut self, register: usize) {
         self.known.remove(&register);
         self.cluster.world.sleep(self.owner, RETRY_PAUSE).await;

@@ -43,7 +43,7 @@ fn scale(time: Duration, ppm: i64) -> Duration {
 const UPTIME: Duration = Duration::from_secs(3600);
 
 impl NodeClock {
-    /// Returns the simulation time at which this drifting clock shows `instant`.
+    /// Converts a reading of this node's drifting monotonic clock to the true simulation time.
     pub fn true_time(&self, instant: Instant) -> Duration {
         scale(instant.0.saturating_sub(UPTIME), -self.drift_ppm)
     }
@@ -70,7 +70,7 @@ impl kv::Clock for NodeClock {
 pub struct NodeSpawn {
     /// The simulation in which the tasks run.
     pub world: World,
-    /// The node incarnation, or the harness, that owns the tasks.
+    /// The owner of the spawned tasks: either a node, whose crash ends them, or the test harness.
     pub owner: Owner,
 }
 

@@ -57,7 +57,7 @@ pub(super) struct Executor {
 }
 
 impl Executor {
-    /// Adds a task; it is polled when the present event is done.
+    /// Adds a task. It is first polled after the current simulation event has been handled.
     pub(super) fn spawn(&self, owner: Owner, task: Task) {
         let mut slots = self.slots.lock();
         slots.next += 1;
@@ -67,7 +67,8 @@ impl Executor {
         self.ready.0.lock().insert(id);
     }
 
-    /// Drops every task whose owner `dead` accepts. A task that is being polled is dropped when its poll returns.
+    /// Drops every task for whose owner `dead` returns true. A task that is being polled is dropped when its poll
+    /// returns.
     pub(super) fn drop_tasks(&self, dead: impl Fn(&Owner) -> bool) {
         let doomed: Vec<Slot> = {
             let mut slots = self.slots.lock();
@@ -78,7 +79,7 @@ impl Executor {
         drop(doomed);
     }
 
-    /// Polls until no task is ready. Fails if a task panics or spins.
+    /// Polls ready tasks in random order until none is ready. Fails if a task panics, or keeps waking itself.
     pub(super) fn run_until_idle(&self, rng: &mut impl Rng) -> Result<(), String> {
         for _ in 0..POLLS_MAX {
             let id = {

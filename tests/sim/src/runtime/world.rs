@@ -23,7 +23,7 @@ pub type NodeIndex = usize;
 pub enum Owner {
     /// The test itself: clients, faults, checkers. Never crashes.
     Harness,
-    /// One incarnation of a node: its index, and the number of its earlier crashes.
+    /// A node between one boot and the next crash (an incarnation): its index, and the number of its earlier crashes.
     Node(NodeIndex, u64),
 }
 
@@ -63,7 +63,7 @@ struct Inner {
     executor: Executor,
 }
 
-/// One run of one seed. Cheap to clone.
+/// The state of one simulation run: its virtual clock, event queue and tasks. Clones share the same state.
 #[derive(Clone)]
 pub struct World(Arc<Inner>);
 
@@ -95,8 +95,8 @@ impl World {
         self.0.state.lock().now
     }
 
-    /// Schedules `fire` to run `after` from now. It is dropped if its owner crashes first, and delayed while its owner
-    /// is paused. `label` and `detail` go into the trace.
+    /// Schedules the callback `fire` to run after the delay `after`. It is dropped if its owner crashes first, and
+    /// postponed while its owner is paused. `label` and `detail` are added to the run's trace hash.
     pub fn schedule(
         &self,
         owner: Owner,
@@ -117,7 +117,7 @@ impl World {
         }
     }
 
-    /// Completes `after` from now.
+    /// Returns a future that completes once `after` of virtual time has passed.
     pub fn sleep(&self, owner: Owner, after: Duration) -> impl Future<Output = ()> + Send + use<> {
         let (done, woken) = tokio::sync::oneshot::channel();
         self.schedule(owner, after, "wake", 0, move || {
@@ -136,7 +136,7 @@ impl World {
         self.0.state.lock().alive(owner)
     }
 
-    /// Returns a node's current incarnation; `None` if it is down.
+    /// Returns the `Owner` for a node's current boot (incarnation); `None` if the node is down.
     pub fn owner(&self, node: NodeIndex) -> Option<Owner> {
         let state = self.0.state.lock();
         let n = &state.nodes[node];
@@ -169,7 +169,7 @@ impl World {
         self.0.executor.drop_tasks(|owner| matches!(owner, Owner::Node(n, _) if *n == node));
     }
 
-    /// Nothing of this node runs for `duration` (SIGSTOP, a long garbage collection of the hypervisor).
+    /// Freezes all tasks and events of a node for `duration`, as SIGSTOP or a stalled virtual machine would.
     pub fn pause(&self, node: NodeIndex, duration: Duration) {
         let mut state = self.0.state.lock();
         let until = state.now + duration;
@@ -195,12 +195,12 @@ impl World {
         state.failure.get_or_insert(message);
     }
 
-    /// What was covered so far.
+    /// Returns how often each kind of fault and event has happened so far in this run.
     pub fn coverage(&self) -> Coverage {
         self.0.state.lock().coverage.clone()
     }
 
-    /// The hash of everything fired so far, and how many events that was.
+    /// Returns the hash of all events so far, and their number. Both must be equal in two runs of the same seed.
     pub fn trace_hash(&self) -> (u64, u64) {
         let state = self.0.state.lock();
         (state.trace.hash(), state.fired)

@@ -1,4 +1,4 @@
-//! The bank in SQL: accounts, records and counters are rows of three tables.
+//! The bank workload through SQL. Accounts, transfer records and counters are rows of three tables.
 //!
 //! ```text
 //!   bank_0, bank_1, bank_2 (kind, id, value, payer, payee), key (kind, id)
@@ -18,7 +18,7 @@ use crate::{
     workload::bank::{ACCOUNTS, Accounts, BankContents, COUNTERS, INITIAL, Outcome, Pause, TABLES},
 };
 
-/// The statements of one table.
+/// The SQL statements of the bank workload for one of its three tables.
 struct Statements {
     create: &'static str,
     open: &'static str,
@@ -134,7 +134,7 @@ impl Connection {
     }
 }
 
-/// For each query, its rows from all tables.
+/// The results of several queries: for each query, its rows from all of the bank's tables.
 type Tables = Vec<Vec<Vec<i64>>>;
 
 fn pairs(rows: &[Vec<i64>]) -> BTreeMap<u64, u64> {

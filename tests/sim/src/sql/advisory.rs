@@ -1,5 +1,5 @@
-//! The advisory lock workload, with sessions on all nodes. A holder must exclude all conflicting holders until it
-//! unlocks, its session ends, or it can know that it has lost the lock.
+//! The advisory lock workload, with sessions on all nodes. No session may get a lock while another holds a conflicting
+//! one. A holder counts until it unlocks, its session ends, or it is able to detect that it has lost the lock.
 //!
 //! The workload calls the session's `SessionAdvisoryLocks` directly instead of through the SQL functions.
 
@@ -45,7 +45,8 @@ struct LockHolder {
     name: i64,
     shared: bool,
     locks: Arc<SessionAdvisoryLocks>,
-    /// A liveness token that is dropped with the session's task when its node crashes.
+    /// Shows whether the holder is still alive. The strong reference is in the session's task, which a node crash
+    /// drops.
     life: Weak<()>,
 }
 

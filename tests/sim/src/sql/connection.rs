@@ -24,7 +24,7 @@ impl Answer {
     }
 }
 
-/// A gateway, and at most one connection to it. A clone is another client of the gateway, with a connection of its own.
+/// A workload's SQL client for one node (gateway), with at most one connection. A clone gets its own connection.
 pub struct SqlClient {
     gateway: Arc<Gateway>,
     client: kv::Client,
@@ -44,7 +44,7 @@ impl SqlClient {
         SqlClient { gateway, client, world, connection: None }
     }
 
-    /// The simulation.
+    /// Returns the simulation that the client runs in.
     pub fn world(&self) -> &World {
         &self.world
     }
@@ -77,7 +77,7 @@ impl SqlClient {
     }
 }
 
-/// A session with the driver's state for it.
+/// A simulated SQL connection: the server's session, and client-side state such as the prepared statements.
 pub struct Connection {
     session: LocalSession,
     client: kv::Client,
@@ -89,7 +89,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// The session itself.
+    /// Returns the server-side session of this connection.
     pub fn session(&self) -> &Session {
         &self.session
     }

@@ -14,7 +14,8 @@ use session::SqlError;
 use super::{Connection, SessionActions, SqlClient, connection::is_unknown};
 use crate::{runtime::World, workload::SessionEnvironment};
 
-/// The numbers of rows and values. There are more values than rows, so many are free but each is often requested.
+/// The number of rows, and below it the number of possible values. There are only a few more values than rows, so some
+/// are always free but sessions often compete for them.
 const ROWS: i64 = 10;
 const VALUES: i64 = 14;
 /// The maximum think time before a commit: long enough for a leader change.
@@ -37,9 +38,9 @@ type Step = (&'static str, Vec<i64>);
 
 /// The next action of a session.
 enum Action {
-    /// One autocommit statement, with its coverage label.
+    /// One autocommit statement, with the name under which the coverage report counts it.
     One(&'static str, Step),
-    /// Several statements in one transaction: the coverage label, the BEGIN statement, and the steps.
+    /// Several statements in one transaction: a name for the coverage report, the BEGIN statement, and the steps.
     Many(&'static str, &'static str, Vec<Step>),
     /// Reads all rows and checks for duplicates.
     Look,

@@ -36,7 +36,7 @@ const TOUCH_PARENT: &str = "UPDATE parent SET v = v + 1 WHERE id = $1";
 const LOCK_PARENT: &str = "SELECT v FROM parent WHERE id = $1 FOR UPDATE";
 const PARENTS_SEEN: &str = "SELECT id FROM parent WHERE id >= $1 AND id < $2";
 
-/// The statements of one table of children.
+/// The name and the SQL statements of one of the child tables, which reference the table `parent`.
 struct Statements {
     name: &'static str,
     add: &'static str,
@@ -68,9 +68,9 @@ pub struct ForeignKeyWorkload;
 /// The next action of a session.
 #[derive(Clone, Copy)]
 enum Action {
-    /// One autocommit statement: its coverage label, its text, its parameters and their count.
+    /// One autocommit statement: its name in the coverage report, its text, its parameters and their count.
     One(&'static str, &'static str, [i64; 2], usize),
-    /// Two statements in one transaction, with a coverage label.
+    /// Two statements in one transaction, with a name for the coverage report.
     Many(&'static str, [(&'static str, [i64; 2], usize); 2]),
     /// Truncates the table `kid`.
     Truncate,

@@ -2,14 +2,14 @@
 //! found both by key and by index, whichever schema version its transaction used.
 //!
 //! ```text
-//!   item (id, shelf, v) ◄── item_shelf (shelf)     always there, so that statements have key plans
-//!                       ◄── item_v (shelf, v)      built in a transaction that drops the one before, alone, or CONCURRENTLY
+//!   item (id, shelf, v) ◄── item_shelf (shelf)   never dropped, so that statements can always use an index
+//!                       ◄── item_v (shelf, v)    rebuilt in one transaction, in two, or CONCURRENTLY
 //! ```
 //!
-//! An index build waits for the table's users, but not for a gateway that has been silent past its lease. That
-//! gateway's transactions wrote with the old schema, and must not commit. To test this, some transactions stay open for
-//! longer than a lease, and nodes are absent for as long. With CONCURRENTLY, writers continue, and the build waits for
-//! those that began before the index existed.
+//! An index build waits for the transactions that use the table, but not for those of a node whose catalog lease has
+//! expired. They wrote with the old schema, and must not commit. To test this, some transactions stay open for longer
+//! than a lease, and nodes are paused or isolated for as long. With CONCURRENTLY, writers continue, and the build waits
+//! for those that began before the index existed.
 
 use std::{
     collections::BTreeSet,
@@ -33,12 +33,13 @@ use crate::{
 const ITEMS: i64 = 40;
 /// The maximum think time of an ordinary transaction.
 const THOUGHT_MAX: Duration = Duration::from_millis(1_200);
-/// The think time of a slow transaction: longer than a catalog lease, and than a node's absence.
+/// How long a slow transaction stays open before its commit. That is longer than a catalog lease, and longer than
+/// `Fault::Absence` pauses a node.
 const LONG_THOUGHT: std::ops::Range<Duration> = Duration::from_secs(12)..Duration::from_secs(20);
 /// The pause between two index builds. After `BUILD_MAX`, the next build starts even if the last has not finished.
 const BUILD_PAUSE: std::ops::Range<Duration> = Duration::from_secs(2)..Duration::from_secs(5);
 const BUILD_MAX: Duration = Duration::from_secs(6);
-/// The exclusive upper bound of the column `v`.
+/// All values of the column `item.v` are below this number.
 const VALUES_MAX: i64 = 1 << 40;
 
 const CREATE: [&str; 3] = [
@@ -72,7 +73,7 @@ pub fn long_memory() -> node::Rules {
 enum RebuildMethod {
     /// DROP INDEX and CREATE INDEX in one transaction.
     Together,
-    /// DROP INDEX, then CREATE INDEX in a separate transaction.
+    /// DROP INDEX and CREATE INDEX run in two separate transactions.
     Apart,
     /// DROP INDEX, then CREATE INDEX CONCURRENTLY.
     Concurrently,
@@ -83,14 +84,15 @@ const WAYS: [RebuildMethod; 3] = [RebuildMethod::Together, RebuildMethod::Apart,
 /// One write: the statement, its parameters and how many it has.
 type Write = (&'static str, [i64; 2], usize);
 
-/// Rows as (id, v).
+/// A set of rows of the table `item`, each as (id, v).
 type Items = BTreeSet<Vec<i64>>;
 
 /// The index rebuild workload.
 #[derive(Default)]
 pub struct IndexWorkload {
     last_value: AtomicI64,
-    /// When the next build is due. Builds mostly run one at a time, since all other sessions wait for them.
+    /// The time at which the next index build is due. Builds mostly run one at a time, since each blocks all other
+    /// sessions.
     next_build: Mutex<Duration>,
 }
 
@@ -133,7 +135,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Returns the items found by key and those found by index, in one snapshot.
+    /// Reads all rows of the table `item` twice in one snapshot: by primary key, and through the secondary index.
     async fn items(&mut self) -> Result<[Items; 2], SqlError> {
         self.query("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
         let seen = async {

@@ -16,7 +16,7 @@ use crate::{
 /// A workload that runs the integrity check of all tables after its own checks.
 struct CheckedWorkload<W>(Arc<W>);
 
-/// The workload `W`, which also fails for any fault that `flaredb.check_table` finds at its end.
+/// Returns the workload `W`, extended by a final `flaredb.check_table` of all tables. Any inconsistency fails the run.
 pub fn checked<W: Workload<SqlClient> + Default>() -> Arc<dyn Workload<SqlClient>> {
     Arc::new(CheckedWorkload(Arc::new(W::default())))
 }

@@ -51,7 +51,8 @@ struct WorkloadState {
     /// The amounts that each row may have (`None`: absent). A write of unknown outcome leaves two possibilities, and
     /// that row is never written again.
     rows: BTreeMap<i64, Vec<Option<i64>>>,
-    /// The added columns that every gateway must know, identified by their default value.
+    /// The columns whose ADD COLUMN was acknowledged, so that every node must know them. Each is identified by its
+    /// default value.
     columns: BTreeSet<i64>,
     /// Whether [`READER`] may read the table `g<number>`. A table has no entry while that is uncertain.
     readers: BTreeMap<i64, bool>,
@@ -73,13 +74,14 @@ impl Connection {
         self.commit().await
     }
 
-    /// Runs a migration. Returns `false` if it committed with a warning that some gateway may not know of it yet.
+    /// Runs DDL statements in one transaction. Returns `false` if the commit warned that some node may not have loaded
+    /// the new schema yet.
     async fn migrate(&mut self, statements: &str) -> Result<bool, SqlError> {
         self.block(statements, async {}).await.map(|()| !self.was_warned())
     }
 
-    /// The rows of several queries in one transaction. An older snapshot sees a rewritten table as empty (PostgreSQL manual, 13.6),
-    /// so readers of the ledger lock it before their first query.
+    /// Runs several queries in one REPEATABLE READ transaction, and returns the rows of each. An older snapshot would
+    /// see a rewritten table as empty (PostgreSQL manual, 13.6), so callers that read the table `ledger` lock it first.
     async fn read_together<const N: usize>(&mut self, queries: [&str; N]) -> Result<[Vec<Vec<i64>>; N], SqlError> {
         self.query("BEGIN ISOLATION LEVEL REPEATABLE READ").await?;
         let read = async {

@@ -1,15 +1,15 @@
-//! SQL on the simulated nodes: a gateway on each node, and workload sessions that send it SQL.
+//! SQL in the simulator: each node runs the SQL layer (a gateway), and workload sessions send it statements.
 //!
 //! ```text
-//!   workloads ── SQL text, prepared statements ──► Connection ──► session::Session ──► key plan ──► kv::Client of the node
+//!   workloads ── SQL text, prepared statements ──► Connection ──► session::Session ──► kv::Client of the node
 //!                                                                    │
 //!                               Gateways: one session::Gateway per boot, on the node's clock and tasks
 //! ```
 //!
-//! The simulation covers key plans, the planner and executor, transactions, the catalog with its leases and fences, and
-//! schema changes. A session's thread runs in lockstep with its task. The columnar engine is left out: its operators
-//! start tasks on tokio's runtime and hash with random keys, so a run would not be deterministic. The wire protocol is
-//! left to `server`'s tests: a [`Connection`] calls the session as `server` does after decoding a message.
+//! The simulation covers the fast path for access by key, the planner and executor, transactions, the catalog with its
+//! leases, and schema changes. A session's thread runs in lockstep with its task. The columnar engine is left out: its
+//! operators start tasks on tokio's runtime and hash with random keys, so a run would not be deterministic. The wire
+//! protocol is left to `server`'s tests: a [`Connection`] calls the session as `server` does after decoding a message.
 
 mod accounts;
 mod advisory;
@@ -56,12 +56,13 @@ use crate::{
 
 /// Pause between two attempts of a gateway to start.
 const START_AGAIN: Duration = Duration::from_millis(200);
-/// A short operation timeout, used for half of the boots. Faults then outlast commits, leaving their outcome unknown.
+/// A short timeout for kv operations, which a node uses after half of its boots. Faults then last longer than a commit
+/// waits, which leaves the commit's outcome unknown.
 const IMPATIENT: Duration = Duration::from_millis(800);
-/// How long a client with the short timeout keeps trying to learn a commit's outcome after that timeout.
+/// After a commit has hit the short timeout `IMPATIENT`, the kv client tries for this long to learn its outcome.
 const IMPATIENT_GRACE: Duration = Duration::from_millis(300);
 
-/// The memory of a gateway's operators, small enough that a few hundred rows spill.
+/// The working memory for a node's sorts, joins and aggregates, in bytes. It is so small that a few hundred rows spill.
 const WORKING_MEMORY_BYTES: usize = 32 << 10;
 /// The table ids that the catalog is likely to assign during a run, for drawing split keys.
 const TABLE_IDS: std::ops::Range<u32> = FIRST_USER_TABLE..FIRST_USER_TABLE + 24;
@@ -79,11 +80,11 @@ fn border(rng: &mut ChaCha8Rng) -> Bytes {
 /// An `Application` that starts a SQL gateway at every boot of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gateways {
-    /// Half of the boots get a kv client with a short timeout.
+    /// At each boot, a node has a 50 % chance of getting a kv client with a short timeout.
     Mixed,
     /// All kv clients have the default timeouts.
     Patient,
-    /// Like `Patient`, on nodes labelled with [`ZONES`].
+    /// All kv clients have the default timeouts, and the nodes are labelled with the zones in [`ZONES`].
     Zoned,
 }
 

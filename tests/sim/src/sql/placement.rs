@@ -30,18 +30,19 @@ use crate::{
 
 /// The zone of each node.
 pub const ZONES: [&str; 6] = ["a", "a", "b", "b", "c", "c"];
-/// The number of tables. The table `intent` has one row per table, by number, followed by one for the cluster.
+/// The number of tables whose placement policy changes. The helper table `intent` records each one's policy under the
+/// table's number, and the cluster's policy under the next number.
 const TABLES: usize = 3;
 const CLUSTER: usize = TABLES;
-/// The time limit for placement to converge. PD leaves a region alone for a minute after a failed transfer, and
-/// gateways resend unpublished rules once a minute.
+/// The time limit for all regions to follow their placement policies. It is long because PD leaves a region alone for a
+/// minute after a failed transfer, and SQL nodes resend policies that did not reach PD only once a minute.
 const CONVERGE: Duration = Duration::from_secs(150);
 
 /// A policy: replicas, allowed zones (none: all) and the leaders' zone.
 #[derive(Clone, Copy, Debug)]
 struct Policy(usize, &'static [&'static str], Option<&'static str>);
 
-/// The policies to choose from. The first is the default, and stands for RESET.
+/// The placement policies that the workload chooses from. The first is the default policy, which is set by RESET.
 const POLICIES: [Policy; 6] = [
     Policy(3, &[], None),
     Policy(5, &[], None),
@@ -50,7 +51,7 @@ const POLICIES: [Policy; 6] = [
     Policy(3, &["a", "b"], Some("b")),
     Policy(3, &["b", "c"], None),
 ];
-/// The number of leading [`POLICIES`] that allow all zones. Only these are used for the cluster, so that the system
+/// The first this many [`POLICIES`] allow all zones. Only they are used as the cluster-wide policy, so that the system
 /// tables have enough stores for five replicas.
 const CLUSTER_POLICIES: usize = 4;
 

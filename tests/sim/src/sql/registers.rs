@@ -22,8 +22,8 @@ struct Statements {
     range: &'static str,
 }
 
-/// Builds each register's statements from its table name, its optional UNIQUE clause, and the condition of its range
-/// read (by key or by index).
+/// Builds the SQL statements for each register's table. An entry gives the table's name, an optional UNIQUE clause, and
+/// the WHERE condition of its range read (by primary key or by index).
 macro_rules! statements {
     ($(($table:literal, $unique:literal, $range:literal)),*) => {
         [$(Statements {
@@ -47,11 +47,12 @@ const TABLES: [Statements; KEYS] = statements!(
 );
 
 impl Connection {
-    /// Writes a register in a way chosen by `value`. Returns `false` if there was no row to update.
+    /// Writes `value` to a register. The value also selects which kind of statement is used. Returns `false` if there
+    /// was no row to update.
     async fn write_register(&mut self, register: usize, value: i64) -> Result<bool, SqlError> {
         let statements = &TABLES[register];
         match value % 4 {
-            // An autocommit UPDATE, as a prepared statement (0, 1) or as text (2).
+            // An autocommit UPDATE: prepared in cases 0 and 1, and as a simple query in case 2.
             0 | 1 => Ok(self.run(statements.update, &[ROW, value]).await?.changed() > 0),
             2 => {
                 let text = statements.update.replace("$2", &value.to_string()).replace("$1", &ROW.to_string());

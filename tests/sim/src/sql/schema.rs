@@ -28,13 +28,14 @@ use crate::{
 const PAUSE_MAX: Duration = Duration::from_millis(150);
 /// The maximum think time of an inserting transaction.
 const THINK_MAX: Duration = Duration::from_millis(400);
-/// The number of recent journal entries that a read covers: as many as are added during the longest `Fault::Exile`.
+/// The number of recent rows of the journal table that a read covers. About as many are inserted while the longest
+/// `Fault::Exile` keeps a node away.
 const JOURNAL_READ: u64 = 600;
 /// A generous time limit for deleting the obsolete table data that a crashed gateway's schema changes left behind.
 const GARBAGE_GOES: Duration = Duration::from_secs(300);
 /// The pause between two checks for leftover garbage.
 const LOOK_PAUSE: Duration = Duration::from_secs(5);
-/// The exclusive upper bound of the elements.
+/// All values that sessions insert into the tables are below this number.
 const ELEMENTS_MAX: i64 = 1 << 40;
 
 const CREATE: [&str; 2] = [
@@ -57,7 +58,7 @@ const LOOK: [&str; 3] = [
     "SELECT id FROM journal WHERE id >= $1 AND id < $2",
 ];
 
-/// How the tables are emptied.
+/// The ways in which a session can empty the workload's two tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ClearMethod {
     /// One TRUNCATE statement for both tables.
@@ -218,7 +219,8 @@ impl Schema {
             world.fail(format!("a snapshot holds {left:?} on the left and {right:?} on the right"));
         }
         if near {
-            // A stale read may miss recent changes, so it is not added to the history.
+            // A stale read may miss recent changes, so it is only counted, and not added to the history for the
+            // checker.
             world.count("looks at both tables nearby", 1);
             return Some(());
         }
@@ -267,7 +269,8 @@ impl Schema {
             Err(error) => {
                 refused(world, &error, &format!("{way:?} with {element:?}"));
                 notes.history.refused.extend(element);
-                // Keep the entry so that indexes stay valid, but move it to a time at which it affects nothing.
+                // The clear was refused. Other sessions hold positions in this list, so do not remove its entry, but
+                // move it to the end of time.
                 notes.history.cleared[at].0.called = Duration::MAX;
             }
         }
@@ -309,7 +312,8 @@ async fn garbage_left(client: &kv::Client, world: &World) -> Result<Option<Strin
     }
 }
 
-/// Counts a refused operation. A missing table fails the run, because it shows a half-applied schema change.
+/// Counts a failed operation for the coverage report. An "undefined table" error fails the run, because it means that a
+/// half-applied schema change was visible.
 fn refused(world: &World, error: &SqlError, what: &str) {
     tracing::debug!(now = ?world.now(), %error, detail = error.detail, what, "refused");
     if error.sqlstate == SqlState::UNDEFINED_TABLE {

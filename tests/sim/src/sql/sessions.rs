@@ -1,5 +1,5 @@
-//! A generic workload whose sessions perform one action ("deed") after the other. Failed actions and unknown outcomes
-//! are only counted: the workload is checked by the data that it finds.
+//! A generic SQL workload whose sessions perform one action ("deed") after the other. Errors and unknown outcomes are
+//! only counted; correctness is checked on the data that the workload reads.
 
 use std::{
     sync::{
@@ -36,7 +36,7 @@ pub trait SessionActions: Default + Send + Sync + 'static {
         seat: &mut SessionEnvironment,
     ) -> impl Future<Output = Result<&'static str, SqlError>> + Send;
 
-    /// Returns the coverage label for an action that failed with `error`.
+    /// Returns the name under which the coverage report counts an action that failed with `error`.
     fn refusal(error: &SqlError) -> &'static str;
 
     /// Draws a key at which a region may be split.
@@ -52,7 +52,7 @@ pub trait SessionActions: Default + Send + Sync + 'static {
     ) -> impl Future<Output = Result<Result<(), String>, SqlError>> + Send;
 }
 
-/// A `Workload` whose sessions repeat the actions of `D`.
+/// A `Workload` whose sessions keep performing the random actions that `D` defines, until they are stopped.
 #[derive(Default)]
 pub struct Sessions<D> {
     deeds: D,

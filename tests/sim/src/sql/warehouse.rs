@@ -40,7 +40,8 @@ const CREATE: [&str; 6] = [
     "INSERT INTO bin SELECT n * 8, n, 10 FROM generate_series(0, 7) n ON CONFLICT DO NOTHING",
 ];
 
-/// Each statement with its coverage label. `$1` and `$2` are different bin labels, and `$3` is a small number.
+/// The workload's write statements, each with its name in the coverage report. `$1` and `$2` are the labels of two
+/// different bins, and `$3` is a small number.
 const WRITES: [(&str, &str); 5] = [
     (
         "stock moved by WITH",
@@ -63,7 +64,8 @@ const WRITES: [(&str, &str); 5] = [
     ("keys of bins changed", "UPDATE bin SET id = label * 8 + (id + $3) % 8 WHERE label IN ($1, $2)"),
 ];
 
-/// Queries with the one row that each must give in any snapshot. The second has more rows than fit into memory.
+/// Queries that check the workload's invariants, each with the single row that it must return in any snapshot. The
+/// second query's intermediate results exceed the working memory, and so spill.
 const INVARIANTS: [(&str, [i64; 3]); 2] = [
     (
         "SELECT count(*), sum(amount)::bigint, count(*) FILTER (WHERE amount < 0 OR amount <> 10 + coalesce(change, 0))
@@ -79,7 +81,7 @@ const INVARIANTS: [(&str, [i64; 3]); 2] = [
     ),
 ];
 
-/// The executor workload.
+/// The workload that tests the SQL executor by moving stock between bins with joins, MERGE and triggers.
 #[derive(Default)]
 pub struct Warehouse;
 

@@ -9,9 +9,9 @@
 //! has its own snapshot and rows are locked before they are changed; only cycles of write-write and write-read
 //! dependencies are forbidden.
 //!
-//! **In haste**, sessions work in synchronised bursts without pauses. Many of their transactions are a single read of a
-//! list's newest version, like an autocommit SELECT by key. Such a read takes no timestamp from PD, but must still fit
-//! into the serial order.
+//! **In the `in_haste` mode**, sessions work in synchronised bursts without pauses. Many of their transactions are a
+//! single read of a list's newest version, like an autocommit SELECT by key. Such a read takes no timestamp from PD,
+//! but must still fit into the serial order.
 
 use std::{sync::Arc, time::Duration};
 
@@ -27,11 +27,12 @@ use rand_chacha::ChaCha8Rng;
 use super::{SessionEnvironment, Workload};
 use crate::runtime::World;
 
-/// Lists in use at a time. Few, so that they are contended.
+/// The number of lists in use at a time. It is small, so that transactions conflict.
 const LISTS: usize = 5;
 /// The number of tables that hold the lists. With the default region boundaries, each table has its own region.
 const TABLES: u64 = 3;
-/// The number of appends tried on a list before it is replaced. The checker keeps every read, so lists must stay short.
+/// After this many attempted appends, a list is replaced by a new one. Lists must stay short, because the history
+/// stores every read in full.
 const LONG: u64 = 40;
 /// The number of operations in a transaction.
 const OPERATIONS: std::ops::RangeInclusive<usize> = 2..=4;
@@ -73,7 +74,8 @@ impl Append {
         Append { level, in_haste: false, notes: Mutex::default() }
     }
 
-    /// Creates the workload at SERIALIZABLE without think time, mixed with single-key reads of the newest version.
+    /// Creates a high-contention variant of the workload. It runs at SERIALIZABLE without pauses inside transactions,
+    /// and mixes in single-key reads of the newest version.
     pub fn in_haste() -> Self {
         Append { in_haste: true, ..Append::new(Level::Strict) }
     }
@@ -89,7 +91,8 @@ impl Append {
         self.pick_at(rng.random_range(0..LISTS), for_append)
     }
 
-    /// Like `pick`, for the list in slot `at`.
+    /// Returns the id of the list that currently occupies slot `at`. With `for_append`, also returns a new unique value
+    /// to append, and otherwise 0.
     fn pick_at(&self, at: usize, for_append: bool) -> (u64, u64) {
         let mut notes = self.notes.lock();
         let list = notes.lists[at].0 * LISTS as u64 + at as u64;
@@ -104,7 +107,8 @@ impl Append {
         (list, notes.next_value)
     }
 
-    /// Begins a transaction, whose snapshot must have every commit that was acknowledged before, whatever keys it will read.
+    /// Begins a transaction. Fails the run if its start timestamp is below that of a commit that was already
+    /// acknowledged.
     async fn begin(&self, client: &Client, world: &World) -> Result<Txn, Error> {
         let acknowledged = self.notes.lock().newest_commit;
         let txn = match self.level {
@@ -163,8 +167,8 @@ impl Append {
             notes.transactions.push(Transaction { session, invoked_ns, returned_ns: invoked_ns, outcome, operations });
             notes.transactions.len() - 1
         };
-        // The commit timestamp must exceed those of commits acknowledged earlier. A serializable transaction is exempt,
-        // because it may be ordered at an earlier timestamp.
+        // Check below that the commit timestamp is not lower than that of any commit acknowledged earlier. Serializable
+        // transactions are exempt, because they may be ordered at an earlier timestamp.
         let follows = floor == CommitTsFloor::Pd && txn.write_count() > 0 && !txn.is_serializable();
         let acknowledged = self.notes.lock().newest_commit;
         let result = txn.commit(CommitOptions { floor, ..CommitOptions::default() }).await;
@@ -219,7 +223,7 @@ impl Append {
         Ok(())
     }
 
-    /// Pauses between two transactions.
+    /// Pauses between two transactions: for a random time, or in the `in_haste` mode until the next burst begins.
     async fn rest(&self, seat: &mut SessionEnvironment) {
         let pause = match self.in_haste {
             false => seat.rng.random_range(Duration::ZERO..PAUSE_MAX),
@@ -234,7 +238,8 @@ impl Append {
         }
     }
 
-    /// Returns the view that the transaction's next operation reads: a fresh snapshot at READ COMMITTED.
+    /// Returns the transaction handle for the next operation. At READ COMMITTED it has a fresh snapshot; at other
+    /// levels it is `txn` unchanged.
     fn view(&self, txn: &Txn) -> Txn {
         if self.level == Level::ReadCommitted { txn.at_fresh_snapshot() } else { txn.clone() }
     }

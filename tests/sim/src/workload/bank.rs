@@ -48,11 +48,11 @@ pub type Pause = BoxFuture<'static, ()>;
 /// How a change ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome<T> {
-    /// Acknowledged.
+    /// The commit was acknowledged, with this result.
     Done(T),
-    /// Certainly not done, because of a conflict with another transaction.
+    /// The transaction certainly did not commit, because it conflicted with another one.
     Conflict,
-    /// Certainly not done, now or later.
+    /// The transaction certainly did not commit, and never will.
     Refused,
     /// The change may or may not have happened.
     Unknown,
@@ -64,7 +64,8 @@ pub type BankContents = (BTreeMap<u64, u64>, BTreeMap<u64, Transfer>, BTreeMap<u
 /// The bank's operations, implemented for each kind of client.
 #[async_trait]
 pub trait Accounts: Clone + Send + 'static {
-    /// Creates all accounts with [`INITIAL`] each, and the counters with 0. May be repeated before any session starts.
+    /// Creates all accounts with a balance of [`INITIAL`], and sets the counters to 0. It may be repeated until the
+    /// first session starts.
     async fn open(&mut self) -> Result<(), String>;
     /// Moves money and writes a record, in one transaction. Refused if the payer lacks the money.
     async fn transfer(&mut self, id: u64, transfer: Transfer) -> Outcome<()>;
@@ -75,7 +76,7 @@ pub trait Accounts: Clone + Send + 'static {
     async fn increment(&mut self, counter: u64) -> Outcome<u64>;
     /// Reads all balances, records and counters in one snapshot.
     async fn books(&mut self) -> Result<BankContents, String>;
-    /// Draws a split key among the accounts and records; `None` to leave the regions unsplit.
+    /// Draws a random key at which a region of the bank's data may be split; `None` to leave the regions unsplit.
     fn border(_: &mut ChaCha8Rng) -> Option<Bytes> {
         None
     }
@@ -89,7 +90,7 @@ struct WorkloadState {
     increments: BTreeMap<u64, Vec<Increment>>,
 }
 
-/// The bank workload.
+/// The bank workload: concurrent transfers between accounts, whose total must stay constant.
 #[derive(Default)]
 pub struct Bank(Mutex<WorkloadState>);
 
@@ -168,7 +169,8 @@ impl Bank {
         let notes = self.0.lock();
         for (number, end) in counters {
             let increments = notes.increments.get(number).into_iter().flatten();
-            // Increments that were answered during the final read need not be included in it.
+            // An increment that was answered after the final read began may be missing from it, so treat its outcome as
+            // unknown.
             let known = |one: &Increment| match one.answered {
                 Some(Ok((at, _))) if at >= asked => Increment { answered: None, ..*one },
                 _ => *one,
@@ -339,7 +341,7 @@ pub(super) fn number(n: u64) -> Bytes {
 
 /// Decodes a balance; a missing value counts as 0.
 pub(super) fn balance(value: Option<Bytes>) -> u64 {
-    // A missing account is detected later, by the number of accounts.
+    // Returning 0 hides no bug, because the checker also counts the accounts, and so notices a missing one.
     value.map_or(0, |v| u64::from_be_bytes(v.as_ref().try_into().expect("a balance has eight bytes")))
 }
 
@@ -360,7 +362,8 @@ pub(super) fn record_key(id: u64, from: u64) -> Bytes {
     key(from, 2, id)
 }
 
-/// Returns a counter's key. It changes with every increment, so that there are deletes for GC to collect.
+/// Returns the key of a counter that has this `value`. Each increment deletes the old key and writes a new one, which
+/// gives GC deletes to collect.
 pub(super) fn counter_key(counter: u64, value: u64) -> Bytes {
     key(counter, 3, value)
 }
@@ -378,12 +381,12 @@ pub(super) async fn counted(txn: &kv::Txn, counter: u64) -> Result<Option<u64>, 
     Ok(lowest)
 }
 
-/// Returns the key range of an index in the table of account or counter `of`.
+/// Returns the key range of index number `index` in the table that holds the account or counter with the number `of`.
 pub(super) fn index_range(of: u64, index: u32) -> KeyRange {
     keyspace::index_range(keyspace::SQL_KEYSPACE, keyspace::FIRST_USER_TABLE + (of % TABLES) as u32, index)
 }
 
-/// The number that a key ends with.
+/// Returns the number at the end of a key, such as the id of a transfer record.
 pub(super) fn record_id(key: &[u8]) -> u64 {
     u64::from_be_bytes(key[keyspace::PREFIX_LEN..].try_into().expect("a record's key ends with its id"))
 }

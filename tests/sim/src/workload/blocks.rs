@@ -1,11 +1,10 @@
-//! The workload for column blocks and bulk loads. Sessions put, delete and load rows, and read each snapshot twice:
-//! from column blocks, and through the row cache.
+//! The workload for the stores' columnar cache (column blocks) and for bulk loads. Sessions put, delete and load rows.
+//! They read each snapshot twice, from the column blocks and through the row cache, and both reads must be equal. Every
+//! acknowledged load must be complete.
 //!
-//! Some snapshots are follower reads, and followers also build blocks ahead. A third scan asks only for the newest
-//! rows, so that statistics skip blocks. A fourth has a fragment, by which remote stores send only a count and a sum
-//! per page.
-//!
-//! The two reads must be equal, and every acknowledged load must be complete.
+//! Some snapshots are read from followers, which also build blocks in advance. A third scan asks only for the newest
+//! rows, so that blocks are skipped by their statistics. A fourth pushes an aggregate down, so that remote stores send
+//! only a count and a sum per response.
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
@@ -36,18 +35,19 @@ const PAUSE_MAX: Duration = Duration::from_millis(80);
 /// reads.
 const FOLLOWER_LAG_MS: u64 = 1_800;
 
-/// Cache limits so small that blocks and row cache segments are constantly merged, evicted and rejected.
+/// Limits for the columnar cache and the row cache. They are so small that entries are constantly merged, evicted and
+/// rejected.
 pub const LIMITS: kv::CacheLimits = kv::CacheLimits {
     blocks: kv::BlockLimits { memory_bytes: 8 << 10, rows: 8 },
     rows: kv::RowCacheLimits { memory_bytes: 16 << 10, rows: 4 },
 };
-/// The scan request payload that asks the store for keys only.
+/// The payload of a scan request that makes the store's test scanner (`PairScan`) return keys without values.
 const ONLY_KEYS: Bytes = Bytes::from_static(b"keys");
 /// The scan request payload that asks the store for keys and values.
 const WHOLE_ROWS: Bytes = Bytes::from_static(b"rows");
 
-/// The pushed-down operation that reduces a page of scanned rows to its [`Total`]. It is not applied to single rows,
-/// nor by the store on the reader's own node.
+/// A pushed-down aggregate: the store replaces the rows of each scan response by their [`Total`]. The store on the
+/// reader's own node does not do that, and single rows are sent unchanged.
 const TOTAL: Bytes = Bytes::from_static(b"total");
 
 /// A partial aggregate of rows. In a scan response it is encoded as a key-value pair with an empty key.
@@ -58,7 +58,7 @@ struct Total {
 }
 
 impl Total {
-    /// Aggregates a mix of rows and partial totals.
+    /// Sums up a scan result, in which each pair is either a row or a partial total that a store has computed.
     fn of(pairs: &[KeyValue]) -> Total {
         pairs.iter().fold(Total::default(), |total, pair| {
             let (rows, sum) = match <[u8; 16]>::try_from(&pair.value[..]).map(u128::from_be_bytes) {
@@ -139,7 +139,7 @@ impl StoreScan for PairScan {
 struct WorkloadState {
     stopped: bool,
     loads: u64,
-    /// The range of key numbers of each acknowledged bulk load.
+    /// The keys that each acknowledged bulk load has written, as a range of key numbers.
     loaded: Vec<Range<u64>>,
 }
 
@@ -177,7 +177,8 @@ async fn write(client: &kv::Client, seat: &mut SessionEnvironment) -> Result<&'s
     txn.commit(CommitOptions::default()).await.map(|_| "rows changed")
 }
 
-/// Makes a random replica of each region build column blocks at the current time, as before a leadership transfer.
+/// Makes a random replica of each region fill its columnar cache (column blocks), as it would before becoming the
+/// leader.
 async fn warm_up(client: &kv::Client, seat: &mut SessionEnvironment) -> Result<&'static str, Error> {
     for route in client.regions(&KeyRange::new(key(0), key(KEYS))).await? {
         let store = route.region.peers[seat.rng.random_range(0..route.region.peers.len())].store;
@@ -233,7 +234,8 @@ impl Blocks {
             notes.loads += 1;
             KEYS + notes.loads * LOAD_ROWS..KEYS + (notes.loads + 1) * LOAD_ROWS
         };
-        // Scan first, to create an empty column block that the load must invalidate.
+        // Scan the empty key range first. The store then caches an empty column block, which the bulk load must
+        // invalidate.
         scan(&client.begin().await?, &numbers, Some(WHOLE_ROWS)).await?;
         let mut rows = SortedRunBuilder::default();
         numbers.clone().rev().for_each(|number| rows.push(&key(number), b"loaded"));

@@ -1,5 +1,6 @@
-//! [`super::bank`] with transactions that spill their writes to the stores after each step. Some steps are rolled back
-//! to a savepoint, and some transactions pause with spilled locks.
+//! The bank workload ([`super::bank`]) with transactions that behave like large ones: they flush their buffered writes
+//! to the stores after each step. Some steps are rolled back to a savepoint, and some transactions pause while their
+//! flushed writes hold locks.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -24,7 +25,8 @@ const SLOW_ONE_IN: u64 = 8;
 /// How long a slow transfer pauses.
 const SLOW: Duration = Duration::from_secs(4);
 
-/// An `Application` whose transactions flush their buffered writes to the stores at every call of `make_room`.
+/// An `Application` whose transactions have such tiny write buffers that every call of `make_room` flushes them to the
+/// stores.
 pub struct SpillingApplication;
 
 impl Application for SpillingApplication {
@@ -41,7 +43,7 @@ impl Application for SpillingApplication {
     }
 }
 
-/// The client of one node.
+/// A bank client on one node, whose transfers flush their writes to the stores before the commit.
 #[derive(Clone)]
 pub struct LargeClient {
     client: kv::Client,
@@ -65,7 +67,7 @@ impl LargeClient {
         txn.put(account_key(from), number(source + 1))?;
         txn.make_room().await?;
         let place = txn.savepoint();
-        // A step that is rolled back: it empties the payer's account and an unrelated one.
+        // Empty the payer's account and an unrelated one, flush these writes, and then roll them back to the savepoint.
         let other = (0..ACCOUNTS).find(|account| ![from, to].contains(account)).unwrap_or_default();
         txn.put(account_key(other), number(0))?;
         txn.put(account_key(from), number(0))?;

@@ -22,9 +22,9 @@ use crate::runtime::{Owner, World};
 
 /// The context of one workload session.
 pub struct SessionEnvironment {
-    /// The simulation.
+    /// The simulation that the session runs in.
     pub world: World,
-    /// The node incarnation that the session runs on.
+    /// The node that the session runs on. The session's tasks end when that node crashes.
     pub owner: Owner,
     /// The session's own random stream.
     pub rng: ChaCha8Rng,

@@ -26,16 +26,16 @@ const PAUSE_MAX: Duration = Duration::from_millis(60);
 /// How a register is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadMethod {
-    /// The newest value.
+    /// Reads the newest committed value, without taking a snapshot.
     Latest,
-    /// In a snapshot taken now.
+    /// Reads in a new transaction's snapshot.
     Snapshot,
 }
 
 /// How a write ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteOutcome {
-    /// Acknowledged.
+    /// The write was acknowledged.
     Done,
     /// Certainly not written, now or later.
     Refused,
@@ -46,7 +46,7 @@ pub enum WriteOutcome {
 /// A client's operations on the registers, which are numbered from 0 to below [`KEYS`].
 #[async_trait]
 pub trait Registers: Clone + Send + 'static {
-    /// Writes a value.
+    /// Writes `value` to a register, and returns whether the write succeeded, failed or has an unknown outcome.
     async fn write(&mut self, register: usize, value: u64) -> WriteOutcome;
     /// Reads a register: 0 if it was never written, `None` without an answer.
     async fn read(&mut self, register: usize, way: ReadMethod) -> Option<u64>;
@@ -193,7 +193,7 @@ impl Registers for kv::Client {
     fn border(register: usize, rng: &mut ChaCha8Rng) -> Option<Bytes> {
         let key = register_key(register);
         let mut border = key[..keyspace::PREFIX_LEN].to_vec();
-        // Use a single letter, so that a register's key is never a prefix of a split key.
+        // End the split key with a single letter. It is then too short for a register's key to be a prefix of it.
         border.push(rng.random_range(b'a'..=b'z'));
         Some(border.into())
     }

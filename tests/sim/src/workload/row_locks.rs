@@ -1,13 +1,11 @@
 //! The row lock workload: transactions exclude each other by row locks alone.
 //!
-//! The two purses of a pair may together go down to zero, but no further. A withdrawal locks the pair's guard row,
-//! which is never written, and the paying purse; it only reads the other purse. Two concurrent withdrawals from
-//! different purses write no common row. So if both hold the guard, or one has lost it unknowingly, the pair goes into
-//! debt. The final sums must also match all deposits and withdrawals, which exposes a write under a lost lock.
+//! Accounts come in pairs. One account may be negative, but the sum of a pair may not. A withdrawal locks the paying
+//! account and the pair's guard row, which is never written. It only reads the other account.
 //!
-//! ```text
-//!   guard 1 ─ purse 1 left: 3 ─ purse 1 right: 2      take 4 from the left: −1 and 2 are together not below 0
-//! ```
+//! Two concurrent withdrawals from different accounts of a pair thus write no common row, and only the guard's lock
+//! keeps them apart. If both get that lock, or one loses it unnoticed, the pair's sum can become negative. The final
+//! sums must also match all deposits and withdrawals, which exposes a write made under a lost lock.
 
 use std::{
     sync::{
@@ -32,12 +30,12 @@ use crate::runtime::{Owner, World};
 const PAIRS: u64 = 2;
 /// The maximum amount of a random deposit or withdrawal.
 const AMOUNT_MAX: i64 = 9;
-/// The maximum think time while holding the lock on a pair's guard row: long enough for a leader change.
+/// The maximum time for which a withdrawal pauses while it holds its row locks: long enough for a leader change.
 const THOUGHT_MAX: Duration = Duration::from_millis(500);
 /// How long a session waits for a row lock before it gives up.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// The row lock workload.
+/// The row lock workload: withdrawals from pairs of accounts, which only row locks keep from overdrawing a pair.
 #[derive(Default)]
 pub struct RowLockWorkload {
     stopped: AtomicBool,
@@ -54,7 +52,8 @@ struct Account {
 }
 
 impl RowLockWorkload {
-    /// Records a change of a pair's balance as having an unknown outcome, before its commit starts.
+    /// Records a deposit or withdrawal (`change`) before its commit starts. It counts as having an unknown outcome
+    /// until `end` is called.
     fn begin(&self, pair: u64, change: i64) {
         let account = &mut self.accounts.lock()[pair as usize];
         account.unknown.0 += change.min(0);

@@ -1,7 +1,8 @@
-//! [`super::register`] through the public KV service: a strong namespace, plain writes and swaps.
+//! The register workload ([`super::register`]) through the public KV service, with plain writes and compare-and-swap in
+//! a strongly consistent namespace.
 //!
-//! The register checker treats a compare-and-swap as a plain write. This module checks its atomicity: every value is
-//! written once, so no two successful swaps can have found the same value.
+//! The register checker treats a compare-and-swap as a plain write, so this module checks its atomicity. Every value is
+//! written only once, so no two successful swaps may have found the same old value.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -33,7 +33,8 @@ use crate::{
 
 /// The maximum age of a timestamp that is read: less than the GC retention.
 const AGE_MAX: Duration = Duration::from_secs(7);
-/// Half of the reads use timestamps younger than this, which followers may not have reached yet.
+/// Half of the reads use a timestamp that is at most this old. Followers may not be able to serve such a recent one
+/// yet.
 const YOUNG: Duration = Duration::from_millis(2_000);
 /// The GC retention, in milliseconds.
 const RETENTION_MS: u64 = 10_000;
@@ -57,7 +58,7 @@ pub fn rules() -> node::Rules {
 struct PastSnapshot {
     ts: Timestamp,
     taken: Duration,
-    /// The number of transfers that were acknowledged before this timestamp.
+    /// The number of bank transfers that had been acknowledged when this snapshot's timestamp was taken.
     acknowledged: usize,
     /// The balances that the first read at this timestamp saw.
     seen: Option<BTreeMap<u64, u64>>,
@@ -76,7 +77,7 @@ struct WorkloadState {
 #[derive(Default)]
 pub struct StaleReadWorkload(Mutex<WorkloadState>);
 
-/// How the accounts are read.
+/// How a session reads all accounts: one request per account, one batch request, or a range scan.
 #[derive(Clone, Copy, Debug)]
 enum ReadMethod {
     OneByOne,

@@ -1,6 +1,6 @@
-//! Each planted bug breaks one rule; the simulator must notice within a stated number of seeds.
+//! Tests that the simulator finds deliberately injected ("planted") bugs, each within a stated number of seeds.
 //!
-//! If a bug is not found, a fault is missing or a checker is blind.
+//! If a bug is not found, either a kind of fault is missing or a checker overlooks the anomaly.
 //!
 //! Four bugs only show in a narrow window between two messages, which few seeds hit. They have their own tests: `kv`'s
 //! `PassUnsaid` in `local::spill` and `ProveBeforeTimestamp` in `local::row_locks`, and `raftstore`'s `ResolveMerging`
@@ -14,7 +14,7 @@ use sim::{
     run::{Kind, run},
 };
 
-/// Runs seeds 1 to `within` of `kind` with `bug` planted, and panics unless one of them fails.
+/// Runs the seeds 1 to `within` of workload `kind` with `bug` injected. Panics unless at least one of these runs fails.
 fn must_be_found(kind: Kind, within: u64, bug: Bug) {
     let settings = Settings { bug };
     for seed in 1..=within {
@@ -251,7 +251,7 @@ fn pd_planning_a_removal_below_quorum_is_found() {
     must_be_found(Kind::Moving, 20, Bug::Pd(Pd::RemovalBelowQuorum));
 }
 
-/// Tests for the bugs that need SQL gateways.
+/// Tests for the injected bugs that only SQL workloads can expose.
 #[cfg(feature = "sql")]
 mod gateways {
     use kv::planted::Planted as Kv;

@@ -270,7 +270,7 @@ fn registers_in_sql_are_linearizable_on_starved_nodes() {
 #[cfg(feature = "sql")]
 #[test]
 fn money_is_neither_made_nor_lost_in_sql() {
-    // This workload draws no split keys, so there are no splits or merges.
+    // Do not require splits and merges, which never happen because this workload supplies no split keys.
     let faults = FAULTS.iter().copied().filter(|fault| !["splits", "merges"].contains(fault));
     let wanted: Vec<_> = faults
         .chain([

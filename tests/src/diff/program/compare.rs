@@ -15,13 +15,14 @@ use crate::diff::answer::Answer;
 pub enum Symptom {
     /// A statement returns or changes different rows.
     Rows,
-    /// A table or sequence differs at the end.
+    /// The contents of a table or sequence differ after the program has ended.
     Contents,
-    /// The outcomes of PostgreSQL and FlareDB: an SQLSTATE, `success` or `a wait`.
+    /// A statement ends differently. Holds PostgreSQL's outcome, then FlareDB's: each is a SQLSTATE, `success` or `a
+    /// wait`.
     Outcome(String, String),
-    /// An error of class XX, a lost connection or a hang.
+    /// FlareDB raises an internal error (SQLSTATE class XX), loses the connection or hangs.
     Internal,
-    /// The integrity check fails.
+    /// FlareDB's integrity check (`flaredb.check_table`) finds an inconsistency after the program.
     Corruption,
 }
 
@@ -37,10 +38,10 @@ impl fmt::Display for Symptom {
     }
 }
 
-/// The result of a comparison.
+/// The result of comparing a program's runs on PostgreSQL and on FlareDB.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The runs agree to their end.
+    /// Both servers behave the same throughout the program.
     Equal,
     /// The runs diverge where both are correct. Holds the reason and the index of the step that causes it.
     Unspecified(&'static str, usize),
@@ -48,7 +49,8 @@ pub enum Verdict {
     Different(Symptom, usize),
 }
 
-/// Prefixes of the SQLSTATEs that a single row can cause. With several such rows, any of their errors may come first.
+/// Prefixes of the SQLSTATEs that the data of a single row can cause. If several rows of a statement would fail, either
+/// server may report any of their errors.
 const ROW_ERRORS: [&str; 9] = ["21", "22", "23", "27", "44", "P0", "42501", "40001", "55P03"];
 /// Prefixes of the SQLSTATEs that a statement can raise before it reads a row. Their order is unspecified too.
 const STATEMENT_ERRORS: [&str; 5] = ["42", "2B", "3F", "55", "25006"];
@@ -57,11 +59,12 @@ fn is_in(group: &[&str], state: &str) -> bool {
     group.iter().any(|prefix| state.starts_with(prefix))
 }
 
-/// Returns whether two answers are equal, or are errors of which either may come first. `None` is a statement that
-/// waits for a lock.
+/// Returns whether PostgreSQL's answer (`theirs`) and FlareDB's (`ours`) are equivalent. Two different errors are, if
+/// the statement could raise either one first. `None` stands for a statement that waits for a lock.
 pub fn answers_agree(theirs: Option<&Answer>, ours: Option<&Answer>) -> bool {
     let (Some(Answer::Refused(a, _)), Some(Answer::Refused(b, _))) = (theirs, ours) else { return theirs == ours };
-    // FlareDB checks for open cursors on a table (55006) after the DDL has read its rows.
+    // PostgreSQL's 55006 (the table has an open cursor) may match another error, because FlareDB makes that check only
+    // after the DDL has read the table's rows.
     let both_in = |group: &[&str]| (a == "0A000" || a == "55006" || is_in(group, a)) && is_in(group, b);
     a == b || missing_feature(ours).is_some() || both_in(&ROW_ERRORS[..]) || both_in(&STATEMENT_ERRORS[..])
 }
@@ -75,7 +78,7 @@ pub fn common_prefix(theirs: &Trace, ours: &Trace) -> usize {
     theirs.events.iter().zip(&ours.events).take_while(|(a, b)| agree(a, b)).count()
 }
 
-/// Both runs of a program.
+/// The runs of one test program on PostgreSQL and on FlareDB.
 pub struct Comparison {
     /// The run on PostgreSQL.
     pub postgres: Trace,
@@ -86,7 +89,8 @@ pub struct Comparison {
 }
 
 impl Comparison {
-    /// Judges the first disagreement. Internal errors and corruption count wherever they appear.
+    /// Classifies the first point at which the two runs differ. An internal error or a failed integrity check on
+    /// FlareDB takes precedence, wherever it occurs.
     pub fn verdict(&self) -> Verdict {
         let internal = self.flaredb.events.iter().find(|event| match &event.answer {
             Some(Answer::Refused(state, _)) => state.starts_with("XX"),
@@ -198,8 +202,8 @@ impl Comparison {
                 .any(|fact| matches!(fact, Fact::Detaches(name) if !own.contains(&&Fact::Uses(name.clone()))))
     }
 
-    /// Returns whether a step reindexes a table that the other sessions' open transactions do not write, or the
-    /// reverse.
+    /// Returns whether one side reindexes a table that the other side does not write. The two sides are the statement
+    /// at `step` and the transactions that other sessions have open.
     fn is_reader_beside_reindex(&self, step: usize) -> bool {
         let (own, others) = (self.flaredb.steps[step].tree.facts(), self.facts_of_open_blocks(step));
         [(&own, &others), (&others, &own)].into_iter().any(|(rebuilder, reader)| {
@@ -218,8 +222,8 @@ impl Comparison {
         (0..step).filter(is_open).flat_map(|at| steps[at].tree.facts()).collect()
     }
 
-    /// Returns the index of the BEGIN if a serializable transaction fails on one server only, after another session's
-    /// commit.
+    /// Detects a serialization failure (40001) that either server may rightly raise or not: the transaction is
+    /// SERIALIZABLE, and another session has committed since it began. Returns the position of the transaction's BEGIN.
     fn serializable_conflict(&self, at: usize, step: usize, outcomes: [&str; 2]) -> Option<usize> {
         let steps = &self.flaredb.steps;
         let (begin, level) = block_of(steps, step)?;
@@ -233,7 +237,7 @@ impl Comparison {
         (level == Isolation::Serializable && outcomes.contains(&"40001") && has_commit).then_some(begin)
     }
 
-    /// The program as a script, with waits, errors and the answers that differ as comments.
+    /// Formats the program as a script. SQL comments in it show lock waits, errors, and the answers that differ.
     pub fn script(&self) -> String {
         let mut text = String::new();
         let mut line = |line: String| writeln!(text, "{line}").expect("a String takes everything");
@@ -262,12 +266,14 @@ impl Comparison {
 /// The outcome of a statement that waits for a lock.
 pub const WAIT: &str = "a wait";
 const SUCCESS: &str = "success";
-/// The outcomes of a statement that runs into a lock.
+/// The possible outcomes of a statement that needs a lock held by another session: a wait, "lock not available", or a
+/// deadlock.
 pub const LOCK_CONFLICTS: [&str; 3] = [WAIT, "55P03", "40P01"];
 /// The maximum number of characters that a script shows of one answer.
 const ANSWER_WIDTH_MAX: usize = 400;
 
-/// Describes the outcome of a step, omitting the rows that the other run has too.
+/// Describes the outcome of a step in `trace` for a report. Result rows that the `other` server's run has too are
+/// omitted.
 fn describe(trace: &Trace, other: &Trace, step: usize) -> String {
     let answer = match (trace.answer(step), other.answer(step)) {
         (Some(Answer::Rows(header, rows)), _) if rows.is_empty() => header.join(", "),

@@ -1,14 +1,16 @@
 //! Facts about the effects of a statement's parts. The generator records them, so that SQL text need not be parsed.
 
-/// Identifies a table together with its partitions, inheritance children, views and later tables of the same name.
+/// The number of a generated table. Its partitions, inheritance children, views, and later tables of the same name all
+/// share this number.
 pub type TableId = usize;
 
-/// A property of one part of a statement.
+/// Something that a part of a generated statement does, such as writing a table. The comparison uses these facts to
+/// recognise known failures and unspecified outcomes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fact {
     /// Creates the function, view, cursor or prepared statement of this name.
     Defines(String),
-    /// Runs the object of this name.
+    /// The statement uses the function, view, cursor or prepared statement of this name.
     Uses(String),
     /// Creates a trigger, default, policy or rule, which runs when the table is written.
     AttachesTo(TableId),
@@ -16,26 +18,27 @@ pub enum Fact {
     Reads(TableId),
     /// Writes the table.
     Writes(TableId),
-    /// TRUNCATE, or ALTER COLUMN TYPE.
+    /// The statement rewrites a table: it is TRUNCATE or ALTER COLUMN TYPE.
     Rewrites,
     /// REINDEX of the table.
     Reindexes(TableId),
-    /// Names a partition directly.
+    /// The statement names a partition directly, instead of its parent table.
     NamesPartition,
     /// DETACH PARTITION of the partition with this name.
     Detaches(String),
-    /// RELEASE SAVEPOINT.
+    /// The statement is RELEASE SAVEPOINT.
     ReleasesSavepoint,
-    /// A locking clause.
+    /// The statement has a locking clause, such as FOR UPDATE, on this table.
     Locks(TableId),
-    /// SKIP LOCKED.
+    /// The statement locks rows of this table with SKIP LOCKED.
     SkipsLocked(TableId),
-    /// EXISTS, or SELECT INTO without LIMIT: only the query's first row is needed.
+    /// Only the first row of a query is needed, as in EXISTS or in SELECT INTO without LIMIT.
     FirstRowOnly,
     /// A function body in PL/pgSQL.
     PlPgSql,
-    /// Changes what a name or literal resolves to, without changing the search path.
+    /// The statement changes what a name or literal means in later statements, without changing the search path.
     ChangesResolution,
-    /// Calls a function that returns its own call count.
+    /// The statement calls a function that returns 1, 2, 3, … on successive calls, so its result depends on the row
+    /// order.
     DrawsNumber,
 }

@@ -1,7 +1,7 @@
-//! Recognises the known failures listed in `tests/known_failures.txt` in a shrunk program.
+//! Decides whether a difference is one of the known failures listed in `tests/known_failures.txt`.
 //!
-//! Shrinking has removed every step and fact that the difference does not need. A known failure applies if one
-//! statement still meets all of its conditions.
+//! The program has been shrunk first, so everything left in it is needed for the difference. A known failure applies if
+//! one of the remaining statements meets all of that failure's conditions.
 
 use super::{
     compare::{Comparison, Symptom, Verdict},
@@ -14,7 +14,8 @@ type Rule = fn(&Statement, TableId) -> bool;
 
 const RULES: &[(&str, Rule)] = &[("function_plan_cache", function_plan_cache)];
 
-/// Returns the `listed` failure kinds that explain a difference, each with the position of its statement.
+/// Returns the known failures, among those in `listed`, that explain the difference between the two runs. Each comes
+/// with the position of the statement that causes it.
 ///
 /// Internal errors, corruption and 0A000 errors never count as known failures.
 pub fn causes(comparison: &Comparison, listed: &[String]) -> Vec<(&'static str, usize)> {
@@ -50,24 +51,25 @@ impl<'a> Statement<'a> {
         Statement { comparison, position: at, steps, facts: expand(steps, steps[at].tree.facts()) }
     }
 
-    /// Returns the number of the statement's parts that write `table`.
+    /// Returns how many times the statement writes `table`, including through the functions and views that it uses.
     fn writes(&self, table: TableId) -> usize {
         self.facts.iter().filter(|fact| matches!(fact, Fact::Writes(id) if *id == table)).count()
     }
 
-    /// Returns the recorded effects of the table's triggers, defaults, policies and rules.
+    /// Returns what the table's triggers, defaults, policies and rules do, as the generator's `Fact`s.
     fn attachments(&self, table: TableId) -> Vec<&'a Fact> {
         expand(self.steps, facts_of_steps_with(self.steps, &Fact::AttachesTo(table)))
     }
 
-    /// Returns the statement's recorded effects, plus those of the triggers, defaults, policies and rules of the tables
-    /// it writes.
+    /// Returns everything that the statement does, as the generator's `Fact`s. That includes the effects of the
+    /// triggers, defaults, policies and rules of the tables that it writes.
     fn with_attachments(&self) -> Vec<&'a Fact> {
         let written = (0..TABLES_MAX).filter(|table| self.writes(*table) > 0);
         written.flat_map(|table| self.attachments(table)).chain(self.facts.iter().copied()).collect()
     }
 
-    /// Returns the outcomes on PostgreSQL and FlareDB, if the runs first diverge in this statement's outcome.
+    /// If this statement is the first to end differently on the two servers, returns PostgreSQL's outcome and
+    /// FlareDB's.
     fn outcomes(&self) -> Option<(String, String)> {
         match self.comparison.verdict() {
             Verdict::Different(Symptom::Outcome(theirs, ours), at) if at == self.position => Some((theirs, ours)),
@@ -80,7 +82,8 @@ fn facts_of_steps_with<'a>(steps: &'a [Step], fact: &Fact) -> Vec<&'a Fact> {
     steps.iter().map(|step| step.tree.facts()).filter(|facts| facts.contains(&fact)).flatten().collect()
 }
 
-/// Adds the recorded effects of each function, view or prepared statement that `facts` use, transitively.
+/// For each function, view or prepared statement that `facts` name as used, adds the facts of its definition,
+/// recursively.
 fn expand<'a>(steps: &'a [Step], mut facts: Vec<&'a Fact>) -> Vec<&'a Fact> {
     let mut next = 0;
     while let Some(&fact) = facts.get(next) {
@@ -94,14 +97,15 @@ fn expand<'a>(steps: &'a [Step], mut facts: Vec<&'a Fact>) -> Vec<&'a Fact> {
     facts
 }
 
-/// Returns whether the session runs PL/pgSQL both before and after a name or literal changes its meaning.
+/// Detects a known failure caused by PostgreSQL's caching of PL/pgSQL plans. It applies if the session runs PL/pgSQL
+/// both before and after a statement that changes the meaning of a name or literal.
 fn function_plan_cache(statement: &Statement, _: TableId) -> bool {
     let Statement { comparison, steps, position, .. } = *statement;
     let runs_plpgsql = |at: usize| {
         let is_own = steps[at].session == steps[position].session && !steps[at].is_definition();
         is_own && Statement::new(comparison, at).with_attachments().contains(&&Fact::PlPgSql)
     };
-    // PostgreSQL's cached plan rejects a field of NEW whose type has changed.
+    // 42804 on PostgreSQL means that its cached plan has rejected a field of NEW whose type was altered.
     let has_stale_type = statement.outcomes().is_some_and(|(theirs, _)| theirs == "42804");
     let cause = if has_stale_type { Fact::Rewrites } else { Fact::ChangesResolution };
     let change = steps[..position].iter().rposition(|step| step.tree.facts().contains(&&cause));

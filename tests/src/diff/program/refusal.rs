@@ -1,4 +1,5 @@
-//! The features that FlareDB may refuse with 0A000. Any other refusal is a difference.
+//! The missing features for which FlareDB may fail a statement with SQLSTATE 0A000. Any other 0A000 error counts as a
+//! difference from PostgreSQL.
 
 use super::{
     server::Trace,
@@ -6,7 +7,8 @@ use super::{
 };
 use crate::diff::answer::Answer;
 
-/// Substrings of the error messages. Each feature is listed in `docs/sql.md` or `tests/known_failures.txt`.
+/// Substrings of FlareDB's error messages for the tolerated missing features. Each feature is listed in `docs/sql.md`
+/// or `tests/known_failures.txt`.
 const MISSING_FEATURES: &[&str] = &["ALTER COLUMN TYPE behind changes of rows"];
 
 /// Returns the missing feature that an error answer names, if any.
@@ -15,7 +17,8 @@ pub fn missing_feature(answer: Option<&Answer>) -> Option<&'static str> {
     MISSING_FEATURES.iter().copied().find(|feature| state == "0A000" && message.contains(*feature))
 }
 
-/// Replaces each statement that needs a missing feature with one that fails.
+/// Returns `program` with each statement that FlareDB refused as a missing feature replaced by `SELECT 1 / 0`.
+/// PostgreSQL then fails at the same steps, so that the rest of the runs can be compared.
 pub fn with_refusals(program: &[Step], flaredb: &Trace) -> Vec<Step> {
     const FAILURE: &str = "SELECT 1 / 0";
     let replace = |(at, step): (usize, &Step)| match missing_feature(flaredb.answer(at)) {

@@ -21,35 +21,37 @@ use crate::{diff::answer::Answer, known_failures, postgres::Postgres};
 
 /// The number of example seeds shown on each line of the summary.
 const SEEDS_SHOWN: usize = 5;
-/// The maximum number of runs of one program. Each rerun removes one more step whose outcome SQL leaves unspecified, or
-/// that is a known failure.
+/// The maximum number of runs of one program. After a tolerated difference (a known failure, or an outcome that SQL
+/// leaves unspecified), the program is rerun without the step that caused it.
 const ROUNDS_MAX: usize = 5;
 
-/// How programs are run.
+/// The options for running generated test programs on both servers.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
     /// The number of FlareDB processes, at least 1.
     pub workers: usize,
     /// Whether each program ends with `flaredb.check_table`.
     pub checks_integrity: bool,
-    /// Whether to also print the scripts of known failures and of unspecified outcomes.
+    /// Whether to also print the programs whose differences are tolerated: known failures, and outcomes that SQL leaves
+    /// unspecified.
     pub shows_known: bool,
-    /// The value of `flaredb.columnar` in all sessions. With `auto` each program has its own.
+    /// The value of the setting `flaredb.columnar` in all sessions. With `auto`, each program's seed chooses the value.
     pub columnar: &'static str,
 }
 
 /// The results of a run.
 #[derive(Debug, Default)]
 pub struct Summary {
-    /// Programs that were run.
+    /// The number of programs that were run.
     pub programs: usize,
-    /// Programs on which the servers agree to the end.
+    /// The number of programs on which both servers behaved the same throughout.
     pub equal: usize,
-    /// Statements on which the servers agree.
+    /// The number of statements for which both servers gave the same answer.
     pub statements: usize,
-    /// The number of agreeing statements that fail.
+    /// The number of compared statements that failed on FlareDB with an error that matches PostgreSQL's or is
+    /// tolerated.
     pub errors: usize,
-    /// The number of agreeing statements that wait for a lock.
+    /// The number of statements that waited for a lock, and on which both servers agreed.
     pub waits: usize,
     /// The scripts of the differences that are not known failures.
     pub failures: Vec<String>,
@@ -91,7 +93,7 @@ impl fmt::Display for Summary {
     }
 }
 
-/// The script of a seed's program.
+/// Returns the program that `seed` generates, as a SQL script with one step per line.
 pub fn script(seed: u64) -> String {
     generate(seed, "auto").iter().map(|step| step.to_string() + "\n").collect()
 }
@@ -109,8 +111,8 @@ struct Run<'a> {
     found: &'a (dyn Fn(&str) + Sync),
 }
 
-/// Runs one program for each seed. Calls `found` with each script as soon as it is found. Fails if PostgreSQL cannot be
-/// set up.
+/// Generates one program per seed, and compares its runs on PostgreSQL and FlareDB. Calls `found` at once with the
+/// script of each reported difference. Fails if PostgreSQL cannot be set up.
 pub async fn compare_programs(
     seeds: impl Iterator<Item = u64>,
     options: Options,
@@ -166,8 +168,9 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Shrinks a program on which the servers differ, and records the result. Returns the position of the step that
-    /// caused a tolerated difference, or `None` for a real failure.
+    /// Shrinks a program on which the servers differ, and records the result. If the difference is tolerated (a known
+    /// failure or an unspecified outcome), returns the position of the step that caused it. Returns `None` for a real
+    /// failure.
     async fn classify(
         &self,
         tester: &mut Tester,
@@ -199,8 +202,8 @@ impl Run<'_> {
             self.accept(seed, format!("known: {kind}"), &comparison);
             return Ok(Some(cause));
         }
-        // The values of a call-counting function depend on the row order, and PostgreSQL's reruns cannot cover every
-        // order.
+        // The program calls a function that returns 1, 2, 3, … in turn, so the row order decides which row gets which
+        // number. Rerunning PostgreSQL cannot try every order, so tolerate answers that are permutations of each other.
         if let Some(at) = program.iter().rposition(|step| step.tree.facts().contains(&&Fact::DrawsNumber))
             && comparison.differs_by_permutation()
             && tester.depends_on_order(&program, &comparison).await?
@@ -241,8 +244,8 @@ fn command(seed: u64, columnar: &str) -> String {
     format!("./dev compat diff --programs 1 --seed {seed} --columnar {columnar}")
 }
 
-/// Runs the scripts in `text`, one per paragraph, and returns those whose answers differ. Known failures are reported
-/// too: recognising them needs the generator's `Fact`s, which parsed scripts lack.
+/// Runs the programs in `text`, one per paragraph, and returns those on which the servers differ. Known failures are
+/// returned too, because only generated programs carry the `Fact`s needed to recognise them.
 pub async fn replay_programs(text: &str, checks_integrity: bool) -> Result<Vec<String>> {
     let postgres = start_postgres().await?;
     let mut tester = Tester::new(&postgres, 0).await?;

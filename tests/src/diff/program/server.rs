@@ -22,16 +22,16 @@ use crate::{
 const PATIENCE: Duration = Duration::from_secs(60);
 /// How to poll for a lock wait that is expected: the interval, and how many consecutive polls must show the wait.
 const EAGER_POLL: (Duration, usize) = (Duration::from_millis(8), 2);
-/// How to poll for a lock wait where PostgreSQL did not wait. In total it lasts longer than FlareDB's deadlock
-/// detection.
+/// The interval and number of polls that confirm a lock wait on FlareDB at a step where PostgreSQL did not wait.
+/// Together they last longer than FlareDB needs to detect a deadlock.
 const LAZY_POLL: (Duration, usize) = (Duration::from_millis(150), 3);
 
 /// Creates the roles that programs use. Run once per server.
 pub const ROLES: &str = "CREATE ROLE alice; CREATE ROLE bob";
-/// The session that reads the tables at the end.
+/// The name of the extra session that reads all tables after the program has ended.
 pub const INSPECTOR: char = 'z';
 
-/// A step ends, or begins to wait for a lock.
+/// One event in the run of a program: a step has finished, or has begun to wait for a lock.
 #[derive(Clone, Debug)]
 pub struct Event {
     /// The step's position in [`Trace::steps`].
@@ -40,12 +40,13 @@ pub struct Event {
     pub answer: Option<Answer>,
 }
 
-/// One run of a program.
+/// The record of one run of a program on one server: its steps, and their answers and lock waits.
 #[derive(Clone, Debug, Default)]
 pub struct Trace {
-    /// The program, then a COMMIT for each open block, then a query for each relation.
+    /// The steps that were run: the program itself, then a COMMIT for each open transaction, then a query of each table
+    /// and sequence.
     pub steps: Vec<Step>,
-    /// The events, in order.
+    /// The completions and lock waits of the steps, in the order in which they happened.
     pub events: Vec<Event>,
     /// Qualified names of the tables and sequences at the end, and whether each is a table.
     pub relations: Vec<(String, bool)>,
@@ -79,9 +80,9 @@ impl Trace {
 /// Settings that make PostgreSQL visit rows in a different order.
 #[derive(Clone, Copy, Debug)]
 pub struct Variant {
-    /// The expression by which tables are sorted before each step.
+    /// The expression by which the tables' rows are physically sorted before each step.
     pub sort_key: &'static str,
-    /// The planner's methods to turn off: `seqscan` for `enable_seqscan`.
+    /// The planner methods to disable, named without their prefix: `seqscan` turns off `enable_seqscan`.
     pub disabled_methods: &'static [&'static str],
 }
 
@@ -110,7 +111,8 @@ impl Server {
         })
     }
 
-    /// Empties the database. PostgreSQL keeps its database and connections, because new ones cost more than a program.
+    /// Empties the database for the next program. On FlareDB it is recreated. On PostgreSQL the database and its
+    /// connections are reused, because creating them takes longer than running a program.
     async fn reset(&mut self) -> Result<()> {
         for (name, session) in std::mem::take(&mut self.sessions) {
             if timeout(PATIENCE, session.discard()).await? && self.dialect == Dialect::Postgres {
@@ -199,7 +201,7 @@ struct Scheduler<'a> {
     server: &'a Server,
     reference: Option<&'a Trace>,
     trace: Trace,
-    /// The positions of the steps that have not ended, with their tasks.
+    /// The steps that are still running: the position of each in the program, and the task that awaits its answer.
     running: Vec<(usize, JoinHandle<Answer>)>,
 }
 
@@ -208,7 +210,7 @@ impl Scheduler<'_> {
         &self.server.sessions[&self.trace.steps[step].session]
     }
 
-    /// Runs `steps`, always starting the first remaining one whose session is idle.
+    /// Runs `steps` in order, except that the steps of a session that is waiting for a lock are postponed.
     async fn run(&mut self, steps: Vec<Step>, variant: Option<Variant>) -> Result<()> {
         let mut queue: Vec<usize> = (self.trace.steps.len()..).take(steps.len()).collect();
         self.trace.steps.extend(steps);
@@ -231,8 +233,9 @@ impl Scheduler<'_> {
         Ok(())
     }
 
-    /// Physically reorders the tables' rows for `variant`. That locks the tables, so a session in a transaction does it
-    /// only if no other session has a step before that transaction ends.
+    /// Physically reorders the tables' rows before `step`, as `variant` specifies. That locks the tables. So inside a
+    /// transaction, the step's own session does it only if no other session runs before the transaction ends. Otherwise
+    /// the `INSPECTOR` session does it.
     async fn sort_rows(&self, step: usize, variant: Variant) {
         let steps = &self.trace.steps;
         let boundary = steps[step..].iter().find(|later| later.ends_block() || later.session != steps[step].session);

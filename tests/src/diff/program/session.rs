@@ -20,7 +20,7 @@ use tokio_postgres::{Config, fallible_iterator::FallibleIterator, types::Type};
 use super::step::Action;
 use crate::diff::answer::Answer;
 
-/// A session of a program.
+/// A connection on which one session of a test program runs its statements.
 pub struct Session {
     /// The session's backend process id.
     pub pid: i32,
@@ -47,8 +47,8 @@ impl Session {
     /// Drops settings, temporary tables, prepared statements and advisory locks. Returns whether the session is like a new one.
     pub async fn discard(&self) -> bool {
         self.connection.lock().await.prepared.clear();
-        // The temporary schema survives DISCARD, so the next temporary table would not change the search path as it
-        // does in a new session.
+        // A session that has a temporary schema is not like a new one, because DISCARD keeps that schema. In a new
+        // session, the first temporary table changes the search path.
         matches!(self.query("DISCARD ALL").await, Answer::Rows(..))
             && matches!(self.query("SELECT 1 WHERE pg_my_temp_schema() <> 0").await, Answer::Rows(_, rows) if rows.is_empty())
     }
@@ -58,7 +58,8 @@ impl Session {
         self.send(sql, &Action::Simple).await
     }
 
-    /// Runs a statement. Success is [`Answer::Rows`] with sorted rows; its header has the column names and then the command tag.
+    /// Runs a statement. On success, returns [`Answer::Rows`] with the rows sorted, and with the command tag after the
+    /// column names.
     pub async fn send(&self, sql: &str, action: &Action) -> Answer {
         self.connection.lock().await.send(sql, action).await.unwrap_or_else(|error| Answer::Lost(format!("{error:#}")))
     }

@@ -15,11 +15,12 @@ use crate::wait::Stopwatch;
 /// The time limit for shrinking one program. A program that hangs costs a minute per attempt.
 const TIME_MAX: std::time::Duration = std::time::Duration::from_secs(300);
 
-/// The smallest program so far that shows a difference.
+/// Shrinks a program on which the servers differ. It holds the smallest version found so far that still shows the
+/// difference.
 pub struct Shrinker<'a> {
     tester: &'a mut Tester,
     watch: Stopwatch,
-    /// The program.
+    /// The smallest version of the program so far.
     pub program: Vec<Step>,
     /// The position that each step had before shrinking.
     pub origins: Vec<usize>,
@@ -64,7 +65,8 @@ impl<'a> Shrinker<'a> {
         Ok(())
     }
 
-    /// Returns the first `listed` failure kind that explains the difference, and its statement's original position.
+    /// Returns the first known failure in `listed` that explains the difference, and the position that the responsible
+    /// statement had before shrinking.
     pub async fn known_kind(&mut self, listed: &[String]) -> Result<Option<(&'static str, usize)>> {
         let causes = known::causes(&self.comparison, listed);
         Ok(causes.into_iter().find_map(|(kind, at)| Some((kind, *self.origins.get(at)?))))
@@ -76,7 +78,8 @@ impl<'a> Shrinker<'a> {
         self.remove_steps(1).await.map(drop)
     }
 
-    /// Tries to remove `width` steps at a time. Works backwards, so that an object's uses go before its definition.
+    /// Tries to remove `width` steps at a time, and returns whether any were removed. It works backwards, so that the
+    /// uses of an object are removed before its definition.
     async fn remove_steps(&mut self, width: usize) -> Result<bool> {
         let (mut end, mut progress) = (self.program.len(), false);
         while end > 0 {
@@ -87,7 +90,8 @@ impl<'a> Shrinker<'a> {
         Ok(progress)
     }
 
-    /// Tries the program without some steps. A COMMIT or ROLLBACK is kept exactly when its BEGIN is.
+    /// Removes the steps that `is_removed` selects, if the servers still differ without them, and returns whether it
+    /// did. A COMMIT or ROLLBACK is removed exactly when its BEGIN is.
     async fn remove(&mut self, is_removed: impl Fn(usize) -> bool) -> Result<bool> {
         let mut open = Vec::new();
         let mut kept: Vec<usize> = Vec::new();
@@ -108,8 +112,8 @@ impl<'a> Shrinker<'a> {
         Ok(is_smaller)
     }
 
-    /// Tries to shrink each statement: with `removes_facts` by the cuts that remove a recorded effect (`Fact`),
-    /// otherwise by all other cuts.
+    /// Tries to simplify each statement, and returns whether any got smaller. With `removes_facts`, it tries only
+    /// simplifications that remove one of the statement's `Fact`s; otherwise only those that remove none.
     async fn cut_statements(&mut self, removes_facts: bool) -> Result<bool> {
         let mut progress = false;
         for at in (0..self.program.len()).rev() {
@@ -142,7 +146,8 @@ impl<'a> Shrinker<'a> {
         }
         let comparison = self.tester.compare(&candidate, reference, self.comparison.corruption.is_some()).await?;
         let is_kept = match (self.comparison.verdict(), comparison.verdict()) {
-            // A wrong answer may only be the consequence of an earlier wrong write.
+            // Accept a change from a wrong answer to wrong table contents, since an earlier wrong write may have caused
+            // that answer.
             (Verdict::Different(Symptom::Rows | Symptom::Outcome(..), _), Verdict::Different(Symptom::Contents, _)) => {
                 true
             }

@@ -14,21 +14,21 @@ use anyhow::{Context as _, Result};
 use super::Fact;
 use crate::diff::tree::Tree;
 
-/// An isolation level.
+/// The isolation level with which a program's transaction begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Isolation {
-    /// READ COMMITTED.
+    /// The transaction runs at READ COMMITTED.
     ReadCommitted,
-    /// REPEATABLE READ.
+    /// The transaction runs at REPEATABLE READ.
     RepeatableRead,
-    /// SERIALIZABLE.
+    /// The transaction runs at SERIALIZABLE.
     Serializable,
 }
 
-/// How a step is sent, and what it does to its session's transaction block.
+/// How a program's step is sent to the server, and whether it begins or ends a transaction.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
-    /// A statement of the simple protocol.
+    /// Sends the statement with the simple query protocol.
     Simple,
     /// Begins a transaction.
     Begin(Isolation),
@@ -36,9 +36,9 @@ pub enum Action {
     Commit,
     /// Rolls the transaction back.
     Rollback,
-    /// A named statement of the extended protocol, with the value of `$1`.
+    /// Runs the statement as a named prepared statement of the extended protocol, with this value for `$1`.
     Bind(i32),
-    /// COPY FROM STDIN, with `;` between the lines of its data.
+    /// Runs COPY FROM STDIN with this data, in which `;` stands for a line break.
     Copy(String),
 }
 
@@ -57,17 +57,17 @@ pub struct Step {
     pub session: char,
     /// How the statement is sent.
     pub action: Action,
-    /// The statement.
+    /// The step's SQL statement, as a tree that can be shrunk.
     pub tree: Tree,
 }
 
 impl Step {
-    /// A statement of the simple protocol.
+    /// Creates a step in which `session` sends a statement with the simple query protocol.
     pub fn simple(session: char, tree: impl Into<Tree>) -> Step {
         Step { session, action: Action::Simple, tree: tree.into() }
     }
 
-    /// BEGIN, COMMIT or ROLLBACK. Panics for other actions.
+    /// Creates a step that runs BEGIN, COMMIT or ROLLBACK. Panics for any other `action`.
     pub fn control(session: char, action: Action) -> Step {
         let found = TRANSACTION_CONTROL.into_iter().find(|(known, _)| *known == action);
         Step { session, action, tree: found.expect("transaction control").1.into() }
@@ -114,7 +114,7 @@ pub fn parse(script: &str) -> Result<Vec<Step>> {
     lines.map(|line| Step::parse(line).with_context(|| line.to_owned())).collect()
 }
 
-/// Returns the BEGIN's position and the isolation level of the block that contains the step at `position`, if any.
+/// If the step at `position` is inside a transaction block, returns the position of its BEGIN and its isolation level.
 pub fn block_of(steps: &[Step], position: usize) -> Option<(usize, Isolation)> {
     let own = (0..position).rev().filter(|&at| steps[at].session == steps[position].session);
     let begins = own.take_while(|&at| !steps[at].ends_block()).filter_map(|at| match steps[at].action {

@@ -1,4 +1,4 @@
-//! One worker's pair of servers.
+//! Runs test programs on one worker's own PostgreSQL database and FlareDB process, and compares the runs.
 
 use anyhow::{Result, ensure};
 
@@ -10,7 +10,8 @@ use super::{
 };
 use crate::{cluster::Cluster, lock_waits::Dialect, postgres::Postgres};
 
-/// FlareDB is restarted after this many runs, so that the garbage of dropped databases does not slow later programs.
+/// FlareDB is restarted after this many program runs, so that leftovers of dropped databases do not slow later
+/// programs.
 const RUNS_PER_PROCESS: usize = 200;
 
 const VARIANTS: [Variant; 6] = [
@@ -45,7 +46,7 @@ impl Tester {
         Ok(trace)
     }
 
-    /// Runs a program on FlareDB. `postgres` is its [`Tester::reference`].
+    /// Runs a program on FlareDB, for comparison with `postgres`: its run on PostgreSQL, from [`Tester::reference`].
     pub async fn compare(
         &mut self,
         program: &[Step],

@@ -14,7 +14,7 @@ async fn run_scenario(name: &str, nodes: usize) {
     let nodes = json!(Vec::from_iter(cluster.nodes().iter().map(describe))).to_string();
     let mut python = Command::new("/usr/bin/python3");
     python.arg(source::root().join("tests/tests/it/console/browser.py")).args([name, &nodes]);
-    // Chromium's profile goes with the cluster's folder.
+    // Put Chromium's temporary profile into the cluster's folder, so that it is deleted with that folder.
     output(python.env("TMPDIR", cluster.dir())).unwrap_or_else(|error| panic!("{name}: {error}"));
 }
 

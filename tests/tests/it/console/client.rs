@@ -1,10 +1,10 @@
-//! A client of the console's API, made of curl.
+//! A test client for the web console's HTTP API, which sends its requests with curl.
 
 use std::process::Command;
 
 use serde_json::{Value, json};
 
-/// A response.
+/// An HTTP response of the web console.
 #[derive(Debug)]
 pub struct Reply {
     /// The HTTP status, or 0 when no server answered.
@@ -33,7 +33,7 @@ pub struct Client {
     address: String,
     /// The whole `Cookie` header.
     pub cookie: String,
-    /// The whole token header.
+    /// The header line with the login's token, as it is passed to curl.
     pub token: String,
 }
 

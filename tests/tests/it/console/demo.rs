@@ -1,4 +1,4 @@
-//! `flaredb demo`: its console outlives each of its nodes.
+//! Tests that the web console of `flaredb demo` keeps working when any of the demo's nodes is stopped.
 
 use std::process::{Child, Command, Stdio};
 
@@ -22,7 +22,7 @@ impl Drop for Demo {
     }
 }
 
-/// Logs in, and waits until the console shows so many stores as up.
+/// Logs in to the console, and waits until it shows `stores_up` stores as up.
 async fn console_with(address: &str, stores_up: usize) -> Client {
     wait::until(&format!("{stores_up} stores are up"), READY_LIMIT, || async {
         let client = Client::log_in(address, "postgres", "").map_err(|refusal| anyhow!("{refusal:?}"))?;

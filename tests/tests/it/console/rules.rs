@@ -1,4 +1,4 @@
-//! Who may use the console's API, and from where.
+//! Tests of the web console's access control: which roles may use its API, and from which origins and hosts.
 
 use anyhow::ensure;
 use serde_json::{Value, json};

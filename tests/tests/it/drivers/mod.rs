@@ -1,5 +1,5 @@
-//! Real clients against a cluster of real processes: connect, DDL, typed parameters in text and binary,
-//! transactions, COPY, an error's SQLSTATE.
+//! Tests of real PostgreSQL clients against a cluster of real processes. They cover connecting, DDL, typed parameters
+//! in text and binary format, transactions, COPY and SQLSTATEs.
 
 mod pgbench;
 mod programs;

@@ -1,4 +1,4 @@
-//! The Rust driver: binary parameters and results.
+//! Tests with the Rust driver tokio-postgres, which sends parameters and reads results in binary format.
 
 use std::{pin::pin, time::Duration};
 
@@ -83,7 +83,8 @@ async fn errors_carry_their_fields() {
     let error = client.batch_execute("INSERT INTO t VALUES (1, NULL)").await.expect_err("NOT NULL");
     let error = error.as_db_error().expect("from the server").clone();
     assert_eq!((error.code(), error.table(), error.column()), (&SqlState::NOT_NULL_VIOLATION, Some("t"), Some("b")));
-    // Positions count from the beginning of the message, as PostgreSQL's do.
+    // As in PostgreSQL, an error's position counts from the start of the whole query string, not of the failing
+    // statement.
     for (sql, at) in [
         ("SELECT a, missing FROM t", 11),
         ("SELECT 1;\nSELECT t.missing FROM t", 18),

@@ -163,7 +163,8 @@ fn circle(arrows: &BTreeMap<String, BTreeSet<String>>) -> Option<Vec<String>> {
     found.then(|| way.into_iter().map(str::to_owned).collect())
 }
 
-/// The imports between the top-level modules of a crate under `sql/`. A folder is one module.
+/// Returns, for each top-level module of the crate `sql/NAME`, the other modules that it imports. A folder counts as
+/// one module.
 fn module_arrows(name: &str) -> BTreeMap<String, BTreeSet<String>> {
     let (place, mut texts) = (format!("sql/{name}/src/"), BTreeMap::<String, String>::new());
     for file in source::rust_files().iter().filter(|file| !file.path.ends_with("/tests.rs")) {
@@ -191,7 +192,8 @@ fn modules_of_the_sql_crates_import_downwards() {
     none("circles between modules", crates.into_iter().filter_map(finding).collect());
 }
 
-/// `-p sim` must build without SQL, to stay fast. The workspace's tests must still enable SQL in the simulator.
+/// Building the simulator alone (`-p sim`) must not compile the SQL crates, so that it stays fast. The workspace's
+/// tests must still enable its feature `sql`.
 #[test]
 fn the_simulator_has_sql_on_demand() {
     let all = metadata();

@@ -11,7 +11,7 @@ use std::{
 
 use tests::source;
 
-/// Crates with their features, as cargo resolves them for a selection of packages.
+/// Returns the features that cargo enables for each dependency when it builds the packages in `selection`.
 fn features(selection: &[&str]) -> BTreeMap<String, BTreeSet<String>> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let out = Command::new(cargo)

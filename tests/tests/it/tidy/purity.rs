@@ -103,7 +103,8 @@ const IMPURE: &[&str] = &[
     "std::env",
 ];
 
-/// Calls that only I/O code may make: the call, the paths where it is allowed, and the alternative.
+/// Calls that only I/O code may make. Each entry has the call, the paths where it is allowed, and what to use instead
+/// elsewhere.
 const DRIVER_CALLS: &[(&str, &[&str], &str)] = &[
     (
         "Instant::now",

@@ -18,7 +18,8 @@ const IN_USE: usize = 6;
 const LENGTH_MAX: usize = 48;
 /// The maximum number of steps in one transaction.
 const STEPS_MAX: usize = 4;
-/// Lists with consecutive numbers get keys in different stripes, which spreads them over several regions.
+/// The number of key ranges (stripes) that the lists are spread over. Consecutive lists get keys in different stripes,
+/// so that they lie in several regions.
 const STRIPES: i64 = 16;
 const STRIPE: i64 = 1_000_000;
 
@@ -52,18 +53,20 @@ macro_rules! table {
 }
 
 const APPEND: Table = table!("workload_append");
-/// The table of the `glance` variant (single autocommit reads). It is separate, so that both variants can run at once.
+/// The table of the `glance` workload, a variant of `append` with single autocommit reads. Each workload has its own
+/// table, so that both can run at once.
 const GLANCE: Table = table!("workload_glance");
 
 struct Lists {
-    /// The number of each list in use, and how many appends to it were attempted.
+    /// For each list in use: its id, and the number of appends that were attempted on it.
     in_use: Vec<(i64, usize)>,
     next: i64,
     value: u64,
 }
 
 impl Lists {
-    /// Returns a step that appends a new unique value to the list `in_use[at]`, and replaces that list once it is full.
+    /// Returns an operation that appends a new unique value to the list `in_use[at]`. If that fills the list, a new
+    /// empty list takes its place.
     fn take(&mut self, at: usize) -> Step {
         let n = self.in_use[at].0;
         self.value += 1;
@@ -107,7 +110,8 @@ impl Step {
 }
 
 impl Append {
-    /// Creates the `glance` variant: single reads, concurrent with transactions that span two regions.
+    /// Creates the `glance` workload, in which single autocommit reads run alongside transactions that span two
+    /// regions.
     pub(super) fn beside_glances() -> Append {
         Append { table: &GLANCE, beside_glances: true, ..Append::default() }
     }

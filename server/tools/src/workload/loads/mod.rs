@@ -18,7 +18,7 @@ use super::{WorkloadName, session::Attempt};
 /// rarely, because PostgreSQL takes a second to detect each.
 const DISORDERLY: u32 = 100;
 
-/// One of the workloads.
+/// A workload of `flaredb workload`: it defines the tables, the random transactions and the final read.
 #[async_trait]
 pub(super) trait Load: Send + Sync {
     /// Returns the statements that drop and recreate the workload's tables.

@@ -49,8 +49,8 @@ impl Load for WriteSkew {
             [true, true] => set.push((chance.random_range(0..2), false)),
             [false, true] => set.push((0, true)),
             [true, false] => set.push((1, true)),
-            // Both members off call is the write-skew anomaly. The checker reports it from the history; here the pair
-            // is only repaired.
+            // Neither member is on call, which is the write-skew anomaly. The checker will find it in the history, so
+            // only repair the pair here.
             [false, false] => set.extend([(0, true), (1, true)]),
         }
         for (who, is_on) in set {

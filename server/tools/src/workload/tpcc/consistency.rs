@@ -1,17 +1,17 @@
-//! The consistency conditions of clause 3.3.2, each as a query for the keys that violate it.
+//! TPC-C's consistency conditions (clause 3.3.2 of the specification), each as a query for the rows that violate it.
 
 use anyhow::{Context, ensure};
 
 use super::{super::session::Session, DISTRICTS, Size};
 
-/// Joins the total amount of each customer's delivered orders, as `delivered`.
+/// A SQL fragment that joins each customer with the total amount of their delivered orders, as the column `delivered`.
 const JOIN_DELIVERED: &str = "LEFT JOIN (SELECT o_w_id, o_d_id, o_c_id, sum(ol_amount) AS delivered FROM tpcc_order \
     JOIN tpcc_order_line ON ol_w_id = o_w_id AND ol_d_id = o_d_id AND ol_o_id = o_id WHERE ol_delivery_d IS NOT NULL \
     GROUP BY 1, 2, 3) l ON o_w_id = c_w_id AND o_d_id = c_d_id AND o_c_id = c_id";
-/// Joins aggregates of each district's orders.
+/// A SQL fragment that joins each district with aggregates of its orders.
 const JOIN_ORDERS: &str = "LEFT JOIN (SELECT o_w_id, o_d_id, count(*) AS orders, max(o_id) AS last_order, \
     sum(o_ol_cnt) AS announced FROM tpcc_order GROUP BY 1, 2) o ON o_w_id = d_w_id AND o_d_id = d_id";
-/// Joins aggregates of each district's new orders.
+/// A SQL fragment that joins each district with aggregates of its new (undelivered) orders.
 const JOIN_NEW_ORDERS: &str = "LEFT JOIN (SELECT no_w_id, no_d_id, count(*) AS new_orders, min(no_o_id) AS first_new, \
     max(no_o_id) AS last_new FROM tpcc_new_order GROUP BY 1, 2) n ON no_w_id = d_w_id AND no_d_id = d_id";
 
@@ -28,7 +28,7 @@ fn condition(name: &'static str, key: &'static str, violations: impl Into<String
     Condition { name, key, violations: violations.into() }
 }
 
-/// Conditions 1 to 7.
+/// Returns TPC-C's consistency conditions 1 to 7.
 fn first_conditions() -> [Condition; 7] {
     [
         condition(
@@ -79,7 +79,8 @@ fn first_conditions() -> [Condition; 7] {
     ]
 }
 
-/// Conditions 8 to 12. The specification states number 11 for a database without deliveries; here the deliveries are added to it.
+/// Returns TPC-C's consistency conditions 8 to 12. Condition 11 as specified holds only until the first Delivery
+/// transaction, so it is adjusted here for the delivered orders.
 fn last_conditions(size: Size) -> [Condition; 5] {
     [
         condition(

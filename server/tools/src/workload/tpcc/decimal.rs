@@ -9,10 +9,11 @@ use tokio_postgres::types::{FromSql, IsNull, ToSql, Type, accepts, to_sql_checke
 const BASE: u64 = 10_000;
 /// The value of one cent in the first base-10,000 digit after the decimal point.
 const CENT: u64 = BASE / 100;
-/// The number of base-10,000 digits before the decimal point that suffices for any `u64` of cents.
+/// How many base-10,000 digits before the decimal point are needed to hold any `u64` of cents.
 const WHOLE_DIGITS: u32 = 5;
 
-/// An amount that is not negative, in cents. Reading one that is negative, too large or finer than a cent is an error.
+/// A non-negative amount of money, in cents. Decoding a `numeric` fails if it is negative, too large, or has fractions
+/// of a cent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Cents(pub(super) u64);
 
@@ -63,7 +64,8 @@ mod tests {
 
     #[test]
     fn amounts_have_the_bytes_of_postgresql() {
-        // `numeric_send` of 12345.67, 0.05 and 20000.00.
+        // The byte strings in this test are PostgreSQL's binary encodings (`numeric_send`) of 12345.67, 0.05 and
+        // 20000.00.
         let bytes = hex::decode("0003000100000002000109291a2c").unwrap();
         let mut written = BytesMut::new();
         Cents(1_234_567).to_sql(&Type::NUMERIC, &mut written).unwrap();

@@ -6,7 +6,7 @@ use super::{
     random::{CUSTOMER_ID, ITEM_ID, LAST_NAME, Random, last_name},
 };
 
-/// The five transactions.
+/// The five transaction types of TPC-C.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     NewOrder,
@@ -91,7 +91,7 @@ impl Input {
 /// Draws the inputs of one terminal.
 pub(super) struct InputGenerator {
     pub(super) random: Random,
-    /// The home warehouse.
+    /// The id of the terminal's home warehouse, which most of its transactions use.
     pub(super) warehouse: i32,
     /// The district whose stock level this terminal asks for.
     district: i32,

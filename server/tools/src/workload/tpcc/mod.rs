@@ -123,7 +123,7 @@ pub(super) struct RunOptions {
     /// The maximum transactions per second of all terminals together; 0 means no limit.
     #[arg(long, default_value_t = 0)]
     rate: u64,
-    /// Terminals wait for the keying and think times of clause 5.2.5.7, about 21 s for each transaction.
+    /// Makes terminals wait for TPC-C's keying and think times (clause 5.2.5.7), about 21 s per transaction.
     #[arg(long, conflicts_with = "rate")]
     think_times: bool,
     /// The seed of the terminals' random choices.
@@ -189,7 +189,8 @@ async fn run_terminals(drive: &Driver, options: &RunOptions) -> anyhow::Result<(
     let report = report.into_inner();
     print!("{}", report.render(drive.now(), options.output, options.statements));
     ensure!(report.completed_total() > 0, "no transaction was completed");
-    // Transactions with an unknown outcome, and those of other runs, can only add orders.
+    // The database must have at least as many new orders as were acknowledged. It may have more, from commits with an
+    // unknown outcome or from other runs.
     let (acknowledged, found) = (report.committed_orders(), order_ids(drive).await? - orders_before);
     let is_kept = u64::try_from(found).is_ok_and(|found| found >= acknowledged);
     ensure!(is_kept, "orders are lost: {acknowledged} were acknowledged, and the districts count {found} new ones");

@@ -1,4 +1,4 @@
-//! The initial rows of clause 4.3.3.1, as lines of COPY's text format in the order of their keys.
+//! Generates TPC-C's initial rows (clause 4.3.3.1 of the specification) in key order, as lines of COPY's text format.
 
 use rand::seq::SliceRandom;
 
@@ -15,7 +15,8 @@ const FIRST_PAYMENT: Cents = Cents(1_000);
 /// The rows of a table, as COPY text lines without newlines.
 pub(super) type Rows<'a> = Box<dyn Iterator<Item = String> + 'a>;
 
-/// The random streams of a seed: one per table, and one for the line counts that orders and order lines must share.
+/// The independent random streams that generate the initial data. There is one per table. `LineCounts` gives the number
+/// of lines of each order, on which the tables of orders and of order lines must agree.
 #[derive(Clone, Copy)]
 enum Stream {
     Items,

@@ -1,4 +1,4 @@
-//! The random values of clauses 2.1.6 and 4.3.2.
+//! Generates random numbers and strings as the TPC-C specification defines them (clauses 2.1.6 and 4.3.2).
 
 use std::ops::RangeInclusive;
 
@@ -9,7 +9,7 @@ const ALPHANUMERIC: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwx
 const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ";
 const DIGITS: &[u8] = b"0123456789";
 const SYLLABLES: [&str; 10] = ["BAR", "OUGHT", "ABLE", "PRI", "PRES", "ESE", "ANTI", "CALLY", "ATION", "EING"];
-/// Marks a tenth of the items and of the stock as brand goods.
+/// The string that TPC-C embeds in a tenth of the item and stock rows, to mark them as brand-name goods.
 const ORIGINAL: &str = "ORIGINAL";
 
 /// The parameters of NURand for one field.
@@ -27,7 +27,7 @@ pub(super) const LAST_NAME: Skew = Skew { a: 255, c: 180 };
 pub(super) const CUSTOMER_ID: Skew = Skew { a: 1_023, c: 417 };
 pub(super) const ITEM_ID: Skew = Skew { a: 8_191, c: 2_903 };
 
-/// One stream of random values.
+/// A seeded generator of TPC-C's random numbers and strings.
 pub(super) struct Random(pub(super) ChaCha8Rng);
 
 impl Random {
@@ -59,7 +59,7 @@ impl Random {
         bytes.into_iter().map(|byte| char::from(alphabet[usize::from(byte) % alphabet.len()])).collect()
     }
 
-    /// Letters and digits, of a random length (clause 4.3.2.2).
+    /// Returns a random alphanumeric string whose length is drawn from `length` (TPC-C clause 4.3.2.2).
     pub(super) fn text(&mut self, length: RangeInclusive<i32>) -> String {
         let length = self.uniform(length);
         self.characters(ALPHANUMERIC, length)
@@ -75,7 +75,7 @@ impl Random {
         format!("{lines}\t{}\t{}11111", self.characters(LETTERS, 2), self.digits(4))
     }
 
-    /// Returns a random value for the column `i_data` or `s_data`.
+    /// Returns a random string for the TPC-C columns `i_data` and `s_data`. One in ten contains "ORIGINAL".
     pub(super) fn goods_data(&mut self) -> String {
         let mut data = self.text(26..=50);
         if self.percent(10) {
@@ -106,7 +106,8 @@ mod tests {
         let mut random = Random::new(1, 0);
         let mut counts = [0; 1_000];
         (0..20_000).for_each(|_| counts[random.nurand(LAST_NAME, 0..=999) as usize] += 1);
-        // Each of the eight low bits is set in three cases of four, so 255 comes up in about 0.75^8 / 4 of the cases.
+        // NURand ORs two random numbers, so each of the eight low bits is set with probability 3/4. The value 255
+        // therefore has a probability of about 0.75^8 / 4.
         assert!((400..630).contains(&counts[255 + LAST_NAME.c as usize]), "{counts:?}");
         assert!(counts[256 + LAST_NAME.c as usize] < 5, "{counts:?}");
     }

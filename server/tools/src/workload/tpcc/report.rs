@@ -12,10 +12,10 @@ use crate::output::{Output, Table};
 const SIGNIFICANT_BITS: u32 = 7;
 const COLUMNS: [&str; 7] = ["name", "count", "mean_ms", "p50_ms", "p90_ms", "p99_ms", "max_ms"];
 
-/// Latencies in microseconds.
+/// A histogram of latencies, in microseconds.
 #[derive(Default)]
 struct Histogram {
-    /// Counts by the lower bound of the bucket.
+    /// The number of latencies in each bucket, keyed by the bucket's lower bound.
     buckets: BTreeMap<u64, u64>,
     count: u64,
     sum: u64,
@@ -61,7 +61,7 @@ pub(super) struct Report {
     statements: BTreeMap<&'static str, Histogram>,
     errors: BTreeMap<String, u64>,
     rollbacks: u64,
-    /// Attempts that failed without committing.
+    /// The number of transaction attempts that failed without committing, and were retried.
     pub(super) retries: u64,
     /// Transactions whose answer to COMMIT was lost.
     pub(super) unknown: u64,
@@ -103,7 +103,7 @@ impl Report {
         self.new_orders() - self.rollbacks
     }
 
-    /// The report of a run that has ended at `now`; it ends with a newline.
+    /// Formats the report of a TPC-C run that ended at `now`. The text ends with a newline.
     pub(super) fn render(&self, now: Duration, output: Output, with_statements: bool) -> String {
         let seconds = (now - self.began).as_secs_f64();
         let tpmc = self.new_orders() as f64 * 60.0 / seconds;

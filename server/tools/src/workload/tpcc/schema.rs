@@ -1,8 +1,8 @@
-//! The nine tables of clause 1.3, with their keys.
+//! The definitions of TPC-C's nine tables and their keys (clause 1.3 of the specification).
 
 use super::population::{self, Population, Rows};
 
-/// A table, and the rows that it is loaded with.
+/// The definition of a TPC-C table, and the function that generates its initial rows.
 pub(super) struct Table {
     pub(super) name: &'static str,
     pub(super) columns: &'static str,

@@ -24,7 +24,7 @@ use super::{
 /// SQLSTATE classes that a node or network fault cannot cause, so that a retry would only hide a bug: unsupported
 /// feature, bad data, constraint violation, invalid statement.
 const PERMANENT: [&str; 4] = ["0A", "22", "23", "42"];
-/// The class of serialization failures and deadlocks, which are retried at once.
+/// The SQLSTATE class of serialization failures and deadlocks. A transaction that fails with it is retried at once.
 const CONFLICT: &str = "40";
 /// The maximum think time, as a multiple of its mean (clause 5.2.5.4).
 const THINK_TIME_MAX: f64 = 10.0;
@@ -32,7 +32,7 @@ const THINK_TIME_MAX: f64 = 10.0;
 /// How one attempt at a transaction ended.
 enum AttemptEnd {
     Complete(Completion),
-    /// Certainly nothing was committed.
+    /// The attempt certainly committed nothing, so the transaction can be retried.
     Retry,
     /// The answer to COMMIT was lost. A retry could enter the transaction twice.
     Unknown,
@@ -61,7 +61,8 @@ impl<'a> Terminal<'a> {
         Terminal { drive, report, options, until, seat, server: seat as usize, session: None }
     }
 
-    /// Works until the end of the run. Fails on a wrong answer or a permanent error.
+    /// Runs TPC-C transactions until the end of the run. Fails on a wrong answer, or on an error that a retry cannot
+    /// fix.
     pub(super) async fn run(mut self, size: Size, pace: &LoadOptions) -> anyhow::Result<()> {
         let mut inputs = InputGenerator::new(size, pace.seed, self.seat);
         while self.drive.now() < self.until {
@@ -105,7 +106,8 @@ impl<'a> Terminal<'a> {
         Ok(())
     }
 
-    /// The open session or a new one; `None` after a failure to connect.
+    /// Takes the terminal's open session, or connects a new one. If connecting fails, returns `None` and switches to
+    /// the next server.
     async fn take_session(&mut self) -> Option<Session> {
         if self.session.is_some() {
             return self.session.take();

@@ -1,7 +1,7 @@
-//! The five transactions (clauses 2.4.2 to 2.8.2), as prepared statements with one round trip each.
+//! TPC-C's five transactions (clauses 2.4.2 to 2.8.2). Each of their statements is prepared, and takes one round trip.
 //!
-//! Statements fetch all that a terminal would display. Rows are locked in one order, so that transactions do not deadlock: warehouse,
-//! district, stock by item, and customers by district.
+//! The statements fetch everything that a TPC-C terminal would display. To avoid deadlocks, all transactions lock rows
+//! in the same order: warehouse, district, stock by item, and customers by district.
 
 use parking_lot::Mutex;
 use tokio_postgres::{
@@ -181,7 +181,7 @@ impl Transaction<'_> {
         Ok(rows)
     }
 
-    /// A statement that must return exactly one row.
+    /// Runs a statement and returns its row. Fails with `WrongAnswer` unless there is exactly one.
     async fn row(&self, statement: Statement, values: &Values<'_>) -> Result<Row, Failure> {
         let [row] = self.rows(statement, values).await?.try_into().map_err(|rows: Vec<Row>| {
             Failure::WrongAnswer(format!("\"{}\" has {} rows for {values:?}", statement.0, rows.len()))

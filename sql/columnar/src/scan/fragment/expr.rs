@@ -54,24 +54,25 @@ const OPERATORS: [Operator; 15] = [
 /// The operation of a [`Node`]. Each variant's comment gives the meaning of the node's `detail`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 enum Kind {
-    /// `detail` is the index of a column in the scanned batch.
+    /// A column reference. `detail` is the column's index in the scanned batch.
     Column = 0,
-    /// `detail` is the index of a constant.
+    /// A constant. `detail` is its index among the fragment's constants.
     Constant = 1,
-    /// `detail` is the index of a constant that has the target type.
+    /// A cast. `detail` is the index of a NULL constant that carries the target type.
     Cast = 2,
-    /// `detail` is the index of a comparison or logical operator in [`OPERATORS`].
+    /// A comparison, AND or OR. `detail` is the operator's index in [`OPERATORS`].
     Binary = 3,
     /// Arithmetic with PostgreSQL's errors. `detail` is the operator's index in [`OPERATORS`].
     Arithmetic = 4,
     Not = 5,
-    /// `detail` is 1 for IS NOT NULL.
+    /// IS NULL, or IS NOT NULL if `detail` is 1.
     IsNull = 6,
-    /// `detail` is 1 for NOT IN.
+    /// An IN list, or NOT IN if `detail` is 1. The first operand is the tested value.
     In = 7,
-    /// `detail` is 1 for NOT LIKE.
+    /// LIKE, or NOT LIKE if `detail` is 1.
     Like = 8,
-    /// `detail` is 1 if the first operand is compared with each WHEN. An unpaired last operand is the ELSE.
+    /// CASE. The operands are WHEN and THEN pairs, then an optional ELSE. If `detail` is 1, they are preceded by the
+    /// `x` of `CASE x WHEN …`.
     Case = 9,
     Summand = 10,
 }
@@ -166,7 +167,7 @@ impl Decoder {
         nodes.iter().map(|node| self.expr(node)).collect()
     }
 
-    /// Compiles a node; `None` if it is not a valid output of an [`Encoder`].
+    /// Compiles an encoded expression tree into a DataFusion expression; `None` if the encoding is invalid.
     pub(super) fn expr(&self, node: &Node) -> Option<Arc<dyn PhysicalExpr>> {
         let (at, negated, operands) = (node.detail as usize, node.detail == 1, self.exprs(&node.operands)?);
         Some(match (Kind::try_from(node.kind).ok()?, &operands[..]) {

@@ -25,8 +25,8 @@ use super::{
 };
 use crate::scan::exec::RegionScan;
 
-/// The maximum number of groups or top-N rows for a pushdown to the stores: a quarter of a column block's rows. With
-/// more, the pushdown would barely shrink the scan responses.
+/// An aggregate or top-N sort is pushed down to the stores only if it yields at most this many groups or rows. That is
+/// a quarter of the rows that a store scans as one column block; more would barely shrink the responses.
 const MOST_ROWS: usize = 4096;
 
 type Expr = Arc<dyn PhysicalExpr>;
@@ -49,7 +49,7 @@ pub fn push_down(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>>
     Ok(pushed.data)
 }
 
-/// Filters and projections over a scan. All expressions read the scan's columns.
+/// A scan with the filters and projections directly above it, flattened into expressions over the scan's columns.
 struct Chain<'a> {
     scan: &'a RegionScan,
     conditions: Vec<Expr>,
@@ -80,7 +80,8 @@ impl<'a> Chain<'a> {
         Some(Chain { scan, conditions: Vec::new(), columns: columns.collect() })
     }
 
-    /// Rewrites an expression over the chain's output into one over the scan's columns; `None` if it is volatile.
+    /// Rewrites `expr`, which reads the output of the filters and projections, to read the scan's columns directly.
+    /// Returns `None` if it is volatile.
     fn inlined(&self, expr: &Expr) -> Option<Expr> {
         let inlined = Arc::clone(expr).transform_up(|expr| match expr.downcast_ref::<Column>() {
             Some(column) => Ok(Transformed::yes(Arc::clone(&self.columns[column.index()]))),
@@ -94,13 +95,14 @@ impl<'a> Chain<'a> {
         encoder.node(&self.inlined(expr)?)
     }
 
-    /// Returns a fragment spec with all of the chain's conditions; `None` if one cannot be encoded.
+    /// Encodes all filter conditions above the scan for pushdown; `None` if the stores cannot evaluate one of them.
     fn spec(&self, encoder: &mut Encoder) -> Option<FragmentSpec> {
         let conditions = self.conditions.iter().map(|condition| encoder.node(condition)).collect::<Option<_>>()?;
         Some(FragmentSpec { conditions, ..FragmentSpec::default() })
     }
 
-    /// Compiles the fragment from its encoded bytes, as the stores do, so that gateway and stores compute the same.
+    /// Encodes the pushed-down operators and compiles them again from those bytes. The node that runs the query thereby
+    /// computes exactly what the stores do.
     fn fragment(&self, spec: FragmentSpec, encoder: Encoder) -> Option<Fragment> {
         let spec = FragmentSpec { constants: encoder.constants()?, ..spec };
         Fragment::decode(spec.encode_to_vec().into(), self.scan.schema())

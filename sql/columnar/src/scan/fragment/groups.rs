@@ -1,4 +1,5 @@
-//! Partial aggregates of a fragment, over DataFusion's accumulators. Their states are those that the plan's final aggregate expects.
+//! The partial aggregation that is pushed down to the stores. It uses DataFusion's accumulators, so the plan's final
+//! aggregate can merge the resulting states.
 
 use std::{fmt, sync::Arc};
 
@@ -36,8 +37,8 @@ use super::{
 
 /// The schema metadata key that marks a batch as holding partial aggregate states instead of rows.
 const STATES: &str = "flaredb.states";
-/// A partition emits its aggregate states when they exceed this many bytes. The query's memory pool does not count
-/// them.
+/// A scan partition emits its partial aggregate states once they exceed this many bytes. The limit is needed because
+/// the query's memory pool does not count them.
 const GROUP_BYTES: usize = 1 << 20;
 
 /// The wire format of GROUP BY and its aggregates.
@@ -56,7 +57,7 @@ pub(super) struct CallSpec {
     pub(super) function: String,
     #[prost(message, repeated, tag = "2")]
     pub(super) arguments: Vec<Node>,
-    /// FILTER (WHERE …).
+    /// The condition of the aggregate's FILTER clause, if any.
     #[prost(message, optional, tag = "3")]
     pub(super) filter: Option<Node>,
 }
@@ -64,7 +65,7 @@ pub(super) struct CallSpec {
 struct Call {
     function: AggregateFunctionExpr,
     filter: Option<Arc<dyn PhysicalExpr>>,
-    /// The number of columns of the aggregate's state.
+    /// The number of columns that this aggregate's partial state occupies in a batch.
     width: usize,
 }
 
@@ -206,13 +207,13 @@ impl Groups {
     }
 }
 
-/// Whether a store has answered with the states of aggregates, not with rows.
+/// Returns whether a store's response holds partial aggregate states instead of plain rows.
 pub fn has_states(page: &RecordBatch) -> bool {
     page.schema_ref().metadata().contains_key(STATES)
 }
 
-/// Merges the responses of a scan with a pushed-down aggregate into batches of partial aggregate states with `schema`.
-/// Each response holds either plain rows or states.
+/// Turns the responses of a scan with a pushed-down aggregate into batches of partial aggregate states with `schema`. A
+/// response with states is merged. A response with plain rows is filtered and aggregated here.
 pub fn aggregated(
     fragment: Arc<Fragment>,
     pages: impl Stream<Item = Result<RecordBatch>> + Send + Unpin,

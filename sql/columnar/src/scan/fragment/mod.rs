@@ -1,7 +1,8 @@
-//! A fragment: the operators above a scan that a store runs on each page, before the page crosses the network.
+//! Fragments: filters, top-N sorts and partial aggregates that are pushed down to the stores. A store runs them on each
+//! page (batch) of scanned rows before sending it to the gateway, the node that runs the query.
 //!
 //! ```text
-//!   gateway   plan ── cut::push_down ──► FragmentSpec ──► ScanRequest.fragment
+//!   gateway   plan ── extract::push_down ──► FragmentSpec ──► ScanRequest.fragment
 //!   store     page of rows ── conditions ── top-n or partial aggregate ──► a smaller page
 //!   gateway   RegionScan merges the aggregates' states. The plan's filter and sort stay above the scan.
 //! ```
@@ -9,7 +10,7 @@
 //! A store may always return the page's plain rows instead. The gateway's own store does that, and so does a store on
 //! which the fragment fails. The gateway then runs the operators itself, so errors never need to cross the network.
 //!
-//! A fragment has only expressions that Arrow computes (`expr`). Functions of `pg` stay on the gateway.
+//! A fragment has only expressions that Arrow computes natively (`expr`). Interpreted ones stay on the gateway.
 
 mod expr;
 mod extract;

@@ -1,4 +1,4 @@
-//! Tests of fragments on single pages. `tests/tests/it/fragments.rs` tests whole queries on three nodes.
+//! Tests of pushed-down operators on single batches. `tests/tests/it/fragments.rs` tests whole queries on three nodes.
 
 use arrow::{
     array::{AsArray, Int64Array},
@@ -32,7 +32,7 @@ fn column(at: usize, encoder: &mut Encoder) -> Node {
     encoder.node(&(Arc::new(Column::new("", at)) as _)).unwrap()
 }
 
-/// A fragment with the condition `v > least`.
+/// Encodes a fragment that filters by `v > least`, and then runs the operators that `more` returns.
 fn above(least: impl Into<ScalarValue>, more: impl FnOnce(&mut Encoder) -> FragmentSpec) -> Bytes {
     let mut encoder = Encoder::default();
     let test = BinaryExpr::new(Arc::new(Column::new("v", 1)), Operator::Gt, lit(least.into()));

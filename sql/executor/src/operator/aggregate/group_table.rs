@@ -45,7 +45,7 @@ impl GroupTable {
         }
     }
 
-    /// Adds the current row.
+    /// Adds the current input row to its group, or spills the row if its group is new and the table is full.
     #[inline]
     pub fn add(&mut self, node: NodeRef<Aggregate>, row: &InputRow, execution: &mut Execution) -> SqlResult<()> {
         execution.encode_key(&self.keys, &mut self.key)?;

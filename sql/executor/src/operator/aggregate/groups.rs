@@ -22,7 +22,7 @@ use crate::{
 /// The assumed average heap usage of a fixed-size accumulator, in bytes.
 const ACCUMULATOR_HEAP_BYTES: usize = 96;
 
-/// The current input row, as far as the groups need it.
+/// The parts of the current input row that aggregation needs: the aggregates' arguments, and the columns to output.
 pub(super) struct InputRow {
     /// The registers that a group keeps from its first row.
     columns: Vec<ColumnId>,
@@ -87,12 +87,13 @@ struct Slot {
 #[derive(Default)]
 pub(super) struct Groups {
     pub count: usize,
-    /// Set when memory has run out: inputs of growing accumulators then go to `sorters`.
+    /// Whether the hash table has run out of memory. The inputs of aggregates with a growing state, such as
+    /// `array_agg`, are then buffered in `sorters` instead of being accumulated.
     pub is_full: bool,
-    /// The kept columns of each group's first row, concatenated in group order.
+    /// The values of `InputRow::columns` in the first row of each group, one group after another.
     first_rows: Vec<Value>,
     slots: Vec<Slot>,
-    /// The sort of each aggregate call that needs one.
+    /// For each aggregate call, the sorter that buffers its inputs, if it needs one.
     sorters: Vec<Option<Sorter>>,
     heap_bytes: usize,
     key: Vec<u8>,
@@ -108,7 +109,7 @@ impl Groups {
         (self.count, self.heap_bytes, self.is_full) = (0, 0, false);
     }
 
-    /// An estimate of the memory, without the sorts.
+    /// Returns the estimated memory of the groups in bytes, excluding `sorters`.
     pub fn bytes(&self) -> usize {
         self.heap_bytes + self.first_rows.capacity() * size_of::<Value>() + self.slots.capacity() * size_of::<Slot>()
     }
@@ -128,7 +129,7 @@ impl Groups {
         Ok(())
     }
 
-    /// Adds the current row to a group.
+    /// Feeds the current input row to every aggregate call of the group with the index `group`.
     #[inline]
     pub fn advance(
         &mut self,

@@ -27,7 +27,8 @@ pub(super) struct AggregateState {
     /// that row's registers, so `group` holds a copy.
     has_next_group: bool,
     is_started: bool,
-    /// The hash tables that still have groups to return, each with its grouping set's number, in reverse order.
+    /// The hash tables whose groups are not all returned yet, each with the index of its grouping set. The next one to
+    /// read is last.
     tables: Vec<(usize, GroupTable)>,
 }
 
@@ -151,7 +152,8 @@ impl AggregateState {
     }
 }
 
-/// Makes the keys outside of a grouping set NULL, and assigns the calls of GROUPING.
+/// Prepares an output row of the grouping set `number`: sets the group keys outside that set to NULL, and computes the
+/// results of the `GROUPING(…)` calls.
 fn enter_set(node: NodeRef<Aggregate>, sets: &GroupingSets, number: usize, execution: &mut Execution) {
     let set = &sets.sets[number];
     for key in node.keys.iter().filter(|key| set.iter().all(|at| node.keys[*at].column != key.column)) {

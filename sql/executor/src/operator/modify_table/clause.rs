@@ -13,8 +13,8 @@ use table::{constraint::RowChange, write::target::failing_row};
 use super::ModifyTableCall;
 use crate::trigger::{self, TriggerRows};
 
-/// The name prefix of PostgreSQL's foreign key triggers. Triggers fire in name order, so it orders constraint checks
-/// among user triggers.
+/// The name prefix of PostgreSQL's internal foreign key triggers. Triggers fire in name order, so this name decides
+/// which user triggers fire before the constraint checks and which after.
 const CONSTRAINT_TRIGGERS: &str = "RI_ConstraintTrigger";
 
 /// A written row.
@@ -54,7 +54,7 @@ fn trigger_rows(table: &TableDescriptor, rows: [Option<&[Datum]>; 2]) -> SqlResu
 }
 
 impl<'a> ModifyTableCall<'a, '_> {
-    /// Fires the BEFORE ROW triggers, which may change `new`. `false` if one has skipped the row.
+    /// Fires the BEFORE ROW triggers, which may change `new`. Returns `false` if a trigger has skipped the row.
     pub(super) fn fire_before(
         &self,
         table: &ResultTable,
@@ -87,8 +87,9 @@ impl<'a> ModifyTableCall<'a, '_> {
         Ok(true)
     }
 
-    /// Adds a written row to the transition tables, and queues its AFTER triggers and constraint checks. With `moves`,
-    /// the write is one half of a cross-partition update, and the caller queues the checks for the old key.
+    /// Adds a written row to the transition tables, and queues its AFTER triggers and constraint checks. `moves` is set
+    /// for the delete and the insert that move a row to another partition. The caller then queues the constraint checks
+    /// for the old row itself.
     pub(super) fn queue_events(
         &mut self,
         table: &ResultTable,
@@ -187,14 +188,14 @@ impl<'a> ModifyTableCall<'a, '_> {
         Ok(None)
     }
 
-    /// Checks a row against the row-level security policies of `kind`; 42501 if they forbid it.
+    /// Checks a row against the row-level security policies of `kind`. Fails with 42501 if they forbid it.
     pub(super) fn check_policy(&mut self, kind: RowCheck, table: &ResultTable, row: &[Datum]) -> SqlResult<()> {
         let Some((_, check)) = self.node.policies.iter().find(|(known, _)| *known == kind) else { return Ok(()) };
         let failed = self.failed_condition(check, Row::Stored(table, row))?;
         failed.map_or(Ok(()), |message| Err(SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, message)))
     }
 
-    /// The last steps for a written row: WITH CHECK OPTION (44000) and RETURNING.
+    /// Runs the last steps for a written row: checks WITH CHECK OPTION, which fails with 44000, and computes RETURNING.
     pub(super) fn finish_row(&mut self, row: Row<'_>, operation: Operation) -> SqlResult<()> {
         if let Some(check) = self.node.view_checks.as_ref().filter(|_| operation != Operation::Delete)
             && let Some(view) = self.failed_condition(check, row)?

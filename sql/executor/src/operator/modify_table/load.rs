@@ -60,7 +60,8 @@ impl ModifyTableCall<'_, '_> {
         self.flush_load()
     }
 
-    /// Passes the buffered rows to the bulk writer. Without a writer, these and all later rows are inserted normally.
+    /// Passes the buffered rows to the bulk writer. If no bulk load has begun, inserts them normally instead, and gives
+    /// up bulk loading for the rest of the statement.
     fn flush_load(&mut self) -> SqlResult<()> {
         let Some(mut load) = self.state.load.take() else { return Ok(()) };
         let (table, runtime) = (self.table(self.node.relation.oid)?, self.execution.runtime);

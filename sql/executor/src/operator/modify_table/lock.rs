@@ -24,15 +24,15 @@ pub(super) struct RowLocks {
     pub current: LockState,
     /// The lock state of each read-ahead row that a batched request has covered.
     pub ahead: VecDeque<LockState>,
-    /// The maximum number of rows in the next lock request: twice as many as the last batch covered.
+    /// The maximum number of rows in the next batched lock request: twice the number in the previous batch.
     window: Option<usize>,
-    /// The transaction of the last lock request, and its [`Txn::spill_count`] at that time. If the transaction spills
-    /// its write buffer later, that request's results may miss the spilled writes.
+    /// The transaction of the last lock request, and its [`Txn::spill_count`] at that time. If the count changes, the
+    /// write buffer was flushed to the stores since, and that request's results may be out of date.
     asked: Option<(Txn, u64)>,
     /// The keys of rows that were locked for a write but not written.
     pub unwritten: Vec<Bytes>,
-    /// The keys of the first rows and of the latest row that were processed without locking (optimistic mode). After an
-    /// error they are checked for conflicts with other transactions.
+    /// In optimistic mode, where rows are not locked: the keys of the first rows processed, and of the latest one. If
+    /// the statement fails, they are checked for concurrent writes, which may have caused the error.
     pub unlocked: Vec<Bytes>,
 }
 
@@ -62,15 +62,16 @@ pub(super) fn mode_by_columns(table: &ResultTable) -> RowLockMode {
     if table.assigns_key { RowLockMode::KeyWrite } else { RowLockMode::NoKeyWrite }
 }
 
-/// Asks the scan to lock its row while reading it, if the statement is certain to lock the row that the scan finds by
-/// primary key.
+/// Decides whether the scan below an UPDATE or DELETE should lock its row while reading it. That saves a round trip if
+/// the statement is certain to lock the row that a primary key lookup finds.
 pub(super) fn locking_read(node: &ModifyTable, plan: &Plan) -> LockingRead {
     let mode = match node.kind {
         WriteKind::Update => RowLockMode::NoKeyWrite,
         WriteKind::Delete => RowLockMode::KeyWrite,
         _ => return LockingRead::None,
     };
-    // Functions and subqueries in SET must run before the row is locked: while they wait, others may still change it.
+    // Do not lock early if the statement has subqueries, or volatile or user-defined functions. They must run before
+    // the row is locked, so that other transactions can still change the row while they wait.
     let is_pure =
         !node.effects.is_volatile && !node.effects.calls_users && plan.subplans.is_empty() && plan.ctes.is_empty();
     match &*node.input.kind {
@@ -120,8 +121,8 @@ impl ModifyTableCall<'_, '_> {
             && (node.input.is_repeatable || !effects.is_volatile || !interleaves())
     }
 
-    /// Returns whether the stores must be asked if this statement has already changed a row, because the transaction
-    /// has spilled its write buffer to them.
+    /// Returns whether only the stores can tell if this statement has already changed a row. That is so if a row can be
+    /// reached twice, and the transaction has flushed its write buffer to the stores.
     fn needs_store(&self, txn: &Txn) -> bool {
         let may_repeat = matches!(self.node.old_row, OldRow::Stored { may_repeat: true, .. });
         (may_repeat || self.node.effects.is_observed || !self.state.is_only_write) && txn.has_spilled()
@@ -191,7 +192,8 @@ impl ModifyTableCall<'_, '_> {
                 let change = self.assign(table, key.clone(), self.stored_row(table, key, value)?, assignments)?;
                 Some(table.target.update_lock(&[change]))
             }
-            // A key that is assigned by a volatile function will most likely change.
+            // The new values cannot be computed in advance. Assume that a key column changes if its new value is
+            // volatile.
             Some(WriteCommand::Update(assignments)) if table.assigns_key => {
                 let descriptor = table.table();
                 let keys = || descriptor.key.iter().copied().chain(table::write::locking::unique_columns(descriptor));
@@ -277,9 +279,9 @@ impl ModifyTableCall<'_, '_> {
         }
     }
 
-    /// Returns whether the transaction already holds a sufficient lock on the row, unchanged since the snapshot. A lock
-    /// from SELECT FOR UPDATE only suffices right before the commit, because it does not make another transaction's ON
-    /// CONFLICT DO NOTHING wait for the write.
+    /// Returns whether the transaction already holds a sufficient lock on the row, and the row is unchanged since the
+    /// snapshot. A lock from SELECT FOR UPDATE suffices only if the commit follows at once. Otherwise a write lock is
+    /// needed, so that another transaction's ON CONFLICT DO NOTHING waits for the write.
     fn is_locked_unchanged(&self, txn: &Txn, key: &Bytes, mode: RowLockMode) -> bool {
         let needed = match (self.execution.state.writes.commit_follows, mode) {
             (true, RowLockMode::NoKeyWrite) => RowLockMode::NoKeyUpdate,

@@ -1,4 +1,4 @@
-//! INSERT, UPDATE, DELETE and MERGE.
+//! The ModifyTable operator, which executes INSERT, UPDATE, DELETE and MERGE.
 //!
 //! Rows are written one by one into the transaction's buffer, in PostgreSQL's order of steps ([`row`]), so a function
 //! always sees the earlier rows. Only requests to the stores are batched: old rows are locked ahead ([`lock`]), and new
@@ -31,8 +31,8 @@ use crate::{
     trigger,
 };
 
-/// If functions run between rows, this many rows are locked and checked one by one, exactly when PostgreSQL would.
-/// Later rows are batched, so a function may run for some extra rows before a duplicate key ends the statement.
+/// If a function can observe the writes, this many first rows are locked and checked one by one, as in PostgreSQL.
+/// Later rows are batched, so the function may run for some extra rows before a duplicate key fails the statement.
 const UNBATCHED_ROWS: u64 = 16;
 
 #[derive(Default)]
@@ -77,10 +77,11 @@ impl Operator for ModifyTableState {
                 _ if effects.is_volatile || effects.calls_users || effects.has_triggers || effects.queues_events => {
                     false
                 }
-                // Not optimistic: a row that moves between partitions may take a unique key before another row releases
-                // it, and the commit would miss that duplicate.
+                // Take locks if the table has several partitions. A row that moves between them may claim a unique key
+                // before another row releases it, and the commit would miss that duplicate.
                 WriteKind::Update if node.relation.tables().nth(1).is_some() => false,
-                // A change of a key must wait for FOR KEY SHARE, and the commit does not look for that lock.
+                // Take locks if a key may change: that must wait for FOR KEY SHARE locks, which the commit does not
+                // check.
                 WriteKind::Update if assigns_key(&node)? => false,
                 _ => is_root && self.is_only_write && !effects.is_observed && takes_no_locks(&node, execution.plan),
             };
@@ -121,8 +122,8 @@ fn assigns_key(node: &ModifyTable) -> SqlResult<bool> {
     relation.tables().next().map_or(Ok(false), |table| Ok(relation.member(pg::oids::oid_of(table.id))?.assigns_key))
 }
 
-/// Returns whether neither the input nor any subquery locks a row. The commit compares a locked row with the version
-/// seen at lock time, so it would miss a change between the snapshot and the lock.
+/// Returns whether neither the input nor any subquery may lock a row, as optimistic execution requires. For a locked
+/// row the commit only detects changes made after the lock, and would miss one between the snapshot and the lock.
 fn takes_no_locks(node: &ModifyTable, plan: &Plan) -> bool {
     let subqueries = plan.subplans.iter().map(|subplan| &subplan.root).chain(plan.ctes.iter().map(|cte| &cte.root));
     subqueries.chain([&node.input]).all(|root| root.is_repeatable)
@@ -196,8 +197,8 @@ impl ModifyTableCall<'_, '_> {
         self.verify_keys(false)
     }
 
-    /// Returns the error to report: that of an earlier row if one fails its deferred checks, else `error`. If another
-    /// transaction is changing the rows that were processed without locks, returns that conflict instead.
+    /// Chooses the error to report after a row has failed with `error`. The postponed checks of earlier rows run first,
+    /// and their error wins. A write conflict on a row that was processed without a lock wins over both.
     #[cold]
     fn earliest_error(&mut self, mut error: SqlError) -> SqlError {
         // Conflicts, lack of resources, cancellations and internal errors are not caused by a particular row.
@@ -219,8 +220,8 @@ impl ModifyTableCall<'_, '_> {
             error = earlier;
         }
         match self.execution.verify_keys(false) {
-            // A duplicate key found while spilling the write buffer has already aborted the transaction. Report that
-            // error, not the resulting 40001.
+            // Prefer the earlier row's error, with one exception. If `error` is a duplicate key found while flushing
+            // the write buffer, it has aborted the transaction, and this check's 40001 is only a consequence.
             Err(earlier)
                 if earlier.sqlstate != SqlState::SERIALIZATION_FAILURE
                     || error.sqlstate != SqlState::UNIQUE_VIOLATION =>
@@ -256,7 +257,8 @@ impl ModifyTableCall<'_, '_> {
         Ok(table)
     }
 
-    /// Counts a written row. Checks its unique keys at once if a function could observe a delayed check.
+    /// Adds a written row to the statistics and to the batch size. If a function can observe the writes, checks the
+    /// unique keys of the first `UNBATCHED_ROWS` rows immediately.
     fn count(&mut self, table: &ResultTable, operation: Operation, bytes: usize) -> SqlResult<()> {
         if let Some((_, [inserted, updated, deleted])) = self.state.tables.get_mut(&table.oid) {
             *match operation {

@@ -33,8 +33,8 @@ use super::{
 };
 use crate::operator::row_buffer::{recheck, row_address};
 
-/// The maximum size of [`UnfinishedUpdates`], in bytes. Within one UPDATE, a row can only take over a unique key that a
-/// later row releases if both fit in this buffer.
+/// The maximum size of [`UnfinishedUpdates`], in bytes. An UPDATE such as `SET id = id + 1` lets a row take a unique
+/// key that a later row releases. That works only if both rows are in this buffer together.
 const MAX_UNFINISHED_BYTES: usize = 16 << 20;
 
 /// Updated rows whose new unique keys are written only after later rows have released their old keys; see
@@ -206,7 +206,8 @@ impl<'a> ModifyTableCall<'a, '_> {
         Ok(())
     }
 
-    /// All steps of an insert before the write. `None` if a trigger has skipped the row.
+    /// Prepares a new row for insertion: routes it to its partition, fires BEFORE triggers, computes generated columns,
+    /// and checks policies and constraints. Returns `None` if a trigger has skipped the row.
     fn prepare_insert(
         &mut self,
         values: Vec<Value>,

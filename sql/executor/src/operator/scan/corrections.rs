@@ -1,5 +1,5 @@
-//! Merges rows that the snapshot must see but that are not reachable by key ([`table::dead_rows`]) into a scan, in the
-//! order of its index.
+//! Merges extra rows into a scan, in index order. These are rows that the transaction's snapshot must still see, but
+//! that storage no longer returns under their key ([`table::dead_rows`]).
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -14,7 +14,7 @@ use table::{
 
 use crate::execution::Execution;
 
-/// A row with its sort position in a scan.
+/// A stored row (key and value), with the index key that determines its position in the scan's output.
 #[derive(Clone)]
 pub(super) struct OrderedRow {
     /// The row's key in the scanned index.
@@ -26,17 +26,18 @@ pub(super) struct OrderedRow {
 pub(super) struct CorrectionMerge {
     corrections: RowCorrections,
     target: Arc<Target>,
-    /// The rows to add to the scan, in ascending index order.
+    /// The extra rows: those that the snapshot must see but the cursor will not return. Sorted by index key.
     extra: Vec<OrderedRow>,
     /// The spans that the cursor has not finished, in scan order, each with its extra rows that are not in `ready` yet.
     /// Spans over an enum are in label order, not in byte order.
     spans: VecDeque<(KeyRange, VecDeque<OrderedRow>)>,
-    /// The rows that can be returned, because they precede the cursor's next row.
+    /// The merged rows whose position is settled, in output order. No later row of the cursor can sort before them.
     ready: VecDeque<OrderedRow>,
 }
 
 impl CorrectionMerge {
-    /// Prepares the merging of dead rows (see `table::dead_rows`) into a scan; `None` if the scan needs none.
+    /// Loads the rows that the snapshot must see but storage no longer returns (see `table::dead_rows`), to merge them
+    /// into the scan. Returns `None` if the scan's results need no correction.
     pub(super) fn new(node: &Scan, execution: &Execution) -> SqlResult<Option<Box<Self>>> {
         if !execution.state.reader.needs_corrections() {
             return Ok(None);
@@ -61,8 +62,8 @@ impl CorrectionMerge {
         })))
     }
 
-    /// Restarts for a new run of the scan. A key-set (bitmap) scan gets all extra rows, because its filter rechecks all
-    /// conditions.
+    /// Prepares for a rescan by selecting the extra rows within the scan's key ranges. A bitmap scan gets all of them,
+    /// because its filter rechecks all conditions.
     pub(super) fn rescan(&mut self, node: &Scan, execution: &mut Execution) -> SqlResult<()> {
         let mut ranges = match &node.access {
             Access::Index(scan) => match scan.spans(execution).map_err(|error| execution.whole_error(error))? {
@@ -86,7 +87,7 @@ impl CorrectionMerge {
         Ok(())
     }
 
-    /// Adds the cursor's next row to the ready rows, after the extra rows that precede it.
+    /// Merges in the index cursor's next row: queues the extra rows that sort before it, and then the row itself.
     pub(super) fn push(&mut self, node: &Scan, key: &[u8], value: &[u8], execution: &Execution) -> SqlResult<()> {
         if self.corrections.hides(key) {
             return Ok(());
@@ -123,7 +124,7 @@ fn is_backward(node: &Scan) -> bool {
     matches!(&node.access, Access::Index(scan) if scan.is_backward)
 }
 
-/// A row's key in the scan's index; `None` outside of a partial index.
+/// Returns a row's key in the scanned index; `None` if the index is partial and does not contain the row.
 fn place_of(
     node: &Scan,
     target: &Target,

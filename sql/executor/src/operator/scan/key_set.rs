@@ -19,8 +19,8 @@ use crate::{
     sorter::Sorter,
 };
 
-/// An intersection reads each of its index inputs up to the first of these key counts, then up to the next, until one
-/// input is exhausted.
+/// The growing limits with which an intersection searches for a small input. Each round reads every input up to the
+/// limit (in keys), and the search ends at the first input that has fewer keys.
 const INTERSECTION_LIMITS: [usize; 3] = [FIRST_BATCH_ROWS - 1, 4_000, 100_000];
 /// Fetching a row costs about as much as reading this many index entries.
 const ENTRIES_PER_ROW: usize = 8;
@@ -52,7 +52,7 @@ impl RowKeys {
         Ok(RowKeys { sorter, last: Bytes::new(), batch_rows, has_ended: false })
     }
 
-    /// A cursor over the next keys; `None` at the end.
+    /// Returns a cursor that fetches the rows for the next batch of collected keys; `None` when no keys are left.
     pub(super) fn next_cursor(&mut self) -> SqlResult<Option<IndexCursor>> {
         let mut keys = Vec::new();
         while !self.has_ended && keys.len() < CURSOR_KEYS {
@@ -135,8 +135,8 @@ fn visit_index(
     }
 }
 
-/// Passes the row keys of `ctid`s to `sink`. Hashed `ctid`s that the statement did not compute itself need a full table
-/// scan. The second such scan remembers the `ctid` of every row, so there is never a third.
+/// Finds the row keys for hashed `ctid`s, and passes them to `sink`. A `ctid` that this statement has not computed
+/// itself needs a full table scan. The second such scan caches every row's `ctid`, so there is never a third.
 fn visit_locators(
     node: NodeRef<Scan>,
     locators: &[Locator],
@@ -180,8 +180,8 @@ fn visit_locators(
     Ok(true)
 }
 
-/// Returns the keys of one small input, intersected with those other inputs that are cheap enough to read. `None` if
-/// all inputs are large.
+/// Finds an input in `parts` with few row keys, and intersects it with the other inputs that are cheap to read. The
+/// result may be a superset of the true intersection. Returns `None` if all inputs are large.
 fn intersect(
     node: NodeRef<Scan>,
     parts: &[KeySpans],

@@ -26,15 +26,15 @@ use table::{
 use self::{corrections::CorrectionMerge, key_set::RowKeys, output::Output, sample::Sampler};
 use crate::execution::{Demand, Execution, LockingRead, NodeRef, Operator};
 
-/// The maximum number of scan runs queued by `prefetch`. It exceeds a lookup join's batch size, and bounds the queue if
-/// the join skips all the runs that it announced.
+/// The maximum number of future rescans that `prefetch` queues. It exceeds a lookup join's batch size, so it only
+/// matters if the join never runs the rescans that it announced.
 const MAX_ANNOUNCEMENTS: usize = 2048;
 
-/// A future run of the scan, announced through `prefetch`.
+/// A future rescan that a lookup join has announced through `prefetch`.
 struct PrefetchHint {
-    /// The serialized values of the outer registers for which the run was announced.
+    /// The serialized values of the outer row's columns, which identify the rescan when it starts.
     outer: SmallVec<[u8; 24]>,
-    /// The error from computing the run's spans. It is raised only if the run takes place.
+    /// The error from evaluating the rescan's index bounds, if any. It is raised only if the rescan takes place.
     error: Option<Box<SqlError>>,
 }
 
@@ -42,14 +42,15 @@ struct PrefetchHint {
 pub(super) struct ScanState {
     cursor: IndexCursor,
     announcements: VecDeque<PrefetchHint>,
-    /// The cursor of each announced run, parallel to `announcements`.
+    /// The cursor of each announced rescan, in the same order as `announcements`.
     queue: VecDeque<IndexCursor>,
-    /// Whether a run has already used the prefetch queue, so that the next `prefetch` call begins a new batch.
+    /// Whether a rescan has consulted the prefetch queue. The next `prefetch` call then clears it for a new batch.
     is_queue_used: bool,
     outer: Vec<u8>,
     /// For a key-set scan: the row keys not yet passed to `cursor`.
     row_keys: Option<Box<RowKeys>>,
-    /// See [`Scan::proves_last_condition`].
+    /// Whether the filter's last condition is skipped, because the inverted index search already guarantees it; see
+    /// [`Scan::proves_last_condition`].
     skips_last_condition: bool,
     sampler: Option<Sampler>,
     output: Option<Output>,
@@ -151,8 +152,8 @@ impl Operator for ScanState {
 }
 
 impl ScanState {
-    /// Loads the next row that passes the filter from `corrections`, which merges dead rows into the scan. Returns
-    /// `false` if no row is ready.
+    /// Loads the next row that passes the filter, for a scan that merges in rows which only its snapshot still sees
+    /// (`corrections`). Returns `false` if the merge needs more input first.
     #[cold]
     fn next_merged(&mut self, node: &Scan, execution: &mut Execution) -> SqlResult<bool> {
         let (Some(merge), Some(output)) = (&mut self.corrections, &mut self.output) else { return Ok(false) };
@@ -166,8 +167,8 @@ impl ScanState {
         Ok(false)
     }
 
-    /// Returns the prefetched cursor for the run that is starting, if `prefetch` announced it. Runs announced before it
-    /// were skipped, and are dropped.
+    /// Returns the prefetched cursor for the rescan that is starting, if `prefetch` announced it. Any earlier
+    /// announcements in the queue are dropped, because the join has skipped those rescans.
     fn announced(&mut self, node: NodeRef<Scan>, execution: &Execution) -> Option<SqlResult<IndexCursor>> {
         self.announcements.front()?;
         self.is_queue_used = true;

@@ -11,14 +11,14 @@ use table::codec::{
 
 use crate::{execution::Execution, hash_table::KeySet};
 
-/// After this many rows, optimising the scan's decoding pays off. It is prime because it is also the stride at which
-/// rows are sampled for enum labels.
+/// After this many rows, a scan starts to decode the filter's columns first and the others only for matching rows. It
+/// also samples one row in this many to learn enum labels, which is why the number is prime.
 const LONG_SCAN_ROWS: u64 = 61;
 
 pub(super) struct Output {
-    /// The columns that are decoded before the filter.
+    /// Decodes the columns that are loaded before the filter is tested.
     early: RowDecoder,
-    /// The columns that are decoded only for rows that pass the filter.
+    /// Decodes the remaining columns, only for rows that pass the filter.
     late: Option<Box<RowDecoder>>,
     /// For an index-only scan: the decoder of the index's columns, and a buffer for the current row's key.
     entry: Option<(KeyDecoder, BytesMut)>,
@@ -27,7 +27,7 @@ pub(super) struct Output {
     rows: u64,
 }
 
-/// The state for computing `ctid`.
+/// The state for computing the `ctid` of each scanned row, which is derived from the row's key and value.
 struct Locators {
     codec: TableCodec,
     current: Locator,
@@ -35,7 +35,7 @@ struct Locators {
     given: Option<KeySet>,
 }
 
-/// The positions of the scan's stored columns, with their registers.
+/// Returns the table columns that the scan outputs, as pairs of column position and register index.
 fn stored_columns(node: &Scan) -> impl Iterator<Item = (usize, usize)> {
     node.columns.iter().filter_map(|(register, column)| match column {
         ScanColumn::Column(at) => Some((*at, register.index())),

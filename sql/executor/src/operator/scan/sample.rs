@@ -1,4 +1,5 @@
-//! TABLESAMPLE. A table has no pages, so SYSTEM chooses row by row as BERNOULLI does: by a hash of the seed and the row's key.
+//! Implements TABLESAMPLE. Tables have no heap pages, so SYSTEM samples individual rows just as BERNOULLI does. A row
+//! is chosen by a hash of the seed and the row's key.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 

@@ -54,10 +54,10 @@ impl Frame {
         Ok([start..excluded.start, kept, excluded.end..end].map(|part| inside(part.start)..inside(part.end)))
     }
 
-    /// Returns the frame's row at offset `skipped`, or its last row if `skipped` is `None`.
+    /// Returns the position of the window frame's row at offset `skipped`, or of its last row if `skipped` is `None`.
     ///
-    /// Under EXCLUDE TIES, PostgreSQL 15 counts the peers within the frame as the current row, even if that row is outside of the
-    /// frame. No row is found at that place then (`WinGetFuncArgInFrame`).
+    /// This copies a quirk of PostgreSQL 15 (`WinGetFuncArgInFrame`). Under EXCLUDE TIES, the current row takes the
+    /// place of its excluded peers even if it lies outside the frame. Selecting that place then finds no row.
     pub fn select(&mut self, skipped: Option<usize>, rows: &mut PartitionReader) -> SqlResult<Option<usize>> {
         let mut parts = self.rows(rows)?;
         if rows.node.frame.frame().exclusion() == FrameExclusion::Ties && parts[0].end < parts[2].start {

@@ -24,7 +24,7 @@ use partition::{Partition, PartitionReader};
 pub(super) struct WindowState {
     partition: Partition,
     frame: Frame,
-    /// The position of the next result in its partition.
+    /// The position, within the current partition, of the next row to return.
     position: usize,
     calls: Vec<CallState>,
 }
@@ -78,7 +78,7 @@ struct CallState {
     accumulator: Option<Accumulator>,
     /// The rows that `accumulator` contains.
     contents: Range<usize>,
-    /// The last frame, with the aggregate's result.
+    /// The previous row's frame and aggregate result. The result is reused if the next frame is the same.
     last: Option<(FrameRows, Value)>,
     input: AggregateInput,
     /// The argument of `ntile`, and the first row for which it was not NULL.

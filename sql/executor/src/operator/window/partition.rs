@@ -1,4 +1,4 @@
-//! The rows of the current partition, read from the input on demand and then reachable by position.
+//! Buffers the rows of the current window partition. They are read from the input on demand, and accessed by position.
 
 use catalog::error::{SqlError, SqlResult};
 use pg::{
@@ -15,7 +15,7 @@ use crate::{
 
 #[derive(Clone, Copy, Default, PartialEq)]
 enum InputPosition {
-    /// The input is at the last row read of the current partition.
+    /// The input's current row is the newest row of the current partition.
     #[default]
     Inside,
     /// The input is at the first row of the next partition.
@@ -32,7 +32,8 @@ pub(super) struct Partition {
     length: usize,
     /// The peer group of the newest row.
     last_group: i64,
-    /// The position of the stored row that is in the registers. Meanwhile the input's own row is saved in `input_row`.
+    /// The position of the buffered row that is loaded into the registers, if any. While one is loaded, the input's
+    /// current row is saved in `input_row`.
     loaded: Option<usize>,
     input_row: Vec<Value>,
     key: Vec<u8>,
@@ -105,7 +106,8 @@ impl PartitionReader<'_, '_> {
         Ok(self.read_up_to(row + 1)? > row)
     }
 
-    /// The number of a row's peer group; `None` beyond the end.
+    /// Returns the number of the peer group (rows with equal ORDER BY keys) that contains `row`; `None` if the
+    /// partition has no such row.
     pub fn group_of(&mut self, row: usize) -> SqlResult<Option<i64>> {
         Ok(match self.has(row)? {
             false => None,

@@ -25,7 +25,7 @@ impl<'a> Rewriter<'a> {
         (new.name != old.name).then_some(if new.dropped { "" } else { new.name.as_str() })
     }
 
-    /// The columns that a relation has only in the new catalog.
+    /// Returns the names of the columns that a relation has in the new catalog but not in the old one.
     pub(super) fn added_columns(&self, relation: u32) -> Vec<&'a str> {
         let both = self.old.relation(relation).zip(self.new.catalog().relation(relation));
         let added = both.into_iter().flat_map(|(old, new)| new.columns.iter().skip(old.columns.len()));
@@ -55,8 +55,9 @@ impl<'a> Rewriter<'a> {
         (table.map_or(&name.qualifier, |new| &new.name).clone(), renamed.unwrap_or(name.column.as_str()).to_owned())
     }
 
-    /// Resolves the tokens `first` to `last` to a column of a write's target table. The analysed tree is no help here:
-    /// it replaces a view by its base table, and omits the ON CONFLICT target.
+    /// Resolves the name in the tokens `first` to `last` to a column of the target table of an INSERT, UPDATE or
+    /// DELETE. The analysed tree cannot be used for this, because it replaces a view by its base table and omits the ON
+    /// CONFLICT target.
     fn target_column(&self, table: &RangeVar, first: usize, last: usize) -> Option<ColumnUse> {
         let (old, column) = (self.old.relation(relation_oid(self.runtime, table)?)?, self.source.word(last).to_owned());
         let alias = table.alias.as_ref().and_then(|alias| alias.aliasname.as_deref());
@@ -99,7 +100,8 @@ impl<'a> Rewriter<'a> {
         self.column(&column, first, last)
     }
 
-    /// Returns the name by which the dotted name at token `first` refers to `column`, preferring the outermost join's.
+    /// A column may have several names, one for each enclosing join. Returns the name that matches the reference at
+    /// token `first`. If several match, the outermost join wins.
     fn name_in_text<'c>(&self, column: &'c ColumnUse, first: usize) -> &'c ColumnName {
         let (source, last) = (&self.source, self.source.name_end(first));
         let fits = |name: &&ColumnName| {
@@ -121,7 +123,8 @@ impl<'a> Rewriter<'a> {
         let has_aliases = self.mode == RenameMode::Aliases;
         let qualifier = match last - first {
             _ if self.is_of_table && !is_star => None,
-            // No qualifier exists for a merged USING column, or for the source row in a MERGE clause.
+            // Keep the qualifier as written if the column has no relation name. That is the case for a merged USING
+            // column, and for the source row in a MERGE clause.
             _ if relation.is_empty() => (last > first).then(|| source.slice(first, last - 2).to_owned()),
             0 if self.is_rule && matches!(&*relation, "new" | "old") => Some(relation),
             0 => ((is_renamed && has_aliases) || self.is_contested(&name, column.origin.0)).then(|| quoted(&relation)),

@@ -49,7 +49,8 @@ impl TextKind {
         }
     }
 
-    /// Returns `text` as a complete statement, and the expressions in it. A plain column key counts as an expression.
+    /// Wraps `text` in a complete statement and parses it. Returns that statement and its expressions. An index or
+    /// partition key that is a plain column is returned as a column reference.
     fn parse(self, text: &str) -> Result<(String, Vec<Node>)> {
         let statement = format!("{}{text}", self.prefix());
         let key = |key: &Node| {
@@ -92,7 +93,7 @@ pub fn called_function(expression: &str) -> Option<String> {
     is_call.then(|| rupg_analyze::figure_colname(Some(&call)))
 }
 
-/// Returns true if two bound expressions differ only in whitespace, parentheses and letter case.
+/// Returns true if two stored expressions differ only in whitespace, parentheses and letter case.
 pub fn same_expression(one: &str, other: &str) -> bool {
     let tree = |text: &str| TextKind::Expression.parse(text).ok().and_then(|(_, mut all)| all.pop());
     let same_trees = || tree(one).zip(tree(other)).is_some_and(|(one, other)| one.equal(&other));
@@ -193,8 +194,8 @@ impl AnalyzerCatalog {
             let again = new.rewrite_text(table, (kind, &bound), &SessionSnapshot::without_path(), new).ok()?;
             (again.references.fingerprint == rewrite.references.fingerprint).then_some(again.text)
         };
-        // Fall back to the deparser: the rewriter confuses same-named fields of two types, and does not expand
-        // `(row).*`.
+        // If the rewritten text has a different meaning, deparse the analysed tree instead. This happens because the
+        // text rewriter confuses same-named fields of two types, and does not expand `(row).*`.
         let deparsed = || {
             let stored = node::write(rewrite.trees.first()?).ok()?;
             let names = new.with_aliases(&rewrite.text).ok()?.deparsing_aliases(None).ok()?;
@@ -206,8 +207,8 @@ impl AnalyzerCatalog {
         })
     }
 
-    /// Adds explicit casts to the quoted literals of a bound text, so that they keep their types when a column's type
-    /// changes to `to`.
+    /// Adds explicit casts to the quoted literals of a stored expression, so that they keep their types when a column's
+    /// type changes to `to`.
     ///
     /// String literals are left alone if `to` is also a string type.
     pub fn with_literal_types(&self, table: u32, (kind, text): (TextKind, &str), to: u32) -> Result<String> {

@@ -15,7 +15,7 @@ use crate::{ddl::policy::words, parse::parsed::quoted};
 /// The length limit for the stem of a generated name. It leaves space for a number within the 63 bytes of a name.
 const MAX_STEM_BYTES: usize = 56;
 
-/// The names of an item's columns.
+/// Returns the column names of a FROM item.
 fn column_names(item: &RangeItem) -> impl Iterator<Item = String> {
     item.slots.iter().filter_map(|slot| if let Slot::Column(name, _) = slot { Some(name.clone()) } else { None })
 }
@@ -25,7 +25,8 @@ impl Rewriter<'_> {
     pub(super) fn range_items(&mut self, sites: &NameLocations) {
         let joins = std::mem::take(&mut self.references.joins);
         let functions = std::mem::take(&mut self.references.range_functions);
-        // Collect the words of the text: a newly added column must not shadow one of them or join a NATURAL JOIN.
+        // Reserve every word of the text, so that a newly added column with such a name gets an alias. Otherwise the
+        // column could shadow a name or become part of a NATURAL JOIN.
         let tokens = (0..self.source.count()).map(|at| self.source.word(at).to_owned());
         let mut taken = BTreeSet::from_iter(tokens.chain(joins.iter().flat_map(column_names)));
         sites.from_tables.iter().for_each(|table| _ = self.table_item(table, &mut taken));
@@ -61,8 +62,8 @@ impl Rewriter<'_> {
         self.alias(last, item, needs_name, taken)
     }
 
-    /// Rewrites the alias of a join. A join has no location, so this takes the first matching alias whose token is not
-    /// in `found` yet.
+    /// Rewrites the alias of a join. A join has no source location, so this searches the tokens for its alias. `found`
+    /// holds the tokens of the joins that were already matched.
     fn join_item(&mut self, join: &RangeItem, found: &mut BTreeSet<usize>) -> Option<()> {
         let (source, aliases) = (&self.source, join.aliases.as_ref().filter(|aliases| !aliases.is_empty())?);
         let last = (0..source.count()).find(|last| {

@@ -9,9 +9,9 @@
 //!         └─ references ─ objects that they resolve to ───┘
 //! ```
 //!
-//! Only names and constants are replaced in the source text. Deparsing is not an option: rupg's deparser cannot write
-//! INSERT, UPDATE, DELETE, FOR UPDATE or COLLATE, and its output for lists of `varchar` parses to a different tree.
-//! Functions and operators are identified through [alias schemas](crate::catalog::aliases).
+//! Only names and constants are replaced in the source text. Deparsing is not an option: the rupg library's deparser
+//! cannot write INSERT, UPDATE, DELETE, FOR UPDATE or COLLATE, and its output for lists of `varchar` parses to a
+//! different tree. Functions and operators are identified through [alias schemas](crate::catalog::aliases).
 //!
 //! A rename works the same way: the text is analysed in the old catalog, and written with the names of the new one.
 //! Each result is analysed again, and must have the same [`Fingerprint`]. Where the new names would change the meaning,

@@ -1,4 +1,5 @@
-//! Binds the statements of views, types, functions, operators, triggers and rules.
+//! Binds the statements that define views, types, functions, operators, triggers and rules: rewrites their names so
+//! that they resolve to the same objects in every session.
 
 use std::{borrow::Cow, collections::BTreeSet};
 
@@ -44,7 +45,8 @@ pub fn standard_body(statement: &str) -> Option<&str> {
     Some(source.slice(first, source.count() - 1))
 }
 
-/// Rewrites each `TABLE t` to `SELECT * FROM t`, because the columns of the former have no source location.
+/// Rewrites each `TABLE t` to `SELECT * FROM t`. The columns of `TABLE t` have no source location, so they could not be
+/// rewritten.
 fn without_table_commands(text: &str) -> Result<String> {
     let mut source = Source::new(text)?;
     for table in NameLocations::of([&parse_tree(text)?]).from_tables {
@@ -68,10 +70,11 @@ impl AnalyzerCatalog {
     }
 
     /// Binds the statements of object `id`: rewrites their names and constants so that they depend on no session
-    /// setting. The names are resolved in `self` with each statement's session snapshot, and written as spelled in
-    /// `new`, which contains the object.
+    /// setting.
     ///
-    /// The object's current name is written into its statements, and statements that renamed it are dropped.
+    /// Each name is resolved in `self`, under the settings given with its statement. It is then written as it is
+    /// spelled in the catalog `new`, which contains the object. The object's own name is updated too, and statements
+    /// that renamed the object are dropped.
     pub fn bind_object(
         &self,
         id: u32,
@@ -122,8 +125,8 @@ struct Binder<'a> {
 }
 
 impl Binder<'_> {
-    /// Returns the oid of a range type's multirange. The multirange and the constructors keep their original names when
-    /// the type is renamed.
+    /// Returns the oid of the multirange type if the object is a range type. Renaming a range type does not rename its
+    /// multirange type or its constructors.
     fn multirange(&self) -> Option<u32> {
         let own = self.new.catalog().types().filter(|row| object_of(row.oid) == Some(self.id));
         own.filter(|row| matches!(row.range, Some(RangePart::Multirange(_)))).map(|row| row.oid).next()
@@ -133,8 +136,8 @@ impl Binder<'_> {
         matches!(self.object.kind, ObjectKind::Trigger | ObjectKind::Rule)
     }
 
-    /// Returns true if this statement can be dropped, because the other bound statements or the regenerated comments
-    /// cover it.
+    /// Returns true if this statement need not be stored. That applies to COMMENT, which is regenerated, and to a
+    /// rename or SET SCHEMA whose new name is written directly into the CREATE statement.
     fn is_implied(&self) -> bool {
         let parts = [ObjectType::OBJECT_COLUMN, ObjectType::OBJECT_ATTRIBUTE];
         let renames = match &self.tree {
@@ -175,16 +178,16 @@ impl Binder<'_> {
         rewriter.finish(&NameLocations::of([&self.tree]))
     }
 
-    /// Returns the object's qualified name. For ALTER FUNCTION it includes the argument types, since overloads may be
-    /// added.
+    /// Returns the object's qualified name. For ALTER FUNCTION the name includes the argument types, because overloads
+    /// may be added later.
     fn own_name(&self) -> String {
         let function = self.new.oid_of_object(self.id).filter(|_| matches!(self.tree, Node::AlterFunctionStmt(_)));
         let signature = function.and_then(|oid| self.new.name_at(Address::new(PG_PROC, oid), &[]));
         signature.unwrap_or_else(|| qualified(&self.object.schema, &self.object.name))
     }
 
-    /// Rewrites the object's own name. It has no location in the tree, so it is found after the keyword for the object
-    /// kind.
+    /// Replaces the object's own name in the statement with `name`. The parse tree has no location for that name, so it
+    /// is found after a keyword such as VIEW or TYPE.
     fn subject(&self, rewriter: &mut Rewriter<'_>, name: &str) -> Option<()> {
         const KINDS: [&str; 8] = ["view", "table", "type", "domain", "function", "procedure", "routine", "aggregate"];
         let source = &mut rewriter.source;
@@ -210,8 +213,8 @@ impl Binder<'_> {
         Some(())
     }
 
-    /// Writes a function's real schema-qualified name. A function that is looked up by exact argument types is
-    /// unambiguous, so it need not be named by id through an alias schema.
+    /// Replaces the function name at token `first` with its schema-qualified name. This suffices for a function that is
+    /// looked up by exact argument types, because a later overload cannot take its place.
     fn exact_function(&self, source: &mut Source<'_>, first: usize, function: u32) -> Option<()> {
         let (catalog, last) = (self.new.catalog(), source.name_end(first));
         let function = catalog.function(function)?;
@@ -226,7 +229,7 @@ impl Binder<'_> {
         self.exact_function(source, first, self.new.catalog().trigger(self.new.oid_of_object(self.id)?)?.function)
     }
 
-    /// Rewrites an option of CREATE AGGREGATE or a range type that names a type or a function.
+    /// Rewrites the type or function name in one option of CREATE AGGREGATE or CREATE TYPE … AS RANGE.
     fn option(&self, rewriter: &mut Rewriter<'_>, option: &DefElem) -> Option<()> {
         let (catalog, first) = (self.new.catalog(), rewriter.source.at(option.location)? + 2);
         let last = rewriter.source.name_end(first);
@@ -258,7 +261,7 @@ impl Binder<'_> {
     }
 
     /// Returns the old catalog with a temporary copy of this rule or function added, and the copy's oid. The copy is
-    /// needed because rupg can analyse a rule or a function body only from a catalog entry.
+    /// needed because the rupg library can analyse a rule or a function body only from a catalog entry.
     fn with_copy(&self, runtime: &Runtime<'_>) -> Result<(Cow<'_, Catalog>, u32)> {
         let mut catalog = Cow::Borrowed(&**self.old.catalog());
         let (text, mut path) = (self.text.to_owned(), Env::search_path(runtime));

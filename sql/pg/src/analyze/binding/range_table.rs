@@ -1,4 +1,5 @@
-//! The columns of a query's FROM items: their origins, and the names by which the query can refer to them. PURE.
+//! The columns of a query's FROM items: their origins, and the names by which the query can refer to them. Pure logic,
+//! without I/O.
 
 use rupg_analyze::{Expr, ExprKind, FromItem, Join, Query, Relation, Var};
 use rupg_catalog::Catalog;
@@ -9,7 +10,7 @@ pub(super) type Origin = (u32, i16);
 /// A position in the column list of a FROM item.
 pub(super) enum Slot {
     Column(String, Origin),
-    /// The position at which newly added columns of this relation would appear.
+    /// The end of the columns of the relation with this oid, where ADD COLUMN would add new ones.
     End(u32),
 }
 
@@ -34,12 +35,13 @@ pub(super) struct RangeItem {
     pub slots: Vec<Slot>,
 }
 
-/// The relation whose rows have this type.
+/// Returns the table, view or composite type whose row type has the oid `row_type`.
 pub(super) fn relation_of_type(catalog: &Catalog, row_type: u32) -> Option<&rupg_catalog::Relation> {
     catalog.relation(catalog.type_by_oid(row_type)?.relation)
 }
 
-/// The origin of column `number` of a relation. The columns of a function come from its result type.
+/// Returns the catalog relation and `attnum` behind column `number` of a FROM item. For a function, the relation is its
+/// composite result type.
 pub(super) fn origin(catalog: &Catalog, relation: &Relation, number: i16) -> Origin {
     let of_function = || {
         let (calls, index) = (&relation.function.as_ref()?.calls, usize::try_from(number - 1).ok()?);
@@ -50,7 +52,8 @@ pub(super) fn origin(catalog: &Catalog, relation: &Relation, number: i16) -> Ori
     of_function().unwrap_or((relation.oid, number))
 }
 
-/// The name of column `number` in its own relation. A whole row and a system column have an empty one.
+/// Returns the name of column `number` within its own FROM item, ignoring the aliases of enclosing joins. The column
+/// name is empty for a whole-row reference or a system column.
 pub(super) fn own_name(relation: &Relation, number: i16) -> ColumnName {
     let index = usize::try_from(number - 1).unwrap_or(usize::MAX);
     let alias = relation.alias.as_ref().and_then(|aliases| aliases.get(index));
@@ -62,7 +65,7 @@ pub(super) fn own_name(relation: &Relation, number: i16) -> ColumnName {
     }
 }
 
-/// The joins of a query, each after those inside of it.
+/// Returns all joins in a query's FROM clause, inner (nested) ones before those that contain them.
 pub(super) fn joins(query: &Query) -> Vec<&Join> {
     let (mut next, mut found) = (Vec::from_iter(&query.from), Vec::new());
     while let Some(item) = next.pop() {

@@ -31,7 +31,8 @@ use crate::{
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fingerprint {
     nodes: Vec<Feature>,
-    /// Types and canonical texts of the literals that depend on a setting or on the catalog.
+    /// The type and canonical text of each literal whose value depends on a setting or on the catalog, such as a date
+    /// or a `regclass`.
     pub(super) constants: BTreeSet<(u32, String)>,
 }
 
@@ -52,7 +53,7 @@ impl Fingerprint {
     }
 }
 
-/// A literal whose input function is not immutable.
+/// A literal whose value depends on settings or on the catalog, because its type's input function is not immutable.
 pub(super) struct Literal {
     pub location: usize,
     pub text: String,
@@ -83,7 +84,8 @@ pub(super) struct References {
     /// The fields that are read from row values, or assigned.
     pub fields: BTreeSet<Origin>,
     pub joins: Vec<RangeItem>,
-    /// The functions in FROM, each with the location and the oid of its first call.
+    /// The FROM items that are functions, each with the source location and the oid of its function (the first one, for
+    /// ROWS FROM).
     pub range_functions: Vec<((usize, u32), RangeItem)>,
     /// The number of each parameter, by its location.
     pub parameters: BTreeMap<usize, usize>,
@@ -97,7 +99,8 @@ pub(super) struct References {
     pub fingerprint: Fingerprint,
 }
 
-/// An environment for the analyser that collects references.
+/// Collects the objects and literals that a statement references. It also serves as the analyser's `Env`, so that it
+/// sees each literal being parsed.
 pub(super) struct Collector<'a> {
     runtime: &'a Runtime<'a>,
     catalog: &'a Catalog,
@@ -138,8 +141,8 @@ impl Env for Collector<'_> {
     }
 }
 
-/// Wraps a string literal or a row constructor in a cast to `to`. Other expressions are unchanged, because only these
-/// two take their type from the column that they are assigned to.
+/// Wraps a string literal or a row constructor in a cast to `to`, the type of the column that it is assigned to. Any
+/// other expression already has a type of its own, and is returned unchanged.
 pub(super) fn assigned(expression: &Node, to: Option<&TypeName>) -> Node {
     let is_untyped = match expression {
         Node::A_Const(constant) => matches!(constant.val, Some(Node::String(_))),
@@ -152,7 +155,7 @@ pub(super) fn assigned(expression: &Node, to: Option<&TypeName>) -> Node {
     to.filter(|_| is_untyped).map_or_else(|| expression.clone(), cast)
 }
 
-/// The name of the type with this oid and modifier.
+/// Builds a `TypeName` parse node for the type with this oid and modifier.
 pub(super) fn type_name(type_oid: u32, type_mod: i32) -> TypeName {
     TypeName { typeOid: type_oid, typemod: type_mod, location: -1, ..TypeName::default() }
 }
@@ -211,7 +214,7 @@ impl<'a> Collector<'a> {
         }
     }
 
-    /// Collects the references of one query level.
+    /// Collects the objects and constants that one query refers to. `outer` lists its enclosing queries.
     fn level(&mut self, query: &Query, ctes: &[rupg_analyze::Cte], outer: &[&Query]) {
         let levels = [&[query], outer].concat();
         let sort_keys = query.sort.iter().chain(&query.group).chain(&query.distinct).map(|key| key.target).collect();
@@ -258,7 +261,8 @@ impl<'a> Collector<'a> {
         self.found.fingerprint.nodes.push(feature);
     }
 
-    /// Collects the references of an expression that belongs to `levels[0]`.
+    /// Collects the references of an expression. `levels` holds the query that contains it, followed by the enclosing
+    /// queries.
     pub(super) fn expression(&mut self, expr: &Expr, levels: &[&Query]) {
         self.found.has_caseless_text |= base_type::below(expr.ty).is_some_and(|(_, base)| base.is_text);
         match &expr.kind {
@@ -287,7 +291,8 @@ impl<'a> Collector<'a> {
             _ => {}
         }
         if let (Some(query), false) = (levels.first(), matches!(expr.kind, ExprKind::Var(_))) {
-            // A merged column of USING may be COALESCE or a cast.
+            // Any expression may be a column reference in the text: the analyser turns a column merged by JOIN … USING
+            // into COALESCE or a cast.
             self.column_use(expr, query, (0, 1), Vec::new());
         }
         expr.children().into_iter().for_each(|child| self.expression(child, levels));
@@ -310,7 +315,8 @@ impl<'a> Collector<'a> {
         self.feature(Feature::Function(function));
     }
 
-    /// Records an operator use. For IN, NULLIF and IS DISTINCT FROM, the tree has only the operator's function.
+    /// Records the use of an operator. `operator` is `None` for IN, NULLIF and IS DISTINCT FROM, whose analysed nodes
+    /// keep only the oid of the operator's function.
     fn operator(&mut self, expr: &Expr, (operator, function): (Option<u32>, u32), operands: &[Expr]) {
         self.feature(Feature::Function(function));
         let catalog = self.catalog;
@@ -318,7 +324,7 @@ impl<'a> Collector<'a> {
         let operators: Vec<u32> = operator.map_or_else(by_function, |operator| vec![operator]);
         let of_users = operators.iter().filter(|operator| catalog.operator(**operator).is_some());
         self.found.addresses.extend(of_users.map(|operator| Address::new(PG_OPERATOR, *operator)));
-        // The comparisons of an extension's base type belong to that type.
+        // A comparison operator of an extension's type has no object id of its own, so use the id of the type.
         let base = operands.first().map(|left| left.ty).filter(|left| base_type::exactly(*left).is_some());
         let base = base.filter(|_| base_type::own_operator(function).is_some());
         for id in BTreeSet::from_iter(operators.into_iter().chain(base).filter_map(object_of)) {
@@ -333,13 +339,14 @@ impl<'a> Collector<'a> {
         let Some((query, relation)) = found else {
             return self.feature(Feature::Column { levels_up, relation: var.relation, number });
         };
-        // Skip columns of other tables, which RETURNING numbers after those of the target table.
+        // Skip column numbers beyond the table's own columns. In RETURNING, such numbers refer to the other tables of
+        // the statement.
         if number > 0 && catalog.relation(relation.oid).is_some_and(|table| table.column(number).is_none()) {
             return;
         }
         let origin = range_table::origin(catalog, relation, number);
-        // Number a function's computed columns, such as WITH ORDINALITY's, separately from its result columns: their
-        // positions shift when the result's row type gains an attribute.
+        // Give the extra columns of a function in FROM, such as that of WITH ORDINALITY, negative numbers. Their real
+        // positions shift when the function's result type gains an attribute.
         let is_computed = |number: &i16| range_table::origin(catalog, relation, *number).0 == 0;
         let position = match &relation.function {
             Some(_) if origin.0 == 0 => -(1..=number).filter(is_computed).map(|_| 1_i16).sum::<i16>(),

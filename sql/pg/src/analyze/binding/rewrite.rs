@@ -27,13 +27,13 @@ pub(crate) fn full_name(catalog: &Catalog, namespace: u32, name: &str) -> Option
     }
 }
 
-/// The oid of a relation.
+/// Resolves a relation's name to its oid.
 pub(super) fn relation_oid(runtime: &Runtime<'_>, name: &RangeVar) -> Option<u32> {
     let parts = Vec::from_iter(name.schemaname.as_deref().into_iter().chain(name.relname.as_deref()));
     rupg_analyze::relation_by_names(runtime, &parts).ok()?
 }
 
-/// The oid of a type.
+/// Resolves a type's name to its oid.
 pub(super) fn type_oid(runtime: &Runtime<'_>, name: TypeName) -> Option<u32> {
     rupg_analyze::param_types(&vec![Some(Node::TypeName(Box::new(name)))], runtime).ok()?.pop()
 }
@@ -41,7 +41,7 @@ pub(super) fn type_oid(runtime: &Runtime<'_>, name: TypeName) -> Option<u32> {
 /// How a rename of a relation or its columns is applied to a stored query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RenameMode {
-    /// Each reference gets the new name.
+    /// Each reference to the relation or column is rewritten to use the new name.
     References,
     /// The relation gets an alias with the old names, and the references are unchanged.
     Aliases,
@@ -76,16 +76,18 @@ fn follow_attributes(of: u32, value: &mut Value, old: &Catalog, new: &Catalog) {
 pub(super) struct Rewriter<'a> {
     pub source: Source<'a>,
     pub references: References,
-    /// Resolves the names of the text.
+    /// The context (search path and old catalog) in which the names of the text are resolved.
     pub runtime: &'a Runtime<'a>,
     pub old: &'a Catalog,
-    /// The catalog that supplies the names to write.
+    /// The catalog after any rename. The rewritten text uses the names that objects have in this catalog.
     pub new: &'a AnalyzerCatalog,
     /// The text is an expression of one table, whose columns need no qualifier.
     pub is_of_table: bool,
-    /// The text is a rule. When it fires, rupg finds the columns of NEW and OLD only by their qualifier.
+    /// True if the text is a CREATE RULE. Its NEW and OLD columns must be qualified, or the rupg library would not find
+    /// them when the rule fires.
     pub is_rule: bool,
-    /// The old names that were replaced in the text. An output column may have been named after one of them.
+    /// The names that this rewrite has replaced in the text. An output column that took its name from one of them needs
+    /// an alias to keep that name.
     pub lost_names: BTreeSet<String>,
     pub mode: RenameMode,
     /// The FROM items whose aliases keep their old names.
@@ -114,7 +116,8 @@ impl<'a> Rewriter<'a> {
         }
     }
 
-    /// Applies all rewrites and returns the bound text. Leaves the new catalog's types active on this thread.
+    /// Applies all rewrites and returns the new text. As a side effect, the types of the new catalog stay registered
+    /// with the rupg library on this thread.
     pub(super) fn finish(mut self, sites: &NameLocations) -> Result<(String, References)> {
         sites.relations.iter().for_each(|name| _ = self.relation(name));
         sites.types.iter().for_each(|name| _ = self.type_name(name));
@@ -156,7 +159,7 @@ impl<'a> Rewriter<'a> {
     pub(super) fn type_name(&mut self, name: &TypeName) -> Option<()> {
         let (catalog, first) = (self.new.catalog(), self.source.at(name.location)?);
         let oid = type_oid(self.runtime, TypeName { arrayBounds: Vec::new(), ..name.clone() })?;
-        // The result type of RETURNS TABLE has the location of that keyword.
+        // RETURNS TABLE has no type name to rewrite: the location of its result type points at the keyword TABLE.
         if self.source.is(first, "table") {
             return None;
         }
@@ -172,8 +175,8 @@ impl<'a> Rewriter<'a> {
         Some(())
     }
 
-    /// Rewrites the function name at token `first`. A user-defined function is qualified with its alias schema,
-    /// `pg_object_<id>`, which pins the overload.
+    /// Rewrites the function name at token `first`. A user-defined function is qualified with the synthetic schema
+    /// `pg_object_<id>`, so that no other overload can ever be chosen.
     pub(super) fn function(&mut self, first: usize, function: u32) -> Option<()> {
         let Some(id) = object_of(function) else {
             let row = builtin::proc_by_oid(function).filter(|row| row.namespace == INFORMATION_SCHEMA)?;
@@ -183,9 +186,9 @@ impl<'a> Rewriter<'a> {
         self.rename(first, name, &qualified(&aliases::schema(id), name))
     }
 
-    /// Rewrites the function name of the call at `location`. The analyser merges equal expressions of the select list,
-    /// GROUP BY and ORDER BY, so a call that is missing from the analysed tree takes the function of the most similar
-    /// call.
+    /// Rewrites the function name of the call at `location`. The call may be missing from the analysed tree, because
+    /// the analyser merges equal expressions of the select list, GROUP BY and ORDER BY. In that case the function of
+    /// the most similar call is used.
     fn call(&mut self, location: i32) -> Option<()> {
         let (source, first) = (&self.source, self.source.at(location)?);
         let last = source.name_end(first);
@@ -198,7 +201,8 @@ impl<'a> Rewriter<'a> {
         if let Some((_, function)) = own.or_else(equal).or(calls.first()) {
             return self.function(first, *function);
         }
-        // Otherwise this is a function-style cast, or a function in the index expression of ON CONFLICT.
+        // The analysed tree has no such call. So it is a function-style cast, or a function in the index expression of
+        // ON CONFLICT.
         let names = Vec::from_iter((first..=last).step_by(2).map(|at| Some(Node::String(source.word(at).into()))));
         let candidates = Vec::from_iter(builtin::procs_named(source.word(last)).map(|row| row.oid));
         self.type_name(&TypeName { names, typemod: -1, location, ..TypeName::default() }).or_else(|| {
@@ -239,8 +243,9 @@ impl<'a> Rewriter<'a> {
         Some(())
     }
 
-    /// Applies [`mark_casts`](crate::extensions::base_type::mark_casts) to the source text, because rupg parses a
-    /// stored query itself.
+    /// Rewrites `x::text` to `x::text::varchar::text`, so that analysis does not drop the cast. This is
+    /// [`mark_casts`](crate::extensions::base_type::mark_casts) for the source text, needed because the rupg library
+    /// parses stored queries itself.
     fn text_cast(&mut self, to: &TypeName, constant: Option<i32>) -> Option<()> {
         let source = &mut self.source;
         let name = source.at(to.location).filter(|at| source.is(*at, "text") && to.arrayBounds.is_empty())?;

@@ -5,8 +5,8 @@
 //!   └─ the owner of t ──────────────┘ └─ the user ────┘
 //! ```
 //!
-//! rupg attributes all these privileges to the user. So the inner statement is analysed separately, and the remaining
-//! privileges are assigned to the owner.
+//! The rupg library attributes all these privileges to the user. So the inner statement is analysed separately, and the
+//! remaining privileges are assigned to the owner.
 
 use std::collections::BTreeSet;
 
@@ -20,13 +20,13 @@ use crate::{analyze::privileges::Authorship, compat::rule_rows, parse::parsed::n
 /// The parts of INSERT, UPDATE or DELETE.
 struct WriteParts<'a> {
     table: &'a RangeVar,
-    /// `pg_rewrite.ev_type`.
+    /// The kind of write, encoded as in `pg_rewrite.ev_type`.
     event: u8,
-    /// The bit of the command's privilege.
+    /// The privilege that the statement needs, as a bit: 1 for INSERT, 4 for UPDATE, 8 for DELETE.
     privilege: u32,
     from: &'a [Option<Node>],
-    /// UPDATE or DELETE without WHERE. rupg does not embed such a statement in a rule action that reads neither OLD nor
-    /// NEW.
+    /// True for UPDATE or DELETE without WHERE. The rupg library omits such a statement from the rewritten rule action
+    /// if the action reads neither OLD nor NEW.
     is_unconditional: bool,
 }
 
@@ -51,8 +51,8 @@ fn firing_statement(action: &Node) -> Option<&Node> {
     rows.subquery.as_ref().filter(|inner| WriteParts::of(inner).is_some())
 }
 
-/// Returns the privilege requirements of `all` that are not in `inner`, to be checked against the owner of the relation
-/// `owner`, or against the user if `owner` is 0.
+/// Returns the privilege requirements of `all` that are not in `inner`. They are marked to be checked against the owner
+/// of the relation whose oid is `owner`, or against the user if `owner` is 0.
 fn difference(mut all: Vec<PermInfo>, inner: &[PermInfo], owner: u32) -> Vec<PermInfo> {
     for perm in inner {
         if let Some(at) = all.iter().position(|own| own == perm) {
@@ -64,8 +64,8 @@ fn difference(mut all: Vec<PermInfo>, inner: &[PermInfo], owner: u32) -> Vec<Per
 }
 
 impl BoundRules<'_> {
-    /// Decides which role needs each privilege of `query`. `product` is a statement that rules made from the user's
-    /// statement `original`, and `query` is its analysed form.
+    /// Decides which role needs each privilege of `query`. `original` is the user's statement, `product` is one of the
+    /// statements that rule rewriting produced from it, and `query` is the analysed form of `product`.
     pub(crate) fn assign_privileges(
         &self,
         original: &Node,
@@ -80,7 +80,8 @@ impl BoundRules<'_> {
         let chain = Vec::from_iter(std::iter::successors(Some(&product.stmt), |outer| firing_statement(outer)));
         let mut rule_relations = Vec::from_iter(chain.iter().map(|statement| self.rule_relation(statement)));
         let (mut outer, mut perms) = (std::mem::take(&mut query.perms), Vec::new());
-        // A statement also tests the conditions of its table's INSTEAD rules.
+        // The statement also evaluates the WHERE conditions of its table's INSTEAD rules. Those are checked against the
+        // table's owner.
         if let Some(rule) = self.rules_of(&product.stmt).into_iter().find(|rule| rule.instead && rule.qualified) {
             let inner = self.privileges_of(&product.stmt, &parameters)?;
             perms = difference(outer, &inner, rule.relation);
@@ -130,8 +131,9 @@ impl BoundRules<'_> {
         Ok(self.analyse(|runtime| rupg_analyze::analyze(&select, runtime, parameters))?.perms)
     }
 
-    /// Returns the privileges for unconditional actions that fire further rules, since the rewritten statements may
-    /// omit those actions.
+    /// Returns the privileges needed by rule actions that are UPDATE or DELETE without WHERE and fire further rules.
+    /// The rupg library may omit such actions from the rewritten statements, but their privileges must still be
+    /// checked.
     fn of_omitted_actions(&self, original: &Node) -> Result<Vec<PermInfo>> {
         let (mut next, mut seen, mut perms) = (self.rules_of(original), BTreeSet::new(), Vec::new());
         while let Some(rule) = next.pop() {

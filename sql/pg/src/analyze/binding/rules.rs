@@ -1,8 +1,8 @@
-//! Preserves the binding of rule actions. rupg merges them into the client's statement, and analyses both under the
-//! session's search path.
+//! Ensures that a rule's actions call the same functions and operators as when the rule was created. The rupg library
+//! merges the actions into the client's statement, and analyses both under the session's search path.
 //!
-//! A bound rule identifies each user-defined function and operator by an alias schema. If its text resolves to any
-//! other one, that object is hidden and the analysis is retried.
+//! A stored rule refers to each of its user-defined functions and operators by object id. If a name in the rule
+//! resolves to any other object, that object is hidden and the analysis is retried.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +31,7 @@ pub(crate) struct BoundRules<'a> {
     pub(super) facts: SessionSnapshot,
     /// The relation of each rule, by the location at which the rule's text begins.
     pub(super) relations: BTreeMap<usize, u32>,
-    /// The texts of all rules.
+    /// The CREATE RULE texts of all rules, concatenated.
     texts: String,
 }
 
@@ -51,7 +51,8 @@ impl<'a> BoundRules<'a> {
         Ok(BoundRules { statement, names, offset, relations, facts: facts.clone().with_markers(&texts), texts })
     }
 
-    /// Returns the locations that mark the COLLATE clauses of all rules.
+    /// Returns the source locations of all expressions with a COLLATE clause in the rules. The collation is encoded in
+    /// the upper bits of each location.
     pub(crate) fn collation_marks(&self) -> Vec<usize> {
         let ends = self.relations.keys().skip(1).map(|start| start - self.offset).chain([self.texts.len()]);
         let marks = self.relations.keys().zip(ends).flat_map(|(start, end)| {
@@ -60,12 +61,13 @@ impl<'a> BoundRules<'a> {
         marks.collect()
     }
 
-    /// The statements that run in place of this one; `None` if no rule applies.
+    /// Applies the rules to `statement`. Returns the statements that run in its place, or `None` if no rule applies.
     pub(crate) fn rewrite(&self, statement: &Node) -> Result<Option<Vec<Product>>> {
         rupg_analyze::query_rewrite(statement, &Runtime::naming(&self.facts, &self.names))
     }
 
-    /// Analyses one of the statements returned by `rewrite`.
+    /// Analyses one of the statements returned by `rewrite`. If a name in a rule resolves to a function or operator
+    /// that the rule did not use at creation, hides that object and tries again.
     pub(crate) fn analyse(&self, analyse: impl Fn(&Runtime<'_>) -> Result<Query>) -> Result<Query> {
         let (mut names, mut hidden) = (self.names.clone(), BTreeSet::new());
         loop {
@@ -84,8 +86,8 @@ impl<'a> BoundRules<'a> {
         }
     }
 
-    /// Returns the functions and operators that names in rule texts wrongly resolved to: those that no rule referred to
-    /// when it was created.
+    /// Returns the ids of the functions and operators that `query` wrongly uses in a rule's text. An object is wrong if
+    /// no rule referred to it at creation, such as a later overload.
     fn strangers(&self, query: &Query) -> Result<BTreeSet<u32>> {
         let runtime = Runtime::naming(&self.facts, &self.names);
         let mut collector = Collector::new(&runtime, self.names.catalog());
@@ -101,12 +103,12 @@ impl<'a> BoundRules<'a> {
         }
     }
 
-    /// Returns the objects whose names occur in the rules but not in the statement. One of them may have made a call
-    /// ambiguous or changed its type.
+    /// Returns the ids of the functions and operators whose names occur in the rules but not in the user's statement.
+    /// If analysis has failed, one of these may be a later overload that caused the error.
     fn namesakes(&self) -> BTreeSet<u32> {
         let (catalog, [rules, statement]) =
             (self.names.catalog(), [&*self.texts, self.statement].map(str::to_lowercase));
-        // Keywords such as IN and LIKE imply these operators.
+        // Treat these operators as used by the statement, because keywords such as IN and LIKE imply them.
         let is_said = |name: &str| statement.contains(name) || "<= >= <> !~~* !~".contains(name);
         let functions = catalog.functions().map(|row| (row.oid, &row.name));
         let all = functions.chain(catalog.operators().map(|row| (row.oid, &row.name)));

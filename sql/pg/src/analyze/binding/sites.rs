@@ -1,4 +1,4 @@
-//! Finds the sites of a parse tree: the places that name an object or a column. PURE.
+//! Finds the sites of a parse tree: the places that name an object or a column. Pure logic, without I/O.
 
 use std::collections::BTreeMap;
 
@@ -13,27 +13,29 @@ pub(super) struct NameLocations {
     pub relations: Vec<RangeVar>,
     /// The subset of `relations` that appears in a FROM clause.
     pub from_tables: Vec<RangeVar>,
-    /// For each column reference directly in the clauses of an INSERT, UPDATE or DELETE: that statement's target table.
+    /// The target table of the enclosing INSERT, UPDATE or DELETE, by the location of each column reference. References
+    /// inside subqueries are not included.
     pub write_targets: BTreeMap<i32, RangeVar>,
-    /// `ON CONSTRAINT name`, with its table.
+    /// The target table and the location of each `ON CONFLICT ON CONSTRAINT name` clause.
     pub arbiters: Vec<(RangeVar, i32)>,
     pub types: Vec<TypeName>,
     pub calls: Vec<i32>,
     /// The locations of operators written as `OPERATOR(schema.name)`.
     pub operators: Vec<i32>,
     pub columns: Vec<ColumnRef>,
-    /// The columns that INSERT, SET and ON CONFLICT list, with their table.
+    /// The table and the location of each column named in an INSERT column list, a SET clause or an ON CONFLICT target.
     pub assignments: Vec<(RangeVar, i32)>,
-    /// Items of select lists and RETURNING without AS.
+    /// The location and expression of each select-list or RETURNING item that has no alias.
     pub targets: Vec<(i32, Node)>,
-    /// Casts of anything but a column or another cast, with the location of a constant operand.
+    /// The target type of each cast, and the location of its operand if that is a constant. Casts of a column or of
+    /// another cast are omitted.
     pub casts: Vec<(TypeName, Option<i32>)>,
-    /// The SQL value functions, such as CURRENT_SCHEMA.
+    /// The locations of SQL value functions, such as CURRENT_SCHEMA.
     pub keywords: Vec<i32>,
     pub has_subquery: bool,
     /// The names of the WITH queries in scope.
     queries: Vec<String>,
-    /// The table of the write whose own clauses are being visited.
+    /// The target table of the INSERT, UPDATE or DELETE being visited. `None` inside a subquery.
     target: Option<Box<RangeVar>>,
 }
 

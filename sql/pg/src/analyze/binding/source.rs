@@ -1,4 +1,5 @@
-//! A tokenized SQL text with pending edits. PURE.
+//! Edits an SQL text by replacing or inserting tokens, and leaves the rest of the text as it is. Pure logic, without
+//! I/O.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -18,7 +19,7 @@ pub(super) fn parse_tree(text: &str) -> Result<Node> {
     statement.ok_or_else(|| Error::internal("a definition is empty"))
 }
 
-/// The expression of `SELECT expression`.
+/// Returns the first select-list expression of a parsed SELECT.
 pub(super) fn first_target(statement: &Node) -> Option<&Node> {
     let Node::SelectStmt(select) = statement else { return None };
     let Node::ResTarget(target) = select.targetList.first()?.as_ref()? else { return None };
@@ -32,7 +33,7 @@ struct Token {
     word: String,
 }
 
-/// A text that is being changed. Tokens are addressed by their index.
+/// A tokenized SQL text, with the edits to apply to it. Tokens are addressed by their index.
 pub(super) struct Source<'a> {
     text: &'a str,
     tokens: Vec<Token>,
@@ -54,7 +55,7 @@ impl<'a> Source<'a> {
         self.tokens.len()
     }
 
-    /// The token that begins at a node's location.
+    /// Returns the index of the token that begins at a parse node's location (a byte offset).
     pub(super) fn at(&self, location: impl TryInto<usize>) -> Option<usize> {
         self.tokens.binary_search_by_key(&location.try_into().ok()?, |token| token.bytes.start).ok()
     }
@@ -110,7 +111,7 @@ impl<'a> Source<'a> {
     /// Replaces the tokens from `first` to `last`.
     pub(super) fn replace(&mut self, first: usize, last: usize, new: &str) {
         let Some((start, end)) = self.bytes(first, last).filter(|_| self.slice(first, last) != new) else { return };
-        // Add spaces where only the replaced quotes separated the tokens from their neighbours.
+        // Add a space on each side where the new text would otherwise run into a neighbouring word.
         let is_letter = |letter: char| letter.is_alphanumeric() || matches!(letter, '_' | '"');
         let [before, behind] = [self.text[..start].ends_with(is_letter), self.text[end..].starts_with(is_letter)]
             .map(|touches| if touches { " " } else { "" });

@@ -1,5 +1,5 @@
-//! Corrects rupg's column privileges: it requires INSERT on all columns if the column list is omitted, and does not
-//! require SELECT on the columns of EXCLUDED.
+//! Corrects the rupg library's column privileges: it requires INSERT on all columns if the column list is omitted, and
+//! does not require SELECT on the columns of EXCLUDED.
 
 use std::collections::BTreeSet;
 
@@ -16,11 +16,11 @@ use crate::{
     runtime::Runtime,
 };
 
-/// The bits of the privileges.
+/// The bits of the INSERT and SELECT privileges in `PermInfo::required`.
 const INSERT: u32 = 1;
 const SELECT: u32 = 2;
 
-/// The writes of a statement and of its WITH queries.
+/// Returns the INSERT, UPDATE, DELETE or MERGE parts of a statement, including those in its WITH queries.
 fn writes(query: &Query) -> impl Iterator<Item = (&Query, &Write)> {
     let all = query.ctes.iter().map(|cte| &*cte.query).chain([query]);
     all.filter_map(|query| Some((query, query.write.as_ref()?)))
@@ -123,7 +123,7 @@ fn excluded_columns(write: &Write) -> BTreeSet<i16> {
     read
 }
 
-/// The number of the column of `table` that a column of an updatable view shows.
+/// Maps column `number` of an updatable view to the number of the underlying column in `table`.
 fn base_column(view: &Query, number: i16, table: u32) -> Option<i16> {
     let ExprKind::Var(var) = &view.targets.get(usize::try_from(number - 1).ok()?)?.expr.kind else { return None };
     let relation = view.relations.get(var.relation)?;

@@ -1,8 +1,8 @@
 //! Supports PL/pgSQL's `EXECUTE 'EXECUTE name (1)'`, which returns the rows of a prepared statement to INTO, FOR or
 //! OPEN.
 //!
-//! rupg accepts rows only from queries, so the text is replaced by the prepared statement with its arguments inlined as
-//! constants.
+//! The rupg library accepts rows only from queries, so the text is replaced by the prepared statement with its
+//! arguments inlined as constants.
 
 use rupg_analyze::Query;
 use rupg_common::{Error, Result, SqlState};
@@ -16,10 +16,10 @@ use crate::{
     runtime::Runtime,
 };
 
-/// If `text` is an EXECUTE, replaces it with the prepared statement. `cover` returns a runtime that can resolve the
-/// names in a text; `read` and `compute` run a query.
+/// If `text` is an SQL EXECUTE, replaces it with the text of the prepared statement. The callback `cover` returns a
+/// runtime that can resolve the names in a text. `read` runs a parsed query, and `compute` an analysed one.
 ///
-/// 26000 for an unknown name, 42601 and 42804 for wrong arguments.
+/// Fails with 26000 for an unknown statement name, and with 42601 or 42804 for wrong arguments.
 pub(crate) fn expand<'a>(
     text: &mut String,
     cover: impl Fn(&str) -> Result<&'a Runtime<'a>>,
@@ -49,7 +49,7 @@ pub(crate) fn expand<'a>(
     let query = rupg_analyze::execute_params(&execute.params, &types, runtime)?;
     let values = compute(&query)?.pop().unwrap_or_default();
     let arguments = query.targets.iter().zip(&values).map(|(target, value)| Argument::new(&target.expr, value));
-    // A statement of the extended protocol has no PREPARE around it.
+    // `source` is a whole PREPARE command, unless the statement was prepared through the extended protocol.
     let source = Prepare::parse(source).map_or_else(|_| source.clone(), |prepare| prepare.statement.text);
     *text = substitute(&source, one(&source)?.node, &numbered(arguments.collect()), runtime)?;
     Ok(())

@@ -1,13 +1,15 @@
-//! Stops PL/pgSQL from folding constants with rupg's own implementations before FlareDB can substitute its own.
+//! Stops PL/pgSQL from constant-folding pattern operators with the rupg library's implementations, which FlareDB
+//! replaces only later.
 //!
-//! For functions, the replacements are in a schema searched before `pg_catalog`, so the analyser picks them directly.
-//! That does not work for operators, because rupg treats two operators with the same signature as ambiguous.
+//! Functions do not have this problem: FlareDB's replacements are in a schema that is searched before `pg_catalog`.
+//! Operators cannot be shadowed like that, because rupg treats two operators with the same signature as ambiguous.
 
 use rupg_sql::token;
 
 use crate::parse::tokens::{Edits, Tokens};
 
-/// Keeps PL/pgSQL from folding `'É' ~* 'é'` with rupg's own operator, by adding a call that is not immutable.
+/// Keeps PL/pgSQL from folding `'É' ~* 'é'` with the rupg library's own operator, by adding a call that is not
+/// immutable.
 pub(crate) fn protect_patterns(tokens: &Tokens<'_>, edits: &mut Edits) {
     let is_string = |at: usize| tokens.all.get(at).is_some_and(|found| found.kind == token::SCONST);
     for at in (0..tokens.all.len()).filter(|at| is_string(*at) && !tokens.word(*at).is_ascii()) {

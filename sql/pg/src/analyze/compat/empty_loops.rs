@@ -1,5 +1,5 @@
-//! Adds an empty block to PL/pgSQL loops without statements. rupg's interpreter checks for cancellation only before a
-//! statement, so such a loop could not be canceled.
+//! Adds an empty block to PL/pgSQL loops without statements. The rupg library's interpreter checks for cancellation
+//! only before a statement, so such a loop could not be canceled.
 
 use crate::parse::tokens::{Edits, Tokens};
 

@@ -1,5 +1,5 @@
-//! Lets EXPLAIN return rows to PL/pgSQL's INTO, FOR, OPEN and RETURN QUERY. rupg's interpreter accepts rows only from
-//! queries.
+//! Lets EXPLAIN return rows to PL/pgSQL's INTO, FOR, OPEN and RETURN QUERY. The rupg library's interpreter accepts rows
+//! only from queries.
 //!
 //! So EXPLAIN is replaced by a marker: a query with the same output column that carries the statement's text and is
 //! never run. As in [`super::utility_parameters`], a probe query reveals which names are variables.
@@ -59,7 +59,7 @@ pub(crate) fn statement(query: &Query) -> Option<&str> {
 
 /// Returns the EXPLAIN text with its variables, or its USING parameters, replaced by constants.
 ///
-/// 0A000 if it reads a transition table, because the session runs the EXPLAIN outside the trigger.
+/// Fails with 0A000 if it reads a transition table, because the session runs the EXPLAIN outside the trigger.
 pub(crate) fn with_arguments(
     text: &str,
     (query, parameters): (&Query, &[Value]),
@@ -101,7 +101,8 @@ fn tree(text: &str) -> Result<Node> {
     Ok(parse(text)?.pop().ok_or_else(|| Error::internal("an empty statement"))?.node)
 }
 
-/// The query or write in a statement, or the arguments of its EXECUTE.
+/// Unwraps EXPLAIN, CREATE TABLE AS and DECLARE CURSOR, and returns the statement inside. For EXECUTE, returns its
+/// argument list.
 fn innermost(statement: Node) -> Option<Node> {
     match statement {
         Node::ExplainStmt(outer) => innermost(outer.query?),

@@ -1,4 +1,5 @@
-//! The workarounds for rupg that need a session; see [`crate::compat`].
+//! The workarounds for differences between the rupg library and PostgreSQL 15 that need a session. The others are in
+//! [`crate::compat`].
 
 pub(crate) mod column_privileges;
 pub(crate) mod dynamic_prepared;

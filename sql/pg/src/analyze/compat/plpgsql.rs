@@ -1,5 +1,5 @@
-//! Finds the SQL inside a PL/pgSQL body, and applies workarounds to it before rupg compiles the body. The stored
-//! function is not changed.
+//! Finds the SQL inside a PL/pgSQL body, and applies workarounds to it before the rupg library compiles the body. The
+//! stored function is not changed.
 
 use std::{
     cell::RefCell,
@@ -25,12 +25,12 @@ use crate::{
     },
 };
 
-/// The column alias that marks the expression computing an EXECUTE's statement. It is followed by one oid per USING
-/// argument: its row type, or 0.
+/// The column alias appended to the expression that computes the SQL text of a PL/pgSQL EXECUTE, so that the expression
+/// can be recognised at run time. One oid follows for each USING argument: its row type, or 0.
 const DYNAMIC_STATEMENT: &str = "text of EXECUTE";
-/// Like `DYNAMIC_STATEMENT`, for an EXECUTE in FOR or OPEN, which opens a cursor.
+/// The column alias that marks the SQL text expression of an EXECUTE in FOR or OPEN, which opens a cursor.
 const DYNAMIC_CURSOR: &str = "cursor of EXECUTE";
-/// The column alias that marks a USING expression.
+/// The column alias that marks an expression in the USING clause of a PL/pgSQL EXECUTE.
 pub(crate) const DYNAMIC_PARAMETER: &str = "parameter of EXECUTE";
 /// The size of [`PLAIN_BODIES`] at which it is emptied.
 const MAX_PLAIN_BODIES: usize = 4096;
@@ -53,8 +53,8 @@ struct Fragment {
     tree: Node,
 }
 
-/// Returns the PL/pgSQL body with the workarounds for rupg applied, or `None` if it needs none. `trigger_row` is the
-/// type of NEW and OLD.
+/// Returns the PL/pgSQL body with the workarounds for the rupg library applied, or `None` if it needs none.
+/// `trigger_row` is the type of NEW and OLD.
 pub(crate) fn body(function: &Function, trigger_row: Option<u32>, env: &dyn Env) -> Option<String> {
     let mut edits = newer_keywords::quotes(&function.src);
     text_casts::mark(&function.src, env, &mut edits);
@@ -98,8 +98,8 @@ pub(crate) fn body(function: &Function, trigger_row: Option<u32>, env: &dyn Env)
     edited
 }
 
-/// Replaces each EXPLAIN in a PL/pgSQL body with a placeholder SELECT that carries its text, because rupg accepts rows
-/// only from queries. Returns `None` if there is no EXPLAIN.
+/// Replaces each EXPLAIN in a PL/pgSQL body with a placeholder SELECT that carries its text, because the rupg library
+/// accepts rows only from queries. Returns `None` if there is no EXPLAIN.
 fn with_explain_markers(body: &str) -> Option<String> {
     let (tokens, mut edits) = (Tokens::new(body), Edits::default());
     let starts = (1..tokens.all.len()).filter(|at| tokens.is(*at, &["explain"]) && precedes_query(&tokens, at - 1));
@@ -122,7 +122,7 @@ pub(crate) fn dynamic_column(name: &str) -> Option<(bool, Vec<u32>)> {
     Some((name.starts_with(DYNAMIC_CURSOR), types.split(' ').filter_map(|oid| oid.parse().ok()).collect()))
 }
 
-/// Returns the SQL of a PL/pgSQL EXECUTE with the workarounds for rupg applied, or `None` if it needs none.
+/// Returns the SQL of a PL/pgSQL EXECUTE with the workarounds for the rupg library applied, or `None` if it needs none.
 pub(crate) fn dynamic_statement(text: &str, parameters: &[u32], env: &dyn Env) -> Option<String> {
     let mut edits = crate::compat::source::script_edits(text, &Scope::new(env, parameters));
     early_folding::protect_patterns(&Tokens::new(text), &mut edits);
@@ -182,7 +182,7 @@ fn declare_variables(tokens: &Tokens<'_>, scope: &mut Scope<'_>) {
     }
 }
 
-/// The variables of type `record` that occur as `name.*`.
+/// Returns the names of the `record` variables that the body expands with `name.*`.
 fn expanded_records(tokens: &Tokens<'_>) -> Vec<String> {
     let all = || 1..tokens.all.len();
     let is_expanded = |name: &String| {
@@ -192,8 +192,8 @@ fn expanded_records(tokens: &Tokens<'_>) -> Vec<String> {
     declarations.map(|at| tokens.name(at)).filter(is_expanded).collect()
 }
 
-/// Returns the fields of a record variable if it is only ever assigned row variables such as NEW and OLD. PostgreSQL
-/// cannot expand a record assigned from a query either.
+/// Returns the fields of the `record` variable `name`, if it is only ever assigned row variables such as NEW and OLD.
+/// Returns `None` if it is assigned from a query, in which case PostgreSQL cannot expand `name.*` either.
 fn record_columns(name: &str, tokens: &Tokens<'_>, scope: &Scope<'_>) -> Option<Columns> {
     let mut sources = Vec::new();
     for at in (1..tokens.all.len()).filter(|at| tokens.word(at + 1) != "." && tokens.name(*at) == name) {
@@ -216,7 +216,8 @@ pub(crate) fn name_expression(tokens: &Tokens<'_>, expression: Range<usize>, nam
     }
 }
 
-/// Marks the expressions of each EXECUTE with aliases, so that its statement can be rewritten before rupg parses it.
+/// Marks the expressions of each EXECUTE with aliases, so that its statement can be rewritten before the rupg library
+/// parses it.
 fn mark_dynamic_statements(tokens: &Tokens<'_>, scope: &Scope<'_>, edits: &mut Edits) {
     for at in (1..tokens.all.len()).filter(|at| tokens.is(*at, &["execute"]) && precedes_query(tokens, at - 1)) {
         let mut name = if tokens.is(at - 1, &["in", "for"]) { DYNAMIC_CURSOR } else { DYNAMIC_STATEMENT }.to_owned();

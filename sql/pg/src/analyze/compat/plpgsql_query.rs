@@ -1,5 +1,5 @@
-//! Recovers the original query of a PL/pgSQL statement. rupg's interpreter parses statements itself, and passes on only
-//! a query that it has already simplified ("folded") for its own executor.
+//! Recovers the original query of a PL/pgSQL statement. The rupg library's interpreter parses statements itself, and
+//! passes on only a query that it has already simplified ("folded") for its own executor.
 //!
 //! That query lacks NOWAIT and SKIP LOCKED, and the unread columns of its subqueries are replaced by NULL, even if a
 //! window or another reader of a WITH query needs them. It may also predate the table locks. So the statement's text is
@@ -19,14 +19,15 @@ use crate::parse::{
 };
 use crate::{compat::source::scope::strings, parse::tokens::Tokens};
 
-/// Detects whether the interpreter may just have built a new plan, which could reuse the memory address of an older
-/// one.
+/// Detects whether the rupg library's PL/pgSQL interpreter may just have built a new plan. Plans are cached by memory
+/// address, and a new plan could reuse the address of an old one.
 ///
-/// To build a plan, the interpreter requests the analyser's environment once, the session twice, and then the catalog
-/// generation.
+/// Detection relies on the order of the interpreter's callbacks while planning: it requests the analyser's environment
+/// once, the session twice, and then the catalog generation.
 #[derive(Default)]
 pub(crate) struct PlanningDetector {
-    /// How often the interpreter has requested the session since it last requested the analyser's environment.
+    /// The number of times that the PL/pgSQL interpreter has requested the session since it last requested the
+    /// analyser's environment. Two or more suggest that it is building a plan.
     session_requests: Cell<Option<u32>>,
     has_planned: Cell<bool>,
 }
@@ -44,8 +45,8 @@ impl PlanningDetector {
         self.has_planned.set(self.session_requests.take() >= Some(2) || self.has_planned.get());
     }
 
-    /// Returns whether the interpreter may have built a plan since the last call, and resets the detector. Planning an
-    /// EXECUTE never requests the catalog generation, so this call counts as that request.
+    /// Returns whether the PL/pgSQL interpreter may have built a plan since the last call, and resets the detector.
+    /// This call stands in for the last planning callback (`note_generation`), which the interpreter skips for EXECUTE.
     pub(crate) fn take(&self) -> bool {
         self.note_generation();
         self.has_planned.take()
@@ -75,23 +76,24 @@ pub(crate) struct Source {
     pub tree: Node,
     /// The tree is the value of an assignment, which casts it to the type of its variable.
     is_assigned: bool,
-    /// The position of a standalone SQL statement, which is not part of FOR, PERFORM, EXECUTE or the like. Its rows can
-    /// only go to INTO.
+    /// The statement's position in the body, if it is a standalone SQL statement and not part of FOR, PERFORM, EXECUTE
+    /// or the like. A standalone statement can return rows only through INTO.
     standalone: Option<StatementPlace>,
 }
 
 /// A statement's position in its function body, as reported by the call stack.
 struct StatementPlace {
-    /// The text, without INTO.
+    /// The statement's text, without its INTO clause.
     text: String,
-    /// The line on which it begins, from 1.
+    /// The 1-based line of the function body on which the statement begins.
     line: usize,
-    /// The body is the code of a DO.
+    /// True if the statement is in a DO block rather than in a function.
     is_inline: bool,
 }
 
 impl Source {
-    /// Parses the running statement out of `call_stack`. `folded` is the interpreter's version of the query.
+    /// Parses the running statement, whose text is quoted in the PL/pgSQL `call_stack`. `folded` is the same query
+    /// after the interpreter's constant folding.
     pub(crate) fn new(call_stack: &str, folded: &Query) -> Option<Self> {
         let (head, quoted) = call_stack.split_once('"')?;
         let kind = head.trim_end().rsplit(' ').next()?;
@@ -136,7 +138,8 @@ impl Source {
             let mut words = statement.iter().map(|at| tokens.word(*at));
             (0..own.all.len()).all(|at| words.any(|word| word == own.word(at)))
         };
-        // Pick the best match, because a workaround may have changed the statement's text.
+        // Find the statement of the body that matches best. There may be no exact match, because a workaround may have
+        // rewritten the running statement.
         let rank = |statement: &[usize]| {
             (is_on_line(statement), has_tokens(statement), statement.iter().any(|at| tokens.is(*at, &["strict"])))
         };
@@ -163,7 +166,8 @@ impl Source {
     }
 }
 
-/// The variables of a statement, by the parts of their names.
+/// The PL/pgSQL variables that a statement uses. Maps the parts of each name to its parameter number, type and type
+/// modifier.
 struct BoundVariables(BTreeMap<Vec<String>, (usize, u32, i32)>);
 
 impl Variables for BoundVariables {
@@ -177,8 +181,10 @@ impl Variables for BoundVariables {
     }
 }
 
-/// Analyses the original `source` again, taking the PL/pgSQL variables from the interpreter's constant-folded query
-/// `folded`. Returns `None` if the result types differ. 42703 if constant folding has dropped a variable.
+/// Analyses a PL/pgSQL statement again from its original `source`. The variables are taken from `folded`, the
+/// interpreter's constant-folded version of the query.
+///
+/// Returns `None` if the two versions have different result types. Fails with 42703 if folding has dropped a variable.
 pub(crate) fn analyse_again(source: &Source, folded: &Query, env: &dyn Env) -> Result<Option<Query>> {
     let (names, mut variables) = (source.names(), BTreeMap::new());
     visit(folded, &mut |query| {
@@ -203,8 +209,8 @@ pub(crate) fn analyse_again(source: &Source, folded: &Query, env: &dyn Env) -> R
     Ok(is_same.then_some(query))
 }
 
-/// Returns true if the interpreter's simplification has broken the query: it removed a window's sort or partition key,
-/// or left the readers of a WITH query with different columns.
+/// Returns true if the PL/pgSQL interpreter's constant folding has broken the query. That is the case if it removed a
+/// window's sort or partition key, or kept different columns in two references to one WITH query.
 pub(crate) fn is_damaged(folded: &Query) -> bool {
     let (mut is_damaged, mut with_queries) = (false, BTreeMap::new());
     let is_removed = |target: &Target| target.expr.as_const().is_some_and(|value| value.is_null());

@@ -1,8 +1,8 @@
-//! Supports PL/pgSQL's `variable := '(1,2)'` for a composite variable, which PostgreSQL converts through text. rupg
-//! accepts only rows there.
+//! Supports PL/pgSQL's `variable := '(1,2)'` for a composite variable. PostgreSQL parses the text as a row, but the
+//! rupg library accepts only row values.
 //!
-//! The expression gets a column alias with the variable's type, and its value is converted before the interpreter sees
-//! it.
+//! So the assigned expression is tagged with a column alias that names the variable's type. At run time, the value of
+//! such a column is converted to that type before the interpreter sees it.
 
 use rupg_analyze::{Env, Target, types};
 use rupg_common::Result;
@@ -30,7 +30,7 @@ pub(crate) fn mark(tokens: &Tokens<'_>, scope: &Scope<'_>, edits: &mut Edits) {
     }
 }
 
-/// Converts the value of a column marked by [`mark`] to its row type. 22P02 for an invalid row literal.
+/// Converts the value of a column marked by [`mark`] to its row type. Fails with 22P02 for an invalid row literal.
 pub(crate) fn convert(column: &Target, value: &mut Value, runtime: &Runtime<'_>) -> Result<()> {
     let target = column.name.strip_prefix(COLUMN_PREFIX).and_then(|oid| oid.parse::<u32>().ok());
     if let Some(of) = target.filter(|_| !matches!(value, Value::Null | Value::Record(_))) {

@@ -1,8 +1,8 @@
-//! Lets the query of CREATE TABLE AS read its function's variables and parameters. rupg passes on only the statement's
-//! text.
+//! Lets a CREATE TABLE AS inside a function read the function's variables and parameters. The rupg library hands
+//! FlareDB only the statement's text, without their values.
 //!
-//! So the values are inlined into that text. In PL/pgSQL, a probe query, which is analysed but never run, reveals which
-//! names are variables.
+//! So the values are inlined into that text. In PL/pgSQL, a probe query is inserted before the statement. It is
+//! analysed but never run, and reveals which names are variables.
 //!
 //! ```text
 //!   CREATE TABLE t AS SELECT n    →    WITH "…" AS (SELECT n) SELECT WHERE …; CREATE TABLE t AS SELECT n
@@ -32,7 +32,7 @@ use crate::{
 /// The name of the WITH query that identifies a probe: a query analysed only to find which names are variables.
 const PROBE: &str = "query of CREATE TABLE AS";
 
-/// The value of a variable or a parameter.
+/// The value and type of a function's variable or parameter, to be inlined into SQL text as a constant.
 #[derive(Clone)]
 pub(crate) struct Argument {
     oid: u32,
@@ -62,7 +62,7 @@ pub(crate) fn numbered(values: Vec<Argument>) -> Arguments {
     values.into_iter().enumerate().map(|(at, value)| (vec![format!("${}", at + 1)], value)).collect()
 }
 
-/// The SELECT of a text that is one CREATE TABLE AS.
+/// Returns the SELECT of a CREATE TABLE AS, or `None` if `text` is another statement.
 pub(crate) fn query_of(text: &str) -> Option<Node> {
     let Node::CreateTableAsStmt(create) = parse(text).ok()?.pop()?.node else { return None };
     let is_table = create.objtype == ObjectType::OBJECT_TABLE;
@@ -70,7 +70,8 @@ pub(crate) fn query_of(text: &str) -> Option<Node> {
 }
 
 /// Returns the probe for a CREATE TABLE AS: a query that is analysed only to find which names are PL/pgSQL variables.
-/// The probe fits on one line if possible, and reads FOUND so that it can leave that variable unchanged.
+/// The probe is written on one line if possible. It reads FOUND, so that its row count can be chosen to leave FOUND
+/// unchanged.
 pub(crate) fn probe(statement: &str) -> Option<String> {
     let (Node::SelectStmt(select), tokens) = (query_of(statement)?, Tokens::new(statement)) else { return None };
     let (start, count) = (tokens.until(0, &["as"]) + 1, tokens.until(0, &[]));
@@ -100,8 +101,8 @@ pub(crate) fn with_probes(body: &str) -> Option<String> {
     edits.apply(body)
 }
 
-/// Returns the row count that a probe query (see `probe`) must report to leave PL/pgSQL's FOUND unchanged, or `None`
-/// for any other query.
+/// If `query` is a probe (inserted only to discover variables), returns the row count that leaves PL/pgSQL's FOUND
+/// unchanged: 1 if FOUND is true, else 0. Returns `None` for any other query.
 pub(crate) fn probe_count(query: &Query, parameters: &[Value]) -> Option<u64> {
     let filter = query.filter.as_ref().filter(|_| query.ctes.iter().any(|cte| cte.name == PROBE))?;
     let found = filter.find(0, &mut |expr, _| value_of(expr, parameters));
@@ -124,7 +125,8 @@ pub(crate) fn reference(node: &Node) -> Option<(i32, Vec<String>)> {
     }
 }
 
-/// Returns the values of those names in `source` that became parameters in its analysed `query`.
+/// Finds the names in `source` that are PL/pgSQL variables, and returns their values. Analysis has turned such names
+/// into parameters of `query`.
 pub(crate) fn resolve(mut source: Node, query: &Query, parameters: &[Value]) -> Arguments {
     let (mut names, mut found) = (BTreeMap::<i32, Vec<String>>::new(), Arguments::new());
     each_node(&mut source, &mut |node| names.extend(reference(node)));
@@ -157,7 +159,7 @@ pub(crate) fn substitute(text: &str, mut query: Node, arguments: &Arguments, run
         let (Some(at), Some(argument), Some(last)) = (tokens.at(location), arguments.get(&name), name.last()) else {
             continue;
         };
-        // For `row.field`, the argument may be the whole row. Then only `row` is replaced.
+        // In `row.field`, the variable may be the whole row. In that case replace only `row`, and keep `.field`.
         let fields = rupg_analyze::row_type_fields(runtime, argument.oid).unwrap_or_default();
         let selects = name.len() > 1 && (last == "*" || fields.iter().any(|field| field.0 == *last));
         let length = 2 * (name.len() - usize::from(selects)) - 1;

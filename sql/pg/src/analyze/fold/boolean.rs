@@ -1,4 +1,4 @@
-//! The simplification of AND, OR and NOT. PURE.
+//! The simplification of AND, OR and NOT. Pure logic, without I/O.
 
 use rupg_analyze::{BoolOp, BoolTest, Expr, ExprKind, Func, FuncForm};
 use rupg_pgcatalog::builtin::{self, OperatorRow};
@@ -48,7 +48,8 @@ fn negator(operator: &OperatorRow, function: u32) -> Option<&'static OperatorRow
         .filter(|row| operator.code == function && row.code != 0 && !overrides::is_replaced(row.code))
 }
 
-/// NOT of a folded expression, pushed down as far as possible (`negate_clause`).
+/// Returns the negation of a constant-folded expression, with NOT pushed down as far as possible (PostgreSQL's
+/// `negate_clause`).
 pub(super) fn negate(mut expr: Expr) -> Expr {
     match &mut expr.kind {
         ExprKind::Const(value) => *value = value.as_bool().map_or(Value::Null, |value| Value::Bool(!value)),

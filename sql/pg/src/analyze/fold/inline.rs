@@ -189,7 +189,8 @@ pub fn inline_set_function(relation: &Relation, runtime: &Runtime<'_>) -> Result
     Ok(Some(query))
 }
 
-/// Returns true if the query has the relation's columns, no WITH, and no set-returning SQL function that could recurse.
+/// Returns true if `query` can replace the function call `relation` in FROM. It must have the same column types, no
+/// WITH clause, and no inlinable SQL function in FROM, which could recurse.
 fn can_stand_for(query: &Query, relation: &Relation, runtime: &Runtime<'_>) -> bool {
     let columns = Vec::from_iter(query.targets.iter().filter(|target| !target.junk).map(|target| &target.expr));
     let mut fits = columns.len() == relation.columns.len()

@@ -49,7 +49,7 @@ struct ConstantFolder<'a> {
     inlining: Vec<u32>,
 }
 
-/// Takes an expression out of its parent.
+/// Moves an expression out of `expr`, and leaves a NULL constant in its place.
 fn take(expr: &mut Expr) -> Expr {
     Expr { kind: std::mem::replace(&mut expr.kind, ExprKind::Const(Value::Null)), ..*expr }
 }
@@ -71,7 +71,7 @@ fn function_volatility(function: u32) -> Volatility {
     tree::function(function).map_or(Volatility::Volatile, |known| known.volatility)
 }
 
-/// The volatility of the top node alone.
+/// Returns the volatility of an expression's top node, ignoring its operands.
 fn node_volatility(expr: &Expr) -> Volatility {
     match &expr.kind {
         ExprKind::Func(call) => function_volatility(call.oid),
@@ -135,7 +135,8 @@ impl<'a> ConstantFolder<'a> {
                 link.test.iter_mut().try_for_each(|test| self.fold(test))?;
                 self.query(&mut link.query)?;
             }
-            // In the next three node kinds, `CaseTest` is an array element or the old value, not the operand of a CASE.
+            // Inside an array cast, a subscript or a field assignment, `CaseTest` stands for an array element or the
+            // old value. It must not be replaced with the operand of an enclosing CASE.
             ExprKind::ArrayCoerce { arg, element, .. } => {
                 self.fold(arg)?;
                 self.with_case_operand(None, |folder| folder.fold(element))?;

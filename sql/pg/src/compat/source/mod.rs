@@ -1,5 +1,5 @@
-//! Applies the workarounds for rupg that edit SQL source text, in one walk over the parse tree that tracks the visible
-//! names.
+//! Applies the workarounds for the rupg library that edit SQL source text, in one walk over the parse tree that tracks
+//! the visible names.
 //!
 //! The edited text has the same meaning in PostgreSQL as the original, and needs no further workaround.
 
@@ -25,7 +25,8 @@ use crate::{
 };
 
 impl ParsedStatement {
-    /// Applies the text-level workarounds, and returns the reparsed statement with the edits. `None` if it needs none.
+    /// Applies the workarounds that edit SQL text. Returns the reparsed statement and the edits, or `None` if the
+    /// statement needs none.
     pub(crate) fn corrected<E: Env>(
         &self,
         parameters: &[u32],
@@ -46,7 +47,8 @@ impl ParsedStatement {
     }
 }
 
-/// Returns the queries inside a DDL statement, or any other statement itself.
+/// Returns the parts of a statement to search: the queries inside CREATE VIEW, CREATE TABLE AS, CREATE RULE or CREATE
+/// FUNCTION, or else the statement itself.
 fn queries(statement: &mut Node) -> Vec<&mut Node> {
     match statement {
         Node::ViewStmt(view) => view.query.iter_mut().collect(),
@@ -57,8 +59,8 @@ fn queries(statement: &mut Node) -> Vec<&mut Node> {
     }
 }
 
-/// Returns true if the statement may need a text-level workaround for rupg: it has a function in FROM, a `*` or a call
-/// in VALUES, or DEFAULT in DO UPDATE. Otherwise only references to variables can need one.
+/// Returns true if the statement may need a workaround that edits its text. That is so if it has a function in FROM, a
+/// `*` or a call in VALUES, or DEFAULT in DO UPDATE. References to row variables are not considered here.
 pub(crate) fn has_candidates(statement: &mut Node) -> bool {
     let mut found = false;
     for query in queries(statement) {
@@ -76,7 +78,7 @@ pub(crate) fn has_candidates(statement: &mut Node) -> bool {
     found
 }
 
-/// Returns the edits of `text` that work around rupg's differences, for a statement parsed from that text.
+/// Returns the edits of `text` that work around the rupg library's differences, for a statement parsed from that text.
 pub(crate) fn edits(text: &str, mut statement: Node, mut scope: Scope<'_>) -> Edits {
     if let Node::RuleStmt(rule) = &statement
         && let Some(table) = &rule.relation
@@ -126,7 +128,8 @@ pub(crate) fn sql_body(function: &Function, env: &dyn Env) -> Option<String> {
     script_edits(&function.src, &scope).apply(&function.src)
 }
 
-/// The state of a walk over a parse tree that collects text edits. The walk consumes parts of the tree.
+/// A walk over a parse tree that collects the text edits for all workarounds. It moves nodes out of the tree, which is
+/// unusable afterwards.
 struct Walk<'a> {
     tokens: Tokens<'a>,
     scope: Scope<'a>,
@@ -184,7 +187,8 @@ impl Walk<'_> {
         }
     }
 
-    /// Walks a FROM item and adds it to the scope. The items of its own query level start at index `level`.
+    /// Walks a FROM item and adds it to the scope. `level` is the index in `scope.items` at which the items of the same
+    /// query begin.
     fn item(&mut self, mut item: Node, level: usize) {
         let (visible, before) = (item.clone(), self.scope.items.len());
         let (is_call, mut has_subquery) = (matches!(item, Node::RangeFunction(_)), false);
@@ -199,8 +203,8 @@ impl Walk<'_> {
         self.children(&mut item);
         self.scope.items.extend(hidden);
         self.scope.items.truncate(before);
-        // Put the call into scope with its workarounds applied, because its result type depends on the rewritten
-        // arguments.
+        // For a function call, put the rewritten node into scope rather than the original, because the call's result
+        // type depends on its rewritten arguments.
         self.scope.items.push(if is_call && !has_subquery { item } else { visible });
     }
 
@@ -249,7 +253,7 @@ impl Walk<'_> {
         target.name.get_or_insert_with(|| name.into());
     }
 
-    /// Walks an item of a list in which `*` is expanded.
+    /// Walks an item of a select list, `ROW()` or VALUES, where `name.*` expands to several columns.
     fn list_item(&mut self, item: &mut Node) {
         match &*item {
             Node::ColumnRef(name) if is_star(item) => {

@@ -1,7 +1,7 @@
 //! The relations and column names that an expression can see, derived from the parse tree and the catalog.
 //!
-//! The analyser cannot supply them in general: it fails on the uncorrected statement, and it needs PL/pgSQL's
-//! variables.
+//! The workarounds cannot generally get these names from the analyser: it fails on a statement that has not been
+//! rewritten yet, and it would need to know PL/pgSQL's variables.
 
 use rupg_analyze::{Env, Params, Target, Variable, Variables, figure_colname, types};
 use rupg_pgcatalog::builtin::{self, ProcRow};
@@ -16,7 +16,8 @@ pub(crate) type Columns = Vec<Option<String>>;
 pub(crate) struct RowVariable {
     pub name: String,
     pub columns: Columns,
-    /// True if rupg itself expands `name.*` in select lists and in `ROW()`, so that no workaround is needed there.
+    /// True if the rupg library itself expands `name.*` in select lists and in `ROW()`, so that no workaround is needed
+    /// there.
     pub is_expandable: bool,
 }
 
@@ -29,16 +30,16 @@ pub(crate) struct Scope<'a> {
     pub variables: Vec<RowVariable>,
     /// The names and types of all arguments and variables.
     types: Vec<(String, u32)>,
-    /// The visible items of FROM.
+    /// The FROM items that are in scope.
     pub items: Vec<Node>,
-    /// The visible queries of WITH.
+    /// The WITH queries that are in scope.
     pub queries: Vec<CommonTableExpr>,
 }
 
 /// The shape of the result of a function in FROM.
 #[derive(PartialEq)]
 enum Shape {
-    /// One value, with the name of its OUT parameter.
+    /// The function returns a scalar value. Holds the name of its OUT parameter, if it has one.
     Scalar(Option<String>),
     Row(Columns),
 }
@@ -68,7 +69,7 @@ fn alias(item: &Node) -> Option<&Alias> {
     }
 }
 
-/// The calls of a function item, each with its column definition list.
+/// Returns the calls of a function in FROM (several for ROWS FROM), each with its column definition list.
 fn calls(function: &RangeFunction) -> impl Iterator<Item = (&Node, &List)> {
     function.functions.iter().filter_map(|pair| {
         let Some(Node::List(pair)) = pair else { return None };
@@ -77,7 +78,7 @@ fn calls(function: &RangeFunction) -> impl Iterator<Item = (&Node, &List)> {
     })
 }
 
-/// The part of a FROM item that `name` refers to.
+/// Returns `item` if it is called `name`, or else the member of that name if `item` is a join without an alias.
 fn find<'n>(item: &'n Node, name: &str) -> Option<&'n Node> {
     let is_named = match (alias(item), item) {
         (Some(alias), _) => alias.aliasname.as_deref() == Some(name),
@@ -101,8 +102,8 @@ impl<'a> Scope<'a> {
         Scope { env, parameters, variables: Vec::new(), types: Vec::new(), items: Vec::new(), queries: Vec::new() }
     }
 
-    /// Adds an argument or a variable. Blocks are not tracked, so a name declared with two types gets an unknown row
-    /// type.
+    /// Adds a function argument or a PL/pgSQL variable. Nested blocks are not tracked, so a name that is declared twice
+    /// with different types is treated as a `record` with unknown fields.
     pub(crate) fn declare(&mut self, name: &str, of: u32, is_expandable: bool) {
         if let Some(known) = self.types.iter_mut().find(|known| known.0 == name && known.1 != of) {
             known.1 = oid::RECORD;
@@ -120,7 +121,7 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// The type of an argument or a variable.
+    /// Returns the type oid of the function argument or variable with this name.
     pub(crate) fn type_of(&self, name: &str) -> Option<u32> {
         self.types.iter().find(|known| known.0 == name).map(|known| known.1)
     }
@@ -130,7 +131,7 @@ impl<'a> Scope<'a> {
         self.items.iter().rev().find_map(|item| find(item, name))
     }
 
-    /// The variable of this name, unless a relation hides it.
+    /// Returns the row variable with this name, unless a FROM item of the same name shadows it.
     pub(crate) fn variable(&self, name: &str) -> Option<&RowVariable> {
         self.variables.iter().rfind(|variable| variable.name == name).filter(|_| self.relation(name).is_none())
     }
@@ -256,8 +257,8 @@ impl<'a> Scope<'a> {
         columns.chain(function.ordinality.then(|| Some("ordinality".to_owned()))).collect()
     }
 
-    /// Returns the shape of a call's result: from the function's name if all overloads agree, or else by analysing the
-    /// call.
+    /// Returns whether a call yields a scalar or a row, and its column names. The function's name suffices if all its
+    /// overloads agree. Otherwise the call is analysed.
     fn shape(&self, (call, definitions): (&Node, &List)) -> Shape {
         if !definitions.is_empty() {
             let name = |column: &Option<Node>| match column {

@@ -1,4 +1,4 @@
-//! Casts string literals in PL/pgSQL to the extension base type that they are assigned to.
+//! Casts string literals in PL/pgSQL to the extension-defined type that they are assigned to.
 //!
 //! ```text
 //!   DECLARE h hstore := '';      DECLARE h hstore := ''::public.hstore;

@@ -1,4 +1,4 @@
-//! The catalog rows that present an extension's base type to the analyser.
+//! The catalog rows that present an extension-defined type to the analyser.
 //!
 //! In the catalog, every base type is a domain over `text`, which gives it a name, an array type and dependencies. A
 //! text-like type stays such a domain. Any other type gets a second row that shadows the domain's. That row is an enum,
@@ -22,14 +22,17 @@ use crate::{
     parse::parsed::{not_yet, parse},
 };
 
-/// The offset from a type's oid to the unused oids of the same object.
+/// The offset from a type's oid to spare oids in the same object's range. They are used for the type's extra catalog
+/// entries and operators.
 const SPARE_OIDS: u32 = 900;
-/// `pg_proc.oid` of `enum_in`. The function is only stable, so rupg does not constant-fold casts to the type.
+/// `pg_proc.oid` of `enum_in`. The function is only stable, so the rupg library does not constant-fold casts to the
+/// type.
 const ENUM_IN: u32 = 3506;
 /// `pg_proc.oid` of `enum_out`.
 const ENUM_OUT: u32 = 3507;
 
-/// If `node` is the `CREATE TYPE name` of a base type, returns the type and the CREATE DOMAIN that rupg runs instead.
+/// If `node` is the `CREATE TYPE name` of a base type, returns the type and the CREATE DOMAIN that the rupg library
+/// runs instead.
 pub(crate) fn declared(node: &Node) -> Option<(&'static BaseType, Node)> {
     let Node::DefineStmt(define) = node else { return None };
     let [Some(Node::String(name))] = define.defnames.as_slice() else { return None };
@@ -57,7 +60,8 @@ pub(crate) fn install(base: &'static BaseType, catalog: &Catalog) -> Result<()> 
     Ok(())
 }
 
-/// Adds the entries for the catalog's base types to `all`. May replace the types installed on this thread.
+/// Adds to `all` the extra entries that emulate the catalog's extension-defined types, such as their operators. As a
+/// side effect, may replace the types registered with the rupg library on this thread.
 pub(crate) fn complete(all: &mut Vec<SessionType>, catalog: &Catalog) {
     if installed(catalog).next().is_none() {
         return;
@@ -79,8 +83,8 @@ pub(crate) fn complete(all: &mut Vec<SessionType>, catalog: &Catalog) {
             // happen, because `check` rejects such a domain at creation.
             *stored = prepared(stored, catalog).unwrap_or_default();
         }
-        // Add a dummy constraint: without one, PL/pgSQL folds comparisons of constants before the `lower` pass can make
-        // them case-insensitive.
+        // Give the domain that emulates `citext` an always-true constraint. Without one, PL/pgSQL would constant-fold
+        // comparisons of its values before FlareDB can make them case-insensitive.
         if exactly(domain.rows.oid).is_some_and(|base| base.is_text) {
             let always = node::write(&Expr::constant(Value::Bool(true), oid::BOOL, -1, None));
             domain.checks.push((String::new(), always.unwrap_or_default()));
@@ -94,8 +98,9 @@ fn prepared(stored: &str, catalog: &Catalog) -> Result<String> {
     node::write(&expr)
 }
 
-/// Returns the type entry that shadows the domain with which an extension's base type is emulated. The entry poses as a
-/// domain's array type, whose row rupg copies from the template that [`install`] added.
+/// Returns a type entry that hides the domain with which an extension-defined type is emulated. The rupg library has no
+/// entry kind for this, so the entry is declared as the array type of a dummy domain. rupg copies its row from the
+/// template that [`install`] added.
 fn hiding(row: &Type) -> SessionType {
     let rows = NewDomainRows {
         oid: row.oid + SPARE_OIDS + 2,
@@ -110,8 +115,8 @@ fn hiding(row: &Type) -> SessionType {
     SessionType::Domain(SessionDomain { rows, not_null: false, checks: Vec::new() })
 }
 
-/// Returns a type's comparison and pattern operators. A text-like type reuses the built-in oids, because row
-/// comparisons need a built-in operator family.
+/// Returns the comparison and pattern-matching operators of an extension-defined type. A text-like type such as
+/// `citext` reuses the oids of the `text` operators, because row comparisons need a built-in operator family.
 fn comparisons(row: &Type, base: &BaseType) -> impl Iterator<Item = SessionType> {
     let like = if base.is_text { oid::TEXT } else { oid::ANYENUM };
     let all = builtin::operators().iter().filter(move |known| known.left == like && known.right == like);
@@ -133,8 +138,8 @@ fn comparisons(row: &Type, base: &BaseType) -> impl Iterator<Item = SessionType>
     })
 }
 
-/// Returns a fake function with oid 0, the `typmodin` of all user-defined types. It makes the analyser parse their
-/// modifier like that of `bit`.
+/// Returns a fake function with oid 0, which is what all user-defined types have as their `typmodin`. It lets the
+/// analyser accept a single-number modifier, as in `vector(3)`, by parsing it like that of `bit`.
 fn modifier_input() -> SessionType {
     SessionType::Function(builtin::SessionFunction {
         oid: 0,
@@ -159,8 +164,8 @@ fn modifier_input() -> SessionType {
     })
 }
 
-/// Validates a modifier that [`modifier_input`] accepted: 42601 for a type without modifiers, 22023 for one that is too
-/// large.
+/// Validates a type modifier that the analyser has parsed with [`modifier_input`]. Fails with 42601 if the type takes
+/// no modifier, and with 22023 if the modifier is too large.
 pub(crate) fn check_modifier(oid: u32, type_mod: i32) -> Result<()> {
     if type_mod < 0 {
         return Ok(());
@@ -175,8 +180,8 @@ pub(crate) fn check_modifier(oid: u32, type_mod: i32) -> Result<()> {
     }
 }
 
-/// Fails with 0A000 for a new object in which rupg would compare values of an extension's type as plain text, bypassing
-/// the `lower` pass that substitutes their sort keys.
+/// Fails with 0A000 if a new range type, partition key or domain check uses an extension-defined type in an unsupported
+/// way. The rupg library would compare the values as plain text there, instead of by their sort keys.
 pub(crate) fn check(statement: &Node, catalog: &Catalog) -> Result<()> {
     if installed(catalog).next().is_none() {
         return Ok(());
@@ -204,7 +209,7 @@ pub(crate) fn check(statement: &Node, catalog: &Catalog) -> Result<()> {
     }
 }
 
-/// Returns the value that `pg_type` shows in `column` for an extension's base type, or `None` if the value of the
+/// Returns the value that `pg_type` shows in `column` for an extension-defined type, or `None` if the value of the
 /// domain that emulates the type is correct.
 pub(crate) fn shown(oid: u32, column: &str, catalog: &Catalog) -> Option<Value> {
     let base = exactly(oid)?;
@@ -225,7 +230,8 @@ pub(crate) fn shown(oid: u32, column: &str, catalog: &Catalog) -> Option<Value> 
     }
 }
 
-/// Translates into 0A000 a rupg error that arises because an extension's base type is presented to rupg as an enum.
+/// If `error` arises only because the rupg library sees an extension-defined type as an enum, returns a 0A000 error to
+/// report instead.
 pub(crate) fn refusal(error: &Error) -> Option<Error> {
     let is_about = |begin: &str| {
         let name = error.message().strip_prefix(begin)?.split([':', ' ']).next()?;

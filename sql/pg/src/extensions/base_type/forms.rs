@@ -1,4 +1,4 @@
-//! The text and binary formats of extension base types, including inside arrays and rows.
+//! The text and binary formats of extension-defined types, including inside arrays and rows.
 
 use std::borrow::Cow;
 
@@ -10,11 +10,11 @@ use rupg_types::{Array, Record, Recv, Value, oid};
 use super::{BaseType, below, element, is_distinct, within};
 use crate::parse::row_text::{fields, split_row};
 
-/// Transforms one value of an extension's base type, given as its output text. `None` leaves the value unchanged.
+/// Transforms one value of an extension-defined type, given as its output text. `None` leaves the value unchanged.
 pub(super) type Change<'a> = &'a dyn Fn(&BaseType, &str) -> Result<Option<Value>>;
 
-/// Applies `change` to each value of an extension's base type nested in `value`. `field` returns the new type of a
-/// row's field.
+/// Applies `change` to each value of an extension-defined type nested in `value`. `field` maps the type of each row
+/// field to the type that it has after the change.
 pub(super) fn change_each(of: u32, value: &mut Value, change: Change<'_>, field: fn(u32) -> u32) -> Result<()> {
     match value {
         Value::Text(text) => {
@@ -71,7 +71,7 @@ pub(crate) fn input(of: u32, text: &str, type_mod: i32, session: &dyn Session) -
     Ok(Value::Record(Box::new(Record::new(types, values.collect::<Result<_>>()?))))
 }
 
-/// Returns true if the type is, or contains, an extension's base type other than a text-like one such as `citext`.
+/// Returns true if the type is, or contains, an extension-defined type other than a text-like one such as `citext`.
 fn needs_own_input(of: u32, session: &dyn Session) -> bool {
     of >= FIRST_NORMAL_OID
         && (is_distinct(of)
@@ -84,7 +84,7 @@ fn array_of<T>(array: Array<T>, read: impl Fn(T) -> Result<Value>) -> Result<Val
     Ok(Value::Array(Box::new(Array { dims: array.dims, values })))
 }
 
-/// Decodes the binary format of an extension's base type or its array type. `None` for any other type.
+/// Decodes the binary format of an extension-defined type or its array type. `None` for any other type.
 pub(crate) fn receive(of: u32, type_mod: i32, bytes: &[u8]) -> Option<Result<Value>> {
     let (_, base) = within(of)?;
     let one = |bytes: &[u8]| whole(bytes, |bytes| (base.receive)(bytes).map(Value::Text));
@@ -97,7 +97,7 @@ pub(crate) fn receive(of: u32, type_mod: i32, bytes: &[u8]) -> Option<Result<Val
     Some(value.and_then(|value| fit(of, value, type_mod)))
 }
 
-/// Decodes one value that must use all of `bytes`. 22P03 if bytes are left over.
+/// Decodes one value from `bytes` with `read`. Fails with 22P03 if any bytes are left over.
 fn whole(bytes: &[u8], read: impl FnOnce(&mut Recv<'_>) -> Result<Value>) -> Result<Value> {
     let mut bytes = Recv::new(bytes);
     let value = read(&mut bytes)?;
@@ -107,7 +107,8 @@ fn whole(bytes: &[u8], read: impl FnOnce(&mut Recv<'_>) -> Result<Value>) -> Res
     }
 }
 
-/// Replaces each nested value of an extension's base type with its binary format, which rupg then sends unchanged.
+/// Replaces each nested value of an extension-defined type with its binary format, which the rupg library then sends
+/// unchanged.
 pub(crate) fn sendable(of: u32, value: &Value) -> Result<Cow<'_, Value>> {
     if of < FIRST_NORMAL_OID && !matches!(of, oid::RECORD | oid::RECORD_ARRAY) {
         return Ok(Cow::Borrowed(value));

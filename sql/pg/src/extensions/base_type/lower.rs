@@ -1,4 +1,4 @@
-//! Lowering: replaces the casts, comparisons and sorts of extension base types with calls of the functions in
+//! Lowering: replaces the casts, comparisons and sorts of extension-defined types with calls of the functions in
 //! `runtime`.
 //!
 //! ```text
@@ -93,8 +93,8 @@ fn key(expr: Expr) -> Expr {
     Function::Key.call(vec![expr], gives)
 }
 
-/// Returns the sort key of an expression whose value is also needed. 0A000 for a volatile one, which would be evaluated
-/// twice.
+/// Returns the sort key expression for `expr`, to be computed in addition to `expr` itself. Fails with 0A000 if `expr`
+/// is volatile, because it would be evaluated twice.
 fn key_beside(expr: &Expr) -> Result<Expr> {
     let volatile = expr.find(0, &mut |expr, _| match &expr.kind {
         ExprKind::Func(call) => builtin::proc_by_oid(call.oid).filter(|row| row.volatile == b'v'),
@@ -117,7 +117,7 @@ struct Pass<'a> {
 }
 
 impl Pass<'_> {
-    /// Returns true if values of the type may contain values of an extension's base type.
+    /// Returns true if values of the type may contain values of an extension-defined type.
     fn contains(&self, of: u32) -> bool {
         if of < FIRST_NORMAL_OID {
             return matches!(of, oid::RECORD | oid::RECORD_ARRAY);
@@ -128,7 +128,8 @@ impl Pass<'_> {
             || fields.is_some_and(|fields| fields.columns.iter().any(|column| self.contains(column.ty)))
     }
 
-    /// Like `contains`, for an expression. For a row constructor it examines the actual fields.
+    /// Returns true if the expression may contain values of an extension-defined type, and so must be compared by sort
+    /// key. For a row constructor, the actual fields are examined.
     fn needs_key(&self, expr: &Expr) -> bool {
         match &expr.kind {
             ExprKind::Row(fields, _) => fields.iter().any(|field| self.needs_key(field)),
@@ -152,8 +153,8 @@ impl Pass<'_> {
                 (Function::Replace, &mut call.args)
             }
             ExprKind::Func(call) => {
-                // Turn the operator into a plain call: rupg negates an operator by its oid, which would undo the
-                // replacement of its function.
+                // Turn the regex operator into a plain function call. Its function is replaced below, and the rupg
+                // library would undo that when it negates the operator, which it looks up by oid.
                 if MATCHES.contains(&operator_name(call.oid)) {
                     call.form = FuncForm::Call;
                 }
@@ -217,7 +218,8 @@ impl Pass<'_> {
         self.call(&mut call.oid, &mut call.args[..call.nargs])
     }
 
-    /// Makes GROUP BY, ORDER BY, DISTINCT and windows use an added target that holds the sort key.
+    /// For each GROUP BY, ORDER BY, DISTINCT or window key of an extension-defined type, adds a target that computes
+    /// its sort key, and sorts or groups by that target instead.
     fn orders(&self, query: &mut Query) -> Result<()> {
         for at in 0..query.targets.len() {
             if !items(query).any(|item| item.target == at) {

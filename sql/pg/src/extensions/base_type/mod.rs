@@ -1,7 +1,7 @@
 //! The base types of extensions. An extension describes each with a [`BaseType`], and declares it in its script with
 //! `CREATE TYPE name`.
 //!
-//! rupg does not support user-defined base types, so this module emulates them with features that rupg has.
+//! The rupg library does not support user-defined base types, so this module emulates them with features that rupg has.
 //!
 //! ```text
 //!   catalog   the rows that present the type to the analyser
@@ -36,24 +36,24 @@ use crate::oids::object_of;
 
 pub(crate) use retype::{expression as retype_expression, mark_casts};
 
-/// A cast between an extension's base type and the type with this oid. The function is never called with NULL.
+/// A cast between an extension-defined type and the type with this oid. The function is never called with NULL.
 type Cast = (u32, fn(&Value) -> Result<Value>);
 
-/// The definition of an extension's base type. Its functions take and return values as their output text.
+/// The definition of a data type that an extension adds. Its functions take and return values as their output text.
 pub(crate) struct BaseType {
-    /// `pg_type.typname`.
+    /// The type's name (`pg_type.typname`).
     pub name: &'static str,
     /// True for a text-like type: a case-insensitive text, which has the functions and casts of `text`.
     pub is_text: bool,
-    /// Reads the text form.
+    /// The input function: parses a value's text, and returns it in its output form.
     pub input: fn(&str) -> Result<String>,
-    /// Reads the binary form.
+    /// The receive function: decodes a value's binary format.
     pub receive: fn(&mut Recv<'_>) -> Result<String>,
-    /// Writes the binary form.
+    /// The send function: encodes a value in its binary format.
     pub send: fn(&str) -> Result<Vec<u8>>,
     /// Returns a text whose bytewise order matches the order of the values.
     pub sort_key: fn(&str) -> Result<String>,
-    /// Returns the representative of all equal values, for the keys of tables and indexes.
+    /// Returns a canonical form that is the same for all equal values. It is stored in the keys of tables and indexes.
     pub canonical: fn(&str) -> Result<String>,
     /// The rules for the type modifier, if the type takes one.
     pub modifier: Option<Modifier>,
@@ -65,22 +65,22 @@ pub(crate) struct BaseType {
 
 /// The validation of a type modifier, which is a single positive number.
 pub(crate) struct Modifier {
-    /// Refuses a modifier that is too large.
+    /// Returns an error if the type modifier is too large.
     pub check: fn(i32) -> Result<()>,
-    /// Refuses a value that does not fit a modifier.
+    /// Returns an error if the value does not fit the type modifier, such as a `vector` with other dimensions.
     pub fit: fn(&str, i32) -> Result<()>,
 }
 
 /// The installed base types of all databases, by oid. Oids are never reused.
 static INSTALLED: RwLock<BTreeMap<u32, &'static BaseType>> = RwLock::new(BTreeMap::new());
 
-/// Returns the extension's base type with exactly this oid, without looking through domains.
+/// Returns the extension-defined type with exactly this oid, without looking through domains.
 pub(crate) fn exactly(oid: u32) -> Option<&'static BaseType> {
     object_of(oid)?;
     INSTALLED.read().unwrap_or_else(PoisonError::into_inner).get(&oid).copied()
 }
 
-/// Returns the oid and the definition of the extension's base type that `oid` is, or is a domain over.
+/// If `oid` is an extension-defined type or a domain over one, returns that type's oid and definition.
 pub(crate) fn below(mut oid: u32) -> Option<(u32, &'static BaseType)> {
     loop {
         object_of(oid)?;
@@ -96,18 +96,19 @@ fn element(oid: u32) -> Option<u32> {
     Some(rupg_analyze::types::element(rupg_func::base_type(oid))).filter(|element| *element != 0)
 }
 
-/// Like [`below`], but also looks through an array type.
+/// If `oid` is an extension-defined type, a domain over one, or an array of either, returns that type's oid and
+/// definition.
 pub(crate) fn within(oid: u32) -> Option<(u32, &'static BaseType)> {
     object_of(oid)?;
     below(element(oid).unwrap_or(oid))
 }
 
-/// Returns true for an extension's base type that, unlike `citext`, does not behave like text, and for its arrays.
+/// Returns true for an extension-defined type that, unlike `citext`, does not behave like text, and for its arrays.
 fn is_distinct(oid: u32) -> bool {
     within(oid).is_some_and(|(_, base)| !base.is_text)
 }
 
-/// Returns the extension base types that are installed in a catalog.
+/// Returns the extension-defined types that are installed in a catalog.
 pub(crate) fn installed(catalog: &Catalog) -> impl Iterator<Item = &'static BaseType> {
     catalog.types().filter_map(|row| exactly(row.oid))
 }
@@ -125,13 +126,14 @@ pub(crate) fn retype(query: &mut Query, catalog: &Catalog, declared: Option<&[u3
     }
 }
 
-/// Replaces the casts, comparisons and sorts of extension types with function calls, after `retype`. 42846 for a cast
-/// that does not exist, 0A000 for an unsupported use.
+/// Replaces the casts, comparisons and sorts of extension types with function calls, after `retype`. Fails with 42846
+/// for a cast that does not exist, and with 0A000 for an unsupported use.
 pub(crate) fn lower(query: &mut Query, catalog: &Catalog) -> Result<()> {
     if installed(catalog).next().is_some() { lower::query(query, catalog) } else { Ok(()) }
 }
 
-/// Like `retype` followed by `lower`, for an expression without subqueries: a domain's CHECK or a trigger's WHEN.
+/// Rewrites the uses of extension-defined types in a standalone expression, as `retype` and `lower` do for a query. The
+/// expression is a domain's CHECK or a trigger's WHEN, so it has no subqueries.
 pub(crate) fn prepare(expr: &mut Expr, catalog: &Catalog) -> Result<()> {
     if installed(catalog).next().is_none() {
         return Ok(());
@@ -140,7 +142,8 @@ pub(crate) fn prepare(expr: &mut Expr, catalog: &Catalog) -> Result<()> {
     lower::expression(expr, catalog)
 }
 
-/// If `expr` is a sort key call that `lower` added for an extension's type, returns its argument.
+/// If `expr` is a call that computes the sort key of a value of an extension-defined type, returns that value's
+/// expression.
 pub(crate) fn keyed(expr: &Expr) -> Option<&Expr> {
     match &expr.kind {
         rupg_analyze::ExprKind::Func(call) if call.oid == runtime::Function::Key.oid() => call.args.first(),

@@ -1,4 +1,4 @@
-//! Restores the type `citext` where rupg's analyser has chosen `text` and PostgreSQL would not.
+//! Restores the type `citext` where the rupg library's analyser has chosen `text` and PostgreSQL would not.
 //!
 //! ```text
 //!   c IN ('a', 'b')      coalesce(c, '') = 'a'      SELECT c UNION SELECT 'a'      replace(c, 'a', 'b')
@@ -24,8 +24,8 @@ use crate::parse::{
 /// The type modifier that marks a temporary cast from `citext` to `text`, which the parent expression may remove.
 const MARKED: i32 = -2;
 
-/// Rewrites each `x::text` to `x::text::varchar::text`, so that it survives analysis, which drops a cast from `text` to
-/// `text`.
+/// Rewrites each `x::text` to `x::text::varchar::text`. The analyser drops a plain cast from `text` to `text`, but such
+/// a cast decides whether a `citext` comparison ignores case.
 pub(crate) fn mark_casts(node: &mut Node) {
     let mut inner = Vec::new();
     children(node, &mut inner);
@@ -40,7 +40,8 @@ pub(crate) fn mark_casts(node: &mut Node) {
     }
 }
 
-/// Restores the `citext` types in a query. If `declared` is `None`, all parameters count as explicitly typed.
+/// Restores the `citext` types in a query. `declared` holds the parameter types given by the client. If it is `None`,
+/// all parameters count as explicitly typed.
 pub(super) fn query(query: &mut Query, declared: Option<&[u32]>) {
     Pass { declared, ..Pass::default() }.query(query);
     visit_mut(query, &mut |query| query.exprs_mut().into_iter().for_each(remove_marks));
@@ -79,7 +80,7 @@ fn shaped(like: u32, citext: u32) -> u32 {
     if element(like).is_some() { types::array_of(citext) } else { citext }
 }
 
-/// Returns the `citext` expression inside an implicit cast to `text`.
+/// If `expr` is an implicit cast from `citext` to `text`, returns its operand.
 fn hidden(expr: &Expr) -> Option<&Expr> {
     match &expr.kind {
         ExprKind::Relabel(inner, CastForm::Implicit) if is_plain(expr.ty) => text_type(inner.ty).map(|_| &**inner),
@@ -100,8 +101,8 @@ pub(super) fn convert(expr: &mut Expr, citext: u32) {
     }
 }
 
-/// Changes the type of a `text` expression to `citext`, and wraps it in a cast back to `text` that is marked as
-/// removable.
+/// Changes the type of a `text` expression to `citext`, and wraps it in a temporary cast back to `text`. The parent
+/// expression removes that cast if it can accept `citext`.
 fn mark(expr: &mut Expr, citext: u32) {
     let (ty, location) = (expr.ty, expr.location);
     if is_plain(ty) {
@@ -112,7 +113,8 @@ fn mark(expr: &mut Expr, citext: u32) {
     }
 }
 
-/// Removes the temporary cast to `text` that `mark` added. Returns the oid of `citext` if there was such a cast.
+/// If `expr` is a temporary cast from `citext` to `text` (see `mark`), removes the cast and returns the oid of
+/// `citext`.
 fn unmark(expr: &mut Expr) -> Option<u32> {
     *expr = hidden(expr).filter(|_| expr.typmod == MARKED)?.clone();
     text_type(expr.ty)
@@ -127,9 +129,9 @@ fn unmark_all(exprs: &mut [Expr]) {
 #[derive(Default)]
 struct Pass<'a> {
     declared: Option<&'a [u32]>,
-    /// For each enclosing query level: the column types of its relations.
+    /// The column types in scope, indexed by query level (innermost last), relation and column.
     levels: Vec<Vec<Vec<u32>>>,
-    /// The column types of the subquery whose test expression is being retyped.
+    /// The column types of the subquery in `x IN (SELECT …)` or the like, while its comparison is being retyped.
     tested: Vec<u32>,
     /// The oid of `citext`, if the operand of the innermost CASE was retyped to it.
     operand: Option<u32>,
@@ -174,7 +176,8 @@ impl Pass<'_> {
         query.write.iter_mut().flat_map(clauses_mut).for_each(|part| self.query(part));
     }
 
-    /// Restores `citext` in a set operation: a column gets that type if no branch supplies an explicitly typed `text`.
+    /// Restores `citext` in UNION, INTERSECT or EXCEPT. A column becomes `citext` if some branch has that type and no
+    /// branch has an explicitly typed `text`.
     fn set_operation(&mut self, query: &mut Query) {
         let Some(op) = &mut query.set_op else { return };
         for (at, (plain, _)) in op.columns.clone().into_iter().enumerate().filter(|(_, (of, _))| is_plain(*of)) {
@@ -195,8 +198,9 @@ impl Pass<'_> {
         each_operation(op, &mut |op| self.inner_operation(op, &query.relations));
     }
 
-    /// Gives a nested set operation the type `citext` even inside a `text` one, so that `lower` detects and rejects
-    /// such a tree.
+    /// Gives a column of a nested set operation the type `citext` if its own branches have that type, even if the
+    /// enclosing operation yields `text`. Such a mix is unsupported, and this lets the `lower` pass detect and reject
+    /// it.
     fn inner_operation(&self, op: &mut SetOp, relations: &[Relation]) {
         let mut members = Vec::new();
         for part in [&op.left, &op.right] {
@@ -211,7 +215,7 @@ impl Pass<'_> {
         }
     }
 
-    /// Returns true for a literal or parameter that is `text` only by default.
+    /// Returns true for an untyped literal or parameter, which has the type `text` only because that is the default.
     fn is_untyped(&self, expr: &Expr) -> bool {
         let is_open = |number: usize, said: &[u32]| said.get(number - 1).is_none_or(|of| matches!(*of, 0 | UNKNOWN));
         match expr.kind {
@@ -229,8 +233,9 @@ impl Pass<'_> {
         Some(citext)
     }
 
-    /// Like `unify`, for an operator's operands. The analyser already types a literal next to a plain `citext`
-    /// correctly, so a `text` operand there was cast explicitly.
+    /// Converts an operator's operands to `citext`, like `unify`, but only if one of them was retyped or is a domain
+    /// over `citext`. The analyser handles a plain `citext` operand correctly, so a `text` operand next to it is
+    /// intended.
     fn unify_operands(&self, exprs: Vec<&mut Expr>) -> Option<u32> {
         let is_domain = |inner: &Expr| exactly(element(inner.ty).unwrap_or(inner.ty)).is_none();
         exprs.iter().any(|expr| expr.typmod == MARKED || hidden(expr).is_some_and(is_domain)).then_some(())?;
@@ -270,8 +275,8 @@ impl Pass<'_> {
         self.unify(results)
     }
 
-    /// Restores `citext` in one node whose children are done. Returns the oid of `citext` if the node's result has that
-    /// type.
+    /// Restores `citext` in one expression node, after its children have been processed. Returns the oid of `citext` if
+    /// the node's result has that type.
     fn node(&self, expr: &mut Expr) -> Option<u32> {
         match &mut expr.kind {
             ExprKind::Var(var) => {
@@ -314,7 +319,8 @@ impl Pass<'_> {
         }
     }
 
-    /// Restores the `citext` types in `x IN (…)`.
+    /// Converts the operands of `x IN (…)` to `citext` if PostgreSQL would compare them as such. Returns the oid of
+    /// `citext` in that case.
     fn list(&self, args: &mut [Expr]) -> Option<u32> {
         let [left, list @ Expr { location: None, .. }] = args else { return None };
         match &mut list.kind {
@@ -354,7 +360,7 @@ impl Pass<'_> {
         self.unify_operands(open.map(|(argument, _)| argument).collect()).filter(|_| types::is_polymorphic(row.rettype))
     }
 
-    /// The function of the same name that takes `citext` where the chosen function takes `text`.
+    /// Returns the overload of the function `chosen` that takes `citext` instead of `text`, if there is one.
     fn overload(&self, chosen: &ProcRow, args: &[Expr], citext: u32) -> Option<&'static ProcRow> {
         builtin::procs_named(chosen.name).find(|other| {
             let mut pairs = args.iter().zip(other.argtypes);

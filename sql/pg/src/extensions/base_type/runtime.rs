@@ -1,5 +1,5 @@
-//! The functions that implement the casts, comparisons and sorts of extension base types. `lower` inserts their calls.
-//! Each function works for all such types.
+//! The functions that implement the casts, comparisons and sorts of extension-defined types. `lower` inserts their
+//! calls. Each function works for all such types.
 
 use std::{cmp::Ordering, sync::Once};
 
@@ -17,7 +17,8 @@ use crate::{
     parse::parsed::not_yet,
 };
 
-/// The functions, in the order of [`FUNCTIONS`].
+/// The helper functions that implement operations on extension-defined types. The variants are in the order of
+/// [`FUNCTIONS`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Function {
     /// Replaces each nested value of an extension's type with its sort key.
@@ -26,15 +27,15 @@ pub(super) enum Function {
     Cast,
     /// Replaces each nested value of an extension's type with JSON, if the type has a cast to `json`.
     Json,
-    /// Lower-cases non-ASCII letters, whose case rupg's regular expressions do not handle.
+    /// Lower-cases non-ASCII letters, whose case the rupg library's regular expressions do not handle.
     FoldWide,
-    /// NULLIF.
+    /// NULLIF, comparing its arguments by their sort keys.
     NullIf,
-    /// GREATEST.
+    /// GREATEST, comparing its arguments by their sort keys.
     Greatest,
-    /// LEAST.
+    /// LEAST, comparing its arguments by their sort keys.
     Least,
-    /// `array_remove`, or with a third argument `array_replace`.
+    /// `array_remove`, or `array_replace` if there is a third argument. Elements are compared by their sort keys.
     Replace,
 }
 
@@ -55,7 +56,7 @@ pub(in crate::extensions) const FUNCTIONS: [(&str, Body); 12] = [
 ];
 
 impl Function {
-    /// Returns the function's oid, from the range of an object id that is never allocated.
+    /// Returns the helper function's oid. It lies in the oid range of an object id that no real object ever gets.
     pub(super) fn oid(self) -> u32 {
         oids::of_object(MAX_OBJECTS - 2).start + self as u32
     }
@@ -99,7 +100,7 @@ fn key(call: &Call<'_>, arguments: &[Value], at: usize) -> Result<Value> {
     Ok(value)
 }
 
-/// The order of two arguments that are not NULL.
+/// Compares two non-NULL arguments, given by their positions, by their sort keys.
 fn order(call: &Call<'_>, arguments: &[Value], (left, right): (usize, usize)) -> Result<Ordering> {
     let of = key_type(type_at(call, left));
     rupg_func::compare(of, &key(call, arguments, left)?, of, &key(call, arguments, right)?)
@@ -120,7 +121,8 @@ fn cast(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     }
 }
 
-/// Returns the result type of [`Function::Json`] for an argument of type `of`.
+/// Returns the type of a value of type `of` after [`Function::Json`] has converted it: `json` or `json[]` if the type
+/// has a cast to `json`, otherwise `of` itself.
 pub(super) fn json_type(of: u32) -> u32 {
     let cast = within(of).and_then(|(base, _)| declared_cast(base, oid::JSON));
     cast.map_or(of, |_| if element(of).is_some() { oid::JSON_ARRAY } else { oid::JSON })

@@ -20,7 +20,7 @@ use table::{
 pub struct ResultRelation {
     /// The relation's OID.
     pub oid: u32,
-    /// The relation's schema.
+    /// The name of the schema that contains the relation.
     pub schema: String,
     /// The relation's name.
     pub name: String,
@@ -28,13 +28,14 @@ pub struct ResultRelation {
     pub alias: String,
     /// The table's descriptor; `None` for a view, whose INSTEAD OF triggers receive the rows.
     pub table: Option<Table>,
-    /// The operations that the statement may perform, with their triggers, in the firing order of the BEFORE triggers.
+    /// The operations (INSERT, UPDATE, DELETE) that the statement may perform, each with its triggers. BEFORE STATEMENT
+    /// triggers fire in the order of this list.
     pub operations: Vec<StatementTriggers>,
     /// The names of the arbiter indexes of ON CONFLICT. `None`: all unique indexes.
     pub arbiters: Option<Vec<String>>,
-    /// The visible columns that SET names, from 0.
+    /// The columns that SET assigns, as zero-based positions among the visible columns.
     pub(crate) updated: Vec<usize>,
-    /// The analyser's catalog for the statement.
+    /// The relations, functions and triggers that the SQL analyser resolved for the statement.
     pub names: Arc<AnalyzerCatalog>,
     /// The tables that store the rows, by OID. Each is prepared on first use, as most statements write few partitions.
     pub(crate) members: BTreeMap<u32, (Table, OnceLock<Arc<ResultTable>>)>,
@@ -43,13 +44,13 @@ pub struct ResultRelation {
 /// The triggers of the statement's target relation for one operation. Each list is sorted by trigger name.
 #[derive(Debug)]
 pub struct StatementTriggers {
-    /// The operation.
+    /// The operation that fires these triggers: INSERT, UPDATE or DELETE.
     pub operation: Operation,
-    /// BEFORE … FOR EACH STATEMENT.
+    /// The BEFORE STATEMENT triggers.
     pub before: Vec<Trigger>,
-    /// AFTER … FOR EACH STATEMENT.
+    /// The AFTER STATEMENT triggers.
     pub after: Vec<Trigger>,
-    /// INSTEAD OF.
+    /// The INSTEAD OF row triggers, if the relation is a view.
     pub instead: Vec<Trigger>,
     /// Whether any trigger references OLD TABLE (element 0) and NEW TABLE (element 1).
     pub transition_tables: [bool; 2],

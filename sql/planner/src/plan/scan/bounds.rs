@@ -1,4 +1,4 @@
-//! The spans of one index that hold the rows of a scan.
+//! Computes the spans (key ranges or single keys) that a scan must read from one index.
 //!
 //! ```text
 //!   INDEX (owner, at)      owner IN (1, 2) AND at > $1      (1, $1) … (1, end)   (2, $1) … (2, end)
@@ -56,26 +56,28 @@ pub struct IndexBounds {
     pub conditions: Vec<Expr>,
 }
 
-/// The values of one column of a key.
+/// The values that an equality condition allows for one index column.
 #[derive(Clone, Debug)]
 pub enum KeyValues {
-    /// One of these values.
+    /// The column equals one of these values: `= value` or `IN (…)`.
     List(Vec<Scalar>),
-    /// An element of this array.
+    /// The column equals an element of this array: `= ANY (array)`.
     Elements(Scalar),
-    /// NULL.
+    /// The column IS NULL.
     Null,
 }
 
-/// A bound of one column of a key. Each excludes NULL.
+/// A range condition on one index column. Every kind excludes NULL.
 #[derive(Clone, Debug)]
 pub enum KeyBound {
-    /// The column compares with the value by this strategy. Further values bound the next columns, as in a row
-    /// comparison.
+    /// `column < value` or another inequality, as given by the strategy. With several values it is a row comparison
+    /// such as `(a, b) > (x, y)`, which also bounds the next columns.
     Compare(Strategy, Vec<Scalar>),
-    /// Like `Compare`, for a value from [`pg::operators::datetime_bound`].
+    /// Like `Compare`, for a comparison between different date/time types. The value is the converted bound from
+    /// [`pg::operators::datetime_bound`], and is ignored if the conversion overflows.
     Datetime(Strategy, Scalar),
-    /// The column compares with at least one of the values by this strategy, or equals it.
+    /// An inclusive bound at the least restrictive of the values, such as `column >= least(x, y)`. Keyset pagination
+    /// conditions produce it.
     CompareAny(Strategy, Vec<Scalar>),
     /// The column begins with the fixed prefix of a pattern.
     Prefix(PatternKind, Scalar),
@@ -83,8 +85,8 @@ pub enum KeyBound {
     NotNull,
 }
 
-/// Zero or more disjoint parts of one index. They are in value order, which differs from byte order for enum labels and
-/// hash shards. A range over all shards becomes one span per shard.
+/// The disjoint keys or key ranges to read from one index, in the order of the indexed values. For enum labels and hash
+/// shards that is not byte order. A range on a hash-sharded index becomes one span per shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Spans {
     /// Complete keys, for point lookups.
@@ -93,7 +95,8 @@ pub enum Spans {
     Ranges(Vec<KeyRange>),
 }
 
-/// One end of a range: before or after all keys that continue with `suffix` after the equality columns.
+/// One end of a key range. It lies just before or just after all keys that consist of the equality columns followed by
+/// `suffix`.
 struct SpanBoundary {
     is_start: bool,
     is_inclusive: bool,
@@ -104,7 +107,7 @@ type Keys = SmallVec<[BytesMut; 1]>;
 type SpanBoundaries = SmallVec<[SpanBoundary; 4]>;
 
 impl KeyValues {
-    /// Returns whether there is exactly one value.
+    /// Returns whether the condition allows exactly one value for the column.
     pub fn is_single(&self) -> bool {
         matches!(self, KeyValues::Null) || matches!(self, KeyValues::List(values) if values.len() == 1)
     }
@@ -143,7 +146,8 @@ impl KeyValues {
 }
 
 impl KeyBound {
-    /// Appends this bound's range ends to `cuts`. Returns `false` if no key can satisfy it.
+    /// Evaluates this bound, and appends the resulting start or end of the key range to `cuts`. Returns `false` if no
+    /// key can satisfy the bound.
     fn cut(
         &self,
         columns: &[KeyType],
@@ -205,8 +209,8 @@ fn label_keys(column: &KeyType) -> SqlResult<Vec<(usize, BytesMut)>> {
     Ok(keys)
 }
 
-/// Returns the range ends around each enum label of the first column that can satisfy `bounds`. Without bounds, NULL is
-/// included.
+/// Returns one pair of key range ends for each label of the enum `columns[0]` that can satisfy `bounds`. If `bounds` is
+/// empty, there is also a range for NULL.
 fn label_cuts(
     bounds: &[KeyBound],
     columns: &[KeyType],
@@ -221,7 +225,8 @@ fn label_cuts(
             values.iter().map(|value| value.eval(environment)).collect::<pg::Result<_>>()?;
         let Some(border) = column.label_position(&values[0]) else { return Ok(Vec::new()) };
         labels.retain(|(position, _)| *position == border || strategy.accepts(position.cmp(&border)));
-        // For the label that equals the bound, compare the encoded keys, which include the later columns.
+        // Where the label equals the bound's first value, the later columns of a row comparison decide. So apply the
+        // whole bound to that label's range.
         if let Some((_, cuts)) = labels.iter_mut().find(|(position, _)| *position == border) {
             compare(*strategy, values, columns, cuts)?;
         }
@@ -296,7 +301,7 @@ impl IndexBounds {
         self.is_whole_key && self.equal.iter().all(KeyValues::is_single)
     }
 
-    /// The expressions that [`IndexBounds::spans`] computes. None is volatile.
+    /// Returns the expressions that [`IndexBounds::spans`] evaluates. They are never volatile.
     pub fn scalars(&self) -> Vec<&Scalar> {
         let equal = self.equal.iter().flat_map(|values| match values {
             KeyValues::List(values) => &values[..],

@@ -25,7 +25,7 @@ use table::{
 
 use super::bounds::{IndexBounds, KeyBound, Spans};
 
-/// The maximum number of terms that an intersection reads. Further terms seldom exclude a row.
+/// The maximum number of inverted index terms that an AND search reads. Further terms seldom exclude more rows.
 const MAX_TERMS: usize = 16;
 
 /// A set of rows, defined by expressions that are evaluated at run time.
@@ -43,29 +43,29 @@ pub enum KeySet {
     Or(Vec<KeySet>),
 }
 
-/// `key OPERATOR operand` on an inverted index.
+/// A search of an inverted index for a condition `key OPERATOR operand`, such as `doc @> '{"a": 1}'`.
 #[derive(Clone, Debug)]
 pub struct TermSearch {
-    /// The index.
+    /// The codec of the inverted index to search.
     pub index: Arc<IndexCodec>,
-    /// The position of the searched key among the index's keys.
+    /// The position of the searched column or expression in the index definition.
     pub key: usize,
     /// The kind of terms that the searched key has.
     pub kind: TermKind,
-    /// `pg_type.oid` of the searched key.
+    /// The `pg_type.oid` of the searched column or expression.
     pub key_type: u32,
     /// The operator's name. Terms of this `kind` must support it.
     pub operator: &'static str,
-    /// The right operand.
+    /// The operator's right operand, from which the search terms are extracted at run time.
     pub operand: Scalar,
-    /// The whole condition.
+    /// The original condition `key OPERATOR operand`, for EXPLAIN and for recognising it in the scan's filter.
     pub condition: Expr,
 }
 
 /// A set of rows, defined by concrete keys: a `KeySet` whose expressions have been evaluated.
 #[derive(Clone, Debug)]
 pub enum KeySpans {
-    /// The rows with these hashed `ctid`s, from which no key can be computed.
+    /// The rows with these `ctid`s. They are hashes, so the executor must search for the matching row keys.
     Locators(Vec<Locator>),
     /// The rows within the spans of a secondary index, or of the primary key (`None`).
     Index(Option<Arc<IndexCodec>>, Spans),

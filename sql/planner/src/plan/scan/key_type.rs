@@ -8,7 +8,7 @@ use catalog::{
 use pg::{Numeric, Runtime, Value, oid, operators};
 use table::codec::key::{self, KeyColumn};
 
-/// One column of an index's keys.
+/// The type and key encoding of one index column.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyType {
     /// The type of the indexed values.
@@ -17,14 +17,14 @@ pub struct KeyType {
     base: ColumnType,
     /// How the values are encoded in keys.
     pub encoding: KeyColumn,
-    /// The [`operators::order_class`] of the values that the column can be compared with. Case-insensitive text has
-    /// that of `text`.
+    /// The representative type ([`operators::order_class`]) of the search values that this column can be compared with.
+    /// For case-insensitive text it is `text`.
     pub class: u32,
     /// Set if the keys hold only this many leading characters of a text.
     pub kept_characters: Option<usize>,
     /// Whether equal but distinguishable values share one key: −0 and 0, or 1.0 and 1.00 without a fixed scale.
     is_canonical: bool,
-    /// For an opaque type: whether the keys sort like the values.
+    /// For a type that is stored in PostgreSQL's binary format (an opaque type): whether its keys sort like its values.
     is_ordered: bool,
     /// For an enum: the OIDs and names of its labels, in enum order. Keys hold the names, so a scan reads label by
     /// label.
@@ -36,9 +36,9 @@ pub struct KeyType {
 pub(super) enum Placement {
     /// The key represents exactly this value.
     Exact,
-    /// The key represents this value, but also others.
+    /// The key represents this value and others too, because the index keeps only a prefix of long texts.
     Shared,
-    /// The value lies between the written key's value and the next greater one that the column can hold.
+    /// The column cannot hold the value exactly, so the key was written for the next smaller value that it can hold.
     Above,
     /// The value is less than any that the column can hold. No key is written.
     BelowAll,
@@ -56,7 +56,7 @@ impl KeyType {
         let is_canonical = matches!(of, oid::FLOAT4 | oid::FLOAT8)
             || column_type == PgType::Bpchar.plain()
             || (column_type.is_opaque() && !pg::keys::is_bytewise(of));
-        // `is_bytewise` has changed the thread's active types, so restore the statement's.
+        // `is_bytewise` has overwritten the thread-local type catalog, so restore the statement's.
         runtime.activate();
         let class = if operators::ignores_case(of) { oid::TEXT } else { operators::order_class(of) };
         let base = match PgType::from_oid(pg::tree::base_type(of)) {

@@ -15,7 +15,7 @@ use pg::{
 /// Chooses among the branches of an [`crate::plan::Append`] over one level of partitions.
 #[derive(Clone, Debug)]
 pub struct Pruning {
-    /// The partitions.
+    /// The partition key and the bounds of each partition.
     pub bounds: Arc<PartitionBounds>,
     /// The conditions on the partition key. Every wanted row satisfies all of them.
     pub steps: Vec<PruningStep>,
@@ -26,15 +26,16 @@ pub struct Pruning {
 /// A condition on a partition key. Keys are positions in [`PartitionBounds::keys`].
 #[derive(Clone, Debug)]
 pub enum PruningStep {
-    /// The key compares with a value by this strategy.
+    /// The partition key satisfies `key = value`, `key < value` or another comparison, as given by the strategy.
     Compare(usize, Strategy, Scalar),
-    /// Like `Compare`, for a value from [`pg::operators::datetime_bound`].
+    /// Like `Compare`, for a comparison between different date/time types. The value is the converted bound from
+    /// [`pg::operators::datetime_bound`], and is ignored if the conversion overflows.
     Datetime(usize, Strategy, Scalar),
-    /// The key is an element of an array.
+    /// The partition key equals an element of the array: `key = ANY (array)`.
     Elements(usize, Scalar),
     /// The key IS NULL (`true`) or IS NOT NULL (`false`).
     IsNull(usize, bool),
-    /// All steps of one of these lists hold.
+    /// An OR of ANDs: it holds if all steps of at least one inner list hold.
     Or(Vec<Vec<PruningStep>>),
 }
 

@@ -16,7 +16,7 @@ use crate::{
     session::{Session, command::SchemaStatement, portal::RunningStatement},
 };
 
-/// How long DROP DATABASE waits for other sessions to end, and how often it checks.
+/// How long to wait for other sessions to leave a database, for example before DROP DATABASE.
 const PATIENCE: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -56,8 +56,8 @@ impl UtilityStatement for DatabaseStatement {
 }
 
 impl Session {
-    /// Makes a database as a copy of its template, and commits. Fails with 55006 while others use the template, 42501
-    /// for another role's database.
+    /// Runs and commits CREATE DATABASE, which copies a template. Fails with 55006 if other sessions use the template,
+    /// and with 42501 if it is neither marked as a template nor owned by the user.
     async fn create_database(
         &mut self,
         statement: &DatabaseStatement,
@@ -69,7 +69,8 @@ impl Session {
             return Err(denied(format!("permission denied to copy database \"{}\"", template.name)));
         }
         self.change_schema(SchemaStatement::Database(statement), true).await?;
-        // An empty template may be in use: tools connect to `template1` to make databases.
+        // Require the template to be unused only if it has data. Tools connect to the empty `template1` to create
+        // databases.
         let known = self.catalog.of(template.id);
         if known.tables().next().is_some() || known.sequences().next().is_some() {
             let in_use = |error: SqlError| match error.sqlstate {

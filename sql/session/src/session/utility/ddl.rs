@@ -1,4 +1,4 @@
-//! DDL and the other statements that PostgreSQL's grammar has parsed, dispatched on their nodes.
+//! Dispatches DDL and other utility statements to their implementations, by the node type of their parse tree.
 
 use std::sync::Arc;
 
@@ -21,18 +21,19 @@ use crate::{
     statement::{Command, operator_chains},
 };
 
-/// A statement with its text.
+/// A parsed statement together with its SQL text.
 #[derive(Debug)]
 struct WithText<T> {
     statement: T,
     sql: String,
 }
 
-/// A statement with valid syntax that cannot run. It fails in its turn, after the earlier statements of its message.
+/// A statement that has valid syntax but cannot run, with its error. The error is raised only when the statement's turn
+/// comes, after the earlier statements of the same Query message have run.
 #[derive(Debug)]
 struct RejectedStatement(SqlError);
 
-/// Reads the parsed form of `sql`, for a session in `database`.
+/// Classifies the parsed statement `sql` of a session in `database`. Any error is deferred until the statement runs.
 pub(super) fn read(parsed: &pg::ParsedStatement, sql: &str, database: &str) -> ClassifiedStatement {
     dispatch(parsed, sql, database).unwrap_or_else(|error| ClassifiedStatement::Own(shared(RejectedStatement(error))))
 }
@@ -176,7 +177,8 @@ impl Session {
         self.schema_change(SchemaStatement::Ddl(&finalize, sql), true).await
     }
 
-    /// CREATE TABLE with LIKE: the table with the copied columns and constraints, then its indexes and comments.
+    /// Runs CREATE TABLE … LIKE: creates the table with the copied columns and constraints, then its indexes and
+    /// comments.
     async fn create_like(&mut self, create: &CreateTable, sql: &str, single: bool) -> SqlResult<RunningStatement> {
         self.open(false)?;
 
@@ -203,8 +205,8 @@ impl Session {
         Ok(RunningStatement::done("CREATE TABLE"))
     }
 
-    /// The qualified name that a new table gets, and whether a relation has that name already. Fails with 3F000 without
-    /// a schema for it.
+    /// Returns the schema-qualified name for a new table, and whether that name is already taken. Fails with 3F000 if
+    /// there is no schema to create the table in.
     pub(in crate::session) fn new_relation(&self, create: &CreateTable) -> SqlResult<(RelationName, bool)> {
         let catalog = self.snapshot();
         let schema =

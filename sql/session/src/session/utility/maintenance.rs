@@ -51,7 +51,8 @@ impl UtilityStatement for Maintenance {
     }
 }
 
-/// The named tables with their partitions, or all tables. The flag is set for those that the statement names.
+/// Returns the tables that a VACUUM, ANALYZE or CLUSTER works on: the named ones with their partitions, or all if none
+/// is named. The flag is true for a table that the statement names itself.
 fn tables(statement: &Maintenance, catalog: &CatalogSnapshot) -> Vec<(Table, bool)> {
     if statement.kept.is_empty() {
         let is_meant = |table: &&Table| match statement.tag {

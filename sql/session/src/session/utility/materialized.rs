@@ -18,7 +18,7 @@ use crate::{
     session::{Session, command::SchemaStatement, create_as::CreateAsOutcome, portal::RunningStatement},
 };
 
-/// CREATE MATERIALIZED VIEW.
+/// A parsed CREATE MATERIALIZED VIEW statement.
 #[derive(Debug)]
 pub(super) struct CreateMaterializedView(pub CreateTableAs);
 
@@ -123,7 +123,8 @@ impl Session {
         }
         let query = snapshot.query_of(table.id);
         let query = query.ok_or_else(|| SqlError::internal(format!("{shown} has lost its query")))?;
-        // The analyser loads the hidden view with the stored query only if the text contains that view's marker.
+        // The materialized view's query is stored as a hidden view. The analyser finds that view only if the text
+        // contains a marker with its id.
         let query =
             format!("TABLE {} {}", aliases::marker(query.id), RelationName::qualified(&query.schema, &query.name));
         let change = Change::Open { name, anew: !concurrently };

@@ -112,7 +112,8 @@ impl UtilityStatement for SplitStatement {
 impl UtilityStatement for pg::RoleStatement {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
-            // A default for `role` is checked only at login, because its validity depends on the login role.
+            // Validate the new default, except for the setting `role`. That is checked at login, because its validity
+            // depends on who logs in.
             if let Self::Set { assignment: Assignment { name: Some(name), value: Some(value) }, .. } = self
                 && name != ROLE
             {
@@ -131,9 +132,9 @@ impl UtilityStatement for pg::RoleStatement {
     }
 }
 
-/// Returns the value of ALTER SYSTEM for a session setting in the form of SHOW.
+/// Validates a value for ALTER SYSTEM, and returns it formatted as SHOW would print it.
 ///
-/// Fails with 0A000 for a setting that ALTER SYSTEM cannot change, and with 22023 for a bad value.
+/// Fails with 0A000 for a setting that ALTER SYSTEM cannot change, and with 22023 for an invalid value.
 fn system_value(name: &str, value: Option<&str>) -> SqlResult<Option<String>> {
     if !log_settings::NAMES.contains(&name) {
         let hint =

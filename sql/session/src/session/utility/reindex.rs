@@ -68,7 +68,8 @@ fn check_single(single: bool, form: &str) -> SqlResult<()> {
     if single { Ok(()) } else { Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message)) }
 }
 
-/// The table that a statement names, or whose index it names. `None` for a system table. 42P01, 42809 and 42501.
+/// Returns the table that REINDEX names, or the table of the named index; `None` for a system table. Fails with 42P01
+/// for an unknown name, 42809 for another kind of relation, and 42501 unless the user owns it.
 fn named_table<'a>(catalog: &'a CatalogSnapshot, name: &pg::TableName, is_index: bool) -> SqlResult<Option<&'a Table>> {
     let (found, schema) = (catalog.securable_relation(name)?, name.0.as_deref());
     let table = match (found.class, is_index) {

@@ -57,7 +57,7 @@ pub async fn start(gateway: Arc<Gateway>) -> Arc<Gateway> {
     gateway
 }
 
-/// A session of user and database `postgres`.
+/// Opens a session as the user `postgres` in the database `postgres`.
 pub fn connect(gateway: &Arc<Gateway>) -> LocalSession {
     let startup = Startup { user: "postgres".into(), database: "postgres".into(), ..Startup::default() };
     let mut session = gateway.connect_local(startup).expect("the session is let in");

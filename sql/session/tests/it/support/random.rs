@@ -14,7 +14,7 @@ use super::connect;
 pub const SESSIONS: usize = 3;
 /// Number of statements in one run.
 const STATEMENTS: usize = 120;
-/// Maximum number of shrinking steps after a failure. More would take minutes.
+/// Maximum number of steps in which proptest shrinks a failing case. More would take minutes.
 const SHRINKS_MAX: u32 = 60;
 
 /// The number of a session, and a statement for it to run.

@@ -37,7 +37,7 @@ pub struct Statement {
     pub owner: u32,
 }
 
-/// One action of one foreign key.
+/// The ON DELETE or ON UPDATE action of one foreign key, with the referencing table that it changes.
 #[derive(Clone, Copy)]
 struct KeyAction<'a> {
     child: &'a Table,
@@ -108,8 +108,8 @@ impl ConstraintEnforcer<'_> {
             let mut children = self.children_of_removed(child, key, &events)?;
             while children.next_locked(&self.state.locking, own.lock_mode()).await?.is_some() {}
         }
-        // Each partition has its own event, but the statement on the root table must run only once: for the events of
-        // the oldest constraint, which come first.
+        // Each referencing partition has its own copy of the foreign key, and so its own events. The action on the root
+        // table must run only once, so run it only for the oldest copy, whose events come first.
         let partitions = catalog.descendants(root.id).into_iter().filter(|table| table.family.partitioned_by.is_none());
         let copies = partitions.flat_map(|table| table.foreign_keys.iter().map(move |key| (table, key)));
         let oldest = copies

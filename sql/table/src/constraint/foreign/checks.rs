@@ -18,7 +18,8 @@ use crate::{
 };
 
 impl ConstraintEnforcer<'_> {
-    /// Checks that the rows of [`EventKind::Reference`] events reference existing rows, and locks those.
+    /// Checks that each written row in these [`EventKind::Reference`] events has a parent row, and locks the parent
+    /// rows.
     pub(in crate::constraint) async fn check_references(
         &self,
         child: &Table,
@@ -27,8 +28,8 @@ impl ConstraintEnforcer<'_> {
     ) -> SqlResult<()> {
         let Some(parent) = self.state.catalog.by_id(key.parent) else { return Ok(()) };
         let types = types_of(parent, &key.referenced);
-        // Look up equal values only once. Each row records the position of its values in `wanted`, or `None` if no
-        // parent can have them.
+        // Look up equal foreign key values only once: `wanted` holds the distinct ones. Each entry of `rows` has the
+        // position of its values in `wanted`, or `None` if no parent row can have them.
         let (mut wanted, mut positions, mut rows) = (Vec::new(), BTreeMap::new(), Vec::with_capacity(events.len()));
         for event in events {
             if let EventKind::Reference { row_key, values } = &event.kind
@@ -54,8 +55,8 @@ impl ConstraintEnforcer<'_> {
             .map_or(Ok(()), |values| Err(orphan(child, parent, key, &values)))
     }
 
-    /// Returns the foreign key values of the first of `rows` that still has them. A row whose values have changed since
-    /// is checked by a later event.
+    /// Rechecks `rows`, for which no parent was found. Returns the foreign key values of the first row that still has
+    /// those values. A row whose values have changed since is checked by a later event.
     async fn remaining(
         &self,
         child: &Table,
@@ -73,7 +74,8 @@ impl ConstraintEnforcer<'_> {
                 Some(row) if name_of(&at(&row, &key.columns), &types) == name_of(values, &types) => {
                     return Ok(Some(values.clone()));
                 }
-                // Do not search by value under a NOT VALID constraint: an older orphan could be mistaken for this row.
+                // The row now has other values. Skip the search by value below if the table has no primary key, or if
+                // the constraint is NOT VALID, where an older row without a parent could be mistaken for this one.
                 Some(_) if !key.validated || child.primary_key.is_none() => {}
                 _ => vanished.push(values.clone()),
             }
@@ -124,7 +126,7 @@ fn listed(table: &TableDescriptor, columns: &[usize], values: &[Datum]) -> Strin
     format!("Key ({})=({})", names(table, columns), values.join(", "))
 }
 
-/// Returns error 23503 for a row without a parent.
+/// Returns the foreign key violation (23503) for a row whose referenced row does not exist.
 pub fn orphan(
     child: &Arc<TableDescriptor>,
     parent: &TableDescriptor,

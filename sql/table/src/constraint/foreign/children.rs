@@ -29,15 +29,17 @@ const ROWS_AT_ONCE: usize = 1024;
 /// The size of the first batch. It is smaller, because one referencing row is enough to fail a statement.
 const FIRST_ROWS: usize = 64;
 
-/// Chooses the index whose leading columns cover most of the foreign key's columns. Returns its position in
-/// [`Target::indexes`] (`None` for the primary key) and those columns. Only public indexes of `readable` qualify.
+/// Chooses the index for finding referencing rows: the one whose leading columns cover most of the foreign key's
+/// columns. Returns its position in [`Target::indexes`] (`None` for the primary key) and the covered columns. Only
+/// indexes that are fully built in the descriptor `readable` qualify.
 fn best_index(
     target: &Target,
     readable: &TableDescriptor,
     key: &ForeignKeyDescriptor,
     parent: Option<&Table>,
 ) -> (Option<usize>, Vec<usize>) {
-    // On a tie, prefer an index with the last column of the parent's key: in (tenant, id) it is the most selective.
+    // On a tie, prefer an index that covers the last column of the parent's primary key. In a key such as (tenant, id),
+    // the last column is the most selective.
     let last = parent.and_then(|parent| key.referenced.iter().position(|at| Some(at) == parent.key.last()));
     let rank = |leading: &[usize]| (leading.len(), last.is_some_and(|place| leading.contains(&key.columns[place])));
     let mut best = (None, Vec::from_iter(readable.key.iter().copied().take_while(|at| key.columns.contains(at))));
@@ -51,10 +53,12 @@ fn best_index(
     best
 }
 
-/// A scan for the rows that reference some keys. Each is returned as a [`Change`] without an old row.
+/// A scan for the child rows that reference a set of parent keys. Each row is returned as a [`Change`] whose `old`
+/// field is empty.
 pub(super) struct ChildScan<'a> {
     pub target: Arc<Target>,
-    /// A fresh snapshot, with the transaction's writes up to the start of the scan.
+    /// The transaction handle that the scan reads through. It has a fresh snapshot, and sees the transaction's own
+    /// writes up to the start of the scan.
     pub view: Txn,
     key: &'a ForeignKeyDescriptor,
     types: Vec<PgType>,
@@ -62,17 +66,19 @@ pub(super) struct ChildScan<'a> {
     names: BTreeSet<Bytes>,
     /// The scanned index's position in [`Target::indexes`], or `None` for the primary key.
     index: Option<usize>,
-    /// Whether the scanned ranges hold only referencing rows, apart from truncated long texts with the same prefix.
+    /// Whether every entry in the scanned ranges belongs to a referencing row. The one exception is a long text that
+    /// the index has truncated to the same prefix as a searched value.
     is_exact: bool,
     is_unpublished: bool,
     spans: VecDeque<KeyRange>,
-    /// Rows or index entries of the last request.
+    /// The key-value pairs (rows or index entries) that the last scan request returned and that are not yet consumed.
     pairs: VecDeque<(Bytes, Bytes)>,
     batch_rows: usize,
 }
 
 impl ChildScan<'_> {
-    /// Returns the row keys of the next candidates, and their values unless the scan reads an index.
+    /// Returns the keys of the next rows that may be children, or `None` at the end. Also returns the rows' stored
+    /// values, unless the scan reads a secondary index.
     async fn next_candidates(&mut self) -> SqlResult<Option<(Vec<Bytes>, Vec<Option<Bytes>>)>> {
         while self.pairs.is_empty() {
             if self.spans.is_empty() {
@@ -119,7 +125,7 @@ impl ChildScan<'_> {
     pub async fn next_locked(&mut self, locking: &RowLocking, mode: RowLockMode) -> SqlResult<Option<Vec<Change>>> {
         let keys = match (self.is_unpublished, self.is_exact) {
             (true, _) => return self.next().await,
-            // No fetch is needed, because locking a row also returns it.
+            // Take only the row keys. The rows need not be fetched, because locking a row also returns its value.
             (false, true) => self.next_candidates().await?.map(|(keys, _)| keys),
             (false, false) => self.next().await?.map(|rows| rows.into_iter().map(|row| row.old_key).collect()),
         };
@@ -165,7 +171,8 @@ impl ChildScan<'_> {
 }
 
 impl ConstraintEnforcer<'_> {
-    /// Starts a scan for the children of the old keys of [`crate::constraint::EventKind::Removal`] events.
+    /// Starts a scan for the rows that reference the deleted or updated parent keys in these
+    /// [`crate::constraint::EventKind::Removal`] events.
     pub(super) fn children_of_removed<'k>(
         &self,
         child: &Table,

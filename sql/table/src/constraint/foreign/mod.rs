@@ -1,5 +1,5 @@
-//! FOREIGN KEY constraints. A new child row needs a parent, and removing a referenced key fails, or updates or deletes
-//! its children.
+//! FOREIGN KEY constraints. A new child (referencing) row needs a parent (referenced) row. Removing a referenced key
+//! either fails, or updates or deletes its children.
 //!
 //! A transaction that removes a key locks its row FOR UPDATE, and one that adds a child locks the same row FOR KEY
 //! SHARE, both until commit. So one of the two waits, and then sees the other's write. Children are searched at a
@@ -7,12 +7,12 @@
 //! and is not waited for.
 //!
 //! A row lock can be lost when the region's leader changes, and a child added meanwhile leaves no trace on its parent's
-//! row. So the rows of removed keys are guarded: their write fails if the lock was lost.
+//! row. So the write that removes a referenced key is made to fail if its lock was lost.
 //!
 //! A partitioned parent is searched in all its partitions concurrently, and the row is locked where it is found.
 //!
-//! Children are found by an index or primary key whose first columns are the constraint's; without one the whole table is read,
-//! as in PostgreSQL.
+//! Children are found through an index or primary key that starts with the constraint's columns. Without one, the whole
+//! table is read, as in PostgreSQL.
 
 mod actions;
 mod checks;
@@ -68,8 +68,8 @@ pub(super) fn needs_check(key: &ForeignKeyDescriptor, old: Option<&[Datum]>, new
     }
 }
 
-/// Whether a row with these foreign key values must have a parent. Under MATCH FULL a partly NULL row must, and so
-/// always fails.
+/// Whether a row with these foreign key values must have a parent row. A NULL in any column exempts the row. Under
+/// MATCH FULL only an all-NULL key does, so a partly NULL key always fails its check.
 fn needs_parent<'a>(key: &ForeignKeyDescriptor, values: impl IntoIterator<Item = &'a Datum>) -> bool {
     let nulls = values.into_iter().filter(|value| value.is_null()).count();
     nulls == 0 || (key.match_full && nulls < key.columns.len())
@@ -92,8 +92,8 @@ pub fn parent_values(
     converted(values, &types_of(child, &key.columns), &types_of(parent, &key.referenced))
 }
 
-/// Returns the event for a change that removes a key of `table` which the table `child` may reference. `None` if no
-/// such key is removed.
+/// Returns the foreign key event for a `change` that deletes or updates a key of `table` which rows of the table
+/// `child` may reference. Returns `None` if the change removes no such key.
 pub(super) fn removal(table: &Table, child: u32, key: &ForeignKeyDescriptor, change: RowChange<'_>) -> Option<Event> {
     let (old, new) = match change {
         RowChange::Insert(_) => return None,
@@ -145,7 +145,8 @@ fn name_of(values: &[Datum], types: &[PgType]) -> Bytes {
 /// Converts values to other types. Returns `None` if a value has no equal in its target type.
 fn converted(values: &[Datum], from: &[PgType], to: &[PgType]) -> SqlResult<Option<Vec<Datum>>> {
     let one = |(value, (from, to)): (&Datum, (&PgType, &PgType))| {
-        // `character` ignores trailing blanks, so it would match a value that the source type considers different.
+        // `character` ignores trailing blanks. So after the conversion, a value with significant trailing blanks would
+        // wrongly match the same value without them.
         let is_padded =
             || from != to && to.below_domains() == PgType::Bpchar && text::without_padding(value, *from).ends_with(' ');
         match exactly(value, *from, to.plain(), &DEFAULT_SETTINGS) {

@@ -161,8 +161,9 @@ impl ConstraintEnforcer<'_> {
         self.state.locking.isolation.keeps_snapshot()
     }
 
-    /// Locks the parents of [`EventKind::Reference`] events by primary key in one batch, so that their checks need no
-    /// further request. Skips parents that others have locked.
+    /// Locks the parent rows of these [`EventKind::Reference`] events in one batch, so that the foreign key checks need
+    /// no further request. Covers only parents that are referenced by primary key, and skips rows that other
+    /// transactions have locked.
     pub(in crate::constraint) async fn prefetch_parents(&self, events: &[&Event]) -> SqlResult<()> {
         if self.one_snapshot() || self.state.plant.has(Planted::SkipParentLock) {
             return Ok(());
@@ -188,8 +189,9 @@ impl ConstraintEnforcer<'_> {
         Ok(())
     }
 
-    /// Returns whether a parent is missing, if that is known without a request: the transaction has written the row, or
-    /// holds a share lock on it. Only stronger locks can be held on an absent key.
+    /// Returns whether the parent row `key` is missing, or `None` if only a request to the store can tell. The answer
+    /// is known if the transaction has written the row. It is also known if the transaction holds just a share lock on
+    /// the key, because only existing rows can be share-locked.
     fn is_known_missing(&self, txn: &Txn, key: &Bytes) -> Option<bool> {
         let is_shared = || txn.holds_row(key, RowLockMode::KeyShare) && !txn.holds_row(key, RowLockMode::NoKeyUpdate);
         txn.own(key).map(|value| value.is_none()).or_else(|| (!self.one_snapshot() && is_shared()).then_some(false))

@@ -1,4 +1,5 @@
-//! Runs named steps and prints the lines that the runner counts. A failed step does not stop the later ones.
+//! The harness of the Rust driver tests. It runs named steps, and prints their results for the compatibility test
+//! runner to count. A failed step does not stop the later ones.
 
 pub type Outcome = Result<(), Box<dyn std::error::Error + Send + Sync>>;
 pub type Step = (&'static str, fn() -> Outcome);

@@ -21,7 +21,8 @@ impl Generator {
         )
     }
 
-    /// Creates an object with the same name as one that earlier definitions and statements refer to.
+    /// Generates statements that create a table, function or domain under a name that is already in use. Earlier
+    /// definitions and statements may then resolve to the new object.
     pub(super) fn namesake(&self) -> Vec<Tree> {
         let name = self.table().name;
         let table = |schema: &str| {
@@ -54,7 +55,8 @@ impl Generator {
         )
     }
 
-    /// Generates one schema change. A change that would break most later statements is followed by its repair.
+    /// Generates one schema change. If it would make most later statements fail, statements that undo or repair it
+    /// follow.
     pub(super) fn schema_change(&self) -> Vec<Tree> {
         let table = self.table();
         let (name, other) = (&table.name, format!("other{}", self.fresh()));

@@ -13,7 +13,7 @@ impl Generator {
         )
     }
 
-    /// A query or a writing statement.
+    /// Generates a random query or data-modifying statement.
     pub(super) fn statement(&self) -> Tree {
         choose!(self;
             9 => self.write(),
@@ -40,7 +40,8 @@ impl Generator {
         )
     }
 
-    /// The clauses that choose the rows of an UPDATE or DELETE, and the row that SET may read.
+    /// Generates the clauses that select the rows of an UPDATE or DELETE; `keyword` is FROM or USING. Also returns the
+    /// alias prefix of the row whose columns SET may read.
     fn target_rows(&self, keyword: &str, input: Option<&str>) -> (Tree, &'static str) {
         let (other, column) = (self.relation(), self.pick(&["id", "id", "ref"]));
         let with = input.unwrap_or_default();

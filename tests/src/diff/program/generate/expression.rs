@@ -1,16 +1,16 @@
-//! Values and conditions. `row` is the prefix of a row's columns: `x.`, `NEW.` or nothing.
+//! Generates random values and conditions. The argument `row` is the prefix for column names: `x.`, `NEW.` or empty.
 
 use super::{Fact, Feature, Generator, Tree};
 
 impl Generator {
-    /// The columns that statements write.
+    /// Returns the names of the columns that generated statements may write. They depend on the program's features.
     pub(super) fn columns(&self) -> Vec<&'static str> {
         let optional = [(Feature::TimeZones, "at"), (Feature::Json, "doc"), (Feature::Domains, "pair")];
         let optional = optional.into_iter().filter(|(feature, _)| self.has(*feature)).map(|(_, name)| name);
         ["id", "ref", "u", "n", "s"].into_iter().chain(optional).collect()
     }
 
-    /// A key that is likely to exist.
+    /// Generates a value of the column `id` that is likely to exist, or the parameter `$1`.
     pub(super) fn key(&self) -> Tree {
         choose!(self;
             12 if self.has_parameter.get() => "$1".into(),
@@ -21,7 +21,7 @@ impl Generator {
         )
     }
 
-    /// A column's value in text form. A `valid` one passes all generated checks.
+    /// Generates a value for `column`, in text form. With `valid`, the value satisfies all generated constraints.
     pub(super) fn datum(&self, column: &str, valid: bool) -> String {
         match (column, valid) {
             ("id" | "u", true) => self.fresh().to_string(),
@@ -100,7 +100,7 @@ impl Generator {
         )
     }
 
-    /// A condition that may read other rows.
+    /// Generates a condition on `row`, which may contain a subquery over other rows.
     pub(super) fn condition(&self, row: &str) -> Tree {
         let (column, other) = (self.pick(&["id", "ref", "n"]), self.source(&self.relation()));
         let condition = choose!(self;
@@ -119,7 +119,8 @@ impl Generator {
         condition.or("true")
     }
 
-    /// A call that must be evaluated once per row. Use it only where SQL fixes the number of calls.
+    /// Generates a call of a volatile function, which must be evaluated once per row. Use it only where SQL defines the
+    /// number of calls.
     pub(super) fn volatile_call(&self, argument: Tree) -> Tree {
         let call = choose!(self;
             6 => sql!("note({})", argument),
@@ -139,7 +140,8 @@ impl Generator {
         )
     }
 
-    /// The SET list for the target `x`. `row` is the target or a row that is joined to it.
+    /// Generates the SET list of an UPDATE. The new values read the columns of `row`, which is the target or a joined
+    /// row.
     pub(super) fn assignments(&self, row: &str) -> Tree {
         let mut columns = self.columns();
         columns.retain(|column| self.chance(if *column == "n" { 60 } else { 16 }));

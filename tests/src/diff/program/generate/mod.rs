@@ -5,7 +5,8 @@
 //! name. Values come from small ranges, so that statements collide. The generator does not track errors and rollbacks:
 //! a statement may name an object that no longer exists, and must then fail on both servers.
 
-/// A tree from a template with `{}` for each argument. An argument is a tree or anything that can be displayed.
+/// Builds a statement tree from a SQL template, filling each `{}` with one argument: a tree, or anything that
+/// implements `Display`.
 macro_rules! sql {
     ($template:expr $(, $part:expr)* $(,)?) => {
         Tree::form($crate::diff::tree::Sort::Part, $template, [$(Tree::from($part)),*])
@@ -40,7 +41,8 @@ use super::{
 };
 use crate::diff::tree::Tree;
 
-/// The maximum number of tables in a program, not counting partitions, children and tables of the same name.
+/// The maximum number of tables in a generated program. Partitions, inheritance children and later tables of the same
+/// name are not counted.
 pub const TABLES_MAX: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,7 +123,7 @@ struct Relation {
     kind: RelationKind,
     /// The columns that have a unique constraint which is not deferrable.
     keys: Vec<&'static str>,
-    /// A deferrable key makes ON CONFLICT without a target invalid.
+    /// Whether the relation has a deferrable unique constraint, with which ON CONFLICT needs a conflict target.
     has_deferrable_key: bool,
 }
 
@@ -131,14 +133,15 @@ struct Generator {
     relations: Vec<Relation>,
     /// For each partition: its parent, its name and its bound.
     partition_bounds: Vec<(String, String, &'static str)>,
-    /// Names of the functions `(int) RETURNS int` that run generated statements.
+    /// The names of the generated functions whose bodies run random statements. All have the signature `(int) RETURNS
+    /// int`.
     routines: Vec<String>,
     /// Whether the statement under construction may use `$1`, an integer.
     has_parameter: Cell<bool>,
-    /// The table that most statements use in the current phase (episode) of the program.
+    /// The table that most statements use in the part of the program that is currently being generated.
     focus: TableId,
-    /// Whether sessions interleave in the current phase (episode) of the program. Their statements then target the same
-    /// rows.
+    /// Whether the statements now being generated belong to interleaved transactions. They then prefer the same rows,
+    /// so that they conflict.
     is_contended: bool,
     serial: Cell<u32>,
     steps: Vec<Step>,
@@ -151,8 +154,8 @@ pub fn generate(seed: u64, columnar: &'static str) -> Vec<Step> {
     let drawn = FEATURES.into_iter().filter(|(_, percent)| random.random_ratio(*percent, 100));
     let mut features: Vec<Feature> = drawn.map(|(feature, _)| feature).collect();
     if features.contains(&Feature::LargeTable) {
-        // Drop the features that call a function per row: on a large table that would take longer than many whole
-        // programs.
+        // With a large table, disable the features that call a function for each row, because the program would be too
+        // slow.
         features
             .retain(|feature| !matches!(feature, Feature::Triggers | Feature::VolatileFunctions | Feature::Routines));
     }
@@ -200,7 +203,7 @@ impl Generator {
         if self.chance(percent) { clause().into().or("") } else { "".into() }
     }
 
-    /// Returns `percent` if the program has the feature, and 0 otherwise.
+    /// Returns the probability `percent` if this program uses `feature`, and 0 otherwise.
     fn share(&self, feature: Feature, percent: u32) -> u32 {
         if self.has(feature) { percent } else { 0 }
     }
@@ -210,7 +213,7 @@ impl Generator {
         Tree::list(separator, 1, (0..self.between(1, most)).map(|_| item()))
     }
 
-    /// A number that no earlier call has returned, and that no initial row has as its key.
+    /// Returns a new unique number. It differs from all earlier results, and from the keys of all initial rows.
     fn fresh(&self) -> u32 {
         self.serial.replace(self.serial.get() + 1) + 1
     }
@@ -222,7 +225,8 @@ impl Generator {
         tree
     }
 
-    /// Draws a relation, preferring the `focus` table. `filter` must accept tables and partitioned tables.
+    /// Picks a random relation whose kind passes `filter`, preferring the `focus` table. So that there always is one,
+    /// `filter` must accept ordinary and partitioned tables.
     fn relation_where(&self, filter: impl Fn(RelationKind) -> bool) -> Relation {
         let weight = |relation: &Relation| {
             let weight = if relation.kind == RelationKind::Partition { 1 } else { 4 };
@@ -244,7 +248,7 @@ impl Generator {
         self.relation_where(|kind| matches!(kind, RelationKind::Table | RelationKind::PartitionedTable))
     }
 
-    /// Adds a statement of the first session.
+    /// Appends a statement to the program, to be run by the first session (`a`).
     fn emit(&mut self, statement: impl Into<Tree>) {
         self.steps.push(Step::simple('a', statement));
     }

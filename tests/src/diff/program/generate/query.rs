@@ -1,4 +1,4 @@
-//! Queries. The main relation has the alias `x`.
+//! Generates the random queries of a test program. Their main relation has the alias `x`.
 
 use super::{Fact, Feature, Generator, Relation, RelationKind, Tree};
 
@@ -67,7 +67,8 @@ impl Generator {
         })
     }
 
-    /// A query of one relation, with a locking clause in `locking` percent of all cases.
+    /// Generates a SELECT from one relation. `locking` is the probability, in percent, of a locking clause such as FOR
+    /// UPDATE.
     pub(super) fn select(&self, outputs: Tree, locking: u32) -> Tree {
         let relation = self.relation();
         let (limit, lock) =
@@ -101,8 +102,8 @@ impl Generator {
         )
     }
 
-    /// Generates a query that reads an unspecified subset of distinct values, but whose answer is the same for any
-    /// subset.
+    /// Generates a query that joins a non-deterministic WITH query to itself. The answer is fixed, provided that the
+    /// WITH query is evaluated only once.
     fn invariant_query(&self, source: Tree) -> Tree {
         let values = choose!(self;
             1 => sql!("SELECT DISTINCT x.id AS v FROM {} x LIMIT 2", source),

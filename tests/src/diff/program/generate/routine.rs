@@ -1,9 +1,11 @@
-//! Functions and triggers. They record their calls in the table `log`.
+//! Generates the functions and triggers of a test program. They record their calls in the table `log`, so that the
+//! calls on both servers can be compared.
 
 use super::{Fact, Feature, Generator, Relation, RelationKind, Tree};
 
 impl Generator {
-    /// The language and body of a CREATE FUNCTION that returns `result`, in a randomly chosen language.
+    /// Generates the end of a CREATE FUNCTION: a randomly chosen language, and a body that returns the expression
+    /// `result`.
     pub(super) fn function_body(&self, result: impl Into<Tree>) -> Tree {
         let result: Tree = result.into();
         choose!(self;
@@ -13,8 +15,8 @@ impl Generator {
         )
     }
 
-    /// Creates immutable functions and types. Calls do not match the parameter types exactly, so that an overload
-    /// created later can match better.
+    /// Adds the definitions of immutable functions and of types to the program. Calls of these functions need an
+    /// implicit cast, so that an overload created later can be a better match.
     pub(super) fn pure_functions(&mut self) {
         let has_functions = self.has(Feature::PureFunctions);
         if has_functions {
@@ -109,8 +111,8 @@ impl Generator {
         self.emit(trigger.with(Fact::AttachesTo(target.table)).with(Fact::Uses(name)));
     }
 
-    /// Generates one statement of a trigger function. It never skips or redirects a foreign key's action, since that
-    /// leaves orphans in PostgreSQL too.
+    /// Generates one statement of a trigger function. The statement never cancels or alters a change made by a foreign
+    /// key action, because that would leave orphaned rows even in PostgreSQL.
     fn trigger_action(&self, target: &Relation, is_row: bool, is_before: bool) -> Tree {
         let log =
             |detail: Tree| sql!("INSERT INTO log VALUES (concat_ws(' ', TG_NAME, TG_OP, TG_TABLE_NAME), {});", detail);

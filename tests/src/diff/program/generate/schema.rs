@@ -71,8 +71,8 @@ impl Generator {
         sql!("{} {}{}{}", column, type_name, default, self.maybe(if column == "n" { 8 } else { 0 }, || " NOT NULL"))
     }
 
-    /// Generates a CHECK constraint that the initial rows satisfy. A row that passes it for the writing role also
-    /// passes for the superuser, as the final integrity check requires.
+    /// Generates a CHECK constraint that the initial rows satisfy. If it depends on the current role, it always passes
+    /// for the superuser, who runs the final integrity check.
     pub(super) fn check(&self) -> Tree {
         let condition = choose!(self;
             3 => sql!("n BETWEEN 0 AND {}", self.between(5, 12)),

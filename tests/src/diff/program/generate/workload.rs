@@ -1,11 +1,12 @@
-//! The second part of a program: episodes in which one session works alone, or the transactions of several interleave.
+//! Generates the main part of a test program, which follows its schema. It consists of episodes: in each, either one
+//! session works alone, or the transactions of several sessions interleave.
 
 use std::collections::VecDeque;
 
 use super::{Fact, Feature, Generator, Tree};
 use crate::diff::program::step::{Action, Isolation, Step};
 
-/// No new phase (episode) is generated once the program's workload has this many steps.
+/// The generator stops adding groups of statements (episodes) once the main part of the program has this many steps.
 const WORKLOAD_STEPS: usize = 24;
 
 /// The generator's model of a session's state.
@@ -45,8 +46,8 @@ impl Generator {
         }
     }
 
-    /// Generates interleaved transactions: the first session begins one and runs a statement, then the steps of all
-    /// sessions mix.
+    /// Generates interleaved transactions. The first session begins a transaction and runs one statement. The remaining
+    /// steps of all sessions then follow in a random interleaving.
     fn interleaving(&self, sessions: &mut [SessionModel]) -> Vec<Step> {
         let mut first = VecDeque::from(self.transaction(&mut sessions[0], false));
         let mut steps = Vec::from_iter(first.drain(..2));

@@ -1,4 +1,5 @@
-//! diesel: its migrations and its query builder, over libpq. The port is the first argument.
+//! Compatibility test for the ORM diesel: runs its migrations and query builder over libpq. The first argument is the
+//! server's port.
 
 use std::io::Write;
 
@@ -35,7 +36,7 @@ impl ToSql<Kind, Pg> for Verse {
     }
 }
 
-/// Each step has a connection of its own.
+/// Defines a named test step, which runs on its own new connection.
 macro_rules! step {
     ($name:literal, |$c:ident| $body:block) => {
         ($name, || {

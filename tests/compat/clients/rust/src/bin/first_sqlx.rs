@@ -1,4 +1,5 @@
-//! sqlx: its migrator, binary values, and what its macros ask the server. The port is the first argument.
+//! Compatibility test for the driver sqlx: its migrator, binary values, and the queries that its macros send. The first
+//! argument is the server's port.
 
 use clients::{run, url};
 use serde_json::{Value, json};
@@ -6,7 +7,7 @@ use sqlx::migrate::{Migration, MigrationType, Migrator};
 use sqlx::postgres::{PgAdvisoryLock, PgListener, PgTypeKind};
 use sqlx::{Column, Connection, Executor, PgConnection, Row, SqlSafeStr, Statement, query};
 
-/// Each step has a connection of its own.
+/// Defines a named test step, which runs on its own new connection.
 macro_rules! step {
     ($name:literal, |$c:ident| $body:block) => {
         ($name, || {
