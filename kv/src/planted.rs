@@ -13,7 +13,7 @@ pub enum Planted {
     /// Injected store bug: reads ignore locks.
     IgnoreLocks,
     /// Injected client bug: an expired async commit is committed after checking only its primary, not its secondaries.
-    PrimaryAlone,
+    CheckOnlyPrimary,
     /// Injected store bug: a check that finds an async commit's lock missing writes no rollback record, so a late
     /// prewrite still succeeds.
     LateSecondary,
@@ -27,15 +27,15 @@ pub enum Planted {
     TrustLostRowLocks,
     /// Injected client bug: a commit verifies its row locks before it fetches its timestamp. Another transaction may
     /// lock and read the rows in between.
-    ProveBeforeTimestamp,
+    CheckLocksBeforeTimestamp,
     /// Injected store bug: the row locks of a commit are released even if its proposal was refused, for example because
     /// of a split.
-    FreeUnapplied,
+    UnlockRefusedCommit,
     /// Injected bug in client and store: snapshots in use are not reported, and reads below the safe point are not
     /// refused.
     GcUnderReader,
     /// Injected store bug: writes from a gateway process that has been replaced by a restart are still executed.
-    ServeTheDead,
+    ServeReplacedGateway,
     /// Injected store bug: garbage collection removes a delete marker before the older versions that it hides.
     GcMarkerFirst,
     /// Injected client bug: a write under a row lock is not checked against what was committed since the lock was
@@ -53,21 +53,21 @@ pub enum Planted {
     /// snapshot.
     IgnoreNotices,
     /// Injected client bug: an async commit counts as committed although a leader has fallen back to two-phase commit.
-    TakeUndecided,
+    FallbackLockAsAsync,
     /// Injected client bug: a rollback to a savepoint does not undo spilled writes.
-    KeepDropped,
+    KeepRolledBackSpill,
     /// Injected store bug: a reader is told that a large transaction will commit above its snapshot, but that
     /// transaction's `min_commit_ts` is not raised.
-    PassUnsaid,
+    SkipMinCommitTsPush,
     /// Injected store bug: the leader allows follower reads at a timestamp, although a 1PC may still commit at or below
     /// it.
-    ResolveUnannounced,
+    ResolveWithoutMaxTs,
     /// Injected store bug: validation does not raise `max_ts`, so later commits may land at or below the validated
     /// timestamp.
-    ValidateUnannounced,
+    ValidateWithoutMaxTs,
     /// Injected store bug: a serializable 1PC raises `max_ts` to its own commit timestamp, so that repeated commits
     /// climb above what PD has issued.
-    ClimbAboveIssued,
+    MaxTsAboveTso,
     /// Injected store bug: a read of the newest version does not wait for in-flight writes.
     PassWritesInFlight,
     /// Injected store bug: a write may be ordered before an earlier read of its key's newest version (`newest.rs`).

@@ -174,7 +174,7 @@ pub enum Planted {
     SleepThroughRestart,
     /// Injected bug: a consistency check hashes a replica too early, before the batch of entries that requests the hash
     /// is written.
-    EarlyMark,
+    EarlyChecksum,
     /// Injected bug: a follower read is served before the replica has applied all entries up to the read's timestamp.
     ReadUnapplied,
     /// Injected bug: a follower read is served while a snapshot is replacing the replica's state.
@@ -183,5 +183,5 @@ pub enum Planted {
     /// although the target may have taken it over.
     ResolveMerging,
     /// Injected bug: a store whose disk is full or hangs does not transfer its leaderships away.
-    LeadWithoutRoom,
+    LeadOnFullDisk,
 }

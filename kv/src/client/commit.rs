@@ -326,7 +326,7 @@ impl Job {
     /// still held. Does not check `max_commit_ts`.
     async fn take_proven_timestamp(&self, deadline: Deadline) -> Result<Timestamp, Error> {
         let (client, rows) = (&self.job.client, self.job.proven.clone());
-        if client.has(Planted::ProveBeforeTimestamp) {
+        if client.has(Planted::CheckLocksBeforeTimestamp) {
             client.check_rows(self.job.start_ts, rows.clone(), deadline).await?;
             return client.timestamp().await;
         }
@@ -463,7 +463,7 @@ impl Job {
             return Ok(Event::IsCommitted(id, Timestamp(response.one_pc_commit_ts)));
         }
         match response.errors.into_iter().next().map(KeyErrorClass::from) {
-            None if asynchronous && response.undecided && !self.job.client.has(Planted::TakeUndecided) => {
+            None if asynchronous && response.undecided && !self.job.client.has(Planted::FallbackLockAsAsync) => {
                 Ok(Event::Undecided(id))
             }
             None => Ok(Event::Prewritten(id, Timestamp(response.min_commit_ts))),

@@ -178,7 +178,7 @@ impl Client {
         lock: AsyncLock,
         deadline: Deadline,
     ) -> Result<TxnOutcome, Error> {
-        let alone = self.inner.config.plant.has(Planted::PrimaryAlone);
+        let alone = self.inner.config.plant.has(Planted::CheckOnlyPrimary);
         let others = if alone { Vec::new() } else { lock.secondaries };
         let committed_at = self.ask_secondaries(others, start_ts, deadline).await?;
         let Some(commit_ts) = committed_at.map(|ts| ts.max(Timestamp(lock.min_commit_ts))) else {

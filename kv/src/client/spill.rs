@@ -367,7 +367,7 @@ impl Txn {
     fn drop_part(&self, keep: u64) -> Result<Option<(Arc<SpilledLocksGuard>, u64)>, Error> {
         let mut state = self.state()?;
         let Some(spilled) = state.spilled.as_mut().filter(|spilled| spilled.generation > keep) else { return Ok(None) };
-        if self.inner.client.has(Planted::KeepDropped) {
+        if self.inner.client.has(Planted::KeepRolledBackSpill) {
             return Ok(None);
         }
         spilled.parts += 1;

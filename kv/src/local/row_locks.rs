@@ -89,7 +89,7 @@ async fn rows_stay_locked_while_a_refused_commit_comes_again() {
 #[cfg(feature = "planted-bugs")]
 #[tokio::test]
 async fn rows_of_a_refused_commit_given_up_is_found() {
-    let plant = crate::planted::PlantedSlot::of(crate::planted::Planted::FreeUnapplied);
+    let plant = crate::planted::PlantedSlot::of(crate::planted::Planted::UnlockRefusedCommit);
     let local = LocalKv::start_with(&[b("d"), b("m")], None, ClientConfig { plant, ..ClientConfig::default() });
     local.refuse_one_of(5);
     assert!(increments(&local).await.iter().any(|done| matches!(done, Err(Error::Conflict { .. }))));
@@ -292,7 +292,7 @@ async fn the_next_owner_of_a_row_lock_sees_what_was_written_under_it() {
 #[cfg(feature = "planted-bugs")]
 #[tokio::test]
 async fn proving_row_locks_before_the_commit_timestamp_is_found() {
-    let plant = PlantedSlot::of(crate::planted::Planted::ProveBeforeTimestamp);
+    let plant = PlantedSlot::of(crate::planted::Planted::CheckLocksBeforeTimestamp);
     assert_eq!(seen_by_the_next_owner(plant).await, Some(b("2")));
 }
 

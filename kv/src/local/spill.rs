@@ -382,6 +382,6 @@ async fn who_passes_a_spilled_lock_does_not_see_its_transaction_later() {
 #[cfg(feature = "planted-bugs")]
 #[tokio::test]
 async fn passing_a_spilled_lock_unsaid_is_found() {
-    let plant = PlantedSlot::of(crate::planted::Planted::PassUnsaid);
+    let plant = PlantedSlot::of(crate::planted::Planted::SkipMinCommitTsPush);
     assert_eq!(seen_around_a_commit(plant).await, [None, Some(value(1))]);
 }

@@ -63,9 +63,9 @@ pub(super) struct WriteGuard {
 
 impl Callers {
     /// Registers a write. Returns `None` if the caller's process has ended.
-    fn begin(self: &Arc<Self>, caller: Caller, serves_the_dead: bool) -> Option<WriteGuard> {
+    fn begin(self: &Arc<Self>, caller: Caller, serves_replaced_gateway: bool) -> Option<WriteGuard> {
         let mut state = self.state.lock();
-        if state.has_ended(caller) && !serves_the_dead {
+        if state.has_ended(caller) && !serves_replaced_gateway {
             return None;
         }
         *state.writing.entry(caller).or_default() += 1;
@@ -123,8 +123,8 @@ impl Call<'_> {
 
     /// Registers a write once it holds its latches. Fails if the sending process has since been replaced by a restart.
     pub(super) fn begin_write(&self) -> Result<WriteGuard, RegionError> {
-        let serves_the_dead = self.inner.plant.has(Planted::ServeTheDead);
-        self.inner.callers.begin(self.caller, serves_the_dead).ok_or_else(|| {
+        let serves_replaced_gateway = self.inner.plant.has(Planted::ServeReplacedGateway);
+        self.inner.callers.begin(self.caller, serves_replaced_gateway).ok_or_else(|| {
             let Caller { store, boot } = self.caller;
             let message = format!("start {boot} of store {store} has ended: a later one runs in its place");
             RegionError { kind: None, message }

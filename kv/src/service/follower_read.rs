@@ -72,8 +72,8 @@ impl Service {
         // Without PD the timestamp cannot advance.
         let Ok(now) = inner.pd_time.fresh().await else { return };
         let ts = Timestamp::new(now.physical_ms().saturating_sub(LAG.as_millis() as u64), now.logical());
-        let ts = if inner.plant.has(Planted::ResolveUnannounced) { now } else { ts };
-        let announced = !inner.plant.has(Planted::ResolveUnannounced);
+        let ts = if inner.plant.has(Planted::ResolveWithoutMaxTs) { now } else { ts };
+        let announced = !inner.plant.has(Planted::ResolveWithoutMaxTs);
         if announced {
             inner.concurrency.raise(ts);
         }

@@ -31,7 +31,7 @@ impl Call<'_> {
             Ok(spans) => spans,
             Err(fault) => return Ok(refuse(fault.into())),
         };
-        if !self.inner.plant.has(Planted::ValidateUnannounced) {
+        if !self.inner.plant.has(Planted::ValidateWithoutMaxTs) {
             let own = Timestamp(request.start_ts);
             let in_flight = |c: &ConcurrencyManager, at| first_in_flight(c, own, &spans, at);
             if let Err(refused) = self.announce_read(Timestamp(request.at_ts), in_flight).await? {
@@ -83,7 +83,7 @@ impl Call<'_> {
         let floor = self.floor_above_reads(&published, floor, request.newest_reads).await?;
         let chosen = published.choose_as_reader(floor);
         let commit_ts = chosen.commit_ts;
-        if self.inner.plant.has(Planted::ClimbAboveIssued) {
+        if self.inner.plant.has(Planted::MaxTsAboveTso) {
             concurrency.raise(commit_ts);
         }
         while let Some(write) = spans.iter().find_map(|span| concurrency.in_flight_before(chosen, span)) {

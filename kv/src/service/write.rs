@@ -211,7 +211,7 @@ impl Call<'_> {
         let keys = std::slice::from_ref(&request.primary);
         let evaluate = |reader: &Reader<'_>| {
             let (batch, response) = txn::check_txn(reader, &request)?;
-            let unsaid = response.passed && self.inner.plant.has(Planted::PassUnsaid);
+            let unsaid = response.passed && self.inner.plant.has(Planted::SkipMinCommitTsPush);
             Ok((if unsaid { Batch::default() } else { batch }, response))
         };
         let response = self.write(keys, None, evaluate, refuse).await?;
@@ -338,7 +338,7 @@ impl Call<'_> {
             return Ok(());
         }
         let LatchedSnapshot { turn, snapshot, begun, writes } = stage;
-        let planted = self.inner.plant.has(Planted::FreeUnapplied);
+        let planted = self.inner.plant.has(Planted::UnlockRefusedCommit);
         let then = move |applied| {
             // Release the in-memory locks, then the latches, then the row locks: the next latch holder must not find
             // this write in flight, and the next row lock owner must find the latches free.

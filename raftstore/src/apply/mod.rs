@@ -76,7 +76,7 @@ impl Applier {
             torn: config.has(Planted::TornApply),
             trusts_any_epoch: config.has(Planted::StaleEpoch),
             syncs_births: !config.has(Planted::SplitUnsynced),
-            marks_early: config.has(Planted::EarlyMark),
+            marks_early: config.has(Planted::EarlyChecksum),
         }
     }
 

@@ -73,7 +73,7 @@ impl Replica {
     /// Starts to transfer the leadership away, because this store's disk is full or hangs. `able` tells which stores
     /// are fit to lead. Returns whether it took any action.
     pub(crate) fn give_up(&mut self, now: Instant, able: impl Fn(StoreId) -> bool) -> bool {
-        if self.node.raft.lead_transferee.is_some() || self.config.has(Planted::LeadWithoutRoom) {
+        if self.node.raft.lead_transferee.is_some() || self.config.has(Planted::LeadOnFullDisk) {
             return false;
         }
         if self.is_asleep() {

@@ -225,7 +225,7 @@ impl Script {
             Some("read-unapplied") => Planted::ReadUnapplied,
             Some("read-restoring") => Planted::ReadRestoring,
             Some("resolve-merging") => Planted::ResolveMerging,
-            Some("lead-without-room") => Planted::LeadWithoutRoom,
+            Some("lead-without-room") => Planted::LeadOnFullDisk,
             Some(other) => return Err(format!("no bug {other}").into()),
         };
         let border = |at: u64, last: u64| if at == 0 || at == last { String::new() } else { format!("{at:04}") };

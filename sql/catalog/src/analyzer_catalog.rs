@@ -20,7 +20,7 @@ use crate::{
     analyzer_cache::{CachedAnalyzerCatalog, Sources},
     cluster,
     cluster::View,
-    descriptor::{IndexDescriptor, SpecialIndex, TEMPORARY},
+    descriptor::{ExpressionIndex, IndexDescriptor, TEMPORARY},
     directory::words,
     error::SqlResult,
     name::{INFORMATION_SCHEMA, PG_CATALOG, quoted},
@@ -581,8 +581,8 @@ impl AnalyzerCatalogBuilder<'_> {
                     oids::of(check.id),
                 )?;
             }
-            let btree = |index: &&SpecialIndex| !index.unique && index.definition.contains(" USING btree ");
-            for index in table.special_indexes.iter().filter(btree) {
+            let btree = |index: &&ExpressionIndex| !index.unique && index.definition.contains(" USING btree ");
+            for index in table.expression_indexes.iter().filter(btree) {
                 self.names.add_index(oids::of(index.id), &index.statement(table))?;
             }
         }
@@ -722,7 +722,7 @@ pub fn add(names: &mut AnalyzerCatalog, table: &TableDescriptor, snapshot: &Cata
         })
     };
     let uniques = table.indexes.iter().filter(|index| index.unique && index.public).filter_map(unique);
-    let special = table.special_indexes.iter().filter(|index| index.unique).map(|index| UniqueKey {
+    let on_expressions = table.expression_indexes.iter().filter(|index| index.unique).map(|index| UniqueKey {
         oid: oids::of(index.id),
         name: index.name.clone(),
         columns: Vec::new(),
@@ -731,7 +731,7 @@ pub fn add(names: &mut AnalyzerCatalog, table: &TableDescriptor, snapshot: &Cata
         deferrable: false,
         definition: Some(index.statement(table)),
     });
-    let uniques: Vec<UniqueKey> = key.into_iter().chain(uniques).chain(special).collect();
+    let uniques: Vec<UniqueKey> = key.into_iter().chain(uniques).chain(on_expressions).collect();
     let name = (table.schema.as_str(), table.name.as_str());
     match &table.family.partitioned_by {
         None => names.add_table(table.id, name, &columns, &uniques)?,

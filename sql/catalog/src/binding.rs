@@ -33,7 +33,7 @@ impl TableDescriptor {
             let kind = column.assignment();
             texts.extend(column.default.iter_mut().chain(&mut column.generated).map(|text| (kind, text)));
         }
-        for index in &mut self.special_indexes {
+        for index in &mut self.expression_indexes {
             let expressions = index.keys.iter_mut().map(|key| &mut key.expr).chain(&mut index.predicate);
             texts.extend(expressions.map(|text| (TextKind::Expression, text)));
             texts.push((TextKind::Index, &mut index.definition));

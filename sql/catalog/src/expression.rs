@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use pg::binding::TextKind;
 pub use pg::binding::columns_of;
 
-use crate::{TableDescriptor, descriptor::SpecialIndex, name::RelationName};
+use crate::{TableDescriptor, descriptor::ExpressionIndex, name::RelationName};
 
 impl TableDescriptor {
     /// The positions of the columns that an expression reads, ascending.
@@ -41,7 +41,7 @@ pub struct IndexClauses {
     pub parameters: Vec<String>,
 }
 
-impl SpecialIndex {
+impl ExpressionIndex {
     /// Parses the clauses out of the index's stored CREATE INDEX statement.
     pub fn clauses(&self) -> IndexClauses {
         let Ok(create) = pg::ddl::CreateIndex::parse(&self.definition) else {

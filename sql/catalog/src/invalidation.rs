@@ -42,7 +42,7 @@ impl CatalogSnapshot {
                 let shape = catalog.by_id(id).map(|table| {
                     let columns =
                         Vec::from_iter(table.columns.iter().map(|own| (&own.name, own.column_type, own.nullable)));
-                    (columns, &table.indexes, table.special_indexes.len(), table.checks.len())
+                    (columns, &table.indexes, table.expression_indexes.len(), table.checks.len())
                 });
                 Some((catalog.name_of_id(id), shape))
             });

@@ -248,7 +248,7 @@ impl LeasedCatalog {
             if lease.end != Timestamp::ZERO {
                 tracing::warn!(gateway = self.gateway, "the catalog lease ran out: open transactions are ended");
             }
-            if !(self.plant.has(Planted::KeepDoomed) || self.plant.has(Planted::CommitPastLease)) {
+            if !(self.plant.has(Planted::SkipCatalogAbort) || self.plant.has(Planted::CommitPastLease)) {
                 self.all_fences().iter().for_each(|fence| fence.lapse(lease.end));
             }
         }
@@ -353,7 +353,7 @@ impl LeasedCatalog {
         let changed = all.succeed(&old.all, update.touched(&old.all), at);
         self.current.store(Arc::new(old.next(all, update)));
         let fences = self.all_fences();
-        let changed = if self.plant.has(Planted::KeepDoomed) { Vec::new() } else { changed };
+        let changed = if self.plant.has(Planted::SkipCatalogAbort) { Vec::new() } else { changed };
         let committing: Vec<_> = fences.into_iter().filter(|fence| fence.doom(&changed)).collect();
         for fence in committing {
             fence.committed().await;

@@ -77,7 +77,7 @@ pub fn unique_constraint(index: &IndexDescriptor) -> u32 {
 pub fn indexes(table: &TableDescriptor) -> impl Iterator<Item = (u32, &String)> {
     (table.primary_key.iter().map(|name| (primary_index(table), name)))
         .chain(table.indexes.iter().map(|index| (of(index.id), &index.name)))
-        .chain(table.special_indexes.iter().map(|index| (of(index.id), &index.name)))
+        .chain(table.expression_indexes.iter().map(|index| (of(index.id), &index.name)))
 }
 
 /// The oids and names of a table's constraints.

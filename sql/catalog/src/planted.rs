@@ -9,10 +9,10 @@ pub enum Planted {
     CommitPastLease,
     /// Injected bug: a new catalog version, or the expiry of the catalog lease, does not abort the transactions that
     /// depend on the old catalog.
-    KeepDoomed,
+    SkipCatalogAbort,
     /// Injected bug: a single statement with an unknown commit outcome is retried like a conflict, so it may be applied
     /// twice.
-    RepeatUnknown,
+    RetryUnknownCommit,
     /// Injected bug: an UPDATE writes no secondary index entries for the new row.
     ForgetEntry,
     /// Injected bug: an UPDATE leaves the old row's entries in the secondary indexes.
@@ -29,7 +29,7 @@ pub enum Planted {
     AcknowledgeInUse,
     /// Injected bug: the check of a deferrable unique constraint does not lock the value, so two concurrent checks can
     /// miss each other's row.
-    LookAlone,
+    UniqueCheckWithoutLock,
     /// Injected bug: CREATE INDEX CONCURRENTLY does not wait for transactions that wrote to the table before the new
     /// index was visible to them.
     IgnoreWriters,

@@ -10,8 +10,8 @@ use prost::Message;
 pub use crate::envelope::{record_of, versioned};
 use crate::{
     descriptor::{
-        CheckDescriptor, ColumnDescriptor, Identity, IndexColumn, IndexDescriptor, IndexEntryKind, KeyOrder,
-        SpecialIndex, SpecialKey, Table, TableDescriptor,
+        CheckDescriptor, ColumnDescriptor, ExpressionIndex, Identity, IndexColumn, IndexDescriptor, IndexEntryKind,
+        IndexExpression, KeyOrder, Table, TableDescriptor,
         foreign_key::{Deferral, ForeignKeyRecord},
         relationships::{RelationshipsRecord, TableRelationships},
     },
@@ -115,7 +115,7 @@ struct TableRecord {
     #[prost(message, repeated, tag = "13")]
     foreign_keys: Vec<ForeignKeyRecord>,
     #[prost(message, repeated, tag = "15")]
-    special_indexes: Vec<SpecialRecord>,
+    expression_indexes: Vec<ExpressionIndexRecord>,
     #[prost(message, optional, tag = "17")]
     family: Option<RelationshipsRecord>,
     #[prost(uint32, tag = "18")]
@@ -132,7 +132,7 @@ struct OlderRecord {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct SpecialRecord {
+struct ExpressionIndexRecord {
     #[prost(uint32, tag = "1")]
     id: u32,
     #[prost(string, tag = "2")]
@@ -142,7 +142,7 @@ struct SpecialRecord {
     #[prost(bool, tag = "4")]
     nulls_distinct: bool,
     #[prost(message, repeated, tag = "5")]
-    keys: Vec<SpecialKeyRecord>,
+    keys: Vec<IndexExpressionRecord>,
     #[prost(string, optional, tag = "6")]
     predicate: Option<String>,
     #[prost(string, tag = "7")]
@@ -156,7 +156,7 @@ struct SpecialRecord {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct SpecialKeyRecord {
+struct IndexExpressionRecord {
     #[prost(string, tag = "1")]
     expr: String,
     #[prost(uint32, tag = "2")]
@@ -167,15 +167,15 @@ struct SpecialKeyRecord {
     order: KeyOrder,
 }
 
-impl From<&SpecialIndex> for SpecialRecord {
-    fn from(index: &SpecialIndex) -> Self {
-        let key = |key: &SpecialKey| SpecialKeyRecord {
+impl From<&ExpressionIndex> for ExpressionIndexRecord {
+    fn from(index: &ExpressionIndex) -> Self {
+        let key = |key: &IndexExpression| IndexExpressionRecord {
             expr: key.expr.clone(),
             type_oid: key.column_type.pg_type.oid(),
             type_mod: key.column_type.type_mod,
             order: key.order,
         };
-        let SpecialIndex {
+        let ExpressionIndex {
             id,
             name,
             unique,
@@ -187,7 +187,7 @@ impl From<&SpecialIndex> for SpecialRecord {
             public,
             only_pruned,
         } = index.clone();
-        SpecialRecord {
+        ExpressionIndexRecord {
             id,
             name,
             unique,
@@ -202,10 +202,10 @@ impl From<&SpecialIndex> for SpecialRecord {
     }
 }
 
-impl TryFrom<SpecialRecord> for SpecialIndex {
+impl TryFrom<ExpressionIndexRecord> for ExpressionIndex {
     type Error = SqlError;
-    fn try_from(record: SpecialRecord) -> SqlResult<Self> {
-        let SpecialRecord {
+    fn try_from(record: ExpressionIndexRecord) -> SqlResult<Self> {
+        let ExpressionIndexRecord {
             id,
             name,
             unique,
@@ -217,16 +217,16 @@ impl TryFrom<SpecialRecord> for SpecialIndex {
             building,
             only_pruned,
         } = record;
-        let key = |SpecialKeyRecord { expr, type_oid, type_mod, order }: SpecialKeyRecord| {
+        let key = |IndexExpressionRecord { expr, type_oid, type_mod, order }: IndexExpressionRecord| {
             let pg_type = PgType::from_oid(type_oid);
             let pg_type = pg_type.ok_or_else(|| corrupt(format!("index {name} has type oid {type_oid}")))?;
-            Ok(SpecialKey { expr, column_type: ColumnType { pg_type, type_mod }, order })
+            Ok(IndexExpression { expr, column_type: ColumnType { pg_type, type_mod }, order })
         };
         let keys = keys.into_iter().map(key).collect::<SqlResult<_>>()?;
         // Older records lack the `entries` field. A unique index always stores entries, so assume `Values` for it.
         let entries = if unique { Ok(IndexEntryKind::Values) } else { IndexEntryKind::try_from(entries) };
         let entries = entries.map_err(|_| corrupt(format!("index {name} has entries of no known kind")))?;
-        Ok(SpecialIndex {
+        Ok(ExpressionIndex {
             id,
             name,
             unique,
@@ -394,7 +394,7 @@ pub fn encode(table: &TableDescriptor) -> Bytes {
             .collect(),
         foreign_keys: table.foreign_keys.iter().map(ForeignKeyRecord::from).collect(),
         family: Some((&table.family).into()),
-        special_indexes: table.special_indexes.iter().map(SpecialRecord::from).collect(),
+        expression_indexes: table.expression_indexes.iter().map(ExpressionIndexRecord::from).collect(),
     };
     versioned(&record)
 }
@@ -492,6 +492,7 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Table> {
     }
     let foreign_keys =
         record.foreign_keys.into_iter().map(|key| key.decoded(columns.len())).collect::<SqlResult<_>>()?;
+    let expression_indexes = record.expression_indexes.into_iter().map(ExpressionIndex::try_from);
     Ok(Arc::new(TableDescriptor {
         id: record.id,
         storage_id: record.storage_id,
@@ -517,7 +518,7 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Table> {
             .collect(),
         foreign_keys,
         family,
-        special_indexes: record.special_indexes.into_iter().map(SpecialIndex::try_from).collect::<SqlResult<_>>()?,
+        expression_indexes: expression_indexes.collect::<SqlResult<_>>()?,
     }))
 }
 
@@ -530,13 +531,13 @@ mod tests {
     };
     use crate::envelope::VERSION;
 
-    fn special_index() -> SpecialIndex {
-        SpecialIndex {
+    fn expression_index() -> ExpressionIndex {
+        ExpressionIndex {
             id: 106,
             name: "t_lower_idx".into(),
             unique: true,
             nulls_distinct: true,
-            keys: vec![SpecialKey {
+            keys: vec![IndexExpression {
                 expr: "lower(k)".into(),
                 column_type: PgType::Text.plain(),
                 order: KeyOrder { descending: true, nulls_first: false, by_sort_key: true, has_key_prefix: true },
@@ -618,7 +619,7 @@ mod tests {
                 materialized: Some(false),
                 ..TableRelationships::default()
             },
-            special_indexes: vec![special_index()],
+            expression_indexes: vec![expression_index()],
         };
         let bytes = encode(&table);
         assert_eq!(*decode(&bytes).unwrap(), table);

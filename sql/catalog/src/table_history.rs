@@ -43,7 +43,7 @@ impl TableHistory {
         }
         let mut table = TableDescriptor::clone(table);
         table.indexes.iter_mut().for_each(|index| index.public &= !self.is_index_newer(index.id, ts));
-        table.special_indexes.iter_mut().for_each(|index| index.public &= !self.is_index_newer(index.id, ts));
+        table.expression_indexes.iter_mut().for_each(|index| index.public &= !self.is_index_newer(index.id, ts));
         Cow::Owned(Arc::new(table))
     }
 }

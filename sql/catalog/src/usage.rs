@@ -21,7 +21,8 @@ pub fn tables_using(catalog: &CatalogSnapshot, id: u32) -> impl Iterator<Item = 
             let oid = column.column_type.pg_type.oid();
             column.sequence == Some(id) || object_of(oid).or(table_of(oid)) == Some(id)
         });
-        let mut texts = table.expressions().chain(table.special_indexes.iter().map(|index| index.definition.as_str()));
+        let mut texts =
+            table.expressions().chain(table.expression_indexes.iter().map(|index| index.definition.as_str()));
         is_typed
             || table.family.callable.named().contains(&id)
             || texts.any(|text| names.iter().any(|name| text.contains(name)))

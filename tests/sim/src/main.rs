@@ -12,9 +12,8 @@ const USAGE: &str = "usage: flaredb-sim --seed N | --seeds A..B   [--kind NAME] 
   --seed N       one seed, twice; RUST_LOG=sim=debug shows the faults, sim=trace every event
   --seeds A..B   seeds A up to, but not including, B, each twice
   --repeat N     only each Nth seed twice, to see that its trace repeats
-  --kind NAME    one of stores, register, bank, moving, space, guard, append, appendsnapshot, appendcommitted, haste, past,
-                 large, blocks; with SQL in the build (feature sql) sqlregister, sqlbank, schema, family, advisory, indexed, seats,
-                 migrations, warehouse, placement";
+  --kind NAME    only one workload, such as bank; an unknown name lists them all
+  --bug NAME     plant a bug, such as 'Store(ForgetVote)'; an unknown name lists them all";
 
 struct Arguments {
     seeds: std::ops::Range<u64>,

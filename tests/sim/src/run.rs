@@ -47,7 +47,7 @@ use crate::{
 
 /// The usual number of simulated nodes: the smallest cluster that survives the loss of one.
 const NODES: usize = 3;
-/// The number of nodes for `Kind::Moving`: two more than a region has replicas.
+/// The number of nodes for `Kind::Rebalance`: two more than a region has replicas.
 const MOVING_NODES: usize = 5;
 /// The number of workload sessions on each node.
 const SESSIONS: usize = 3;
@@ -75,7 +75,7 @@ pub enum Kind {
     Bank,
     /// `Bank` on more nodes than a region has replicas. PD splits and moves regions, and replaces the replicas of a
     /// silent store.
-    Moving,
+    Rebalance,
     /// [`Kind::Register`] through SQL.
     #[cfg(feature = "sql")]
     SqlRegister,
@@ -86,9 +86,9 @@ pub enum Kind {
     #[cfg(feature = "sql")]
     Schema,
     /// [`Kind::Register`] through the public KV service.
-    Space,
+    PublicKv,
     /// Transactions that exclude each other with row locks.
-    Guard,
+    RowLock,
     /// Transactions that read and append to lists at SERIALIZABLE, checked for dependency cycles.
     Append,
     /// `Append` at REPEATABLE READ.
@@ -97,24 +97,24 @@ pub enum Kind {
     AppendCommitted,
     /// SQL foreign keys: parent rows are deleted while child rows are inserted.
     #[cfg(feature = "sql")]
-    Family,
+    ForeignKey,
     /// SQL unique constraints whose checks are deferred.
     #[cfg(feature = "sql")]
-    Seats,
+    DeferredUnique,
     /// Advisory locks of SQL sessions.
     #[cfg(feature = "sql")]
     Advisory,
     /// Bank transfers, with concurrent reads of past timestamps from any replica.
-    Past,
+    FollowerRead,
     /// [`Kind::Bank`] with transactions that flush their write buffer to the stores after every step, as large ones do.
-    Large,
+    LargeTxn,
     /// A SQL index is rebuilt while nodes are paused or isolated for longer than their catalog leases.
     #[cfg(feature = "sql")]
-    Indexed,
+    IndexBuild,
     /// [`Kind::Append`] without think time, mixed with single-key reads of the newest version.
-    Haste,
+    AppendContended,
     /// Scans through the stores' columnar cache (column blocks), concurrent with writes and bulk loads.
-    Blocks,
+    ColumnBlocks,
     /// A SQL table in use while its columns, trigger, privileges and partitions change.
     #[cfg(feature = "sql")]
     Migrations,
@@ -134,30 +134,30 @@ pub const KINDS: &[Kind] = &[
     Kind::Stores,
     Kind::Register,
     Kind::Bank,
-    Kind::Moving,
+    Kind::Rebalance,
     #[cfg(feature = "sql")]
     Kind::SqlRegister,
     #[cfg(feature = "sql")]
     Kind::SqlBank,
     #[cfg(feature = "sql")]
     Kind::Schema,
-    Kind::Space,
-    Kind::Guard,
+    Kind::PublicKv,
+    Kind::RowLock,
     Kind::Append,
     Kind::AppendSnapshot,
     Kind::AppendCommitted,
-    Kind::Haste,
+    Kind::AppendContended,
     #[cfg(feature = "sql")]
-    Kind::Family,
+    Kind::ForeignKey,
     #[cfg(feature = "sql")]
-    Kind::Seats,
+    Kind::DeferredUnique,
     #[cfg(feature = "sql")]
     Kind::Advisory,
-    Kind::Past,
-    Kind::Large,
-    Kind::Blocks,
+    Kind::FollowerRead,
+    Kind::LargeTxn,
+    Kind::ColumnBlocks,
     #[cfg(feature = "sql")]
-    Kind::Indexed,
+    Kind::IndexBuild,
     #[cfg(feature = "sql")]
     Kind::Migrations,
     #[cfg(feature = "sql")]
@@ -173,18 +173,18 @@ impl Kind {
     fn torment(self) -> (Vec<Fault>, Duration) {
         match self {
             Kind::Stores => ([faults::USUAL, &[Fault::HeirDies]].concat(), TORMENT),
-            Kind::Register | Kind::Space => ([faults::USUAL, faults::DEAD_DISKS].concat(), TORMENT),
-            Kind::Bank | Kind::Guard => (faults::USUAL.to_vec(), TORMENT),
-            Kind::Past | Kind::Large | Kind::Blocks => (faults::USUAL.to_vec(), TORMENT),
+            Kind::Register | Kind::PublicKv => ([faults::USUAL, faults::DEAD_DISKS].concat(), TORMENT),
+            Kind::Bank | Kind::RowLock => (faults::USUAL.to_vec(), TORMENT),
+            Kind::FollowerRead | Kind::LargeTxn | Kind::ColumnBlocks => (faults::USUAL.to_vec(), TORMENT),
             Kind::Append | Kind::AppendSnapshot | Kind::AppendCommitted => (faults::USUAL.to_vec(), TORMENT),
-            Kind::Haste => (faults::DELAYS.to_vec(), TORMENT),
-            Kind::Moving => ([faults::USUAL, &[Fault::Exile]].concat(), TORMENT * 2),
+            Kind::AppendContended => (faults::DELAYS.to_vec(), TORMENT),
+            Kind::Rebalance => ([faults::USUAL, &[Fault::Exile]].concat(), TORMENT * 2),
             #[cfg(feature = "sql")]
             Kind::SqlRegister
             | Kind::SqlBank
             | Kind::Schema
-            | Kind::Family
-            | Kind::Seats
+            | Kind::ForeignKey
+            | Kind::DeferredUnique
             | Kind::Migrations
             | Kind::Placement => ([faults::USUAL, &[Fault::Exile]].concat(), LONG_TORMENT),
             #[cfg(feature = "sql")]
@@ -194,14 +194,14 @@ impl Kind {
             #[cfg(feature = "sql")]
             Kind::Advisory => ([faults::USUAL, &[Fault::LongExile; 3]].concat(), LONG_TORMENT),
             #[cfg(feature = "sql")]
-            Kind::Indexed => (faults::ABSENCES.to_vec(), LONG_TORMENT * 3 / 2),
+            Kind::IndexBuild => (faults::ABSENCES.to_vec(), LONG_TORMENT * 3 / 2),
         }
     }
 
     /// Returns the number of nodes in the cluster.
     fn nodes(self) -> usize {
         match self {
-            Kind::Moving => MOVING_NODES,
+            Kind::Rebalance => MOVING_NODES,
             #[cfg(feature = "sql")]
             Kind::Placement => sql::ZONES.len(),
             _ => NODES,
@@ -252,35 +252,32 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
     let world = World::new(seed.wrapping_add((kind as u64 + 1) << 48), kind.nodes());
     let stores = |world: &World| Stores::cluster(world.clone(), NODES, settings.clone());
     let nodes = |world: &World| Nodes::cluster(world.clone(), NODES, settings.clone(), KvOnly);
+    let append = |workload: Append| perform(kind, world.clone(), nodes(&world), Arc::new(workload));
     #[cfg(feature = "sql")]
     let gateways = |world: &World| Nodes::cluster(world.clone(), NODES, settings.clone(), Gateways::Mixed);
     match kind {
         Kind::Stores => perform(kind, world.clone(), stores(&world), Arc::new(Register::default())),
         Kind::Register => perform(kind, world.clone(), nodes(&world), Arc::new(Register::default())),
         Kind::Bank => perform(kind, world.clone(), nodes(&world), Arc::new(Bank::default())),
-        Kind::Large => {
+        Kind::LargeTxn => {
             let nodes = Nodes::cluster(world.clone(), NODES, settings.clone(), SpillingApplication);
             perform(kind, world.clone(), nodes, Arc::new(Bank::default()))
         }
-        Kind::Blocks => perform(kind, world.clone(), nodes(&world), Arc::new(Blocks::default())),
-        Kind::Guard => perform(kind, world.clone(), nodes(&world), Arc::new(RowLockWorkload::default())),
-        Kind::Past => {
+        Kind::ColumnBlocks => perform(kind, world.clone(), nodes(&world), Arc::new(Blocks::default())),
+        Kind::RowLock => perform(kind, world.clone(), nodes(&world), Arc::new(RowLockWorkload::default())),
+        Kind::FollowerRead => {
             let nodes = Nodes::cluster_with(world.clone(), NODES, settings.clone(), KvOnly, stale_reads::rules());
             perform(kind, world.clone(), nodes, Arc::new(StaleReadWorkload::default()))
         }
-        Kind::Append => perform(kind, world.clone(), nodes(&world), Arc::new(Append::new(Level::Strict))),
-        Kind::AppendSnapshot => {
-            perform(kind, world.clone(), nodes(&world), Arc::new(Append::new(Level::RepeatableRead)))
+        Kind::Append => append(Append::new(Level::Strict)),
+        Kind::AppendSnapshot => append(Append::new(Level::RepeatableRead)),
+        Kind::AppendCommitted => append(Append::new(Level::ReadCommitted)),
+        Kind::AppendContended => append(Append::without_think_time()),
+        Kind::PublicKv => {
+            let nodes = Nodes::cluster(world.clone(), NODES, settings.clone(), PublicKvApplication::default());
+            perform(kind, world.clone(), nodes, Arc::new(Register::default()))
         }
-        Kind::AppendCommitted => {
-            perform(kind, world.clone(), nodes(&world), Arc::new(Append::new(Level::ReadCommitted)))
-        }
-        Kind::Haste => perform(kind, world.clone(), nodes(&world), Arc::new(Append::in_haste())),
-        Kind::Space => {
-            let doors = Nodes::cluster(world.clone(), NODES, settings.clone(), PublicKvApplication::default());
-            perform(kind, world.clone(), doors, Arc::new(Register::default()))
-        }
-        Kind::Moving => {
+        Kind::Rebalance => {
             let nodes = Nodes::cluster_with(world.clone(), MOVING_NODES, settings.clone(), KvOnly, hasty());
             perform(kind, world.clone(), nodes, Arc::new(Bank::default()))
         }
@@ -299,15 +296,17 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
         #[cfg(feature = "sql")]
         Kind::Warehouse => perform(kind, world.clone(), gateways(&world), sql::checked::<Sessions<Warehouse>>()),
         #[cfg(feature = "sql")]
-        Kind::Family => perform(kind, world.clone(), gateways(&world), sql::checked::<Sessions<ForeignKeyWorkload>>()),
+        Kind::ForeignKey => {
+            perform(kind, world.clone(), gateways(&world), sql::checked::<Sessions<ForeignKeyWorkload>>())
+        }
         #[cfg(feature = "sql")]
-        Kind::Seats => {
+        Kind::DeferredUnique => {
             perform(kind, world.clone(), gateways(&world), sql::checked::<Sessions<DeferredConstraintWorkload>>())
         }
         #[cfg(feature = "sql")]
         Kind::Advisory => perform(kind, world.clone(), gateways(&world), sql::checked::<Sessions<AdvisoryLocks>>()),
         #[cfg(feature = "sql")]
-        Kind::Indexed => {
+        Kind::IndexBuild => {
             let gateways =
                 Nodes::cluster_with(world.clone(), NODES, settings.clone(), Gateways::Patient, sql::long_memory());
             perform(kind, world.clone(), gateways, sql::checked::<Sessions<IndexWorkload>>())

@@ -207,7 +207,7 @@ impl CatalogSnapshot {
         if let Some(id) = table_of(oid) {
             let index = |table: &Arc<TableDescriptor>| {
                 let plain = table.indexes.iter().map(|index| (index.id, &index.name));
-                let mut all = plain.chain(table.special_indexes.iter().map(|index| (index.id, &index.name)));
+                let mut all = plain.chain(table.expression_indexes.iter().map(|index| (index.id, &index.name)));
                 all.find(|(known, _)| *known == id).map(|(_, name)| Securable::index(table, name))
             };
             let table = self.by_id(id).map(|table| Securable::table(table));

@@ -10,7 +10,7 @@ use pg::{
 
 use super::{Rows, is_droppable, schema_address};
 use crate::{
-    Address, CatalogSnapshot, Table, TableDescriptor, analyzer_catalog, descriptor::SpecialIndex, directory::words,
+    Address, CatalogSnapshot, Table, TableDescriptor, analyzer_catalog, descriptor::ExpressionIndex, directory::words,
     oids,
 };
 
@@ -19,7 +19,7 @@ pub(super) fn add(rows: &mut Rows, catalog: &CatalogSnapshot, table: &Table) {
     adding.table();
     table.visible().for_each(|(at, _)| adding.column(at));
     adding.indexes();
-    table.special_indexes.iter().for_each(|index| adding.special_index(index));
+    table.expression_indexes.iter().for_each(|index| adding.expression_index(index));
     adding.constraints();
     for member in partition_members(catalog, table) {
         rows.add(member.own, PartitionPri, [member.above]);
@@ -95,7 +95,7 @@ impl DependencyCollector<'_> {
         }
     }
 
-    fn special_index(&mut self, index: &SpecialIndex) {
+    fn expression_index(&mut self, index: &ExpressionIndex) {
         let (table, own) = (self.table, Address::relation(oids::of(index.id)));
         let texts = || index.keys.iter().map(|key| &key.expr).chain(&index.predicate);
         let clauses = index.clauses();
@@ -166,8 +166,8 @@ pub fn partition_members(catalog: &CatalogSnapshot, table: &TableDescriptor) -> 
         indexes.push([own.id, above.id].map(oids::of));
         constraints.extend(own.constraint.then(|| [own, above].map(oids::unique_constraint)));
     }
-    for above in &parent.special_indexes {
-        let own = table.special_indexes.iter().find(|own| own.is_like(above) && is_free(&indexes, own.id));
+    for above in &parent.expression_indexes {
+        let own = table.expression_indexes.iter().find(|own| own.is_like(above) && is_free(&indexes, own.id));
         indexes.extend(own.map(|own| [own.id, above.id].map(oids::of)));
     }
     for above in &parent.foreign_keys {

@@ -118,10 +118,10 @@ pub struct TableDescriptor {
     pub hash_shards: u8,
     /// The id for the next column that is added.
     pub next_column_id: u32,
-    /// The secondary btree indexes on plain columns. All others are in `special_indexes`.
+    /// The secondary btree indexes on plain columns. All others are in `expression_indexes`.
     pub indexes: Vec<IndexDescriptor>,
     /// Expression indexes, partial indexes, and indexes with another access method than btree.
-    pub special_indexes: Vec<SpecialIndex>,
+    pub expression_indexes: Vec<ExpressionIndex>,
     /// The table's CHECK constraints, ordered by name.
     pub checks: Vec<CheckDescriptor>,
     /// The FOREIGN KEY constraints of this table, in creation order.
@@ -232,7 +232,7 @@ pub enum IndexEntryKind {
 /// An expression index, a partial index, or an index with a method other than btree. Only the general executor reads
 /// such an index. The fast path for simple lookups by key does not.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SpecialIndex {
+pub struct ExpressionIndex {
     /// The index id, which appears in its keys and determines its oid in `pg_class`.
     pub id: u32,
     /// The index's name.
@@ -242,7 +242,7 @@ pub struct SpecialIndex {
     /// NULLS DISTINCT: rows with a NULL in the key never conflict.
     pub nulls_distinct: bool,
     /// The key expressions.
-    pub keys: Vec<SpecialKey>,
+    pub keys: Vec<IndexExpression>,
     /// The WHERE condition of a partial index, as SQL text.
     pub predicate: Option<String>,
     /// The CREATE INDEX statement, as `pg_get_indexdef` shows it.
@@ -256,15 +256,16 @@ pub struct SpecialIndex {
     pub only_pruned: bool,
 }
 
-impl SpecialIndex {
+impl ExpressionIndex {
     /// Returns the name of the index's access method, such as `btree` or `gin`.
     pub fn method(&self) -> &str {
         self.definition.split_once(" USING ").and_then(|(_, rest)| rest.split(' ').next()).unwrap_or("btree")
     }
 
     /// Returns true if this index is equivalent to `other`, an index of another table.
-    pub fn is_like(&self, other: &SpecialIndex) -> bool {
-        let shape = |index: &SpecialIndex| (index.unique, index.entries, index.keys.len(), index.predicate.is_some());
+    pub fn is_like(&self, other: &ExpressionIndex) -> bool {
+        let shape =
+            |index: &ExpressionIndex| (index.unique, index.entries, index.keys.len(), index.predicate.is_some());
         let same = pg::binding::same_expression;
         shape(self) == shape(other)
             && self.keys.iter().zip(&other.keys).all(|(a, b)| a.column_type == b.column_type && same(&a.expr, &b.expr))
@@ -282,7 +283,7 @@ impl SpecialIndex {
 
 /// A key expression of an expression, partial or non-btree index.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SpecialKey {
+pub struct IndexExpression {
     /// The expression over the table's columns, as SQL text.
     pub expr: String,
     /// The type of the expression.
@@ -291,7 +292,7 @@ pub struct SpecialKey {
     pub order: KeyOrder,
 }
 
-/// The sort order of one key of a `SpecialIndex`. Indexes created by older FlareDB versions use the default order,
+/// The sort order of one key of a `ExpressionIndex`. Indexes created by older FlareDB versions use the default order,
 /// regardless of their definition.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct KeyOrder {
@@ -343,7 +344,7 @@ impl TableDescriptor {
             primary_key: None,
             hash_shards: 0,
             indexes: Vec::new(),
-            special_indexes: Vec::new(),
+            expression_indexes: Vec::new(),
             checks: Vec::new(),
             foreign_keys: Vec::new(),
             family: TableRelationships::default(),
@@ -354,7 +355,7 @@ impl TableDescriptor {
         let columns = self.columns.iter().flat_map(|column| column.default.iter().chain(&column.generated));
         let checks = self.checks.iter().map(|check| &check.expr);
         let keys = self
-            .special_indexes
+            .expression_indexes
             .iter()
             .flat_map(|index| index.keys.iter().map(|key| &key.expr).chain(&index.predicate));
         let partitions =
@@ -445,14 +446,14 @@ impl TableDescriptor {
     /// The ids of its secondary indexes, checks and foreign keys.
     pub fn member_ids(&self) -> impl Iterator<Item = u32> {
         let indexes =
-            self.indexes.iter().map(|index| index.id).chain(self.special_indexes.iter().map(|index| index.id));
+            self.indexes.iter().map(|index| index.id).chain(self.expression_indexes.iter().map(|index| index.id));
         indexes.chain(self.checks.iter().map(|check| check.id)).chain(self.foreign_keys.iter().map(|key| key.id))
     }
 
     /// The names of the table and of its indexes.
     pub fn relation_names(&self) -> impl Iterator<Item = &String> {
         let indexes =
-            self.indexes.iter().map(|index| &index.name).chain(self.special_indexes.iter().map(|index| &index.name));
+            self.indexes.iter().map(|index| &index.name).chain(self.expression_indexes.iter().map(|index| &index.name));
         [&self.name].into_iter().chain(&self.primary_key).chain(indexes)
     }
 
@@ -460,7 +461,7 @@ impl TableDescriptor {
     pub fn has_index(&self, name: &str) -> bool {
         self.primary_key.as_deref() == Some(name)
             || self.indexes.iter().any(|index| index.name == name)
-            || self.special_indexes.iter().any(|index| index.name == name)
+            || self.expression_indexes.iter().any(|index| index.name == name)
     }
     /// Returns true if the table has a foreign key or is referenced by one.
     pub fn is_linked(&self) -> bool {
@@ -475,8 +476,11 @@ impl TableDescriptor {
     }
     /// Returns the id and the `public` (fully built) flag of each secondary index that stores entries.
     pub fn stored_indexes(&self) -> impl Iterator<Item = (u32, bool)> {
-        let special = self.special_indexes.iter().filter(|index| index.entries != IndexEntryKind::None);
-        self.indexes.iter().map(|index| (index.id, index.public)).chain(special.map(|index| (index.id, index.public)))
+        let on_expressions = self.expression_indexes.iter().filter(|index| index.entries != IndexEntryKind::None);
+        self.indexes
+            .iter()
+            .map(|index| (index.id, index.public))
+            .chain(on_expressions.map(|index| (index.id, index.public)))
     }
     /// Returns true if the table has a readable (public) index that is missing or not yet readable in `other`.
     pub fn has_index_beyond(&self, other: &TableDescriptor) -> bool {

@@ -56,8 +56,8 @@ impl Garbage {
             Garbage::Storage(storage_id) => table.storage_id == storage_id,
             Garbage::Index(storage_id, index) => {
                 let mut ids = table.indexes.iter().map(|known| known.id);
-                let mut special = table.special_indexes.iter().map(|known| known.id);
-                table.storage_id == storage_id && (ids.any(|id| id == index) || special.any(|id| id == index))
+                let mut on_expressions = table.expression_indexes.iter().map(|known| known.id);
+                table.storage_id == storage_id && (ids.any(|id| id == index) || on_expressions.any(|id| id == index))
             }
         })
     }

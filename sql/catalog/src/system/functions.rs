@@ -456,14 +456,14 @@ impl FunctionCatalog {
         )))
     }
 
-    /// Returns the column texts and the definition of a special index, such as an expression or partial index.
-    fn special_index(&self, datum: &Datum, pretty: bool) -> Option<(Vec<String>, String)> {
+    /// Returns the column texts and the definition of an expression, partial or non-btree index.
+    fn expression_index(&self, datum: &Datum, pretty: bool) -> Option<(Vec<String>, String)> {
         let id = id_of(datum)?;
-        let mut special = self
+        let mut on_expressions = self
             .holder(datum)
             .into_iter()
-            .flat_map(|table| table.special_indexes.iter().map(move |index| (table, index)));
-        let (table, index) = special.find(|(_, index)| index.id == id)?;
+            .flat_map(|table| table.expression_indexes.iter().map(move |index| (table, index)));
+        let (table, index) = on_expressions.find(|(_, index)| index.id == id)?;
         let mut shown = indexes::shown(&self.0, table, index);
         shown.columns.extend(index.clauses().included.iter().map(|name| quoted(name)));
         Some((shown.columns, if pretty { shown.definition.pretty } else { shown.definition.plain }))
@@ -520,8 +520,8 @@ impl FunctionCatalog {
             (None, Some((table, index))) => {
                 (index.positions().map(|at| quoted(&table.columns[at].name)).collect(), index_definition(table, index))
             }
-            (None, None) => match self.special_index(datum, pretty) {
-                Some(special) => special,
+            (None, None) => match self.expression_index(datum, pretty) {
+                Some(on_expressions) => on_expressions,
                 None => return Datum::Null,
             },
         };

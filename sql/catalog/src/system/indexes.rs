@@ -5,7 +5,7 @@ use pg::{ObjectKind, ShownExpression, ShownIndex};
 
 use crate::{
     CatalogSnapshot, TableDescriptor, analyzer_catalog,
-    descriptor::{IndexDescriptor, SpecialIndex, SpecialKey, annotation::AnnotationKind},
+    descriptor::{ExpressionIndex, IndexDescriptor, IndexExpression, annotation::AnnotationKind},
     expression::KeyClauses,
     name::{RelationName, quoted},
     oids,
@@ -26,7 +26,7 @@ pub struct Index<'a> {
     pub valid: bool,
     /// The keys, then the columns of INCLUDE.
     pub columns: Vec<Column>,
-    pub special: Option<&'a SpecialIndex>,
+    pub on_expressions: Option<&'a ExpressionIndex>,
 }
 
 /// A column of an index.
@@ -47,12 +47,23 @@ pub fn of(table: &TableDescriptor) -> impl Iterator<Item = Index<'_>> {
     });
     primary
         .chain(table.indexes.iter().map(|index| plain(table, index)))
-        .chain(table.special_indexes.iter().map(|index| special(table, index)))
+        .chain(table.expression_indexes.iter().map(|index| on_expressions(table, index)))
 }
 
 fn primary(oid: u32, name: &str, columns: Vec<Column>) -> Index<'_> {
     let (primary, unique, nulls_distinct, immediate, valid) = (true, true, true, true, true);
-    Index { oid, name, method: oids::BTREE, primary, unique, nulls_distinct, immediate, valid, columns, special: None }
+    Index {
+        oid,
+        name,
+        method: oids::BTREE,
+        primary,
+        unique,
+        nulls_distinct,
+        immediate,
+        valid,
+        columns,
+        on_expressions: None,
+    }
 }
 
 fn column(table: &TableDescriptor, at: usize, key: Option<KeyClauses>) -> Column {
@@ -78,8 +89,8 @@ fn plain<'a>(table: &TableDescriptor, index: &'a IndexDescriptor) -> Index<'a> {
     }
 }
 
-fn special<'a>(table: &TableDescriptor, index: &'a SpecialIndex) -> Index<'a> {
-    let key = |(key, clauses): (&SpecialKey, KeyClauses)| {
+fn on_expressions<'a>(table: &TableDescriptor, index: &'a ExpressionIndex) -> Index<'a> {
+    let key = |(key, clauses): (&IndexExpression, KeyClauses)| {
         if let Some((at, _)) = table.visible().find(|(_, column)| quoted(&column.name) == key.expr) {
             return column(table, at, Some(clauses));
         }
@@ -100,13 +111,13 @@ fn special<'a>(table: &TableDescriptor, index: &'a SpecialIndex) -> Index<'a> {
         unique: index.unique,
         nulls_distinct: index.nulls_distinct,
         valid: index.public,
-        special: Some(index),
+        on_expressions: Some(index),
         ..primary(oids::of(index.id), &index.name, columns)
     }
 }
 
-/// Deparses a special index (expression, partial or non-btree) as PostgreSQL shows it.
-pub fn shown(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &SpecialIndex) -> ShownIndex {
+/// Deparses an expression, partial or non-btree index as PostgreSQL shows it.
+pub fn shown(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &ExpressionIndex) -> ShownIndex {
     let schemas = Vec::from_iter(snapshot.searched().schemas().map(ToOwned::to_owned));
     let (definition, names) = (index.statement(table), analyzer_catalog::of_table(table, snapshot).ok());
     // The crate `pg` deparses only btree and hash indexes. For other methods, deparse the expressions one by one below.

@@ -46,7 +46,8 @@ pub fn is_optional(name: &str) -> bool {
 /// default class for the index method, or else its default btree class.
 pub(super) fn of_key(snapshot: &CatalogSnapshot, index: &Index<'_>, pg_type: PgType, key: &KeyClauses) -> u32 {
     let named = key.class.as_ref().and_then(|name| {
-        let made = index.special.and_then(|special| snapshot.operator_class(special.method(), name));
+        let made =
+            index.on_expressions.and_then(|on_expressions| snapshot.operator_class(on_expressions.method(), name));
         let made = made.into_iter().flat_map(|class| snapshot.addresses(class.id).unwrap_or_default());
         let builtin = BUILTIN.iter().filter(|own| own.method == index.method && own.name == name.name);
         made.filter(|address| address.class == PG_OPCLASS)

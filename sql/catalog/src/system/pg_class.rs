@@ -181,7 +181,7 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
             },
             method: if partitioned { 0 } else { oids::HEAP },
             columns: table.next_column_id.saturating_sub(1) as usize,
-            has_index: table.primary_key.is_some() || !table.indexes.is_empty() || !table.special_indexes.is_empty(),
+            has_index: table.primary_key.is_some() || !table.indexes.is_empty() || !table.expression_indexes.is_empty(),
             checks: table.checks.len(),
             has_triggers: table.is_linked() || table.checks_new_rows() || snapshot.has_triggers(table.id),
             has_rules: snapshot.has_rules(table.id) || table.family.materialized.is_some(),
@@ -200,9 +200,9 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
     ]);
     let members = partition_members(snapshot, table);
     for index in indexes::of(table) {
-        let with = index.special.filter(|special| special.definition.contains(" WITH ("));
+        let with = index.on_expressions.filter(|on_expressions| on_expressions.definition.contains(" WITH ("));
         let plain = || super::functions::index_parameters(table, index.oid).join(",");
-        let options = with.map_or_else(plain, |special| special.clauses().parameters.join(","));
+        let options = with.map_or_else(plain, |on_expressions| on_expressions.clauses().parameters.join(","));
         let options = Some(options.as_str()).filter(|options| !options.is_empty());
         let (oid, name, method, columns) = (index.oid, index.name, index.method, index.columns.len());
         let (kind, family) = (if partitioned { "I" } else { "i" }, Some(&table.family));

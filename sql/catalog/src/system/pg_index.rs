@@ -33,7 +33,7 @@ fn vector(numbers: impl Iterator<Item = u32>) -> Datum {
 
 fn push(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &Index<'_>) {
     let keys = || index.columns.iter().filter_map(|column| Some((column.column_type.pg_type, column.key.as_ref()?)));
-    let shown = index.special.map(|special| indexes::shown(snapshot, table, special));
+    let shown = index.on_expressions.map(|on_expressions| indexes::shown(snapshot, table, on_expressions));
     let said = |shown: Option<&ShownExpression>| {
         shown.map_or(Datum::Null, |shown| text(format!("{}{FORMS}{}", shown.plain, shown.pretty)))
     };

@@ -12,7 +12,7 @@ use pg::{
 };
 use table::{
     codec::{IndexCodec, KeyForm, Shards, TermKind},
-    write::special_indexes,
+    write::expression_indexes,
 };
 
 use crate::{
@@ -130,7 +130,7 @@ pub(super) fn of_table(
         sorted.push(secondary(codec, keys, None));
     }
     let mut inverted = Vec::new();
-    for codec in special_indexes::of(table).into_iter().filter(|codec| codec.descriptor.public) {
+    for codec in expression_indexes::of(table).into_iter().filter(|codec| codec.descriptor.public) {
         let Some(definition) = codec.definition() else { continue };
         let keys = Vec::from_iter(definition.keys.iter().map(|key| over_registers(key, columns)));
         let predicate = definition.predicate.as_ref().map(|predicate| over_registers(predicate, columns));

@@ -342,7 +342,7 @@ impl AlterScope<'_> {
         super::expressions::follow_type(pending, &mut new, at)?;
         let named = |text: &String| table.read_by(text).contains(&at);
         let computed = table
-            .special_indexes
+            .expression_indexes
             .iter()
             .flat_map(|index| index.keys.iter().map(|key| &key.expr).chain(&index.predicate))
             .any(named);
@@ -542,7 +542,7 @@ pub fn rename_relation(pending: &mut PendingDdl, table: &Table, old: &str, name:
         .indexes
         .iter_mut()
         .map(|index| &mut index.name)
-        .chain(new.special_indexes.iter_mut().map(|index| &mut index.name));
+        .chain(new.expression_indexes.iter_mut().map(|index| &mut index.name));
     indexes
         .chain(&mut new.primary_key)
         .chain([&mut new.name])
@@ -564,7 +564,7 @@ pub fn move_table(pending: &mut PendingDdl, table: &Table, schema: &str) -> SqlR
         pending.catalog.sequences().filter(|sequence| sequence.owner.is_some_and(|of| of.table == table.id));
     let sequences: Vec<_> = sequences.cloned().collect();
     let indexes =
-        table.indexes.iter().map(|index| &index.name).chain(table.special_indexes.iter().map(|index| &index.name));
+        table.indexes.iter().map(|index| &index.name).chain(table.expression_indexes.iter().map(|index| &index.name));
     let names = indexes.chain([&table.name]).chain(&table.primary_key).chain(sequences.iter().map(|one| &one.name));
     for name in names {
         if pending.catalog.has_relation(&schema, name) {

@@ -229,7 +229,7 @@ pub fn foreign_keys(catalog: &CatalogSnapshot, table: &TableDescriptor) -> Vec<C
 pub fn indexes(table: &TableDescriptor, new: &RelationName) -> SqlResult<Vec<CreateIndex>> {
     let plain =
         table.indexes.iter().filter(|index| !index.constraint).map(|index| functions::index_definition(table, index));
-    let definitions = plain.chain(table.special_indexes.iter().map(|index| index.definition.clone()));
+    let definitions = plain.chain(table.expression_indexes.iter().map(|index| index.definition.clone()));
     let statement = |text: String| {
         let mut create = CreateIndex { name: None, table: new.clone(), only: false, ..CreateIndex::parse(&text)? };
         let keys = create.keys.iter_mut().filter(|key| key.column().is_none()).map(|key| &mut key.expr.text);

@@ -23,8 +23,8 @@ use pg::{
 };
 
 use super::{
-    PendingDdl, alter, constraint::DdlTransaction, domain, extension, foreign_key, index, object, partition,
-    primary_key, special_index,
+    PendingDdl, alter, constraint::DdlTransaction, domain, expression_index, extension, foreign_key, index, object,
+    partition, primary_key,
 };
 use crate::gateway::Gateway;
 
@@ -206,7 +206,7 @@ async fn remove(
         }
         Entity::Index(table, name) => match table.indexes.iter().find(|index| index.name == name) {
             Some(index) => index::remove(pending, table, index.id),
-            None => special_index::remove(pending, table, name),
+            None => expression_index::remove(pending, table, name),
         },
         Entity::Constraint(table, _) => remove_constraint(pending, table, address),
         Entity::Policy(table, policy) => {

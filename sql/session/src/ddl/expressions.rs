@@ -151,5 +151,5 @@ pub fn follow_type(pending: &PendingDdl, table: &mut TableDescriptor, at: usize)
         }
     }
     table.family.callable = catalog::ReferencedRoutines::of_table(table, catalog);
-    super::special_index::retype(catalog, table)
+    super::expression_index::retype(catalog, table)
 }

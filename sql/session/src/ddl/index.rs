@@ -31,7 +31,7 @@ use futures::FutureExt;
 use kv::{CommitOptions, CommitTsFloor};
 use pg::ddl::{CreateIndex, IndexKey, KeyClause};
 
-use super::{PendingDdl, backfill, constraint::DdlTransaction, foreign_key, special_index, validate};
+use super::{PendingDdl, backfill, constraint::DdlTransaction, expression_index, foreign_key, validate};
 use crate::{gateway::Gateway, table_locks::TableLockRequest};
 use table::codec::IndexCodec;
 
@@ -209,7 +209,7 @@ pub async fn create(
             format!("operator class {} has no options", class.name),
         ));
     }
-    if special_index::is_special(create, &table) {
+    if expression_index::is_expression_index(create, &table) {
         if super::hint::hash_shards(&create.parameters)?.0 > 0 {
             return Err(SqlError::unsupported(
                 "a hash-sharded index with an expression, a collation, a predicate or another method than btree",
@@ -224,7 +224,7 @@ pub async fn create(
             Some(name) => Err(store::duplicate_relation(&name)),
             None => {
                 let id = gateway.new_ids(1).await?;
-                special_index::create(gateway, pending, &table, (create, id), transaction).await
+                expression_index::create(gateway, pending, &table, (create, id), transaction).await
             }
         };
     }
@@ -359,7 +359,7 @@ pub fn set_state(table: &mut TableDescriptor, id: u32, public: bool, only_pruned
         .filter(|index| index.id == id)
         .for_each(|index| (index.public, index.only_pruned) = (public, only_pruned));
     table
-        .special_indexes
+        .expression_indexes
         .iter_mut()
         .filter(|index| index.id == id)
         .for_each(|index| (index.public, index.only_pruned) = (public, only_pruned));
@@ -448,7 +448,7 @@ pub(super) async fn change(
 async fn give_up(gateway: &Arc<Gateway>, table: &TableDescriptor, index: u32) {
     let remove = |table: &mut TableDescriptor| {
         table.indexes.retain(|known| known.id != index);
-        table.special_indexes.retain(|known| known.id != index);
+        table.expression_indexes.retain(|known| known.id != index);
     };
     let removed = match change(gateway, table.id, None, remove).await {
         Ok((_, version)) => gateway.publish(version).await,

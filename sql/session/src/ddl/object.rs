@@ -12,7 +12,7 @@ use pg::{DefinitionOutcome, ObjectKind, binding::BoundObject};
 
 use super::{PendingDdl, authorize, comment, expressions::Dependents, extension};
 use crate::gateway::Gateway;
-use table::write::special_indexes;
+use table::write::expression_indexes;
 
 /// Returns the catalog in which the analyser resolves the names of a statement that creates or changes objects. It
 /// includes the temporary schemas.
@@ -227,7 +227,7 @@ pub fn check_changed(before: &CatalogSnapshot, pending: &PendingDdl) -> SqlResul
         |new: &&Table| before.by_id(new.id).is_none_or(|old| (&old.name, &old.columns) != (&new.name, &new.columns));
     for table in pending.tables_since(before).filter(is_other) {
         changed.insert(table.id);
-        special_indexes::of(table).iter().try_for_each(|index| index.check())?;
+        expression_indexes::of(table).iter().try_for_each(|index| index.check())?;
         if table.columns.iter().any(|column| column.generated.is_some())
             || table.family.callable.has_session_expression()
             || !table.family.callable.is_empty()

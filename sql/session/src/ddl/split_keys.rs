@@ -60,13 +60,13 @@ impl SplitIndex {
             let columns = index.columns.iter().map(|column| table.columns[column.at].clone());
             return secondary(columns.collect(), IndexCodec::new(table, index));
         }
-        if let Some(index) = table.special_indexes.iter().find(|index| Some(&*index.name) == name) {
+        if let Some(index) = table.expression_indexes.iter().find(|index| Some(&*index.name) == name) {
             if index.entries != IndexEntryKind::Values {
                 return Err(SqlError::unsupported(format!("SPLIT of a {} index", index.method())).with_hint(
                     "Its entries are not ordered by the values of its keys. PD splits it by size and load.",
                 ));
             }
-            let codec = IndexCodec::special(table, index);
+            let codec = IndexCodec::of_expressions(table, index);
             let keys = index.keys.iter().enumerate();
             let columns = keys
                 .map(|(at, key)| ColumnDescriptor::new(0, &key.expr, codec.key_type(at).unwrap_or(key.column_type)));

@@ -93,7 +93,7 @@ impl Renumbering {
             self.renumber(&mut column.sequence);
             self.column_type(&mut column.column_type);
         }
-        for index in &mut table.special_indexes {
+        for index in &mut table.expression_indexes {
             index.id = self.id(index.id);
             index.keys.iter_mut().for_each(|key| self.column_type(&mut key.column_type));
         }

@@ -134,7 +134,7 @@ fn has_rival_index(table: &Table, selection: &Selection) -> bool {
     let bounded = prefix.len() + usize::from(low.is_some() || high.is_some());
     ordered_by(table, selection).iter().take(bounded).for_each(|column| is_tested[column.at] = false);
     let mut indexed = table.public_indexes().flat_map(|index| index.positions()).chain(table.key.iter().copied());
-    indexed.any(|at| is_tested[at]) || (!table.special_indexes.is_empty() && is_tested.contains(&true))
+    indexed.any(|at| is_tested[at]) || (!table.expression_indexes.is_empty() && is_tested.contains(&true))
 }
 
 /// Returns the query's locking clause, which must apply to its only table `name`.

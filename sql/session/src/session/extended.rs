@@ -107,7 +107,7 @@ impl Session {
         self.rebase();
         let own = match read {
             ClassifiedStatement::Command(command) => return self.prepare_command(sql, command, declared),
-            ClassifiedStatement::Own(own) => own,
+            ClassifiedStatement::Utility(own) => own,
         };
         self.transaction.check()?;
         let plan = Arc::new(StatementPlan::plain(PlanKind::Utility));

@@ -253,7 +253,7 @@ impl Session {
         let count = self.run_utility(text).await?;
         let indexes = |catalog: &CatalogSnapshot, storage_id: u32| {
             let table = catalog.tables().find(|table| table.storage_id == storage_id);
-            table.map(|table| table.indexes.len() + table.special_indexes.len())
+            table.map(|table| table.indexes.len() + table.expression_indexes.len())
         };
         match self
             .transaction

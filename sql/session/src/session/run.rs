@@ -208,7 +208,7 @@ impl Session {
                 continue;
             }
             let unknown = error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN;
-            let again = error.is_retryable() || (unknown && self.gateway.plant().has(Planted::RepeatUnknown));
+            let again = error.is_retryable() || (unknown && self.gateway.plant().has(Planted::RetryUnknownCommit));
             if !single || !again || self.transaction.was_ended_by_procedure || retries == MAX_RETRIES {
                 return Err(error);
             }

@@ -29,7 +29,7 @@ use crate::statement::encoding::encoding;
 
 pub use pg::session_snapshot::SERVER_VERSION;
 /// Maximum number of custom settings, such as `app.user`, in a session.
-const MAX_OWN: usize = 1000;
+const MAX_CUSTOM: usize = 1000;
 
 /// The values that a setting accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -177,9 +177,9 @@ const IGNORED: [&str; 7] = [
 /// Returns the default of a setting that FlareDB accepts and ignores; `None` for any other name.
 pub(super) fn default_of_ignored(name: &str) -> Option<&'static str> {
     match place(name).ok()? {
-        SettingSlot::Row(at) => IGNORED.contains(&ROWS[at].name).then_some(ROWS[at].default),
-        SettingSlot::Idle(idle) => Some(idle.default),
-        SettingSlot::Own(_) => None,
+        SettingSlot::BuiltIn(at) => IGNORED.contains(&ROWS[at].name).then_some(ROWS[at].default),
+        SettingSlot::Ignored(idle) => Some(idle.default),
+        SettingSlot::Custom(_) => None,
     }
 }
 
@@ -292,7 +292,7 @@ impl Values {
         let new = Arc::make_mut(&mut self.0);
         new.identity = old.identity;
         for name in [SESSION_AUTHORIZATION, ROLE, IS_SUPERUSER] {
-            if let Ok(SettingSlot::Row(at)) = place(name) {
+            if let Ok(SettingSlot::BuiltIn(at)) = place(name) {
                 new.rows[at].clone_from(&old.rows[at]);
             }
         }
@@ -309,12 +309,12 @@ impl Values {
         }
         let held = Arc::make_mut(&mut self.0);
         match place(name) {
-            Ok(SettingSlot::Row(at)) => held.rows[at].clone_from(&settings.values.rows[at]),
-            Ok(SettingSlot::Own(name)) => {
+            Ok(SettingSlot::BuiltIn(at)) => held.rows[at].clone_from(&settings.values.rows[at]),
+            Ok(SettingSlot::Custom(name)) => {
                 let value = settings.values.own.get(&name).cloned().unwrap_or_default();
                 held.own.insert(name, value);
             }
-            Ok(SettingSlot::Idle(idle)) => {
+            Ok(SettingSlot::Ignored(idle)) => {
                 let value = settings.values.own.get(idle.name).map_or(idle.default, String::as_str);
                 held.own.insert(idle.name.to_owned(), value.to_owned());
             }
@@ -326,11 +326,11 @@ impl Values {
 /// Where a setting's value is stored.
 enum SettingSlot {
     /// A built-in setting, with its index in [`ROWS`].
-    Row(usize),
+    BuiltIn(usize),
     /// A custom setting, with its dotted name in lower case.
-    Own(String),
+    Custom(String),
     /// A PostgreSQL setting that FlareDB accepts but ignores. Its value is stored with those of the custom settings.
-    Idle(&'static IgnoredSetting),
+    Ignored(&'static IgnoredSetting),
 }
 
 static PLACES: LazyLock<HashMap<&'static str, usize>> =
@@ -339,8 +339,8 @@ static PLACES: LazyLock<HashMap<&'static str, usize>> =
 /// Returns a setting's name as SHOW's column header spells it: `DateStyle` for `datestyle`.
 pub(super) fn written(name: &str) -> &str {
     match place(name) {
-        Ok(SettingSlot::Row(at)) => ROWS[at].name,
-        Ok(SettingSlot::Idle(idle)) => idle.name,
+        Ok(SettingSlot::BuiltIn(at)) => ROWS[at].name,
+        Ok(SettingSlot::Ignored(idle)) => idle.name,
         _ => name,
     }
 }
@@ -351,10 +351,10 @@ fn place(name: &str) -> SqlResult<SettingSlot> {
     // Try the exact spelling first: internal callers use it on every statement.
     let at = PLACES.get(name).copied();
     if let Some(at) = at.or_else(|| ROWS.iter().position(|row| row.name.eq_ignore_ascii_case(name))) {
-        return Ok(SettingSlot::Row(at));
+        return Ok(SettingSlot::BuiltIn(at));
     }
     if let Some(idle) = ignored_settings::find(name) {
-        return Ok(SettingSlot::Idle(idle));
+        return Ok(SettingSlot::Ignored(idle));
     }
     let is_word = |part: &str| {
         part.starts_with(|c: char| c.is_alphabetic() || c == '_')
@@ -362,7 +362,7 @@ fn place(name: &str) -> SqlResult<SettingSlot> {
     };
     let lower = name.to_lowercase();
     if lower.contains('.') && !lower.starts_with("flaredb.") && lower.split('.').all(is_word) {
-        return Ok(SettingSlot::Own(lower));
+        return Ok(SettingSlot::Custom(lower));
     }
     Err(unrecognized(name))
 }
@@ -486,12 +486,12 @@ impl Settings {
     /// Returns a setting's value as SHOW prints it. Fails with 42704 for an unknown setting.
     pub fn show(&self, name: &str) -> SqlResult<&str> {
         match place(name)? {
-            SettingSlot::Row(at) => Ok(self.value(at)),
-            SettingSlot::Own(own) => {
+            SettingSlot::BuiltIn(at) => Ok(self.value(at)),
+            SettingSlot::Custom(own) => {
                 let said = self.values.own.get(&own).map(String::as_str);
                 said.or_else(|| pg::extensions::default_setting(&own)).ok_or_else(|| unrecognized(name))
             }
-            SettingSlot::Idle(idle) => Ok(self.values.own.get(idle.name).map_or(idle.default, String::as_str)),
+            SettingSlot::Ignored(idle) => Ok(self.values.own.get(idle.name).map_or(idle.default, String::as_str)),
         }
     }
     /// Returns the settings for SHOW ALL. As in PostgreSQL, custom settings are omitted.
@@ -509,13 +509,13 @@ impl Settings {
     /// Runs SET. Returns the change if ParameterStatus reports this setting. Fails with 42704, 22023 or 55P02.
     pub fn set(&mut self, name: &str, value: &str) -> SqlResult<Option<(String, String)>> {
         match place(name)? {
-            SettingSlot::Row(at) => {
+            SettingSlot::BuiltIn(at) => {
                 let value = self.checked(&ROWS[at], value)?;
                 Ok(self.store(at, value))
             }
-            SettingSlot::Own(name) => {
-                if self.values.own.len() >= MAX_OWN && !self.values.own.contains_key(&name) {
-                    let message = format!("a session has at most {MAX_OWN} settings of its own");
+            SettingSlot::Custom(name) => {
+                if self.values.own.len() >= MAX_CUSTOM && !self.values.own.contains_key(&name) {
+                    let message = format!("a session has at most {MAX_CUSTOM} settings of its own");
                     return Err(SqlError::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
                 }
                 if name == "plpgsql.variable_conflict" && !value.is_empty() && !value.eq_ignore_ascii_case("error") {
@@ -528,7 +528,7 @@ impl Settings {
                 self.tell_extensions();
                 Ok(None)
             }
-            SettingSlot::Idle(idle) => {
+            SettingSlot::Ignored(idle) => {
                 let value = idle.checked(value).ok_or_else(|| invalid(idle.name, value))?;
                 Arc::make_mut(&mut self.values).own.insert(idle.name.to_owned(), value);
                 Ok(None)
@@ -538,33 +538,35 @@ impl Settings {
     /// Overwrites a value without checks. [`super::session_functions`] uses it to show the transaction's modes in a
     /// copy of the settings.
     pub(super) fn put(&mut self, name: &str, value: String) {
-        if let Ok(SettingSlot::Row(at)) = place(name) {
+        if let Ok(SettingSlot::BuiltIn(at)) = place(name) {
             Arc::make_mut(&mut self.values).rows[at] = value;
         }
     }
     /// Validates the name of an isolation level and returns it in lower case. Fails with 22023 for an unknown one.
     pub fn checked_level(&self, value: &str) -> SqlResult<String> {
         match place("transaction_isolation")? {
-            SettingSlot::Row(at) => self.checked(&ROWS[at], value),
-            SettingSlot::Own(_) | SettingSlot::Idle(_) => Err(SqlError::internal("isolation levels are no setting")),
+            SettingSlot::BuiltIn(at) => self.checked(&ROWS[at], value),
+            SettingSlot::Custom(_) | SettingSlot::Ignored(_) => {
+                Err(SqlError::internal("isolation levels are no setting"))
+            }
         }
     }
     /// Runs RESET, which restores the session's initial value. Returns the change to report, if any.
     pub fn reset(&mut self, name: &str) -> SqlResult<Option<(String, String)>> {
         match place(name)? {
-            SettingSlot::Row(at) if ROWS[at].kind == Kind::Fixed => Ok(None),
-            SettingSlot::Row(at) => {
+            SettingSlot::BuiltIn(at) if ROWS[at].kind == Kind::Fixed => Ok(None),
+            SettingSlot::BuiltIn(at) => {
                 let value = self.start.rows[at].clone();
                 Ok(self.store(at, value))
             }
-            SettingSlot::Own(name) => {
+            SettingSlot::Custom(name) => {
                 let value = self.start.own.get(&name).cloned();
                 let value = value.or_else(|| pg::extensions::default_setting(&name).map(str::to_owned));
                 Arc::make_mut(&mut self.values).own.insert(name, value.unwrap_or_default());
                 self.tell_extensions();
                 Ok(None)
             }
-            SettingSlot::Idle(idle) => {
+            SettingSlot::Ignored(idle) => {
                 let value = self.start.own.get(idle.name).map_or(idle.default, String::as_str).to_owned();
                 Arc::make_mut(&mut self.values).own.insert(idle.name.to_owned(), value);
                 Ok(None)

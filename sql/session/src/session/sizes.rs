@@ -88,7 +88,7 @@ fn relation_ranges(catalog: &CatalogSnapshot, function: &str, arguments: &[Datum
     let entries = |table: &Table, index: u32| index_range(SQL_KEYSPACE, table.storage_id, index);
     let of_index = |table: &Table| {
         let mut ids =
-            table.indexes.iter().map(|index| index.id).chain(table.special_indexes.iter().map(|index| index.id));
+            table.indexes.iter().map(|index| index.id).chain(table.expression_indexes.iter().map(|index| index.id));
         ids.find(|id| oids::of(*id) == oid).map(|id| entries(table, id))
     };
     let (own, indexes) = match catalog.tables().find(|table| oids::of(table.id) == oid) {

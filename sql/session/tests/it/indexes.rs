@@ -13,7 +13,7 @@ use proptest::prelude::*;
 use session::{SqlState, catalog::store};
 use table::{
     codec::{IndexCodec, TableCodec},
-    write::special_indexes,
+    write::expression_indexes,
 };
 
 /// Number of random statement sequences to run.
@@ -46,8 +46,8 @@ async fn disagreement(local: &kv::local::LocalKv) -> Option<String> {
     for table in catalog.tables() {
         let codec = TableCodec::new(table);
         let rows = pairs(&txn, table.rows()).await;
-        let special = special_indexes::of(table).into_iter().map(|index| (*index).clone());
-        for index in table.indexes.iter().map(|index| IndexCodec::new(table, index)).chain(special) {
+        let on_expressions = expression_indexes::of(table).into_iter().map(|index| (*index).clone());
+        for index in table.indexes.iter().map(|index| IndexCodec::new(table, index)).chain(on_expressions) {
             let of_row = |(key, value): (&Bytes, &Bytes)| {
                 index
                     .entries(&codec.decode(key, value).expect("a row"), key, &*table::expression::DEFAULT_SETTINGS)

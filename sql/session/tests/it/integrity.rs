@@ -66,7 +66,7 @@ impl Database {
         let catalog = store::load(&txn).await.expect("the catalog");
         let mut table = TableDescriptor::clone(catalog.table("public", "t").expect("the table"));
         table.indexes.iter_mut().for_each(|index| (index.public, index.only_pruned) = (false, true));
-        table.special_indexes.iter_mut().for_each(|index| (index.public, index.only_pruned) = (false, true));
+        table.expression_indexes.iter_mut().for_each(|index| (index.public, index.only_pruned) = (false, true));
         table.version += 1;
         let changes = CatalogChanges { put: vec![table.into()], ..Default::default() };
         store::write((&self.local.client, &txn), 0, &catalog, &changes, None).await.expect("the change fits");

@@ -26,7 +26,9 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes, BytesMut};
 use catalog::{
     TableDescriptor,
-    descriptor::{IndexColumn, IndexDescriptor, IndexEntryKind, KeyOrder, PRIMARY_INDEX, PUBLIC_SCHEMA, SpecialIndex},
+    descriptor::{
+        ExpressionIndex, IndexColumn, IndexDescriptor, IndexEntryKind, KeyOrder, PRIMARY_INDEX, PUBLIC_SCHEMA,
+    },
     error::{SqlError, SqlResult, SqlState},
     foreign_key::Deferral,
     name::quoted,
@@ -201,7 +203,7 @@ fn sort_type(of: ColumnType, order: KeyOrder) -> Option<u32> {
 }
 
 impl IndexExpressions {
-    fn new(table: &TableDescriptor, index: &SpecialIndex) -> SqlResult<Self> {
+    fn new(table: &TableDescriptor, index: &ExpressionIndex) -> SqlResult<Self> {
         let keys =
             index.keys.iter().map(|key| Expression::computed(&key.expr, table)).collect::<SqlResult<Vec<_>>>()?;
         let predicate = index.predicate.as_ref().map(|text| Expression::check(text, table)).transpose()?;
@@ -289,7 +291,7 @@ impl IndexCodec {
     }
 
     /// Creates the codec of an expression, partial or inverted index, and compiles its expressions.
-    pub fn special(table: &TableDescriptor, index: &SpecialIndex) -> Self {
+    pub fn of_expressions(table: &TableDescriptor, index: &ExpressionIndex) -> Self {
         let computed = IndexExpressions::new(table, index);
         let types: Vec<PgType> = match &computed {
             Ok(computed) if computed.inverted => vec![PgType::Int2, PgType::Bytea],

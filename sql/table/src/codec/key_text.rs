@@ -22,7 +22,7 @@ pub fn shown_range(table: &TableDescriptor, form: &KeyForm, range: &KeyRange) ->
 pub fn shown_border(table: &TableDescriptor, key: &[u8]) -> String {
     // An expression or inverted index may store sort keys or search terms, which cannot be shown as values.
     if let Some((_, _, id, values)) = split_prefix(key)
-        && table.special_indexes.iter().any(|index| index.id == id)
+        && table.expression_indexes.iter().any(|index| index.id == id)
     {
         return format!("({})", hex(values));
     }
@@ -37,11 +37,12 @@ fn hex(bytes: &[u8]) -> String {
     format!("0x{}", bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>())
 }
 
-/// Returns the name of the secondary index, plain or special, that a key belongs to.
+/// Returns the name of the secondary index, plain or on expressions, that a key belongs to.
 pub fn index_name<'a>(table: &'a TableDescriptor, key: &[u8]) -> Option<&'a str> {
     let (_, _, id, _) = split_prefix(key)?;
-    let special = || table.special_indexes.iter().find(|index| index.id == id).map(|index| index.name.as_str());
-    index_of(table, key).map(|index| index.name.as_str()).or_else(special)
+    let on_expressions =
+        || table.expression_indexes.iter().find(|index| index.id == id).map(|index| index.name.as_str());
+    index_of(table, key).map(|index| index.name.as_str()).or_else(on_expressions)
 }
 
 /// Returns the plain secondary index that a key belongs to.

@@ -176,7 +176,7 @@ impl ConstraintEnforcer<'_> {
     /// Locks the guard key (a lock-only key derived from the value) of each unique value. No other transaction can then
     /// check these values until this one ends.
     async fn meet(&self, txn: &Txn, guards: &[Bytes]) -> SqlResult<()> {
-        if self.state.plant.has(Planted::LookAlone) {
+        if self.state.plant.has(Planted::UniqueCheckWithoutLock) {
             return Ok(());
         }
         let lock = RowLock { absent: true, ..self.looking(RowLockMode::Update) };

@@ -56,12 +56,12 @@ impl Arbiters {
             .indexes
             .iter()
             .filter(|index| index.unique && matches(&index.name, &mut index.columns.iter().map(|key| key.at)));
-        let special = table.special_indexes.iter().filter(|index| match by_name {
+        let on_expressions = table.expression_indexes.iter().filter(|index| match by_name {
             true => index.unique && is_named(&index.name),
-            false => named.special_indexes.iter().any(|other| is_named(&other.name) && other.is_like(index)),
+            false => named.expression_indexes.iter().any(|other| is_named(&other.name) && other.is_like(index)),
         });
         let deferrable = plain.clone().filter(|index| index.is_deferrable()).map(|index| index.id).min();
-        let ids = plain.map(|index| index.id).chain(special.map(|index| index.id));
+        let ids = plain.map(|index| index.id).chain(on_expressions.map(|index| index.id));
         Arbiters {
             key: table.primary_key.as_ref().is_some_and(|name| matches(name, &mut table.key.iter().copied())),
             indexes: ids.filter(|id| deferrable.is_none_or(|first| *id < first)).collect(),

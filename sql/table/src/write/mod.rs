@@ -13,12 +13,12 @@
 mod batch;
 pub mod bulk;
 pub mod conflict;
+pub mod expression_indexes;
 pub mod loader;
 pub mod locking;
 mod pending_keys;
 mod row_ids;
 mod row_writer;
-pub mod special_indexes;
 pub mod target;
 
 pub use batch::WriteOptions;

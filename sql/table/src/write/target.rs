@@ -13,7 +13,7 @@ use catalog::{
 };
 use kv::{RowLockMode, Txn};
 
-use super::{locking::unique_values_differ, special_indexes};
+use super::{expression_indexes, locking::unique_values_differ};
 use crate::{
     codec::{IndexCodec, TableCodec},
     descriptor_cache::DescriptorCache,
@@ -65,8 +65,8 @@ pub struct Change {
 impl Target {
     /// Compiles the codecs and checks of a table.
     pub fn new(table: Table) -> Self {
-        let special = special_indexes::of(&table).into_iter().map(Arc::unwrap_or_clone);
-        let indexes = table.indexes.iter().map(|index| IndexCodec::new(&table, index)).chain(special).collect();
+        let on_expressions = expression_indexes::of(&table).into_iter().map(Arc::unwrap_or_clone);
+        let indexes = table.indexes.iter().map(|index| IndexCodec::new(&table, index)).chain(on_expressions).collect();
         let (checks, partition) = conditions(&table);
         Target { codec: TableCodec::new(&table), indexes, checks, partition, is_rewrite: false, table }
     }

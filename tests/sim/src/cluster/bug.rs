@@ -90,7 +90,7 @@ pub const BUGS: &[Bug] = &[
     #[cfg(feature = "planted-bugs")]
     Bug::Store(raftstore::Planted::RemoveBelowQuorum),
     #[cfg(feature = "planted-bugs")]
-    Bug::Store(raftstore::Planted::EarlyMark),
+    Bug::Store(raftstore::Planted::EarlyChecksum),
     #[cfg(feature = "planted-bugs")]
     Bug::Store(raftstore::Planted::MergeSourceStillRead),
     #[cfg(feature = "planted-bugs")]
@@ -102,7 +102,7 @@ pub const BUGS: &[Bug] = &[
     #[cfg(feature = "planted-bugs")]
     Bug::Store(raftstore::Planted::ResolveMerging),
     #[cfg(feature = "planted-bugs")]
-    Bug::Store(raftstore::Planted::LeadWithoutRoom),
+    Bug::Store(raftstore::Planted::LeadOnFullDisk),
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::SkipMaxTs),
     #[cfg(feature = "planted-bugs")]
@@ -110,13 +110,13 @@ pub const BUGS: &[Bug] = &[
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::IgnoreLocks),
     #[cfg(feature = "planted-bugs")]
-    Bug::Kv(kv::planted::Planted::PrimaryAlone),
+    Bug::Kv(kv::planted::Planted::CheckOnlyPrimary),
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::LateSecondary),
     #[cfg(feature = "planted-bugs")]
-    Bug::Kv(kv::planted::Planted::FreeUnapplied),
+    Bug::Kv(kv::planted::Planted::UnlockRefusedCommit),
     #[cfg(feature = "planted-bugs")]
-    Bug::Kv(kv::planted::Planted::ServeTheDead),
+    Bug::Kv(kv::planted::Planted::ServeReplacedGateway),
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::StaleBlock),
     #[cfg(feature = "planted-bugs")]
@@ -134,7 +134,7 @@ pub const BUGS: &[Bug] = &[
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::TrustLostRowLocks),
     #[cfg(feature = "planted-bugs")]
-    Bug::Kv(kv::planted::Planted::ProveBeforeTimestamp),
+    Bug::Kv(kv::planted::Planted::CheckLocksBeforeTimestamp),
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::GcUnderReader),
     #[cfg(feature = "planted-bugs")]
@@ -144,15 +144,15 @@ pub const BUGS: &[Bug] = &[
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::ValidateAfterDecision),
     #[cfg(feature = "planted-bugs")]
-    Bug::Kv(kv::planted::Planted::ValidateUnannounced),
+    Bug::Kv(kv::planted::Planted::ValidateWithoutMaxTs),
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::ForgetCommittedReads),
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::IgnoreNotices),
     #[cfg(feature = "planted-bugs")]
-    Bug::Kv(kv::planted::Planted::TakeUndecided),
+    Bug::Kv(kv::planted::Planted::FallbackLockAsAsync),
     #[cfg(feature = "planted-bugs")]
-    Bug::Kv(kv::planted::Planted::ClimbAboveIssued),
+    Bug::Kv(kv::planted::Planted::MaxTsAboveTso),
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::PassWritesInFlight),
     #[cfg(feature = "planted-bugs")]
@@ -160,11 +160,11 @@ pub const BUGS: &[Bug] = &[
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::SwapUnchecked),
     #[cfg(feature = "planted-bugs")]
-    Bug::Kv(kv::planted::Planted::ResolveUnannounced),
+    Bug::Kv(kv::planted::Planted::ResolveWithoutMaxTs),
     #[cfg(feature = "planted-bugs")]
-    Bug::Kv(kv::planted::Planted::KeepDropped),
+    Bug::Kv(kv::planted::Planted::KeepRolledBackSpill),
     #[cfg(feature = "planted-bugs")]
-    Bug::Kv(kv::planted::Planted::PassUnsaid),
+    Bug::Kv(kv::planted::Planted::SkipMinCommitTsPush),
     #[cfg(feature = "planted-bugs")]
     Bug::Pd(pd::Planted::TsoWindowNotPersisted),
     #[cfg(feature = "planted-bugs")]
@@ -172,13 +172,13 @@ pub const BUGS: &[Bug] = &[
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
     Bug::Sql(session::planted::Planted::CommitPastLease),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(session::planted::Planted::KeepDoomed),
+    Bug::Sql(session::planted::Planted::SkipCatalogAbort),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
     Bug::Sql(session::planted::Planted::AcknowledgeInUse),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
     Bug::Sql(session::planted::Planted::IgnoreWriters),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(session::planted::Planted::RepeatUnknown),
+    Bug::Sql(session::planted::Planted::RetryUnknownCommit),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
     Bug::Sql(session::planted::Planted::ForgetEntry),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
@@ -186,7 +186,7 @@ pub const BUGS: &[Bug] = &[
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
     Bug::Sql(session::planted::Planted::SkipParentLock),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(session::planted::Planted::LookAlone),
+    Bug::Sql(session::planted::Planted::UniqueCheckWithoutLock),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
     Bug::Sql(session::planted::Planted::UnguardedParent),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]

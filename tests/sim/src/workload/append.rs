@@ -9,7 +9,7 @@
 //! has its own snapshot and rows are locked before they are changed; only cycles of write-write and write-read
 //! dependencies are forbidden.
 //!
-//! **In the `in_haste` mode**, sessions work in synchronised bursts without pauses. Many of their transactions are a
+//! **In the `without_think_time` mode**, sessions work in synchronised bursts without pauses. Many of their transactions are a
 //! single read of a list's newest version, like an autocommit SELECT by key. Such a read takes no timestamp from PD,
 //! but must still fit into the serial order.
 
@@ -40,7 +40,7 @@ const OPERATIONS: std::ops::RangeInclusive<usize> = 2..=4;
 const THOUGHT_MAX: Duration = Duration::from_millis(40);
 /// The maximum pause between two transactions of a session.
 const PAUSE_MAX: Duration = Duration::from_millis(60);
-/// In the mode without think time (`in_haste`), all sessions start a burst of transactions at this interval, so that
+/// In the mode without think time (`without_think_time`), all sessions start a burst of transactions at this interval, so that
 /// they overlap as much as possible.
 const BURST_EVERY: Duration = Duration::from_millis(400);
 /// The length of a burst. It is short because the checker keeps every operation.
@@ -51,7 +51,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// The list-append workload.
 pub struct Append {
     level: Level,
-    in_haste: bool,
+    without_think_time: bool,
     notes: Mutex<WorkloadState>,
 }
 
@@ -71,13 +71,13 @@ struct WorkloadState {
 impl Append {
     /// Creates the workload for an isolation level; [`Level::Strict`] is SERIALIZABLE.
     pub fn new(level: Level) -> Self {
-        Append { level, in_haste: false, notes: Mutex::default() }
+        Append { level, without_think_time: false, notes: Mutex::default() }
     }
 
     /// Creates a high-contention variant of the workload. It runs at SERIALIZABLE without pauses inside transactions,
     /// and mixes in single-key reads of the newest version.
-    pub fn in_haste() -> Self {
-        Append { in_haste: true, ..Append::new(Level::Strict) }
+    pub fn without_think_time() -> Self {
+        Append { without_think_time: true, ..Append::new(Level::Strict) }
     }
 
     fn new_session(&self) -> u64 {
@@ -131,7 +131,7 @@ impl Append {
             let (list, value) = self.pick(&mut seat.rng, append);
             let done = match append {
                 true => self.append(&txn, list, value, &mut operations).await,
-                false if self.in_haste && !read_only && seat.rng.random_bool(0.2) => {
+                false if self.without_think_time && !read_only && seat.rng.random_bool(0.2) => {
                     self.share(&txn, list, &mut operations).await
                 }
                 false => self.read(&txn, list, seat.rng.random_bool(0.3), &mut operations).await,
@@ -140,7 +140,7 @@ impl Append {
                 txn.rollback();
                 return Err(error);
             }
-            if !self.in_haste {
+            if !self.without_think_time {
                 let thought = seat.rng.random_range(Duration::ZERO..THOUGHT_MAX);
                 seat.world.sleep(seat.owner, thought).await;
             }
@@ -223,9 +223,9 @@ impl Append {
         Ok(())
     }
 
-    /// Pauses between two transactions: for a random time, or in the `in_haste` mode until the next burst begins.
+    /// Pauses between two transactions: for a random time, or in the `without_think_time` mode until the next burst begins.
     async fn rest(&self, seat: &mut SessionEnvironment) {
-        let pause = match self.in_haste {
+        let pause = match self.without_think_time {
             false => seat.rng.random_range(Duration::ZERO..PAUSE_MAX),
             true => {
                 let since = seat.world.now().as_nanos() % BURST_EVERY.as_nanos();
@@ -357,9 +357,9 @@ impl Workload<Client> for Append {
         Box::pin(async move {
             let mut session = self.new_session();
             while !self.notes.lock().stopped {
-                let result = match self.in_haste && seat.rng.random_bool(0.5) {
+                let result = match self.without_think_time && seat.rng.random_bool(0.5) {
                     true => self.look(&client, &mut seat, session).await,
-                    false if self.in_haste && seat.rng.random_bool(0.5) => {
+                    false if self.without_think_time && seat.rng.random_bool(0.5) => {
                         self.statement(&client, &mut seat, session).await
                     }
                     false => self.transaction(&client, &mut seat, session).await,

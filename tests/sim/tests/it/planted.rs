@@ -3,7 +3,7 @@
 //! If a bug is not found, either a kind of fault is missing or a checker overlooks the anomaly.
 //!
 //! Four bugs only show in a narrow window between two messages, which few seeds hit. They have their own tests: `kv`'s
-//! `PassUnsaid` in `local::spill` and `ProveBeforeTimestamp` in `local::row_locks`, and `raftstore`'s `ResolveMerging`
+//! `SkipMinCommitTsPush` in `local::spill` and `CheckLocksBeforeTimestamp` in `local::row_locks`, and `raftstore`'s `ResolveMerging`
 //! and `ReadRestoring` in golden scripts.
 
 use kv::planted::Planted as Kv;
@@ -63,7 +63,7 @@ fn a_snapshot_half_ingested_is_found() {
 
 #[test]
 fn comparing_replicas_at_different_moments_is_found() {
-    must_be_found(Kind::Stores, 10, Bug::Store(Store::EarlyMark));
+    must_be_found(Kind::Stores, 10, Bug::Store(Store::EarlyChecksum));
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn sleeping_through_a_leaders_restart_is_found() {
 
 #[test]
 fn leading_on_a_full_disk_is_found() {
-    must_be_found(Kind::Register, 10, Bug::Store(Store::LeadWithoutRoom));
+    must_be_found(Kind::Register, 10, Bug::Store(Store::LeadOnFullDisk));
 }
 
 #[test]
@@ -108,17 +108,17 @@ fn purging_a_merges_source_before_its_target_is_durable_is_found() {
 
 #[test]
 fn a_column_block_without_its_newer_versions_is_found() {
-    must_be_found(Kind::Blocks, 2, Bug::Kv(Kv::StaleBlock));
+    must_be_found(Kind::ColumnBlocks, 2, Bug::Kv(Kv::StaleBlock));
 }
 
 #[test]
 fn statistics_that_skip_newer_versions_are_found() {
-    must_be_found(Kind::Blocks, 4, Bug::Kv(Kv::SkipNewerRows));
+    must_be_found(Kind::ColumnBlocks, 4, Bug::Kv(Kv::SkipNewerRows));
 }
 
 #[test]
 fn a_cached_row_from_the_future_is_found() {
-    must_be_found(Kind::Blocks, 2, Bug::Kv(Kv::CachedFromTheFuture));
+    must_be_found(Kind::ColumnBlocks, 2, Bug::Kv(Kv::CachedFromTheFuture));
 }
 
 #[test]
@@ -138,7 +138,7 @@ fn dropping_a_secondarys_commit_is_found() {
 
 #[test]
 fn asking_the_primary_of_an_async_commit_alone_is_found() {
-    must_be_found(Kind::Bank, 60, Bug::Kv(Kv::PrimaryAlone));
+    must_be_found(Kind::Bank, 60, Bug::Kv(Kv::CheckOnlyPrimary));
 }
 
 #[test]
@@ -158,17 +158,17 @@ fn calling_a_lost_answer_a_refusal_is_found() {
 
 #[test]
 fn keeping_what_was_taken_back_is_found() {
-    must_be_found(Kind::Large, 10, Bug::Kv(Kv::KeepDropped));
+    must_be_found(Kind::LargeTxn, 10, Bug::Kv(Kv::KeepRolledBackSpill));
 }
 
 #[test]
 fn trusting_row_locks_for_writes_is_found() {
-    must_be_found(Kind::Guard, 40, Bug::Kv(Kv::TrustRowLocks));
+    must_be_found(Kind::RowLock, 40, Bug::Kv(Kv::TrustRowLocks));
 }
 
 #[test]
 fn trusting_row_locks_that_went_with_their_leader_is_found() {
-    must_be_found(Kind::Guard, 40, Bug::Kv(Kv::TrustLostRowLocks));
+    must_be_found(Kind::RowLock, 40, Bug::Kv(Kv::TrustLostRowLocks));
 }
 
 #[test]
@@ -193,7 +193,7 @@ fn looking_at_the_reads_when_the_commit_is_decided_is_found() {
 
 #[test]
 fn looking_at_the_reads_without_holding_later_commits_off_is_found() {
-    must_be_found(Kind::Append, 40, Bug::Kv(Kv::ValidateUnannounced));
+    must_be_found(Kind::Append, 40, Bug::Kv(Kv::ValidateWithoutMaxTs));
 }
 
 #[test]
@@ -208,37 +208,37 @@ fn missing_the_writes_of_a_reordered_transaction_is_found() {
 
 #[test]
 fn taking_locks_that_decide_nothing_for_a_commit_is_found() {
-    must_be_found(Kind::Append, 10, Bug::Kv(Kv::TakeUndecided));
+    must_be_found(Kind::Append, 10, Bug::Kv(Kv::FallbackLockAsAsync));
 }
 
 #[test]
 fn choosing_timestamps_far_above_those_issued_is_found() {
-    must_be_found(Kind::Haste, 100, Bug::Kv(Kv::ClimbAboveIssued));
+    must_be_found(Kind::AppendContended, 100, Bug::Kv(Kv::MaxTsAboveTso));
 }
 
 #[test]
 fn reading_a_newest_version_past_a_write_in_flight_is_found() {
-    must_be_found(Kind::Haste, 20, Bug::Kv(Kv::PassWritesInFlight));
+    must_be_found(Kind::AppendContended, 20, Bug::Kv(Kv::PassWritesInFlight));
 }
 
 #[test]
 fn choosing_timestamps_without_regard_to_reads_of_newest_versions_is_found() {
-    must_be_found(Kind::Haste, 40, Bug::Kv(Kv::ForgetNewestReads));
+    must_be_found(Kind::AppendContended, 40, Bug::Kv(Kv::ForgetNewestReads));
 }
 
 #[test]
 fn calling_the_past_readable_while_it_still_changes_is_found() {
-    must_be_found(Kind::Past, 20, Bug::Kv(Kv::ResolveUnannounced));
+    must_be_found(Kind::FollowerRead, 20, Bug::Kv(Kv::ResolveWithoutMaxTs));
 }
 
 #[test]
 fn reading_a_replica_before_it_has_applied_the_past_is_found() {
-    must_be_found(Kind::Past, 60, Bug::Store(Store::ReadUnapplied));
+    must_be_found(Kind::FollowerRead, 60, Bug::Store(Store::ReadUnapplied));
 }
 
 #[test]
 fn swapping_what_was_not_compared_is_found() {
-    must_be_found(Kind::Space, 20, Bug::Kv(Kv::SwapUnchecked));
+    must_be_found(Kind::PublicKv, 20, Bug::Kv(Kv::SwapUnchecked));
 }
 
 #[test]
@@ -248,7 +248,7 @@ fn using_timestamps_before_their_window_is_durable_is_found() {
 
 #[test]
 fn pd_planning_a_removal_below_quorum_is_found() {
-    must_be_found(Kind::Moving, 20, Bug::Pd(Pd::RemovalBelowQuorum));
+    must_be_found(Kind::Rebalance, 20, Bug::Pd(Pd::RemovalBelowQuorum));
 }
 
 /// Tests for the injected bugs that only SQL workloads can expose.
@@ -266,17 +266,17 @@ mod gateways {
 
     #[test]
     fn committing_past_the_catalog_lease_is_found() {
-        must_be_found(Kind::Indexed, 150, Bug::Sql(Sql::CommitPastLease));
+        must_be_found(Kind::IndexBuild, 150, Bug::Sql(Sql::CommitPastLease));
     }
 
     #[test]
     fn keeping_transactions_that_used_another_schema_is_found() {
-        must_be_found(Kind::Indexed, 150, Bug::Sql(Sql::KeepDoomed));
+        must_be_found(Kind::IndexBuild, 150, Bug::Sql(Sql::SkipCatalogAbort));
     }
 
     #[test]
     fn building_an_index_beside_writers_who_do_not_know_it_is_found() {
-        must_be_found(Kind::Indexed, 20, Bug::Sql(Sql::IgnoreWriters));
+        must_be_found(Kind::IndexBuild, 20, Bug::Sql(Sql::IgnoreWriters));
     }
 
     #[test]
@@ -286,12 +286,12 @@ mod gateways {
 
     #[test]
     fn repeating_a_statement_of_unknown_outcome_is_found() {
-        must_be_found(Kind::SqlRegister, 60, Bug::Sql(Sql::RepeatUnknown));
+        must_be_found(Kind::SqlRegister, 60, Bug::Sql(Sql::RetryUnknownCommit));
     }
 
     #[test]
     fn removing_a_parent_under_a_lock_that_went_is_found() {
-        must_be_found(Kind::Family, 100, Bug::Sql(Sql::UnguardedParent));
+        must_be_found(Kind::ForeignKey, 100, Bug::Sql(Sql::UnguardedParent));
     }
 
     #[test]
@@ -307,7 +307,7 @@ mod gateways {
     #[test]
     fn keeping_an_old_index_entry_is_found_by_the_integrity_check() {
         let settings = super::Settings { bug: Bug::Sql(Sql::KeepOldEntry) };
-        let mut reasons = (1..=5).filter_map(|seed| super::run(seed, Kind::Family, &settings).verdict.err());
+        let mut reasons = (1..=5).filter_map(|seed| super::run(seed, Kind::ForeignKey, &settings).verdict.err());
         assert!(reasons.any(|reason| reason.contains("check_table found") && reason.contains("dangling_entry")));
     }
 
@@ -318,7 +318,7 @@ mod gateways {
 
     #[test]
     fn looking_for_a_shared_value_without_a_lock_is_found() {
-        must_be_found(Kind::Seats, 10, Bug::Sql(Sql::LookAlone));
+        must_be_found(Kind::DeferredUnique, 10, Bug::Sql(Sql::UniqueCheckWithoutLock));
     }
 
     #[test]
@@ -348,6 +348,6 @@ mod gateways {
 
     #[test]
     fn looking_for_a_parent_without_a_lock_is_found() {
-        must_be_found(Kind::Family, 10, Bug::Sql(Sql::SkipParentLock));
+        must_be_found(Kind::ForeignKey, 10, Bug::Sql(Sql::SkipParentLock));
     }
 }

@@ -101,7 +101,7 @@ fn registers_in_nodes_are_linearizable() {
 
 #[test]
 fn strong_namespaces_are_linearizable() {
-    suite(Kind::Space, &["elections", "registers read", "registers written", "registers swapped", "writes refused"]);
+    suite(Kind::PublicKv, &["elections", "registers read", "registers written", "registers swapped", "writes refused"]);
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn money_is_neither_made_nor_lost() {
 #[test]
 fn money_is_neither_made_nor_lost_in_transactions_that_spill() {
     suite(
-        Kind::Large,
+        Kind::LargeTxn,
         &[
             "elections",
             "spilled transactions committed",
@@ -143,7 +143,7 @@ fn money_is_neither_made_nor_lost_in_transactions_that_spill() {
 #[test]
 fn column_blocks_agree_with_the_row_store_and_loads_survive() {
     suite(
-        Kind::Blocks,
+        Kind::ColumnBlocks,
         &[
             "elections",
             "rows changed",
@@ -158,7 +158,7 @@ fn column_blocks_agree_with_the_row_store_and_loads_survive() {
 #[test]
 fn row_locks_keep_transactions_off_each_other() {
     suite(
-        Kind::Guard,
+        Kind::RowLock,
         &[
             "elections",
             "taken under a guard",
@@ -201,7 +201,7 @@ fn reads_of_newest_versions_have_their_place_in_the_order() {
         "commits in one phase",
         "locks of async commits",
     ];
-    suite_of(Kind::Haste, seeds(), &wanted);
+    suite_of(Kind::AppendContended, seeds(), &wanted);
 }
 
 #[test]
@@ -334,7 +334,7 @@ fn everybody_sees_the_old_tables_or_the_new_ones() {
 #[test]
 fn children_have_parents() {
     suite(
-        Kind::Family,
+        Kind::ForeignKey,
         &[
             "exiles",
             "gateways started",
@@ -368,14 +368,14 @@ fn rows_are_found_by_indexes_whatever_schema_they_were_written_by() {
         "indexes built concurrently",
         "refused for a change of the schema",
     ];
-    suite_of(Kind::Indexed, seeds(), &wanted);
+    suite_of(Kind::IndexBuild, seeds(), &wanted);
 }
 
 #[cfg(feature = "sql")]
 #[test]
 fn values_are_not_shared() {
     suite(
-        Kind::Seats,
+        Kind::DeferredUnique,
         &[
             "exiles",
             "gateways started",
@@ -396,7 +396,7 @@ fn values_are_not_shared() {
 #[test]
 fn the_past_is_the_same_on_every_replica() {
     suite(
-        Kind::Past,
+        Kind::FollowerRead,
         &[
             "elections",
             "snapshots",
@@ -426,7 +426,7 @@ fn money_stays_while_regions_split_and_move() {
         "memberships changed by PD",
         "leaders moved by PD",
     ];
-    suite_of(Kind::Moving, (seeds() * 2 / 5).max(1), &wanted);
+    suite_of(Kind::Rebalance, (seeds() * 2 / 5).max(1), &wanted);
 }
 
 #[cfg(feature = "sql")]

@@ -35,7 +35,8 @@ struct RejectedStatement(SqlError);
 
 /// Classifies the parsed statement `sql` of a session in `database`. Any error is deferred until the statement runs.
 pub(super) fn read(parsed: &pg::ParsedStatement, sql: &str, database: &str) -> ClassifiedStatement {
-    dispatch(parsed, sql, database).unwrap_or_else(|error| ClassifiedStatement::Own(shared(RejectedStatement(error))))
+    dispatch(parsed, sql, database)
+        .unwrap_or_else(|error| ClassifiedStatement::Utility(shared(RejectedStatement(error))))
 }
 
 fn dispatch(parsed: &pg::ParsedStatement, sql: &str, database: &str) -> SqlResult<ClassifiedStatement> {
@@ -49,9 +50,9 @@ fn dispatch(parsed: &pg::ParsedStatement, sql: &str, database: &str) -> SqlResul
     ];
     let located = |error| SqlError::located(error, sql);
     if let Some(own) = READERS.iter().find_map(|reader| reader(parsed).transpose()) {
-        return own.map(ClassifiedStatement::Own).map_err(located);
+        return own.map(ClassifiedStatement::Utility).map_err(located);
     }
-    Ok(ClassifiedStatement::Own(match Utility::of(parsed, database).map_err(located)? {
+    Ok(ClassifiedStatement::Utility(match Utility::of(parsed, database).map_err(located)? {
         Some(Utility::Define(tag)) => return Ok(ClassifiedStatement::Command(Command::Define(tag))),
         Some(Utility::CreateTableAs(create)) => {
             return Ok(ClassifiedStatement::Command(Command::CreateAs(create.into())));

@@ -51,7 +51,7 @@ pub trait UtilityStatement: fmt::Debug + Send + Sync {
 /// A parsed statement: a utility statement that runs itself, or a command to plan.
 #[derive(Clone, Debug)]
 pub(super) enum ClassifiedStatement {
-    Own(Arc<dyn UtilityStatement>),
+    Utility(Arc<dyn UtilityStatement>),
     Command(Command),
 }
 
@@ -78,17 +78,17 @@ pub(super) fn read(sql: &str, database: &str) -> SqlResult<ClassifiedStatement> 
     for (_, reader) in READERS.iter().filter(|(words, _)| words.contains(&word.as_str())) {
         check_size(sql)?;
         if let Some(own) = reader(sql, body)? {
-            return Ok(ClassifiedStatement::Own(own));
+            return Ok(ClassifiedStatement::Utility(own));
         }
     }
     match parse_one(sql) {
         Ok(Command::Utility(parsed)) => Ok(ddl::read(&parsed, sql, database)),
         // PostgreSQL's grammar has no SPLIT clause.
         Err(error) if error.sqlstate == SqlState::SYNTAX_ERROR && matches!(&*word, "CREATE" | "ALTER") => {
-            split_points::parse(sql, database)?.map(|split| ClassifiedStatement::Own(shared(split))).ok_or(error)
+            split_points::parse(sql, database)?.map(|split| ClassifiedStatement::Utility(shared(split))).ok_or(error)
         }
         Err(error) if error.sqlstate == SqlState::SYNTAX_ERROR && matches!(&*word, "GRANT" | "REVOKE") => {
-            namespace_grant::parse(sql).map(|grant| ClassifiedStatement::Own(shared(grant))).ok_or(error)
+            namespace_grant::parse(sql).map(|grant| ClassifiedStatement::Utility(shared(grant))).ok_or(error)
         }
         other => other.map(ClassifiedStatement::Command),
     }

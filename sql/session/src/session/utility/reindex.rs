@@ -87,13 +87,14 @@ fn named_table<'a>(catalog: &'a CatalogSnapshot, name: &pg::TableName, is_index:
 /// one of its partitions.
 fn indexes_like(table: &TableDescriptor, name: &str, member: &TableDescriptor) -> Vec<u32> {
     let plain = table.indexes.iter().find(|index| index.name == name);
-    let special = table.special_indexes.iter().find(|index| index.name == name);
+    let on_expressions = table.expression_indexes.iter().find(|index| index.name == name);
     if member.id == table.id {
-        return Vec::from_iter(plain.map(|index| index.id).or(special.map(|index| index.id)));
+        return Vec::from_iter(plain.map(|index| index.id).or(on_expressions.map(|index| index.id)));
     }
     let plain = member.indexes.iter().filter(|own| plain.is_some_and(|index| own.is_like((member, table), index)));
-    let special = member.special_indexes.iter().filter(|own| special.is_some_and(|index| own.is_like(index)));
-    plain.map(|index| index.id).chain(special.map(|index| index.id)).collect()
+    let on_expressions =
+        member.expression_indexes.iter().filter(|own| on_expressions.is_some_and(|index| own.is_like(index)));
+    plain.map(|index| index.id).chain(on_expressions.map(|index| index.id)).collect()
 }
 
 impl Session {

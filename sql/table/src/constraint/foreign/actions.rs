@@ -148,7 +148,7 @@ impl ConstraintEnforcer<'_> {
         let child = action.child;
         Ok(match action.deletes() {
             true => {
-                (!child.special_indexes.is_empty() && child.family.callable.has_session_expression())
+                (!child.expression_indexes.is_empty() && child.family.callable.has_session_expression())
                     || self.fires_on_delete(child)?
             }
             false => action.action == Action::SetDefault || self.state.catalog.computes_rows(child.id),

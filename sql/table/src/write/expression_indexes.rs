@@ -9,9 +9,9 @@ use crate::{codec::IndexCodec, descriptor_cache::DescriptorCache};
 /// Returns the codecs of a table's expression, partial and inverted indexes, except those that store no entries.
 pub fn of(table: &Table) -> Vec<Arc<IndexCodec>> {
     static COMPILED: LazyLock<DescriptorCache<Vec<Arc<IndexCodec>>>> = LazyLock::new(DescriptorCache::default);
-    if table.special_indexes.is_empty() {
+    if table.expression_indexes.is_empty() {
         return Vec::new();
     }
-    let stored = table.special_indexes.iter().filter(|index| index.entries != IndexEntryKind::None);
-    COMPILED.get(table, || stored.map(|index| Arc::new(IndexCodec::special(table, index))).collect()).to_vec()
+    let stored = table.expression_indexes.iter().filter(|index| index.entries != IndexEntryKind::None);
+    COMPILED.get(table, || stored.map(|index| Arc::new(IndexCodec::of_expressions(table, index))).collect()).to_vec()
 }

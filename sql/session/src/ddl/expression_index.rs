@@ -1,4 +1,4 @@
-//! Special indexes: expression indexes, partial indexes, and access methods other than btree.
+//! Expression indexes, partial indexes, and access methods other than btree.
 //!
 //! | index | entries |
 //! | --- | --- |
@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
-    descriptor::{IndexEntryKind, KeyOrder, SpecialIndex, SpecialKey},
+    descriptor::{ExpressionIndex, IndexEntryKind, IndexExpression, KeyOrder},
     error::{Severity, SqlError, SqlResult, SqlState},
     name::{RelationName, quoted},
     system::functions::order_words,
@@ -26,8 +26,8 @@ use crate::gateway::Gateway;
 use table::codec::IndexCodec;
 use table::expression::Expression;
 
-/// Returns whether the statement creates a special index: on expressions, partial, or not a B-tree.
-pub fn is_special(create: &CreateIndex, table: &TableDescriptor) -> bool {
+/// Returns whether the statement creates an expression index, a partial index or one that is no B-tree.
+pub fn is_expression_index(create: &CreateIndex, table: &TableDescriptor) -> bool {
     let is_plain = |name: &str| {
         let of = table.position(name).map(|at| table.columns[at].column_type);
         let has_column_keys = create.unique || super::hint::hash_shards(&create.parameters).is_ok_and(|(n, _)| n > 0);
@@ -104,7 +104,7 @@ fn immutable_type(
 pub(super) fn retype(catalog: &CatalogSnapshot, table: &mut TableDescriptor) -> SqlResult<()> {
     let (mut catalog, bare) = (catalog.clone(), table.without_expressions());
     catalog.put(bare.clone().into());
-    for index in &mut table.special_indexes {
+    for index in &mut table.expression_indexes {
         index.predicate.as_deref().map(|text| immutable_type(&catalog, &bare, text, "predicate")).transpose()?;
         for key in &mut index.keys {
             key.column_type = immutable_type(&catalog, &bare, &key.expr, "expression")?;
@@ -113,7 +113,7 @@ pub(super) fn retype(catalog: &CatalogSnapshot, table: &mut TableDescriptor) -> 
     Ok(())
 }
 
-fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &CreateIndex) -> SqlResult<SpecialIndex> {
+fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &CreateIndex) -> SqlResult<ExpressionIndex> {
     let method = access_method(catalog, create)?;
     let immutable = |text: &str, part: &str| immutable_type(catalog, table, text, part);
     let (mut keys, mut shown, mut parts) = (Vec::new(), Vec::new(), Vec::new());
@@ -147,7 +147,7 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
         let by_sort_key = !create.unique && (of.is_array() || !pg::keys::is_bytewise(of.oid()));
         let order =
             KeyOrder { descending: key.descending, nulls_first: key.nulls_first, by_sort_key, has_key_prefix: true };
-        keys.push(SpecialKey { expr: text, column_type, order });
+        keys.push(IndexExpression { expr: text, column_type, order });
     }
     create.included.iter().try_for_each(|name| table.place_of(name).map(|_| ()))?;
     create.included.iter().for_each(|name| index::push_name_part(&mut parts, name));
@@ -163,7 +163,7 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
     let nulls_distinct = !create.nulls_not_distinct;
     let (unique, entries) =
         (create.unique, if create.unique { IndexEntryKind::Values } else { entries(&method, &keys) });
-    Ok(SpecialIndex {
+    Ok(ExpressionIndex {
         id: 0,
         name,
         unique,
@@ -177,7 +177,7 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
     })
 }
 
-fn entries(method: &str, keys: &[SpecialKey]) -> IndexEntryKind {
+fn entries(method: &str, keys: &[IndexExpression]) -> IndexEntryKind {
     let mut types = keys.iter().map(|key| key.column_type.pg_type.oid());
     match method {
         "gist" | "spgist" if types.clone().any(pg::spatial_terms::has) => IndexEntryKind::SpatialTerms,
@@ -222,21 +222,21 @@ pub async fn create(
         super::authorize::index_expression(&pending.catalog, table, text)?;
     }
     let create = &bound;
-    let mut special = SpecialIndex { id, ..described(&pending.catalog, table, create)? };
-    let calling = Arc::new(pending.catalog.saying(table, &special.definition));
-    let codec = IndexCodec::special(&calling, &special);
-    if !special.unique && codec.definition().is_none() {
-        special.entries = IndexEntryKind::None;
+    let mut on_expressions = ExpressionIndex { id, ..described(&pending.catalog, table, create)? };
+    let calling = Arc::new(pending.catalog.saying(table, &on_expressions.definition));
+    let codec = IndexCodec::of_expressions(&calling, &on_expressions);
+    if !on_expressions.unique && codec.definition().is_none() {
+        on_expressions.entries = IndexEntryKind::None;
     }
     let mut new = super::foreign_key::next(&calling);
-    new.special_indexes.push(special.clone());
-    if special.entries != IndexEntryKind::None {
+    new.expression_indexes.push(on_expressions.clone());
+    if on_expressions.entries != IndexEntryKind::None {
         match create.concurrently {
             true => {
                 index::build_concurrently(
                     gateway,
                     &calling,
-                    (id, &|table| table.special_indexes.push(special.clone())),
+                    (id, &|table| table.expression_indexes.push(on_expressions.clone())),
                     (create, transaction),
                 )
                 .await?
@@ -246,7 +246,7 @@ pub async fn create(
         return Ok(None);
     }
     pending.put(Arc::new(new));
-    let message = format!("index \"{}\" is kept in the catalog, and no query uses it yet", special.name);
+    let message = format!("index \"{}\" is kept in the catalog, and no query uses it yet", on_expressions.name);
     Ok(Some(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)))
 }
 
@@ -254,7 +254,7 @@ pub async fn create(
 pub fn remove(pending: &mut PendingDdl, table: &Table, name: &str) {
     let mut new = super::foreign_key::next(table);
     for index in new
-        .special_indexes
+        .expression_indexes
         .extract_if(.., |index| index.name == name)
         .filter(|index| index.entries != IndexEntryKind::None)
     {
