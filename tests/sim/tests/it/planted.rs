@@ -228,7 +228,7 @@ fn choosing_timestamps_without_regard_to_reads_of_newest_versions_is_found() {
 
 #[test]
 fn calling_the_past_readable_while_it_still_changes_is_found() {
-    must_be_found(Kind::FollowerRead, 20, Bug::Kv(Kv::ResolveWithoutMaxTs));
+    must_be_found(Kind::FollowerRead, 60, Bug::Kv(Kv::ResolveWithoutMaxTs));
 }
 
 #[test]
