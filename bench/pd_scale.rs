@@ -37,8 +37,8 @@ fn key(position: u64) -> Bytes {
     Bytes::copy_from_slice(&position.to_be_bytes())
 }
 
-/// PD's state (its view of the cluster, its operators and its rules), together with the true state of the model
-/// cluster.
+/// The benchmark's simulated cluster: PD's state (its view of the cluster, its running region changes and its rules),
+/// and the true state of the stores.
 struct Model {
     cluster: Cluster,
     operators: Operators,
@@ -179,7 +179,8 @@ impl Model {
         self.cluster.observe_region(self.now, self.status(step.region_id));
     }
 
-    /// Simulates one second: heartbeats, a planning round, and all steps. Returns the plan count and the planning time.
+    /// Simulates one second: the heartbeats, one round of PD's scheduler, and the region changes that it orders.
+    /// Returns the number of planned changes, and the time that planning took.
     fn round(&mut self) -> (usize, Duration) {
         self.now.monotonic_ms += 1_000;
         for &id in &self.live {
@@ -227,7 +228,8 @@ impl Model {
         phase
     }
 
-    /// The fewest and the most replicas on a live store of one zone, for the zone in which they differ most.
+    /// Finds the zone whose live stores differ most in their numbers of replicas, and returns the lowest and the
+    /// highest number there.
     fn unevenness(&self) -> (u64, u64) {
         let survey = SchedulingView::new(&self.cluster, &self.operators, &self.rules, self.now);
         let of_zone = |zone: u64| {
@@ -238,7 +240,7 @@ impl Model {
     }
 }
 
-/// Runs all phases, and passes each one's name and result to `ended`.
+/// Runs all phases of the benchmark, and passes the name and result of each to the callback `ended`.
 fn run(model: &mut Model, mut ended: impl FnMut(&str, &Model, Phase)) {
     let stores = model.live.len() as u64;
     let mut phase = |name: &str, disturb: &dyn Fn(&mut Model)| {
@@ -284,8 +286,8 @@ fn a_cluster_comes_to_rest_even_and_within_its_rules() {
         let (least, most) = model.unevenness();
         assert!(most - least <= 2, "{name}: {least} to {most} replicas");
         assert_eq!(phase.operators == 0, name.starts_with("at rest"), "{name}: {} operators", phase.operators);
-        // A store holds 300 replicas and receives at most four per round. Repairing a lost store is faster, because all
-        // stores of its zone share the work.
+        // Upper bounds on the scheduling rounds. A new store needs many: it gets 300 replicas, at most four per round.
+        // Replacing a lost store's replicas is faster, because all stores of its zone share the work.
         let most_rounds = if name == "a store is lost" { 40 } else { 150 };
         assert!(phase.rounds.len() < most_rounds, "{name}: {} rounds", phase.rounds.len());
     });

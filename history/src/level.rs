@@ -21,7 +21,7 @@ pub enum Level {
     RepeatableRead,
     /// Equivalent to some serial order of the transactions.
     Serializable,
-    /// Equivalent to a serial order that respects real time.
+    /// Strict serializability: equivalent to a serial order that respects real time.
     Strict,
 }
 
@@ -57,8 +57,8 @@ impl FromStr for Level {
 pub struct Guarantee {
     /// The isolation level that the history must satisfy.
     pub level: Level,
-    /// Whether a transaction that returned before another began must be ordered before it, also at levels below strict.
-    /// A single PostgreSQL server guarantees that, and so does FlareDB.
+    /// Whether real-time order is required even below the level `Strict`: if one transaction returned before another
+    /// began, it must be ordered first. A single PostgreSQL server guarantees that, and so does FlareDB.
     pub realtime: bool,
 }
 
@@ -176,7 +176,7 @@ pub enum Order {
 }
 
 impl Order {
-    /// Returns the suffix for the name of an anomaly that needs this order.
+    /// Returns the suffix that is added to an anomaly's name if its cycle depends on this kind of order.
     pub fn suffix(self) -> &'static str {
         match self {
             Order::Data => "",

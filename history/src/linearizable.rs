@@ -40,7 +40,7 @@ impl Action {
 pub struct Operation {
     /// The time at which the client started the operation.
     pub called: Duration,
-    /// When it returned; `None`: the outcome is unknown.
+    /// When the operation returned, or `None` if its outcome is unknown.
     pub returned: Option<Duration>,
     /// The write or read, with its value.
     pub action: Action,
@@ -76,7 +76,7 @@ pub fn check(history: &[Operation]) -> Result<(), String> {
     Err(format!("not linearizable: {} of {must} answered operations have an order; stuck at {at}", search.best))
 }
 
-/// A bit set of the operations that are already ordered.
+/// A bit set of the operations that the search has already linearized.
 #[derive(Default)]
 struct OperationSet(Vec<u64>);
 
@@ -91,8 +91,8 @@ impl OperationSet {
     fn flip(&mut self, i: usize) {
         self.0[i / 64] ^= 1 << (i % 64);
     }
-    /// Returns the set in compact form: the number of leading full words, and the following words up to the last
-    /// non-zero one.
+    /// Returns the bit set in compact form: the number of leading words that are all ones, and the following words up
+    /// to the last non-zero one.
     fn window(&self) -> (usize, Vec<u64>) {
         let from = self.full_prefix() / 64;
         let upto = self.0.iter().rposition(|&word| word != 0).map_or(from, |last| last + 1);
@@ -156,15 +156,15 @@ impl Search {
         }
     }
 
-    /// Returns an operation that may come next in the linearization. It must have been called before any of the
-    /// remaining operations returned. On the first try (`from` is 0), a read of the current value is preferred.
-    /// Otherwise the result is the first such write at index `from` or later.
+    /// Returns an operation that may come next in the linearization: one that was called before any remaining operation
+    /// returned. On the first try (`from` is 0), a read of the current value is preferred. Otherwise returns the first
+    /// eligible write at index `from` or later.
     fn candidate(&self, from: usize) -> Option<usize> {
         let mut write = None;
         let mut horizon = Duration::MAX;
         for (i, op) in self.operations.iter().enumerate().skip(self.done.full_prefix()) {
-            // An unordered operation returned before this one was called, so neither this nor a later one can come
-            // next.
+            // An operation that is not linearized yet returned before `op` was called. So neither `op` nor any later
+            // operation can be linearized next.
             if op.called > horizon {
                 return write;
             }

@@ -7,8 +7,10 @@ use proptest::prelude::*;
 
 use crate::{Guarantee, Level, Operation, Outcome, Transaction, Verdict, append, linearizable};
 
-/// The specification of one transaction: its steps (key, whether it appends), a code for its outcome, and how many ns
-/// before and after its serialization point it is called and returns.
+/// A planned transaction for generating a history. It holds:
+/// - its steps, as (key, whether the step appends)
+/// - a code for its outcome
+/// - how many nanoseconds before its serialization point it is called, and how many after it returns
 type PlannedTransaction = (Vec<(u64, bool)>, u8, u64, u64);
 
 fn wishes(count: usize) -> impl Strategy<Value = Vec<PlannedTransaction>> {
@@ -46,7 +48,7 @@ fn serial(wishes: &[PlannedTransaction]) -> Vec<Transaction> {
         let (invoked_ns, returned_ns) = (moment - before, moment + after);
         history.push(Transaction { session: n, invoked_ns, returned_ns, outcome, operations });
     }
-    // A final transaction reads all lists.
+    // End the history with a transaction that reads all lists.
     let at = 1_000_000_000;
     let operations = lists.into_iter().map(|(key, list)| Operation::List(key, list)).collect();
     let look = Transaction { session: 0, invoked_ns: at, returned_ns: at, outcome: Outcome::Ok, operations };

@@ -16,7 +16,7 @@ pub const FORMAT: u32 = 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Workload {
-    /// Transfers between accounts.
+    /// The bank workload: transfers of money between accounts.
     Bank,
     /// Writes and reads of single values (registers), one per transaction.
     Register,
@@ -59,7 +59,7 @@ pub struct Accounts {
 pub enum Outcome {
     /// The server acknowledged the commit.
     Ok,
-    /// Certainly not committed, now or later.
+    /// The transaction failed, and is certain never to commit.
     Fail,
     /// The answer was lost, so the transaction may or may not have committed.
     Unknown,
@@ -148,7 +148,7 @@ pub enum MalformedHistory {
     Line {
         /// The number of the invalid line, counted from 1.
         line: usize,
-        /// The JSON parser's error message.
+        /// The JSON parser's error message for the invalid line.
         reason: String,
     },
     /// The input has no header line.
@@ -157,7 +157,7 @@ pub enum MalformedHistory {
     /// The history's header has a format version that this build does not know.
     #[error("format {0} of histories is not known here, only format {FORMAT}")]
     Format(u32),
-    /// The transaction at this index has a return time that is earlier than its start time.
+    /// The transaction at this index of the history returned before it started.
     #[error("transaction {0} returned before it was called")]
     Backwards(usize),
     /// A value was written twice to one key. The checkers need unique values to tell writes apart.

@@ -56,7 +56,8 @@ pub struct ConcurrencyManager {
     /// How many keys are locked in memory: usually none, and then a read need not take the mutex.
     locked: AtomicU64,
     locks: Mutex<Locks>,
-    /// For each region, the term and epoch version for which `max_ts` is known to cover all earlier reads.
+    /// For each region, the latest term and epoch version in which `max_ts` was raised to a new timestamp from PD. In
+    /// that period, `max_ts` also covers the reads served by earlier leaders.
     synced: Mutex<BTreeMap<RegionId, LeadershipPeriod>>,
 }
 
@@ -65,8 +66,8 @@ struct Locks {
     by_key: BTreeMap<Bytes, MemoryLock>,
     /// The number of commit timestamps chosen so far.
     turns: u64,
-    /// The highest commit timestamp chosen by a 1PC that validates serializable reads. Later commits must not use a
-    /// lower one.
+    /// The highest commit timestamp chosen for a serializable transaction whose 1PC also validates its reads. A later
+    /// commit with a lower timestamp could invalidate those reads, so none may use one.
     chosen_by_reader: Timestamp,
 }
 
@@ -131,7 +132,8 @@ impl ConcurrencyManager {
         self.in_flight_beside(Timestamp::MAX, range, read_ts)
     }
 
-    /// Like `in_flight_in`, but ignores the writes of transaction `own`.
+    /// Returns an in-flight write in `range` that may commit at or below `read_ts`, ignoring those of transaction
+    /// `own`.
     pub fn in_flight_beside(&self, own: Timestamp, range: &KeyRange, read_ts: Timestamp) -> Option<InFlight> {
         self.find(range, |lock| lock.start_ts != own && lock.blocks(read_ts))
     }
@@ -184,8 +186,8 @@ impl ConcurrencyManager {
         self.synced.lock().get(&region) == Some(&leadership)
     }
 
-    /// Raises `max_ts` above all reads of the region from before `leadership` began. For that, PD must have issued
-    /// `fresh` after `leadership` began.
+    /// Raises `max_ts` to the timestamp `fresh`, so that it covers the reads that the region's earlier leaders have
+    /// served. PD must have issued `fresh` after the period `leadership` began.
     pub fn sync(&self, region: RegionId, leadership: LeadershipPeriod, fresh: Timestamp) {
         self.raise(fresh);
         self.newest.name_life(fresh);
@@ -221,8 +223,8 @@ pub struct MemoryLockGuard {
 }
 
 impl MemoryLockGuard {
-    /// Returns whether the newest version of one of the write's keys may have been read since this store reported the
-    /// read count `known` (`newest.rs`). Reads that start after this call wait for the write.
+    /// Returns whether one of this write's keys may have been read without a timestamp, after the store reported
+    /// `known` as its count of such reads (`newest.rs`). Reads that start after this call wait for the write.
     pub fn was_read_since(&self, known: Option<wire::NewestReads>) -> bool {
         self.concurrency.newest.any_since(known, &self.keys)
     }
@@ -241,8 +243,8 @@ impl MemoryLockGuard {
     pub fn choose_as_reader(&self, floor: Timestamp) -> ChosenCommitTs {
         let mut locks = self.concurrency.locks.lock();
         let before = self.concurrency.max_ts().max(floor);
-        // Raise `max_ts` only to `before`, one below the commit timestamp. Otherwise each commit would raise it by one,
-        // and it could pass PD's latest timestamp.
+        // Raise `max_ts` to one below the commit timestamp, not to the commit timestamp itself. Otherwise each commit
+        // would increment `max_ts`, which could then pass PD's latest timestamp.
         self.concurrency.raise(before);
         let commit_ts = before.next();
         locks.chosen_by_reader = locks.chosen_by_reader.max(commit_ts);

@@ -41,7 +41,7 @@ pub const MAX_WAITS: usize = 10_000;
 /// Returns the pause after a report of `waits` waits. Long reports are sent less often, so that they take a bounded
 /// share of the CPU.
 pub fn report_pause(waits: usize) -> Duration {
-    /// The number of reported waits that lengthens the pause by one [`REPORT_EVERY`].
+    /// The pause grows by one [`REPORT_EVERY`] for each this many waits in the report.
     const WAITS_PER_STEP: usize = 100;
     (REPORT_EVERY * (1 + waits / WAITS_PER_STEP) as u32).min(FORGET / 2)
 }
@@ -112,8 +112,9 @@ impl Detector {
         remove_acyclic(&mut graph);
         let here = &self.reports[&store].waits;
         let waiters: BTreeSet<Timestamp> = here.keys().map(|wait| wait.waiter).collect();
-        // A soft wait (one caused only by queue order) is fixed at its own store, but the youngest transaction of its
-        // cycle may wait at any store. So if this store has one, search from all transactions.
+        // A cycle with a soft wait (one caused only by queue order) is resolved by the store that has this wait. The
+        // cycle's youngest transaction may wait at another store. So if this store has a soft wait, search from all
+        // transactions, not only from its own waiters.
         let has_soft = here.keys().any(|wait| wait.soft);
         let deadlock_here = |youngest: &Timestamp| {
             let deadlock = cycle_of(&graph, *youngest)?;
@@ -185,9 +186,9 @@ fn cycle_of(graph: &BTreeMap<Timestamp, Vec<Edge<'_>>>, victim: Timestamp) -> Op
     None
 }
 
-/// Turns a cycle of waits into a `Deadlock`. Drops the artificial waits between two transactions of one client, and
-/// starts the cycle at a soft wait (one caused only by queue order) if there is one. Returns `None` if all waits are
-/// artificial.
+/// Turns a cycle of waits into a `Deadlock`. If one wait is caused only by queue order (a soft wait), it comes first.
+/// Edges without a key only link two transactions of one session, and are merged into the preceding wait. Returns
+/// `None` if the cycle has only such edges.
 fn between_clients(mut cycle: Vec<WaitEdge>) -> Option<Deadlock> {
     let soft = cycle.iter().position(|wait| wait.soft);
     let first = soft.or_else(|| cycle.iter().position(|wait| !wait.key.is_empty()))?;

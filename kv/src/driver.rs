@@ -83,8 +83,8 @@ pub trait Pd: Send + Sync + 'static {
     async fn cluster_version(&self) -> Result<proto::wire::ClusterVersion, PdError>;
     /// Returns PD's running operators (changes to regions), and with `finished` also the recently finished ones.
     async fn operators(&self, finished: bool) -> Result<Vec<OperatorStatus>, PdError>;
-    /// Asks PD to split regions at `keys`. Returns the ids of the operators; none if all keys are already region
-    /// boundaries.
+    /// Asks PD to split regions at `keys`. Returns the ids of the split operations that PD has started; none if all
+    /// keys are already region boundaries.
     async fn split_at(&self, keys: Vec<Bytes>) -> Result<Vec<u64>, PdError>;
     /// Stores the replica placement rules durably at PD, unless PD has rules of the same or a newer catalog version.
     async fn set_placement_rules(&self, rules: PlacementRules) -> Result<(), PdError>;
@@ -93,8 +93,8 @@ pub trait Pd: Send + Sync + 'static {
     /// Reports all row lock waits of this node's store, and returns the deadlocks whose victim waits there. Retries
     /// only briefly, because lasting waits are reported again.
     async fn report_waits(&self, waits: Vec<WaitEdge>) -> Result<Vec<Deadlock>, PdError>;
-    /// Acknowledges a catalog version and renews the gateway's lease.
-    /// Waits up to `wait` for a version newer than `acknowledged`.
+    /// Tells PD that the SQL node `gateway` uses the catalog version `acknowledged`, and renews its lease on the
+    /// catalog. PD holds back the response for up to `wait`, until there is a newer version.
     async fn catalog_lease(
         &self,
         gateway: u64,
@@ -149,21 +149,22 @@ pub type ScanChunk = Arc<dyn Any + Send + Sync>;
 
 /// The part of a pushed-down scan that runs in the store. The SQL layer implements it, and `server` wires it up.
 pub trait StoreScan: Send + Sync + 'static {
-    /// Returns a sink that turns one batch of rows into a chunk. `spec` is `ScanRequest.pushdown`; a bad one is refused
-    /// with the reason.
+    /// Returns a builder that turns one batch of rows into a columnar result. `spec` describes the pushed-down scan, as
+    /// in `ScanRequest.pushdown`. Fails with the reason if `spec` is invalid.
     fn start(&self, spec: &Bytes) -> Result<Box<dyn ScanSink>, String>;
-    /// Checks whether a cached result, built for the scan spec `held`, can serve a scan with the spec `wanted`. Returns
-    /// `None` if it can. Otherwise returns the spec with which to rebuild the cached result.
+    /// Checks whether a result that was cached for the pushed-down scan `held` can also serve the scan `wanted`.
+    /// Returns `None` if it can. Otherwise returns the description of a wider scan, with which to rebuild the cached
+    /// result.
     fn widen(&self, held: &Bytes, wanted: &Bytes) -> Result<Option<Bytes>, String>;
-    /// Extracts the columns that the scan spec `wanted` needs from a result that was built for the spec `held`.
+    /// Extracts the columns that the pushed-down scan `wanted` needs from `chunk`, a result of the scan `held`.
     fn project(&self, chunk: &ScanChunk, held: &Bytes, wanted: &Bytes) -> Result<ScanChunk, String>;
-    /// Copies rows of `chunks`, which were built for the same spec, into a new chunk. Each slice is an index into
-    /// `chunks` and a range of that chunk's rows.
+    /// Builds a new columnar result from rows of `chunks`, which must be results of the same pushed-down scan. Each
+    /// entry of `slices` selects a chunk by its index, and a range of its rows.
     fn splice(&self, chunks: &[ScanChunk], slices: &[(usize, Range<usize>)]) -> Result<ScanChunk, String>;
     /// Returns the minimum and maximum of each column of `chunk`, a scan result built for `spec`. Columns may be left
     /// out.
     fn statistics(&self, chunk: &ScanChunk, spec: &Bytes) -> Result<Vec<proto::wire::Interval>, String>;
-    /// Memory of a chunk, in bytes.
+    /// Returns the memory used by a columnar scan result, in bytes.
     fn bytes(&self, chunk: &ScanChunk) -> usize;
     /// Encodes a columnar scan result for the wire. May first run the query operators in `fragment`
     /// (`ScanRequest.fragment`) on it.

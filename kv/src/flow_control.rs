@@ -21,7 +21,8 @@ pub(crate) const LARGE_WRITE_BYTES: usize = 32 << 10;
 const LEAST_RATE: f64 = (4 << 20) as f64;
 /// The maximum delay of a write: half of the client's first request timeout.
 const MAX_DELAY: Duration = Duration::from_millis(500);
-/// A follower's lag in bytes at which write delays begin, and at which they are longest. A region's log retains 64 MiB.
+/// Two thresholds for a follower's replication lag, in bytes. Write delays begin at the first, and are longest at the
+/// second, which is as much as a region's Raft log retains.
 const FOLLOWER_LAG_BYTES: (usize, usize) = (16 << 20, 64 << 20);
 /// Maximum number of regions whose large writes are tracked. Beyond it, all tracking is reset.
 const MAX_REGIONS: usize = 1024;

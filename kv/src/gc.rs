@@ -127,8 +127,8 @@ impl GcSweep {
         }
         let kind = Version::decode(user, record)?.kind;
         let stays = commit_ts > self.safe_point || (kind == WriteKind::Put && !self.decided);
-        // A version that is retained for now becomes garbage once the safe point reaches the next newer version,
-        // `above`.
+        // If this version is kept, note when it becomes garbage: once the safe point reaches `above`, the commit
+        // timestamp of the key's next newer version.
         if let Some(above) = self.above.take_if(|_| stays) {
             self.pending(above);
         }

@@ -34,16 +34,16 @@ pub struct Latches {
 
 #[derive(Debug)]
 struct Command {
-    /// How many things the command still waits for: one for each key queue in which it is not first, and one for each
-    /// earlier command that lists it in `followers`.
+    /// The number of waits that must end before the command may run. It has one for each key queue in which it is not
+    /// first, and one for each earlier command that lists it in `followers`.
     missing: usize,
     hashes: Vec<u64>,
-    /// Later commands that wait for this one outside of the key queues, because one of the two has called
-    /// `acquire_all`.
+    /// The later commands that must wait for this one regardless of their keys, because either they or this command
+    /// latch all keys (`acquire_all`).
     followers: Vec<CommandId>,
 }
 
-/// Spreads a key's [`hash`] over all bits.
+/// The hasher of the latch map, whose keys are already hashes (see [`hash`]). It only mixes their bits.
 #[derive(Default)]
 struct KeyHasher(u64);
 

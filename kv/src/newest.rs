@@ -26,8 +26,8 @@ use proto::{Timestamp, wire};
 
 use crate::latch;
 
-/// The number of slots that keys are hashed into, a power of two. Far more than the reads during one commit, so that
-/// collisions are rare.
+/// The number of slots that keys are hashed into, a power of two. It far exceeds the number of reads that a store
+/// serves during one commit, so collisions are rare.
 const PLACES: usize = 1 << 14;
 
 /// Records one store's reads without a timestamp, so that later writes of the same keys can be ordered after them.

@@ -19,9 +19,10 @@ pub trait RegionStore: Send + Sync + 'static {
     /// Returns a current snapshot without waiting, or `None` if the lease has expired and [`RegionStore::snapshot`]
     /// must ask the quorum.
     fn try_snapshot(&self, target: &Target) -> Option<Result<RegionSnapshot, RegionError>>;
-    /// Returns the region if this store holds its leader lease now. The engine then has all its acknowledged writes.
+    /// Returns the region if this store holds its leader lease now. The engine then has all of the region's
+    /// acknowledged writes.
     fn leased(&self, target: &Target) -> Option<Arc<Region>>;
-    /// Tells `observer` of every change to the state from now on.
+    /// Registers `observer`, which is notified of every later change to the store's data.
     fn observe(&self, observer: Arc<dyn Observer>);
     /// Returns a current snapshot: at once under the lease, otherwise after a ReadIndex.
     async fn snapshot(&self, target: &Target) -> Result<RegionSnapshot, RegionError>;

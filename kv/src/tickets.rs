@@ -1,11 +1,11 @@
-//! Tickets: sequence values that a commit has reserved, and that the region's leader hands out from memory. Pure logic,
-//! without I/O.
+//! Tickets: values of a SQL sequence that a commit has reserved, and that the region's leader hands out from memory.
+//! Pure logic, without I/O.
 //!
-//! A sequence commits some values ahead and deposits them as tickets. Most `nextval` calls on all nodes then need no
-//! commit, and still get their values in order (PostgreSQL logs its sequences ahead for the same reason). Tickets may
-//! be lost, but are never handed out twice:
+//! A node advances the stored sequence by several values at once, and gives the unused ones to the leader (a deposit).
+//! Most `nextval` calls on all nodes then need no commit, and still get their values in order. Tickets may be lost, but
+//! are never handed out twice:
 //!
-//! - They are valid only while the version that reserved them is the newest of the sequence's key.
+//! - They are valid only until the sequence's key is written again.
 //! - A deposit names one leader and term, so it reaches only one store's memory. That store ignores duplicates of it.
 
 use std::collections::BTreeMap;
@@ -28,8 +28,8 @@ pub(crate) struct TicketStock {
 #[derive(Debug, Default)]
 pub(crate) struct TicketTable {
     stocks: BTreeMap<Bytes, TicketStock>,
-    /// The highest commit timestamp among the tickets (cached sequence values) that were evicted. Deposits up to this
-    /// timestamp are ignored, because they may be duplicates whose values were already handed out.
+    /// The highest commit timestamp among the evicted tickets (cached sequence values). Newly arriving tickets up to
+    /// this timestamp are ignored: they may be a duplicate of evicted ones that were already handed out.
     forgotten: Timestamp,
 }
 

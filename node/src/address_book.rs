@@ -45,8 +45,8 @@ impl AddressBook {
         news
     }
 
-    /// Records that the data directory with this UUID is at `address` since its start `boot_id`, and returns whether
-    /// the address changed. Unknown UUIDs are ignored.
+    /// Updates the address of the store with this data directory UUID, if `boot_id` shows that it has restarted since
+    /// the known address was recorded. Returns whether the address changed. Unknown UUIDs are ignored.
     pub fn seen_at(&self, uuid: &[u8], boot_id: u64, address: &str) -> bool {
         let mut stores = self.stores.write();
         match stores.values_mut().find(|s| s.uuid == uuid) {

@@ -12,18 +12,21 @@ use raftstore::Instant;
 
 /// The minimum time for which a region's requests are counted before its affinity (its main gateway) is decided.
 const WINDOW: Duration = Duration::from_secs(3);
-/// A counting window with too few requests is extended up to this length, and then discarded.
+/// The maximum length of a window for counting a region's requests. A window that still has too few requests by then is
+/// discarded.
 const LONGEST_WINDOW: Duration = Duration::from_secs(12);
-/// A shorter counting window for a region that has no affinity (main SQL gateway) yet. It applies only if a single
-/// gateway has sent all requests, and their number is at least the minimum rate times [`EARLY_SECONDS`].
+/// The length of the request counting window for a region whose main SQL gateway is not known yet. This short window
+/// applies only if one gateway has sent all requests, and at least [`EARLY_SECONDS`] seconds' worth of them at the
+/// minimum request rate.
 const EARLY_WINDOW: Duration = Duration::from_millis(250);
 const EARLY_SECONDS: u64 = 15;
-/// How long a region's affinity (its main gateway) stays valid without a new decision.
+/// How long a SQL gateway keeps counting as a region's main user, unless newer request counts confirm or replace it.
 const KEPT_FOR: Duration = Duration::from_secs(60);
-/// Maximum number of gateways counted separately in one window. With more, none is likely to send two thirds of the
-/// requests.
+/// The maximum number of SQL gateways whose requests to one region are counted separately. With more of them, none is
+/// likely to send the two thirds of the requests that would make it the region's main user.
 const GATEWAYS: usize = 32;
-/// How many primary keys of multi-region commits are reported to PD, which infers the regions that commit together.
+/// The number of recent multi-region commits that a region reports to PD, each by the key of its primary lock. PD uses
+/// them to find regions that commit together.
 const PRIMARIES: usize = 12;
 
 /// A short request, such as a point read or a prewrite. These are counted to find the gateway that uses a region most.
@@ -40,7 +43,7 @@ pub struct Request<'a> {
 pub enum Commit<'a> {
     /// All keys of the commit are in this region.
     Here,
-    /// The commit spans regions, and has this primary key.
+    /// The commit also writes other regions. The field is the key of the transaction's primary lock.
     Spanning(&'a Bytes),
 }
 
@@ -52,7 +55,7 @@ struct Window {
     gateways: Vec<(StoreId, u64)>,
     commits: u64,
     spanning: u64,
-    /// The primary keys of the latest commits that span regions.
+    /// The primary lock keys of the latest commits that also wrote other regions.
     primaries: Vec<Bytes>,
 }
 
@@ -62,8 +65,9 @@ pub enum Majority {
     /// The gateway must send two thirds of all the region's requests.
     #[default]
     TwoThirds,
-    /// The gateway must send a third more requests than any other gateway. This weaker rule is used for timestamp
-    /// requests, because a busy leader's node also requests the timestamps for other gateways' commits.
+    /// The gateway must send a third more requests than any other gateway. This rule is weaker than the default and is
+    /// used for timestamp requests. Those are skewed, because a leader's node also requests timestamps for other
+    /// gateways' commits.
     Relative,
 }
 
@@ -113,8 +117,9 @@ impl Window {
 }
 
 impl AffinityCounter {
-    /// Counts a request. Once the counting window has `least_per_s` × `WINDOW` requests, it decides which SQL gateway
-    /// uses the region most. Returns `true` if that gateway has changed, which PD should be told now.
+    /// Counts a request. Once the current window has enough requests (`least_per_s` × `WINDOW`), this also decides
+    /// which SQL gateway uses the region most. Returns `true` if that gateway has changed, so that PD should be told
+    /// now.
     pub fn count(&mut self, now: Instant, request: &Request<'_>, least_per_s: u64) -> bool {
         self.window.add(request);
         let elapsed = now.since(*self.window.since.get_or_insert(now));
@@ -130,8 +135,8 @@ impl AffinityCounter {
             return false;
         }
         let window = std::mem::take(&mut self.window);
-        // Only a change of the main gateway is reported to PD at once. The sampled primary keys of commits can wait,
-        // because every periodic heartbeat includes the regions that had commits.
+        // Report to PD at once only if a different SQL gateway has become the region's main user. The rest of the
+        // affinity data can wait for the next periodic heartbeat.
         let (before, affinity) = (self.current(now).map(|known| known.gateway_store), window.affinity(self.majority));
         let is_news = before != Some(affinity.gateway_store);
         self.decided = Some((now, affinity));
@@ -142,8 +147,9 @@ impl AffinityCounter {
         self.decided.as_ref().filter(|(at, _)| now.since(*at) < KEPT_FOR).map(|(_, affinity)| affinity)
     }
 
-    /// Returns the region's affinity (its main SQL gateway and sampled commits), which the leader of `term` reports to
-    /// PD. Counts from an earlier term are dropped, because PD may already have acted on them.
+    /// Returns the region's access pattern, for its leader in `term` to report to PD: the SQL gateway that uses the
+    /// region most, and a sample of its commits. Counts from an earlier term are dropped, because PD may already have
+    /// acted on them.
     pub fn affinity(&mut self, now: Instant, term: Term) -> Option<Affinity> {
         if self.term.replace(term).is_some_and(|before| before != term) {
             (self.window, self.decided) = Default::default();

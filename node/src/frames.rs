@@ -20,7 +20,7 @@ pub struct Sender {
     pub store: StoreId,
     /// The UUID of the store's data directory.
     pub uuid: Bytes,
-    /// The boot id of this process.
+    /// The sending process's boot id: a counter that grows with every start of the node.
     pub boot_id: u64,
 }
 

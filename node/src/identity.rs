@@ -43,21 +43,23 @@ fn key(record: Record) -> Bytes {
     Bytes::copy_from_slice(&[b'N', record as u8])
 }
 
-/// The identity of a data directory, with access to its records.
+/// A node's persistent identity (UUID, store id and cluster), which is stored in its data directory.
 pub struct Identity {
     engine: Arc<dyn Engine>,
     /// The UUID of the data directory.
     pub uuid: Bytes,
     /// The boot id of this process: one more than the previous start's.
     pub boot_id: u64,
-    /// The founding record, once this node holds one.
+    /// The founding record (the cluster's id and initial members); `None` until the node has bootstrapped or joined a
+    /// cluster.
     pub record: Option<FoundingRecord>,
-    /// This store's id, once the directory has become a member of a cluster.
+    /// This node's store id; `None` until the node has become a member of a cluster.
     pub store: Option<StoreId>,
 }
 
 impl Identity {
-    /// Reads the directory's identity and increments its boot id. An empty directory gets the UUID `fresh`.
+    /// Reads a node's identity from its data directory, and increments its boot id (the count of starts). An empty
+    /// directory gets the UUID `fresh`.
     pub fn open(engine: Arc<dyn Engine>, fresh: [u8; UUID_LEN]) -> Result<Identity, EngineError> {
         let found = Self::look(engine.clone())?;
         let mut identity = found.unwrap_or_else(|| Identity {
@@ -72,7 +74,8 @@ impl Identity {
         Ok(identity)
     }
 
-    /// Reads the directory's identity without changing it. Returns `None` if no process was ever started on it.
+    /// Reads a node's identity from its data directory without changing it. Returns `None` if no node ever started
+    /// there.
     pub fn look(engine: Arc<dyn Engine>) -> Result<Option<Identity>, EngineError> {
         let Some(uuid) = read(&*engine, Record::Uuid)? else { return Ok(None) };
         let boot_id = read(&*engine, Record::Boot)?.map_or(Ok(0), |v| decode_u64("boot id", &v))?;
@@ -81,19 +84,20 @@ impl Identity {
         Ok(Some(Identity { uuid, boot_id, record, store: store.map(StoreId), engine }))
     }
 
-    /// Returns the cluster's id, or `None` while this data directory has no founding record.
+    /// Returns the cluster's id, or `None` until this node has bootstrapped or joined a cluster.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.record.as_ref().map(|r| ClusterId(r.cluster_id))
     }
 
-    /// Stores the founding record durably.
+    /// Durably stores the founding record: the cluster's id and initial members, as fixed at bootstrap.
     pub fn hold(&mut self, record: FoundingRecord) -> Result<(), EngineError> {
         self.put([(Record::Founding, encode(&record))])?;
         self.record = Some(record);
         Ok(())
     }
 
-    /// Durably records that this directory is `store` in the cluster of its founding record, and may run.
+    /// Durably records this node's store id, which means that the store may run. The node must already know its
+    /// cluster.
     pub fn start(&mut self, store: StoreId) -> Result<(), EngineError> {
         assert!(self.record.is_some(), "a store runs only in a cluster");
         self.put([(Record::Store, encode_u64(store.0))])?;
@@ -121,7 +125,8 @@ impl Identity {
         self.put([(Record::Addresses, encode(&list))])
     }
 
-    /// Returns the notes of the unsafe recoveries that were applied to this directory.
+    /// Returns the records of the unsafe recoveries (after a loss of quorum) that were applied to this node's data
+    /// directory.
     pub fn recoveries(&self) -> Result<RecoveryNotes, EngineError> {
         Ok(read_message(&*self.engine, Record::Recoveries)?.unwrap_or_default())
     }

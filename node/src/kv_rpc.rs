@@ -23,7 +23,7 @@ pub struct KvRpc {
     pub cluster: ClusterId,
     /// This node's store.
     pub store: StoreId,
-    /// The boot id of this process.
+    /// This process's boot id: a counter that grows with every start of the node.
     pub boot_id: u64,
     /// The kv service of this node's store.
     pub service: Service,

@@ -28,9 +28,9 @@ const WINDOW: Duration = Duration::from_secs(5);
 /// The number of request keys sampled per region, spread over about one [`WINDOW`]. That is enough to find the median
 /// key, for a split by load, within a few percent.
 const SAMPLES: usize = 64;
-/// A region without a request for this long is forgotten.
+/// The idle time after which a region's request counters are dropped.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
-/// Maximum number of regions that are counted. Further regions appear idle.
+/// The maximum number of regions whose requests are counted. Any further regions are reported as idle.
 const REGIONS_MAX: usize = 100_000;
 /// The number of shards of the per-region counters, so that requests to different regions rarely contend for a mutex.
 const SHARDS: usize = 16;
@@ -49,7 +49,7 @@ struct Meter {
     average: RegionLoad,
     /// The sampled keys of recent requests, oldest first.
     samples: VecDeque<Sample>,
-    /// The number of requests with a key so far. Its hash decides whether a request is sampled.
+    /// The number of requests so far that named a key. A hash of this count decides whether a request's key is sampled.
     keyed: u64,
     tally: AffinityCounter,
 }
@@ -74,7 +74,7 @@ impl Meter {
 /// The request counters of a store's regions.
 pub struct LoadMeter {
     shards: [Mutex<BTreeMap<RegionId, Meter>>; SHARDS],
-    /// The regions whose main gateway (affinity) has changed, and has not been reported to PD since.
+    /// The regions whose main user (the SQL gateway that sends most requests) has changed since the last report to PD.
     news: Mutex<BTreeSet<RegionId>>,
 }
 
@@ -93,8 +93,8 @@ pub struct RequestSample {
     bytes: u64,
     /// The store of the sending gateway, if this is a short request, such as a point read or a prewrite.
     gateway: Option<StoreId>,
-    /// `Some` for a prewrite. The inner value is the transaction's primary key, if the transaction writes more keys
-    /// than this request contains.
+    /// `Some` if the request is a prewrite. The inner value is the key of the transaction's primary lock, and is set
+    /// only if the transaction also writes keys outside this request.
     prewrite: Option<Option<Bytes>>,
 }
 
@@ -106,8 +106,8 @@ impl RequestSample {
             Asked::Get(r) => (false, r.keys.first(), true),
             Asked::Tickets(r) => (false, Some(&r.key), true),
             Asked::LockRows(r) => (false, r.keys.first(), true),
-            // A scan counts as a short request unless it has pushed-down work or an explicit response size limit. Long
-            // scans, such as those of ANALYZE and backups, set that limit.
+            // A scan counts as a short request unless it has pushed-down operators or sets a response size limit. Only
+            // long scans, such as those of ANALYZE and backups, set such a limit.
             Asked::Scan(r) => {
                 (false, r.range.as_ref().map(|r| &r.start_key), r.pushdown.is_empty() && r.max_bytes == 0)
             }
@@ -185,8 +185,8 @@ impl LoadMeter {
         std::mem::take(&mut self.news.lock())
     }
 
-    /// Returns the affinity of a region that this store leads in `term`: the SQL gateway that uses it most, and the
-    /// primary keys of recent commits that it shares with other regions.
+    /// Returns the access pattern (affinity) of a region that this store leads in `term`. It names the SQL gateway that
+    /// uses the region most, and the primary lock keys of recent commits that also wrote other regions.
     pub fn affinity(&self, now: Instant, region: RegionId, term: Term) -> Option<Affinity> {
         self.shard(region).lock().get_mut(&region)?.tally.affinity(now, term)
     }

@@ -1,5 +1,5 @@
-//! Does the I/O of cluster bootstrap for `FoundingState`: persists this data directory's membership, probes other nodes
-//! and sends them the founding record.
+//! Does the I/O of cluster bootstrap for the state machine `FoundingState`. It persists this node's membership, probes
+//! the other nodes, and sends them the founding record (the new cluster's id and initial members).
 
 use std::time::Duration;
 
@@ -26,11 +26,12 @@ use crate::{
 /// The pause between two rounds of probing the other nodes. Cluster bootstrap takes a few rounds once all founders are
 /// up.
 const ROUND: Duration = Duration::from_millis(200);
-/// The timeout of a call to another founder.
+/// The timeout of a call to another node during cluster bootstrap.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
-/// The same reason for waiting is logged again after this many rounds (about ten seconds).
+/// While bootstrap waits for an unchanged reason, that reason is logged once in this many probe rounds (about ten
+/// seconds).
 const REPEAT_REASON_ROUNDS: u32 = 50;
-/// The pause before a running node probes a silent address of `--join` again.
+/// How long a running node waits before it again contacts a `--join` address that did not answer.
 const LOOK_AROUND: Duration = Duration::from_millis(500);
 
 /// Why a node could not join a cluster, or must leave it.
@@ -44,12 +45,12 @@ pub enum FoundingError {
     Engine(#[from] EngineError),
 }
 
-/// The result of cluster bootstrap for this data directory.
+/// The result of cluster bootstrap for this node: it is an initial member, or must join the existing cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FoundingOutcome {
-    /// The data directory is a member of the cluster under this store id, and its store may start.
+    /// This node is a member of the cluster with this store id, and its store may start.
     As(StoreId),
-    /// This directory knows the cluster but is not an initial member, so it must be registered with PD as a new store.
+    /// This node has found the cluster but is not an initial member, so it must register with PD as a new store.
     Newcomer,
 }
 
@@ -71,8 +72,8 @@ impl State {
     }
 }
 
-/// Drives cluster bootstrap for one data directory, and persists the result. A founding record is synced to disk while
-/// the mutex is held, so that two different records cannot be accepted concurrently.
+/// Runs cluster bootstrap for this node, and persists the result: the cluster's id and initial members. They are synced
+/// to disk under a mutex, so that the node cannot agree to two different clusters concurrently.
 pub struct Membership {
     address: String,
     state: Mutex<State>,
@@ -87,8 +88,8 @@ enum NextAction {
 }
 
 impl Membership {
-    /// Creates the membership of a data directory at `address`. `proposal` is used if this node is the one that creates
-    /// the cluster's founding record.
+    /// Creates the cluster membership state of the node at `address`. `proposal` holds the new cluster's id and
+    /// settings, which are used only if this node is the one that bootstraps the cluster.
     pub fn new(identity: Identity, address: String, join: &[String], proposal: Proposal) -> Self {
         let me = Founder { address: address.clone(), uuid: identity.uuid.clone() };
         let (held, started) = (identity.record.clone(), identity.store.is_some());
@@ -108,15 +109,15 @@ impl Membership {
     pub fn boot_id(&self) -> u64 {
         self.state.lock().identity.boot_id
     }
-    /// Returns the store id, once this directory has become a member of a cluster.
+    /// Returns this node's store id; `None` until the node has become a member of a cluster.
     pub fn store(&self) -> Option<StoreId> {
         self.state.lock().identity.store
     }
-    /// Returns the founding record that this directory holds.
+    /// Returns this node's stored founding record: the cluster's id and initial members, as fixed at bootstrap.
     pub fn record(&self) -> Option<FoundingRecord> {
         self.state.lock().identity.record.clone()
     }
-    /// The cluster, once known.
+    /// Returns the cluster's id; `None` until this node has bootstrapped or joined a cluster.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.state.lock().identity.cluster()
     }
@@ -134,13 +135,14 @@ impl Membership {
         self.state.lock().identity.set_addresses(stores)
     }
 
-    /// Answers another node's probe.
+    /// Answers another node's request for this node's identity and bootstrap state.
     pub fn probe(&self, request: &ProbeRequest) -> ProbeResponse {
         let mut state = self.state.lock();
         ProbeResponse { boot_id: state.identity.boot_id, ..state.founding.answer(request) }
     }
 
-    /// Accepts a founding record from another founder, and answers after it is synced.
+    /// Handles a bootstrap message with the new cluster's id and initial members (the founding record). Responds once
+    /// the record is durable.
     pub fn accept(&self, request: AcceptRequest) -> AcceptResponse {
         let mut state = self.state.lock();
         let taken = match &request.record {
@@ -159,13 +161,13 @@ impl Membership {
         }
     }
 
-    /// Persists the store id that PD has assigned to this directory.
+    /// Persists the store id that PD has assigned to this node.
     pub fn registered(&self, store: StoreId) -> Result<(), EngineError> {
         self.state.lock().start(store)
     }
 
-    /// Takes part in cluster bootstrap until this directory is either an initial member, or known to need to join
-    /// later.
+    /// Takes part in cluster bootstrap. Returns once this node is known to be one of the new cluster's initial members,
+    /// or to have to join an existing cluster.
     pub async fn found(&self, rpc: &dyn NodeRpc, clock: &dyn Clock) -> Result<FoundingOutcome, FoundingError> {
         if let Some(store) = self.store() {
             return Ok(FoundingOutcome::As(store));

@@ -88,7 +88,7 @@ pub struct NodeConfig {
     pub verify_every: Duration,
     /// PD's scheduling rules, used while this node is PD. They must be the same on every node.
     pub rules: ::pd::Rules,
-    /// A bug to plant in PD. Has no effect without the feature `planted-bugs`.
+    /// A bug to inject into PD on purpose, for tests. Has no effect without the feature `planted-bugs`.
     pub planted: Option<::pd::Planted>,
 }
 
@@ -109,7 +109,8 @@ pub struct Drivers {
     pub clock: Arc<dyn Clock>,
     /// Spawns this node's background tasks.
     pub spawn: Arc<dyn Spawn>,
-    /// Executes the query fragments that the SQL layer pushes down into scans. The SQL layer supplies it.
+    /// Runs the filters, sorts and aggregates that SQL queries push down into this store's scans. The SQL layer
+    /// supplies it.
     pub scan: Option<Arc<dyn StoreScan>>,
     /// Reports the space of the store's disk.
     pub disk: DiskProbe,
@@ -133,7 +134,8 @@ pub enum StartError {
     Refused(String),
 }
 
-/// One node. Its methods answer what other nodes call through [`NodeRpc`] and [`FrameSender`].
+/// A node of the cluster: its store, and its PD and KV services. Its methods handle the requests that other nodes send
+/// through [`NodeRpc`] and [`FrameSender`].
 pub struct Node {
     config: NodeConfig,
     drivers: Drivers,
@@ -167,7 +169,8 @@ struct RunningNode {
 }
 
 impl Node {
-    /// Opens the data directory's identity. The node then answers probes; [`Node::start`] does the rest.
+    /// Opens a node on its data directory. The node can then tell other nodes its identity, but does nothing else until
+    /// [`Node::start`].
     pub fn open(config: NodeConfig, drivers: Drivers) -> Result<Arc<Node>, StartError> {
         if !(1..=record::MAX_USER_REGIONS).contains(&config.user_regions) || config.fresh_cluster_id == 0 {
             let most = record::MAX_USER_REGIONS;
@@ -267,7 +270,7 @@ impl Node {
         }
     }
 
-    /// Returns this store's record for PD.
+    /// Returns this store's description for PD: its id, UUID, addresses and labels.
     fn record(&self, id: u64) -> wire::Store {
         wire::Store {
             id,
@@ -415,7 +418,7 @@ impl Node {
         }
     }
 
-    /// Records a node's current address. The founding record and PD may still have an older one.
+    /// Records another node's current address. The addresses known from bootstrap or from PD may be older.
     fn seen_at(&self, uuid: &[u8], boot_id: u64, address: &str) {
         if self.book.seen_at(uuid, boot_id, address) {
             tracing::info!(address, "a store has moved");
@@ -451,8 +454,9 @@ impl Node {
     }
 }
 
-/// Makes all stores reject requests from this node's earlier processes (those before its last restart). PD then need
-/// not wait for the catalog leases of those processes to expire. Retries until every store has answered.
+/// After a restart, makes all stores reject any late requests from this node's previous processes. PD can then end
+/// those processes' leases on the SQL catalog without waiting for them to expire. Retries until every store has
+/// answered.
 async fn outlive(client: kv::Client, pd: PdClient, clock: Arc<dyn Clock>) {
     loop {
         match client.outlive().await {
@@ -467,7 +471,7 @@ async fn outlive(client: kv::Client, pd: PdClient, clock: Arc<dyn Clock>) {
 /// Accessors for the rest of the process. `client`, `serve_gateway`, `pd_client`, `store_handle` and `verifier` panic
 /// before [`Node::start`].
 impl Node {
-    /// Returns the cluster's id, or `None` while the node has no founding record.
+    /// Returns the cluster's id, or `None` if this node has not yet bootstrapped or joined a cluster.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.membership.cluster()
     }
@@ -515,7 +519,7 @@ impl Node {
     pub fn verifier(&self) -> Arc<Verifier> {
         self.running().verifier.clone()
     }
-    /// Returns the results of this node's background replica checks, once it runs.
+    /// Returns the outcome counters of the background checks that compare replicas; `None` until the node has started.
     pub fn verify_counts(&self) -> Option<Arc<VerifyCounts>> {
         self.running.get().map(|r| r.verified.clone())
     }
@@ -523,7 +527,7 @@ impl Node {
     pub fn gc_counts(&self) -> Option<Arc<GcCounts>> {
         self.running.get().map(|r| r.old_versions.counts())
     }
-    /// Returns the counters of the store's follower reads, once this node runs.
+    /// Returns the counters of the store's follower reads; `None` until the node has started.
     pub fn past_reads(&self) -> Option<&kv::FollowerReads> {
         self.running.get().map(|r| r.kv_rpc.service.past_reads())
     }
@@ -546,7 +550,7 @@ impl Node {
 
 /// The handlers of other nodes' calls. They may also be called before the node has started.
 impl Node {
-    /// Answers a probe with this node's identity.
+    /// Answers another node's request for this node's identity. Nodes send such probes to bootstrap or join a cluster.
     pub fn probe(&self, request: &ProbeRequest) -> ProbeResponse {
         let answer = self.membership.probe(request);
         if answer.refusal.is_empty() {
@@ -555,7 +559,8 @@ impl Node {
         answer
     }
 
-    /// Accepts a founding record from another founder.
+    /// Handles a bootstrap message from another node, with the new cluster's id and initial members (the founding
+    /// record).
     pub fn accept(&self, request: AcceptRequest) -> AcceptResponse {
         self.membership.accept(request)
     }
@@ -592,8 +597,8 @@ impl Node {
         }
     }
 
-    /// For a replica consistency check: proposes the log entry (mark) at which all replicas hash their data, or returns
-    /// this replica's hash at such an entry.
+    /// Handles a request of a replica consistency check. The request either proposes the log entry at which all
+    /// replicas hash their data, or asks for this replica's hash at such an entry.
     pub async fn verify(&self, request: VerifyRequest) -> VerifyResponse {
         let refuse = |refusal: String| VerifyResponse { refusal, hash: None };
         match self.running.get() {

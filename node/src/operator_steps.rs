@@ -23,10 +23,11 @@ use tokio::sync::watch;
 
 use crate::{load::LoadMeter, region_size::SizeHistogramBuilder, split_keys, warm_up::WarmUp};
 
-/// The maximum number of operator step failures queued for the next heartbeat to PD. Further failures are dropped, and
-/// PD notices them when the step times out.
+/// The maximum number of failed scheduling steps (such as splits) that are queued for the next heartbeat to PD. Further
+/// failures are dropped, and PD notices them when the step times out.
 const FAILURES_MAX: usize = 1_000;
-/// Maximum number of running steps. PD's own limits are far lower.
+/// The maximum number of PD's scheduling steps (such as adding a peer) that this node runs at once. PD's own limits are
+/// far lower.
 const STEPS_MAX: usize = 1_000;
 /// The pause between two calls that advance a [`SizeHistogramBuilder`], while it searches a region for split keys.
 const OUTLINE_PAUSE: Duration = Duration::from_millis(1);
@@ -56,15 +57,16 @@ pub struct StepRunner {
     load: Arc<LoadMeter>,
     clock: Arc<dyn Clock>,
     spawn: Arc<dyn Spawn>,
-    /// The operator id and step index that is running in each region.
+    /// For each region, the scheduling step that is running in it: the id of PD's operator (its plan for the region),
+    /// and the step's index in that plan.
     running: Mutex<BTreeMap<RegionId, (u64, u32)>>,
     failures: Mutex<Vec<StepFailure>>,
-    /// Counts finished operator steps, so that each triggers a heartbeat to PD.
+    /// Counts the scheduling steps from PD that this store has finished. Each increment triggers a heartbeat to PD.
     ended: watch::Sender<u64>,
 }
 
 impl StepRunner {
-    /// Creates the step runner of this node's store.
+    /// Creates the runner that executes PD's scheduling steps, such as splits, on this node's store.
     pub fn new(
         (store, service, client): (StoreHandle, kv::Service, kv::Client),
         engine: Arc<dyn Engine>,
@@ -78,18 +80,18 @@ impl StepRunner {
         Arc::new(StepRunner { store, service, warm_up, engine, load, clock, spawn, running, failures, ended })
     }
 
-    /// Returns a receiver that is notified whenever an operator step has finished.
+    /// Returns a receiver that is notified whenever this store finishes a scheduling step from PD, such as a split.
     pub fn ended(&self) -> watch::Receiver<u64> {
         self.ended.subscribe()
     }
 
-    /// Takes the failures of steps since the last call.
+    /// Returns and clears the failures of PD's scheduling steps since the last call, to be reported to PD.
     pub fn failures(&self) -> Vec<StepFailure> {
         std::mem::take(&mut *self.failures.lock())
     }
 
-    /// Starts the operator steps that PD has sent, each in a background task. Skips a step if its region already has
-    /// one running.
+    /// Starts the scheduling steps that PD has sent (splits, leader transfers and so on), each in a background task.
+    /// Skips a step if its region already has one running.
     pub fn begin(self: &Arc<Self>, steps: Vec<RegionStep>) {
         for step in steps {
             let (region, name) = (RegionId(step.region_id), (step.operator_id, step.index));

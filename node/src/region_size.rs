@@ -17,7 +17,8 @@ use crate::split_keys::{self, SizeHistogram};
 const AT_A_TIME: usize = 16;
 /// The number of records read to estimate the average record size.
 const RECORDS: u64 = 64;
-/// A region estimated below this size is read, up to this many bytes, because the engine's estimate omits the memtable.
+/// The estimated size below which a region is measured by reading it, up to this many bytes. The engine's estimate is
+/// unreliable for small regions, because it omits the memtable.
 const READ_BYTES: u64 = 512 << 10;
 
 /// A region's size when it was last measured.
@@ -102,8 +103,8 @@ fn user_key(engine_key: &[u8]) -> &[u8] {
     kv::codec::split_versioned(engine_key).map_or(engine_key, |(user, _)| user)
 }
 
-/// Passes the user key and size of each version in `range` to `next`, in key order, while it returns true. Returns the
-/// first engine key that was not passed.
+/// Calls `next` with the user key and byte size of each MVCC version in `range`, in key order, until it returns false.
+/// Returns the engine key at which to resume, or `None` at the end of the range.
 fn walk(
     engine: &dyn Engine,
     range: &KeyRange,
@@ -123,7 +124,8 @@ fn walk(
 const PAGE_BYTES: u64 = 1 << 20;
 /// The number of engine size estimates in one call of `advance`: a few milliseconds of work.
 const ESTIMATES_AT_A_TIME: usize = 16;
-/// A region with fewer bytes in SST files is scanned instead of estimated, because the memtable may hold most of it.
+/// The size of a region's SST files, in bytes, from which its histogram is built from estimates. A smaller region is
+/// scanned, because most of its data may still be in the memtable.
 const ESTIMATED_FROM_BYTES: u64 = 8 << 20;
 /// The minimum number of size histogram buckets for each part of a planned split.
 const SPANS_OF_A_PART: u64 = 32;
@@ -142,14 +144,15 @@ pub struct SizeHistogramBuilder {
 }
 
 impl SizeHistogramBuilder {
-    /// Starts the histogram for a split of `range` into `parts` parts.
+    /// Starts an empty histogram of the data size by key, to find the keys that split `range` into `parts` equal parts.
     pub fn new(engine: &dyn Engine, range: &KeyRange, parts: usize) -> Result<Self, EngineError> {
         let bytes = engine.approximate_size(&range.start, &range.end)?;
         let span_bytes = (bytes >= ESTIMATED_FROM_BYTES).then(|| bytes / SPANS_OF_A_PART / parts.max(1) as u64);
         Ok(SizeHistogramBuilder { rest: vec![range.clone()], span_bytes, outline: SizeHistogram::default() })
     }
 
-    /// Adds a few milliseconds' worth of the region to the histogram. Returns whether more work is left.
+    /// Adds the next part of the region to the size histogram, doing a few milliseconds of work. Returns whether more
+    /// is left.
     pub fn advance(&mut self, engine: &dyn Engine) -> Result<bool, EngineError> {
         match self.span_bytes {
             Some(most) => (0..ESTIMATES_AT_A_TIME).try_for_each(|_| self.estimate(engine, most))?,

@@ -25,7 +25,7 @@ pub enum CallError {
 pub trait NodeRpc: Send + Sync + 'static {
     /// Asks a node for its identity.
     async fn probe(&self, address: &str, request: ProbeRequest) -> Result<ProbeResponse, CallError>;
-    /// Sends a founding record to a node.
+    /// Asks a node to store a founding record (a new cluster's id and initial members), during cluster bootstrap.
     async fn accept(&self, address: &str, request: AcceptRequest) -> Result<AcceptResponse, CallError>;
     /// Sends a PD request to a node.
     async fn pd(&self, address: &str, request: PdRequest) -> Result<PdResponse, CallError>;

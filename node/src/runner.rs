@@ -28,7 +28,7 @@ pub trait StoreRunner: Send + Sync + 'static {
 pub struct StoreThreads {
     /// The engine that holds the applied state of all regions.
     pub engine: Arc<dyn Engine>,
-    /// The Raft log.
+    /// The engine that stores the Raft logs of all regions.
     pub log: Arc<dyn LogEngine>,
     /// The node's clock.
     pub clock: Arc<dyn kv::Clock>,
@@ -51,7 +51,7 @@ impl StoreThreads {
         StoreThreads { engine, log, clock, disk, failed, running: Mutex::new(None) }
     }
 
-    /// Stops the threads. Callers that wait for the store are told that their outcomes are unknown.
+    /// Stops the store's threads. Requests that are still pending fail with an "outcome unknown" error.
     pub fn stop(&self) {
         // Take the store out first: joining its threads under the lock would block a second caller.
         let running = self.running.lock().take();

@@ -16,15 +16,15 @@
 use bytes::Bytes;
 use proto::{KeyRange, keyspace};
 
-/// A table or index boundary is used as the split key if it is close to the ideal split point: within one part's size
-/// divided by this value.
+/// A region is split at a table or index boundary if there is one near the ideal split point. "Near" means within the
+/// target size of a new region divided by this number.
 const BORDER_TOLERANCE: u64 = 4;
 /// A histogram bucket is closed once it holds 1/N of all bytes seen so far, where N is this value.
 const SPAN_PART: u64 = 1024;
 /// The minimum number of samples for a split by load.
 const SAMPLES_MIN: usize = 16;
-/// Limits how unevenly a split by load may divide the sampled keys. In both the older and the newer half of the
-/// samples, the split key's rank may differ from the median by the sample count divided by this value.
+/// Limits how unevenly a split by load may divide the sampled request keys. The split key may be off the median by at
+/// most the sample count divided by this number. That must hold for the older and the newer samples separately.
 const UNEVEN_PART: usize = 6;
 /// A key is rejected for a split by load if more than one in this many sampled commits write on both sides of it.
 const SPANNING_PART: usize = 3;
@@ -85,9 +85,11 @@ struct SplitKeyFinder {
     most: usize,
     seen: u64,
     cuts: Vec<Bytes>,
-    /// The best table or index boundary so far near the next ideal split point, as (distance in bytes, key).
+    /// The table or index boundary that is closest so far to the ideal split point, as (distance in bytes, key).
+    /// Splitting at such a boundary is preferred.
     border: Option<(u64, Bytes)>,
-    /// The first key at or after the next ideal split point.
+    /// A candidate split key: the first key seen at or after the offset at which the next region would reach its target
+    /// size.
     at: Option<Bytes>,
     last: Option<Bytes>,
 }
@@ -198,8 +200,8 @@ fn middle(range: &KeyRange, mut samples: Vec<Bytes>) -> Option<Bytes> {
     };
     let keys = times.into_iter().flatten().filter(|key| **key > range.start);
     let best = keys.min_by_key(|key| (uneven(key), *key))?;
-    // Reject the best key if it is still further from a half's median than a third of that half. That happens with a
-    // single hot key or a moving hot spot, whose load no split would divide.
+    // Reject even the best key if it splits the older or the newer samples too unevenly. That happens with a single hot
+    // key or a moving hot spot, whose load no split would divide.
     uneven(best).is_some_and(|uneven| uneven * UNEVEN_PART <= count).then(|| best.clone())
 }
 

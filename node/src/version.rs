@@ -32,12 +32,13 @@ impl NodeVersion {
         &self.build
     }
 
-    /// The latest version that this node has learned.
+    /// Returns the latest cluster version that this node has learned. The cluster version gates features during
+    /// upgrades.
     pub fn current(&self) -> ClusterVersion {
         ClusterVersion::or_first(*self.synced.lock())
     }
 
-    /// Adopts a cluster version from the founding record or from PD, and syncs it to disk if it is new.
+    /// Adopts a cluster version learned at bootstrap or from PD, and syncs it to disk if it is new.
     ///
     /// After an error the node must stop: its build does not support the version, or the disk has failed.
     pub fn learn(&self, version: Option<ClusterVersion>) -> Result<(), String> {

@@ -1,9 +1,9 @@
-//! Warms up the columnar cache of a region's next leader. The old leader makes the transfer's target build the same
-//! column blocks (cached row ranges in columnar form) that the old leader has.
+//! Warms up the columnar cache of a region's next leader, so that the first scan after a leader transfer is not slow.
+//! The old leader asks the target store to build the same column blocks (cached row ranges in columnar form) that it
+//! has.
 //!
-//! Otherwise the first scan after each leader transfer by PD would run on a cold cache. The leader ignores a transfer
-//! step while the warm-up runs, and PD sends the step again, so a cancelled operator moves no leadership. An urgent
-//! transfer happens first, and its target is warmed up afterwards.
+//! While the warm-up runs, the leader ignores PD's request for the transfer, and PD repeats it. So PD can still cancel
+//! the transfer. An urgent transfer does not wait: its target is warmed up afterwards.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -12,10 +12,10 @@ use parking_lot::Mutex;
 use proto::{Region, StoreId};
 use raftstore::Instant;
 
-/// The longest time that a leader transfer waits for its target to warm up its columnar cache. It is short, because an
-/// urgent request to move the leader off this store would have to wait for this transfer.
+/// The longest time that a leader transfer waits for the target store to load the region into its columnar cache. It is
+/// kept short, because the wait also delays any urgent transfer of the same region.
 const WAIT_AT_MOST: Duration = Duration::from_secs(5);
-/// The age at which a cache warm-up is forgotten. PD has ended the leader transfer's operator by then.
+/// The age at which the record of a cache warm-up is dropped. By then PD has finished or cancelled the leader transfer.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
 
 /// Runs the background jobs that warm up the columnar cache of a region's next leader, with the key ranges that this
@@ -25,7 +25,8 @@ pub struct WarmUp {
     client: Client,
     clock: Arc<dyn Clock>,
     spawn: Arc<dyn Spawn>,
-    /// For each leader transfer, by operator id: when the warm-up of its target began, and whether it has ended.
+    /// The cache warm-ups for pending leader transfers, keyed by PD's id of the transfer: when each began, and whether
+    /// it has ended.
     ahead: Mutex<BTreeMap<u64, (Instant, bool)>>,
 }
 
@@ -35,8 +36,8 @@ impl WarmUp {
         Arc::new(WarmUp { service, client, clock, spawn, ahead: Mutex::default() })
     }
 
-    /// Returns whether the leader transfer to `store` must wait for that store to warm up its columnar cache. The first
-    /// call for an operator starts the warm-up.
+    /// Returns whether the leader transfer to `store` must wait for that store to warm up its columnar cache.
+    /// `operator` is PD's id of the transfer. The first call with that id starts the warm-up.
     pub fn holds_back(self: &Arc<Self>, operator: u64, region: &Arc<Region>, store: StoreId) -> bool {
         if self.service.blocks_in(&region.range).is_empty() {
             return false;

@@ -188,8 +188,8 @@ mod tests {
                         let grant = pd.renew(gateway, version, at).expect("few gateways");
                         prop_assert_eq!(grant.published, published);
                         if grant.expires_at > at {
-                            // Record `version` as a lower bound of the version that the gateway uses, since it may have
-                            // acknowledged a newer one earlier.
+                            // Remember the lease for the check below. `version` is only a lower bound: the gateway may
+                            // already use a newer catalog version.
                             granted.push((gateway, version, grant.expires_at));
                         }
                     }

@@ -26,7 +26,7 @@ pub use region_view::{CAUGHT_UP_ENTRIES, Load, Progress, RegionView};
 
 use crate::{ClockReading, placement_rules::PlacementRules, rules::DOWN_AFTER_MS, tso::ClockWitness};
 
-/// A store that is silent for longer is disconnected. This tolerates the loss of several heartbeats (one a second).
+/// The time without a heartbeat after which a store counts as disconnected, in ms. Stores send one heartbeat a second.
 pub const DISCONNECTED_AFTER_MS: u64 = 5_000;
 /// How long a new PD that has heard from a majority of the stores waits for the others before it plans anything.
 pub const SETTLE_MS: u64 = 2 * DISCONNECTED_AFTER_MS;
@@ -42,7 +42,7 @@ pub const MAX_SCAN: usize = 10_000;
 struct Report {
     /// When the heartbeat arrived, in ms on PD's monotonic clock.
     at_ms: u64,
-    /// The store's wall clock in that heartbeat.
+    /// The store's wall clock in its last heartbeat, in ms since the Unix epoch.
     wall_ms: u64,
     regions: u64,
     capacity_bytes: u64,
@@ -108,7 +108,8 @@ pub enum CpuLevel {
     /// CPU usage is 65 % to 85 %. Leaders that were placed on this store to be near their clients stay, but no more
     /// move there.
     Busy,
-    /// 85 % or more: even leaders that are on the store to be near their clients may be moved away.
+    /// CPU usage is 85 % or more. Leaders may be moved off this store, even those that were placed here to be near
+    /// their clients.
     Overloaded,
 }
 
@@ -307,8 +308,8 @@ impl Cluster {
             if said.version < known.version || said.conf_ver < known.conf_ver {
                 return true;
             }
-            // Within a term, a report without a leader does not override one with a leader. PD learns that a leader was
-            // deposed when the store's next full report omits the region.
+            // At equal epoch and term, a report without a leader counts as older than one with a leader. PD still
+            // learns when a leader steps down: its store then omits the region from its next full heartbeat.
             let age = |v: &RegionView| (v.term, v.leader.is_some());
             if known == said && age(new) < age(old) {
                 return true;

@@ -21,14 +21,14 @@ use proto::StoreId;
 
 use crate::catalog_lease::{LEASE_MS, MAX_GATEWAYS};
 
-/// How long after its lease request a gateway may still consider its catalog lease valid, in ms: the lease duration,
-/// plus a margin for a second of long polling and for clock drift.
+/// How long after its request a SQL gateway may still consider its lease on the catalog valid, in ms. This is the lease
+/// duration plus two seconds, for long polling and clock drift.
 const BELIEF_MS: u64 = LEASE_MS + 2_000;
 
 /// Identifies one run of a store's process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Process {
-    /// The store's id, or 0 for none.
+    /// The id of the store that the process runs; 0 if there is none.
     pub store: StoreId,
     /// A counter that grows with every start of the store.
     pub boot_id: u64,
@@ -47,11 +47,11 @@ struct LastHeartbeat {
 pub struct Gateways {
     since_ms: u64,
     heard: BTreeMap<u64, LastHeartbeat>,
-    /// The stores whose SQL gateway has a catalog lease from this PD, and has proved that the store's earlier processes
-    /// have ended.
+    /// The stores whose SQL gateway holds a catalog lease from this PD, and has also proved that the store's processes
+    /// from before its last restart have ended. No older lease can be in use on these stores.
     known: BTreeSet<StoreId>,
-    /// Whether all stores are in `known`. If so, no gateway that this PD does not know can hold a catalog lease from an
-    /// earlier PD.
+    /// Whether every store's SQL gateway is accounted for in `known`. If so, no catalog lease from an earlier PD can
+    /// still be in use.
     knows_all: bool,
 }
 
@@ -74,8 +74,8 @@ impl Gateways {
         !over
     }
 
-    /// Marks as ended the gateways that ran in earlier processes of the store that `by` belongs to. Returns the ids of
-    /// the newly marked ones. The caller must have proof that none of their requests can still write.
+    /// Handles a store's restart as the process `by`: marks the SQL gateways of its earlier processes as ended, and
+    /// returns the ids of those newly marked. The caller must know that none of their requests can still write.
     pub fn outlived(&mut self, by: Process) -> Vec<u64> {
         let earlier = |heard: &LastHeartbeat| heard.process.store == by.store && heard.process.boot_id < by.boot_id;
         let ended = self.heard.iter_mut().filter(|(_, heard)| earlier(heard) && !heard.over);
@@ -99,8 +99,8 @@ impl Gateways {
         self.heard.get(&gateway).map(|heard| heard.process.store)
     }
 
-    /// Returns whether the gateway may still believe that it holds a catalog lease. `false` means that the lease has
-    /// expired by the gateway's own clock, or that its process has ended.
+    /// Returns whether the SQL gateway's lease on the catalog may still be valid by the gateway's own clock. `false`
+    /// means that it has expired, or that the gateway's process has ended.
     pub fn is_alive(&self, gateway: u64, now_ms: u64) -> bool {
         let heard = self.heard.get(&gateway);
         let since = if self.knows_all { None } else { Some(self.since_ms) };
@@ -108,8 +108,8 @@ impl Gateways {
         !heard.is_some_and(|heard| heard.over) && last.is_some_and(|last| now_ms.saturating_sub(last) < BELIEF_MS)
     }
 
-    /// Returns the gateways that may still believe that they hold a catalog lease. Id 0 stands for any unknown gateways
-    /// that got a lease from an earlier PD.
+    /// Returns the ids of the SQL gateways whose lease on the catalog may still be valid by their own clocks. Id 0 is a
+    /// placeholder for any unknown gateways that got a lease from the previous PD.
     pub fn alive(&self, now_ms: u64) -> Vec<u64> {
         let older = (!self.knows_all && now_ms.saturating_sub(self.since_ms) < BELIEF_MS).then_some(0);
         let believes = |heard: &LastHeartbeat| !heard.over && now_ms.saturating_sub(heard.at_ms) < BELIEF_MS;

@@ -86,9 +86,10 @@ pub struct ClockReading {
 /// Bugs that a test can inject into PD on purpose, to check that they are detected. Each breaks one invariant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {
-    /// Timestamps are issued before their upper bound is persisted, so a new PD may issue lower ones.
+    /// Injected bug: timestamps are issued before their upper bound is persisted, so a new PD may issue lower ones.
     TsoWindowNotPersisted,
-    /// While one voter is silent, another one is demoted and removed without checking that a quorum remains.
+    /// Injected bug: while one voter is silent, another one is demoted and removed without checking that a quorum
+    /// remains.
     RemovalBelowQuorum,
 }
 

@@ -21,7 +21,7 @@ pub enum MetaError {
     Corrupt {
         /// The record's key.
         key: Bytes,
-        /// The decoding error.
+        /// Why the record could not be decoded.
         reason: String,
     },
 }

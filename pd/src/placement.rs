@@ -42,14 +42,17 @@ pub fn spread(mut open: Vec<&StoreStats>, replicas: usize) -> Vec<&StoreStats> {
     chosen
 }
 
-/// Returns the isolation score of the best placement of `replicas` replicas on the `open` stores that [`spread`] finds.
+/// Returns how well `replicas` replicas can at best be spread over the failure domains of the `open` stores, as the
+/// isolation score of the placement that [`spread`] finds.
 pub fn least_crowding(open: Vec<&StoreStats>, replicas: usize) -> IsolationScore {
     crowding_of(&spread(open, replicas))
 }
 
 /// Returns the best allowed store for a new replica of the region. `kept` are the stores whose replicas stay, and
-/// `taken` those that must not be picked. If `kept` has no store that matches the leader preference, such stores rank
-/// first. Then the fewest labels shared with `kept` wins, then the least data.
+/// `taken` those that must not be picked.
+///
+/// If no store in `kept` matches the leader preference, stores that match it come first. Next comes the store that
+/// shares the fewest failure domains with `kept`, and then the one with the least data.
 pub fn best_store(
     survey: &SchedulingView<'_>,
     view: &RegionView,

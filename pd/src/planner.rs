@@ -17,9 +17,9 @@ use crate::{
     scheduling_view::{SchedulingView, is_full},
 };
 
-/// A fingerprint of the inputs to planning. While it is unchanged, PD skips the planning rounds of an idle cluster,
-/// which take milliseconds with 10,000 regions. It does not cover running operators, or the time since a split or
-/// leader change.
+/// A fingerprint of the inputs to PD's scheduling. While it is unchanged, PD skips planning rounds, which take
+/// milliseconds with 10,000 regions. The fingerprint does not include the running operators, or the time since a split
+/// or leader change.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PlanningInputs {
     revision: u64,
@@ -99,7 +99,7 @@ fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
         return None;
     }
     let checkers = if held.is_some() { URGENT } else { CHECKERS };
-    // An optimization (`Kind::Improve`) that keeps failing must not block the plans of later checkers.
+    // Skip an optimization (`Kind::Improve`) that is paused after a recent failure, so that later checkers get a turn.
     let counts = |plan: &Plan| {
         plan.kind > Kind::Improve || !survey.has_room(plan) || !survey.operators.is_cooling(survey.now, plan)
     };

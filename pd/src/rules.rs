@@ -24,12 +24,12 @@ pub struct Rules {
     /// Two idle neighbours whose total size is below this are merged; 0 disables automatic merges. It is well below
     /// `split_bytes`, so that a merged region is far from the next split.
     pub merge_bytes: u64,
-    /// How long after its last split or merge a region is not merged, in ms. It may have just been split ahead of a
-    /// bulk load.
+    /// The minimum time between a region's last split or merge and its next merge, in ms. A region that is still empty
+    /// may have just been split off for a bulk load.
     pub merge_after_ms: u64,
     /// Schedulers that are switched off.
     pub disabled: BTreeSet<String>,
-    /// The limits on concurrent operators.
+    /// The limits on how many region changes (operators) PD runs at once.
     pub limits: Limits,
     /// The garbage collection settings.
     pub gc: GcRules,
@@ -42,23 +42,24 @@ pub struct GcRules {
     pub retention_ms: u64,
     /// The interval between advances of the GC safe point, in ms. Each advance checks every region for old locks.
     pub every_ms: u64,
-    /// How long a silent node still holds the GC safe point back, in ms. It exceeds [`COMMIT_MEMORY_MS`], the time
-    /// during which the node may still ask whether a commit with a lost response succeeded.
+    /// How long the oldest snapshot of a node that has stopped reporting still holds the GC safe point back, in ms. It
+    /// must exceed [`COMMIT_MEMORY_MS`], because the node may still be asking for the outcome of a commit.
     pub silent_ms: u64,
-    /// How long a store may rely on the last GC safe point from PD, in ms: several heartbeats plus a PD fail-over (≤ 3
-    /// s). It must be the same on every node, because a new PD waits this long for its predecessor's grants to expire.
+    /// How long a store may rely on the last GC safe point from PD, in ms. It covers several heartbeats plus a PD
+    /// fail-over. It must be the same on every node, because a new PD waits this long for the previous PD's leases to
+    /// expire.
     pub lease_ms: u64,
     /// How long an open transaction may delay garbage collection, in ms. After that its reads are refused.
     pub hold_max_ms: u64,
 }
 
-/// The longest time for which the transaction client keeps asking whether a commit with a lost response succeeded, plus
-/// a margin, in ms.
+/// How long the record of a commit must stay readable, in ms. A client that lost the commit's response keeps asking for
+/// the outcome for nearly this long.
 pub const COMMIT_MEMORY_MS: u64 = 24_000;
 /// The default retention: long enough to inspect a mistake of minutes ago, short enough to keep hot rows fast to read.
 pub const GC_RETENTION_MS: u64 = 10 * 60 * 1_000;
-/// The interval between safe points is the retention divided by this. It is long because each safe point checks every
-/// region for old locks, which can wake hibernating regions.
+/// The GC safe point advances at intervals of the retention time divided by this number. It advances rarely, because
+/// each advance checks every region for old locks, which can wake hibernating regions.
 pub const GC_EVERY_PART: u64 = 2;
 
 impl GcRules {
@@ -110,7 +111,8 @@ impl Default for Limits {
 pub const DOWN_AFTER_MS: u64 = 30 * 60 * 1_000;
 /// The default region size limit. A snapshot of it takes about a second, and a terabyte is about 10,000 regions.
 pub const SPLIT_BYTES: u64 = 96 << 20;
-/// The default load limit: roughly what one region's Raft log can sustain on small machines.
+/// The default request load at which a region is split: roughly what one region's Raft log can sustain on small
+/// machines.
 pub const SPLIT_LOAD: u64 = 20_000;
 /// `merge_bytes` defaults to `split_bytes` divided by this, so that a merged region is far from the next split.
 pub const MERGE_PART: u64 = 5;

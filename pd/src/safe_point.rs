@@ -115,14 +115,14 @@ impl SafePoint {
         (next > self.grant.refuse_below).then_some(next)
     }
 
-    /// Records that `next` has been persisted, so that stores may learn it.
+    /// Records that the new GC safe point `next` has been persisted, so that it may be sent to the stores.
     pub fn chosen(&mut self, next: Timestamp, now_ms: u64) {
         self.grant.refuse_below = self.grant.refuse_below.max(next);
         self.chosen_ms = Some(now_ms);
     }
 
-    /// Returns the GC safe point whose older locks should be resolved now. That is the case once all stores refuse
-    /// requests below it, and until `cleared` is called for it.
+    /// Returns the GC safe point below which leftover locks should be resolved now, if any. A safe point is returned
+    /// from the time when all stores refuse requests below it, until `cleared` is called for it.
     pub fn refused(&self, now_ms: u64) -> Option<Timestamp> {
         let SafePointGrant { refuse_below, collect_below } = self.grant;
         let over = |since_ms: u64| now_ms > since_ms.saturating_add(self.rules.lease_ms);

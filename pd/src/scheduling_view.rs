@@ -21,8 +21,8 @@ use crate::{
 
 /// The bytes added to every replica's size when balancing, to account for its log, snapshots and bookkeeping.
 pub const EMPTY_REGION_BYTES: u64 = 8 << 20;
-/// A store gets no more replicas when its free space is below both this percentage and `FREE_BYTES_MIN`. That happens
-/// long before the store refuses writes. The byte limit keeps large disks from counting as full too early.
+/// The free disk space, in percent, below which a store gets no more replicas. That is long before it refuses writes.
+/// Its free space must also be below `FREE_BYTES_MIN`, so that large disks do not count as full too early.
 const FREE_PERCENT_MIN: u64 = 5;
 const FREE_BYTES_MIN: u64 = 4 << 30;
 
@@ -77,7 +77,7 @@ impl StoreStats {
 pub struct SchedulingView<'a> {
     /// The reported stores and regions.
     pub cluster: &'a Cluster,
-    /// The running operators.
+    /// The operators (multi-step region changes) that PD is currently running.
     pub operators: &'a Operators,
     /// The scheduling configuration.
     pub rules: &'a Rules,
@@ -217,7 +217,8 @@ impl<'a> SchedulingView<'a> {
     pub fn spans_policies(&self, view: &RegionView) -> bool {
         self.cluster.placement_rules().borders_in(&view.region.range).next().is_some()
     }
-    /// Whether a scheduler may make `store` the region's leader: it is preferred, or no preferred voter can lead.
+    /// Returns whether the placement policy lets `store` lead the region. It does if it prefers that store, or if none
+    /// of the stores that it prefers has a voter that can lead.
     pub fn may_lead(&self, view: &RegionView, store: StoreId) -> bool {
         let eligibility = self.eligibility(view);
         let can_lead = |store| eligibility.prefers(store) && self.site(store).is_some_and(StoreStats::takes_leaders);
@@ -248,8 +249,8 @@ impl<'a> SchedulingView<'a> {
             && view.region.peers.iter().all(|p| self.is_live(p.store) && eligibility.allows(p.store))
     }
     /// Returns the store that should lead the region, to save network messages. That is the store of the SQL gateway
-    /// that uses the region most. Without such a gateway, it is the store that leads the regions of at least two thirds
-    /// of the primary keys (Percolator) of this region's recent commits.
+    /// that uses the region most. Without such a gateway, it is the store that leads the primary locks (as in
+    /// Percolator) of at least two thirds of the region's recent multi-region commits.
     pub fn home(&self, view: &RegionView) -> Option<StoreId> {
         let affinity = view.affinity.as_ref()?;
         if affinity.gateway_store != 0 {

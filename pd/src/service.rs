@@ -59,7 +59,7 @@ pub struct Settings {
     pub founded_version: u32,
     /// The scheduling configuration. Schedulers that an administrator has disabled are added at start.
     pub rules: Rules,
-    /// The bug to plant, for tests.
+    /// A bug to inject on purpose, so that a test can check that it is detected. `None` in production.
     #[cfg(feature = "planted-bugs")]
     pub planted: Option<crate::Planted>,
 }
@@ -155,7 +155,7 @@ pub struct Service {
 }
 
 impl Service {
-    /// Loads the durable state and starts the service. In a new cluster, it first persists the founders' store records.
+    /// Loads PD's persisted state and starts the service. In a new cluster, it first registers the initial stores.
     pub async fn start(meta: Arc<dyn MetaStore>, settings: Settings, now: ClockReading) -> Result<Service, MetaError> {
         let durable: BTreeMap<_, _> = meta.scan(&keys::all()).await?.into_iter().collect();
         let bound = number(&durable, keys::window())?.unwrap_or(0);

@@ -17,8 +17,8 @@
 
 use proto::{Timestamp, timestamp::LOGICAL_BITS};
 
-/// How far ahead of the current time the upper bound of timestamps is persisted, in ms. It is longer than a slow write.
-/// It is shorter than a fail-over, so that a new PD's wall clock has already passed the old bound.
+/// How far ahead of the current time the upper bound of timestamps is persisted, in ms. The window must outlast a slow
+/// disk write. But it should end before a fail-over does, so that a new PD's wall clock is already past the old bound.
 pub const WINDOW_MS: u64 = 1_500;
 /// While timestamps are being requested, PD raises their persisted upper bound in the background once it is less than
 /// this many milliseconds ahead.
@@ -141,7 +141,7 @@ mod tests {
     enum Step {
         /// A request: the wall clock in ms, the number of timestamps, and whether the stores' clocks are known.
         Ask(u64, u32, bool),
-        /// The persisted timestamp bound is raised in the background.
+        /// The background task that raises the persisted timestamp bound runs, at this wall clock time in ms.
         Refresh(u64),
         /// PD crashes. `lands` tells whether an in-flight write still becomes durable.
         Crash { lands: bool },

@@ -19,8 +19,9 @@ use crate::{MetaError, MetaWrite, ids::Sequence, keys, tso::WINDOW_MS};
 /// than a surviving replica can have missed, and still leaves enough table ids (u32) for 2,000 recoveries.
 pub const IDS_SKIPPED: u64 = 1 << 20;
 
-/// Returns the writes that adjust PD's records. `durable` holds the records as the surviving replica has them,
-/// `largest_id` is the largest store, region or peer id seen anywhere, and `wall_ms` is the Unix time in milliseconds.
+/// Returns the writes that repair PD's persisted records after the stores `lost` are gone for good. `durable` is the
+/// surviving replica's copy of those records. `largest_id` is the largest store, region or peer id seen anywhere, and
+/// `wall_ms` is the Unix time in milliseconds.
 pub fn writes(
     durable: &BTreeMap<Bytes, Bytes>,
     lost: &[StoreId],

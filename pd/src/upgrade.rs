@@ -5,7 +5,7 @@ use proto::wire::{ClusterVersion, Store, StoreState};
 
 use crate::{ClockReading, Cluster};
 
-/// A running store reports once a second. One that has been silent for longer than this may have stopped.
+/// The longest time without a heartbeat, in ms, for which a store still counts as running. Stores report once a second.
 const SILENCE_MAX_MS: u64 = 2_000;
 
 /// The stores that have not been removed.

@@ -27,7 +27,7 @@ macro_rules! id {
 }
 
 id!(
-    /// A cluster's id, chosen at random and stored in its founding record.
+    /// A cluster's id, chosen at random when the cluster is created.
     ClusterId, "c"
 );
 id!(

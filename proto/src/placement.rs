@@ -10,7 +10,8 @@ use crate::{Malformed, wire};
 
 /// The format of [`wire::PlacementRules`] that this version writes and reads.
 pub const RULES_FORMAT: u32 = 1;
-/// The largest encoded [`wire::PlacementRules`], in bytes. PD keeps them in one record; a table takes about 22 bytes.
+/// Maximum size of the encoded [`wire::PlacementRules`], in bytes, because PD stores them in one record. Each table
+/// with a placement policy adds about 22 bytes.
 pub const RULES_BYTES_MAX: usize = 1 << 20;
 
 /// A condition on the labels of a store, written `zone=a,zone=b,rack=7`.

@@ -18,7 +18,8 @@ pub struct StoreConfig {
     pub heartbeat_ticks: u32,
     /// The maximum drift between two stores' clocks during one election timeout. It is subtracted from the lease.
     pub clock_drift: Duration,
-    /// Distinguishes the starts of a store's process.
+    /// The process's boot id: a counter that grows with every start of the store, so that other stores can detect a
+    /// restart.
     pub boot_id: u64,
     /// Whether idle regions hibernate, that is, stop their Raft ticks and heartbeats.
     pub hibernates: bool,
@@ -108,7 +109,8 @@ pub struct Limits {
     pub region_proposals: usize,
     /// The maximum number of proposals, reads and admin requests that may wait in the store's inbox.
     pub inbox_requests: usize,
-    /// Raft messages waiting for the store loop. Beyond this, incoming messages are dropped, and Raft sends them again.
+    /// The maximum number of Raft messages waiting for the store loop. Further ones are dropped, and Raft sends them
+    /// again.
     pub inbox_messages: usize,
 }
 
@@ -135,7 +137,7 @@ pub const ENTRY_PROPOSALS_AT_MOST: usize = 512;
 /// this crate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Planted {
-    /// No bug is planted.
+    /// No bug is injected. This is the value in production.
     #[default]
     Nothing,
     /// Injected bug: append responses and votes are sent before the Raft log is synced.
@@ -155,8 +157,8 @@ pub enum Planted {
     TornApply,
     /// Injected bug: requests are served and proposals applied although their region epoch is outdated.
     StaleEpoch,
-    /// Injected bug: the replica of a newly split region sends messages before the split is durable. If the split is
-    /// applied again after a crash, the replica gets an empty log although it has voted.
+    /// Injected bug: the replica of a newly split region sends messages before the split is durable. After a crash the
+    /// split is applied again and resets that replica's log, so it forgets any vote that it has cast.
     SplitUnsynced,
     /// Injected bug: a leader keeps serving reads under its lease during a leader transfer.
     TransferKeepsLease,

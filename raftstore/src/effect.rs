@@ -105,8 +105,8 @@ pub enum AdminChange {
     Merge(Box<Region>),
 }
 
-/// The I/O that one call of `StoreCore::turn` asks for. The caller must handle the fields in their order of
-/// declaration.
+/// The I/O that the store's state machine asks for after a batch of events (one `StoreCore::turn`). The caller must
+/// handle the fields in the order in which they are declared.
 #[derive(Debug, Default)]
 pub struct Effects {
     /// The replicas' current state, to publish to readers of the `StoreHandle`.
@@ -115,7 +115,7 @@ pub struct Effects {
     pub gone: Vec<RegionId>,
     /// The (source, target) pairs of the regions in `gone` that were merged away.
     pub merged: Vec<(RegionId, RegionId)>,
-    /// New resolved timestamps of local replicas, for follower reads.
+    /// The resolved timestamps that have advanced for local replicas. Follower reads may be served up to them.
     pub resolved: Vec<(RegionId, ResolvedTsMark)>,
     /// Answers to requests.
     pub replies: Vec<(RequestId, RequestOutcome)>,
@@ -215,9 +215,11 @@ pub enum ApplyResult {
 pub struct EntryOutcome {
     /// The index and term of the applied entry.
     pub position: Position,
-    /// The results of the entry's proposals, in order. `Err` means refused at apply, without effect.
+    /// The result of each proposal batched in the entry, in order. `Err` means that the proposal was rejected when it
+    /// was applied, and had no effect.
     pub proposals: Vec<Result<(), wire::RegionError>>,
-    /// The result of the entry's region change, if it has one. `Err` means refused at apply, without effect.
+    /// The split, merge or membership change that the entry made, if it is such an entry. `Err` means that the change
+    /// was rejected when it was applied, and had no effect.
     pub change: Option<Result<RegionChange, wire::RegionError>>,
 }
 
@@ -235,7 +237,7 @@ pub enum RegionChange {
     Peers {
         /// The region's new metadata.
         region: Arc<Region>,
-        /// The change to pass to raft-rs.
+        /// The membership change, to be passed to raft-rs.
         change: ConfChangeV2,
     },
     /// The entry was a step of a region merge: it prepared, committed, rolled back or abandoned the merge.
@@ -252,14 +254,14 @@ pub enum RegionChange {
 pub enum MergeStep {
     /// The region has applied PrepareMerge: it serves no requests, and waits for its neighbour to take it over.
     Prepared {
-        /// The target's metadata, which must be unchanged when the merge commits.
+        /// The metadata of the neighbour that takes this region over. It must be unchanged when the merge commits.
         into: Region,
     },
     /// The merge of this region into its neighbour was rolled back, so the region serves requests again.
     RolledBack,
     /// The region has taken over its neighbour (the merge's source), whose local replica is destroyed.
     Absorbed {
-        /// The id of the region that was merged away.
+        /// The id of the neighbour that was merged into this region.
         source: RegionId,
     },
     /// The merge's target region has advanced its epoch, so that no merge into it that was prepared earlier can commit.

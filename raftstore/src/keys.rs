@@ -63,7 +63,7 @@ pub struct ApplyState {
 pub struct Tombstone {
     /// The destroyed peer's id. A later replica of the region on this store has another one.
     pub peer: PeerId,
-    /// An epoch of the region in which the destroyed peer was no longer a member.
+    /// A region epoch at which the destroyed peer was no longer a member of the region.
     pub epoch: Epoch,
     /// If the region was merged away: the target region, and its epoch version after the merge.
     pub merged: Option<(RegionId, u64)>,

@@ -51,8 +51,8 @@ impl TracedProposals {
         Some(TracedProposal { all: self, span })
     }
 
-    /// Starts a child span for the next log write under each traced proposal whose region `has_entries` in that write.
-    /// Drop the returned spans when the write has completed.
+    /// Starts tracing spans for a Raft log write: one under each traced proposal whose region has entries in the write,
+    /// according to `has_entries`. Drop the returned spans when the write has completed.
     pub(crate) fn log_write(&self, sync: bool, has_entries: impl Fn(RegionId) -> bool) -> Vec<Span> {
         if self.count.load(Ordering::Relaxed) == 0 {
             return Vec::new();

@@ -20,10 +20,11 @@ use crate::memory::Budget;
 /// queries' memory. PostgreSQL's default is 100 because it forks.
 pub const MAX_CONNECTIONS: usize = 1000;
 
-/// The default number of user regions in a new cluster: one per node in the usual cluster of three.
+/// The default number of regions for user tables in a new cluster: one per node in the usual cluster of three.
 pub const USER_REGIONS: u32 = 3;
 
-/// The default interval between two regions' replica comparisons. It covers a thousand regions in under a day.
+/// The default pause of the background replica consistency check between one region and the next, in seconds. At this
+/// pace a thousand regions are checked in under a day.
 pub const VERIFY_EVERY_S: u64 = 60;
 
 /// The maximum `--gc-retention`, in seconds. It is limited because reads must skip every retained version of a hot row.
@@ -45,8 +46,8 @@ pub struct StartOptions {
     /// The HTTP address for /healthz, /readyz, /metrics and a status page [default: 127.0.0.1:8080]
     #[arg(long, value_name = "HOST:PORT")]
     pub http_listen: Option<String>,
-    /// The addresses of the cluster's founding nodes, the same list on each. A node that is not listed joins their
-    /// cluster.
+    /// The addresses of the nodes that initially form the cluster. Give every node the same list. A node that is not in
+    /// the list joins that cluster.
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',')]
     pub join: Option<Vec<String>>,
     /// The address at which other nodes reach this one, if it differs from --listen.
@@ -71,7 +72,7 @@ pub struct StartOptions {
     /// this node is PD; 0 disables the checks [default: 60]
     #[arg(long, value_name = "SECONDS")]
     pub verify_every: Option<u64>,
-    /// Behaves like a build that supports only these cluster versions, to rehearse an upgrade.
+    /// For testing upgrades: makes the node behave like a build that supports only these cluster versions.
     #[arg(long, value_name = "MIN-MAX", hide = true)]
     pub cluster_versions: Option<String>,
     /// The flags for replica placement.
@@ -145,7 +146,7 @@ pub struct Security {
     pub node_tls: Option<TlsFiles>,
     /// The certificate files for the SQL port.
     pub sql_tls: Option<TlsFiles>,
-    /// SQL sessions without TLS are refused.
+    /// Whether SQL connections without TLS are refused.
     pub sql_tls_required: bool,
     /// Whether `--insecure` is set.
     pub insecure: bool,
@@ -185,11 +186,11 @@ pub struct NodeSettings {
     pub http_listen: SocketAddr,
     /// The address at which other nodes reach this one.
     pub advertise: String,
-    /// The addresses of the cluster's founding nodes.
+    /// The addresses of the nodes that initially form the cluster.
     pub join: Vec<String>,
     /// The maximum number of SQL sessions.
     pub max_connections: usize,
-    /// The number of user regions that a newly founded cluster starts with.
+    /// The number of regions for user tables that a new cluster starts with.
     pub user_regions: u32,
     /// The node's location labels, and the placement settings that it applies while it is PD.
     pub placement: Placement,
@@ -197,7 +198,7 @@ pub struct NodeSettings {
     pub security: Security,
     /// The memory limit of the process.
     pub memory: Budget,
-    /// The interval between two regions' replica comparisons; zero disables them.
+    /// The pause of the background replica consistency check between one region and the next. Zero disables the check.
     pub verify_every: Duration,
     /// The release, and the cluster versions that the node supports.
     pub build: Build,
@@ -229,7 +230,7 @@ impl Placement {
             by_name.insert(key.to_string(), value.to_string());
         }
         let down_after = down_after.unwrap_or(defaults.down_after_ms / 1_000);
-        // The value must cover a restart, an election and a few lost heartbeats.
+        // `--down-after` must be long enough for a restart, an election and a few lost heartbeats.
         ensure!(down_after >= 10, "--down-after must be 10 seconds or more");
         let split_size = split_size.unwrap_or(defaults.split_bytes >> 20);
         ensure!((1..=16_384).contains(&split_size), "--split-size must be between 1 and 16384 MiB");

@@ -98,11 +98,11 @@ impl Budget {
     pub fn shared_by(self, nodes: usize) -> Budget {
         Budget { nodes, ..self }
     }
-    /// The limit, in bytes.
+    /// Returns the process's memory limit, in bytes.
     pub fn bytes(self) -> usize {
         self.bytes
     }
-    /// Bytes for the sorts, aggregates and joins of the process.
+    /// Returns the memory budget for all sorts, aggregates and joins of the process, in bytes.
     pub fn queries(self) -> usize {
         self.bytes / 4
     }
@@ -124,8 +124,8 @@ impl Budget {
         self.bytes / 8 / self.nodes
     }
 
-    /// Starts enforcing the limit. Under memory pressure, large statements take turns to allocate. Near the limit they
-    /// fail with SQLSTATE 53200, after `node` has dropped its column blocks and row cache.
+    /// Starts enforcing the process's memory limit. Under memory pressure, large statements take turns to allocate.
+    /// Near the limit, `node` first drops its columnar cache and row cache, and then large statements fail with 53200.
     pub fn enforce(self, node: &Arc<Node>) {
         PROCESS.limit.store(self.bytes, Ordering::Relaxed);
         PROCESS.nodes.lock().push(Arc::downgrade(node));
@@ -133,7 +133,8 @@ impl Budget {
     }
 }
 
-/// Checks the memory limit periodically, because requests from other nodes also allocate memory and do not check it.
+/// Periodically checks the process's memory use against its limit. Requests from other nodes allocate memory without
+/// making this check.
 pub async fn watch() {
     loop {
         kv::Clock::sleep(&platform::clock::SystemClock, WATCH_PAUSE).await;

@@ -31,7 +31,8 @@ pub struct PreauthListener {
     waiting: Arc<Mutex<PreauthConnections>>,
 }
 
-/// The connections' eviction tokens by IP address, ordered by whether the client has sent anything, then by arrival.
+/// The unauthenticated connections by IP address, each with the token that evicts it. They are ordered by whether the
+/// client has sent anything, then by arrival.
 type PreauthConnections = HashMap<IpAddr, BTreeMap<(bool, u64), CancellationToken>>;
 
 /// The registration of one unauthenticated connection, which is released on drop.

@@ -45,7 +45,8 @@ use crate::{
     rpc::{client::GrpcRpc, server, services::Services, streams::RaftStreams},
 };
 
-/// The node is not ready if PD has not renewed its catalog lease for this long, which covers a PD election.
+/// The node reports itself as not ready if PD has not renewed its catalog lease for this long. The time is long enough
+/// for a PD election.
 const LEASE_AGE_MAX: Duration = Duration::from_millis(4500);
 
 /// PostgreSQL's default of `superuser_reserved_connections`.
@@ -84,7 +85,8 @@ pub struct Server {
     pub tls: Option<Arc<Tls>>,
     /// The node's settings.
     pub settings: NodeSettings,
-    /// The columnar query engine and the disk space for spilling queries. They are kept until the SQL gateway starts.
+    /// The columnar query engine, and the memory pool and temporary files of queries. They are held here until the
+    /// node's SQL layer starts.
     engines: (columnar::Engine, SpillSpace),
     _data_dir: Arc<DataDir>,
 }
@@ -189,7 +191,7 @@ impl Server {
         self.tasks.run("HTTP port", http::serve(self.clone(), http));
     }
 
-    /// Joins or founds the cluster and loads the catalog. Returns once SQL is served.
+    /// Joins an existing cluster or bootstraps a new one, and loads the catalog. Returns once the node serves SQL.
     pub async fn start(&self) -> anyhow::Result<()> {
         self.node.start().await?;
         let gateway = Gateway::new(GatewayConfig {
@@ -216,7 +218,7 @@ impl Server {
             self.explain_first_password();
         }
         self.node.serve_gateway(gateway.clone());
-        // `start` runs once, and nothing else sets the gateway.
+        // This cannot fail: `start` runs only once, and nothing else sets the SQL port's `gateway`.
         let _ = self.sql_listener.gateway.set(gateway);
         tracing::info!(sql = %self.settings.sql_listen, "SQL is served");
         Ok(())
@@ -312,7 +314,7 @@ fn node_config(settings: &NodeSettings) -> NodeConfig {
         join: settings.join.clone(),
         user_regions: settings.user_regions,
         fresh_uuid: Uuid::new_v4().into_bytes(),
-        // Version bits are set in every UUID, so it is never 0.
+        // The id is never 0, because every UUID has its version bits set.
         fresh_cluster_id: Uuid::new_v4().as_u64_pair().0,
         store: StoreConfig::new(StoreId(0), seed),
         client: kv::ClientConfig { seed, ..Default::default() },

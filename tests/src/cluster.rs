@@ -96,7 +96,7 @@ impl Node {
             .map_err(|error| anyhow::anyhow!("ctl {}: {error}", args.join(" ")))?;
         serde_json::from_str(&out).with_context(|| format!("ctl {}: {out}", args.join(" ")))
     }
-    /// `flaredb <verb> --endpoint <this node> --output json`, with the cluster's certificates.
+    /// Builds the command `flaredb <verb> --endpoint <this node> --output json`, with the cluster's certificates.
     pub fn command(&self, verb: &str) -> Command {
         let mut command = Command::new(binary());
         command.args([verb, "--endpoint", &self.address(), "--output", "json"]);
@@ -180,7 +180,8 @@ pub async fn refusal(client: &Client, sql: &str) -> String {
 /// A cluster of real processes, which are killed on drop. If the test panics, its folder is kept and its path printed.
 pub struct Cluster {
     nodes: Vec<Node>,
-    /// The number of founding nodes. They come first in `nodes`, and make up the `--join` list.
+    /// The number of nodes that initially formed the cluster. They come first in `nodes`, and make up the `--join`
+    /// list.
     founders: usize,
     dir: tempfile::TempDir,
     extra_args: Vec<String>,
@@ -224,8 +225,8 @@ impl Cluster {
         })
     }
 
-    /// Starts a cluster with TLS on all ports, and waits until it serves. It has no passwords yet. Its certificates are
-    /// `node` and `client.admin`.
+    /// Starts a cluster with TLS on all ports, and waits until it serves. No role has a password yet. Certificates are
+    /// created for `node` and `client.admin`.
     pub fn start_secured(nodes: usize) -> Cluster {
         let dir = folder();
         let certs = dir.path().join("certs").display().to_string();

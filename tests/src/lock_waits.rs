@@ -14,9 +14,10 @@ pub enum Dialect {
     FlareDb,
 }
 
-/// Process ids of the sessions that wait for a lock of an open transaction.
+/// Returns the process ids of the sessions that wait for a lock of an open transaction.
 ///
-/// A released lock takes a moment to reach its next holder, so callers should see the same answer several times.
+/// A session may still be listed for a moment after the lock is released, so callers should poll until the result is
+/// stable.
 pub async fn waiting_pids(monitor: &Client, dialect: Dialect) -> Result<BTreeSet<i32>> {
     let rows = |sql: &'static str| monitor.query_typed(sql, &[]);
     if dialect == Dialect::Postgres {

@@ -18,10 +18,8 @@ pub const VERSION: &str = "15";
 /// The server's `max_connections`. It is set high to avoid a bug in PostgreSQL's SERIALIZABLE that allows write skew.
 ///
 /// PostgreSQL tracks ten serializable transactions per possible connection, and summarises older ones. It then misses
-/// their reads, because it checks the summary's `finishedBefore`, which belongs to no transaction
-/// (`CheckTargetForConflictsIn` in predicate.c). With 15.18 and the default of 100 connections, this occurs after 1,500
-/// commits during one transaction, but not after 1,000. Blocks of `Serial` in `pg_stat_slru` show that summarising has
-/// happened.
+/// their reads (`CheckTargetForConflictsIn` in predicate.c tests a `finishedBefore` that belongs to no transaction). In
+/// 15.18 with 100 connections, 1,500 commits during one transaction are enough to trigger that.
 const CONNECTIONS_MAX: u32 = 2000;
 
 const INITDB_ARGUMENTS: [&str; 9] =

@@ -68,7 +68,8 @@ impl SourceFile {
         kept
     }
 
-    /// Code only: comments, strings and character literals are blanked, line breaks stay. Inline tests are left out.
+    /// Returns the file's code, without its inline tests. Comments, strings and character literals are replaced by
+    /// blanks; line breaks are kept.
     pub fn code(&self) -> String {
         blank(&self.without_inline_tests())
     }

@@ -44,8 +44,8 @@ pub(super) struct Edge {
 /// that encode real-time order.
 pub(super) struct Graph<'a> {
     versions: &'a Versions<'a>,
-    /// The index in the history of each transaction vertex. Vertices beyond this vector are points in time, which
-    /// encode real-time order.
+    /// For each vertex that is a transaction, its index in the history. The graph's remaining vertices are points in
+    /// time, which encode real-time order.
     transactions: Vec<usize>,
     edges: Vec<Vec<Edge>>,
 }
@@ -123,7 +123,8 @@ impl<'a> Graph<'a> {
             one.sort_unstable();
             for pair in one.windows(2) {
                 let (from, to) = (pair[0].1, pair[1].1);
-                // A transaction with an unknown outcome may have taken effect after the session's next one.
+                // Add no session-order edge from a transaction with an unknown outcome: it may have taken effect after
+                // the session's next transaction.
                 if self.done(from).is_some_and(|done| done <= pair[1].0) {
                     self.add(from, to, DependencyKind::Process, (0, 0));
                 }

@@ -13,15 +13,15 @@
 //! | Skew | rw, but not right after rw | snapshot isolation: G-single, G-nonadjacent |
 //! | All | rw anywhere | serializable: G2 |
 //!
-//! A component is skipped if it shares a transaction with a cycle that was already reported. That cycle must be at
-//! least as severe, and must not need more kinds of edges (session order, real-time order).
+//! To avoid redundant reports, a component is skipped if it shares a transaction with an already reported cycle that is
+//! at least as severe and needs no additional kind of edge (session order, real-time order).
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
 use super::graph::{DependencyKind, Edge, Graph};
 use crate::{Anomaly, Kind, Order};
 
-/// Maximum number of start vertices per component that the search for a short cycle tries.
+/// The maximum number of start vertices from which a short cycle is searched in one strongly connected component.
 const STARTS_MAX: usize = 8;
 /// The maximum number of cycles reported for each combination of `Rule` and `Order`.
 const CIRCLES_MAX: usize = 16;

@@ -16,7 +16,8 @@ pub(super) struct Versions<'a> {
     happened: Vec<bool>,
     /// The longest read of each key, and its reader.
     longest: BTreeMap<u64, (usize, &'a [u64])>,
-    /// For each key, the appended values that took effect but are missing from the longest read, and so come after it.
+    /// For each key, the appended values that took effect but are missing from the longest read of that list. In the
+    /// list's order, they must come after all values of that read.
     behind: BTreeMap<u64, Vec<u64>>,
 }
 

@@ -24,7 +24,7 @@ const ROW_BYTES: usize = 4 << 20;
 pub struct Block {
     /// The key range that the block covers completely.
     pub range: KeyRange,
-    /// Reads at this timestamp or later may use the block.
+    /// The timestamp at which the block's rows were read. Only scans at this timestamp or later may use the block.
     pub ts: Timestamp,
     /// The encoded description of the pushed-down scan that the columns were built for.
     pub spec: Bytes,
@@ -125,11 +125,11 @@ impl Block {
         (limits.least_rows()..=2 * limits.rows).contains(&rows) && self.bytes <= 4 * ROW_BYTES
     }
 
-    /// Returns the rows in the key range `part`, with the columns that `spec` selects, and the number of rows. `layer`
-    /// must have all keys of `part` that changed since the block was built.
+    /// Returns the rows in the key range `part` in columnar form, and their number. `spec` selects the columns. `layer`
+    /// must have the current values of all keys of `part` that were written after the block was built.
     ///
-    /// If the block's min/max statistics show that none of its rows matches `wanted`, only the rows of `layer` are
-    /// returned.
+    /// If the block's min/max statistics show that none of its rows matches the filter `wanted`, only the rows of
+    /// `layer` are returned.
     pub fn page(
         &self,
         read: &BlockRead<'_>,
@@ -152,8 +152,9 @@ impl Block {
         })
     }
 
-    /// Builds a new block at the read's timestamp, by merging the changed rows in `layer` into this block. `layer` must
-    /// have all changed keys of the block. Also returns the keys that are still locked or have a newer version.
+    /// Builds an up-to-date copy of this block at the read's timestamp. `layer` must have the current values of all
+    /// keys that were written after this block was built. Also returns the keys for which the copy may be outdated,
+    /// because they are locked or have an even newer version.
     pub fn fold(&self, read: &BlockRead<'_>, layer: &DeltaLayer) -> Result<(Block, Vec<Bytes>), MvccError> {
         let reader = Reader::new(read.snapshot);
         let mut changed = Vec::new();

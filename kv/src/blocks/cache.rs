@@ -17,14 +17,14 @@ use crate::{codec, mvcc::lock};
 /// A block that was read within this time is not evicted. Otherwise a table larger than the cache would evict its own
 /// blocks before their next use.
 const PROTECTED_FOR: Duration = Duration::from_secs(30);
-/// Memory overhead of a changed key, in addition to its bytes.
+/// Memory overhead of marking one key of a cached block as outdated, in bytes, in addition to the key itself.
 const KEY_OVERHEAD_BYTES: usize = 64;
 
 /// The result of a cache lookup at the start of a range.
 pub enum BlockLookup {
     /// A cached block, and the keys of the requested range that were written since that block was built.
     Block(Arc<Block>, Vec<Bytes>),
-    /// The first part of the range, which has no block.
+    /// No cached block contains the start of the requested range. Holds the uncached keys up to the next block.
     Gap(KeyRange),
 }
 
@@ -41,8 +41,8 @@ pub struct BlockCache {
     limits: BlockLimits,
     entries: BTreeMap<Bytes, Entry>,
     bytes: usize,
-    /// The watches by id. A watch collects the keys written in a range during a scan, and is removed if they are too
-    /// many.
+    /// The keys written during each running scan, with that scan's key range, by the id that `watch` returned. An entry
+    /// is removed if it collects too many keys.
     watches: BTreeMap<u64, (KeyRange, Vec<Bytes>)>,
     last_watch: u64,
 }
@@ -71,9 +71,9 @@ impl BlockCache {
         self.bytes < self.limits.memory_bytes / 4 * 3
     }
 
-    /// Starts to collect the keys that are written while `range` is scanned, and returns an id for this *watch*. If a
-    /// cached block contains the start of `range`, that block's range is watched instead, because the scan may rebuild
-    /// it.
+    /// Starts to record the keys that are written while `range` is scanned, and returns an id for this recording. The
+    /// scan may rebuild the cached block that contains the start of `range`. So if there is such a block, the writes to
+    /// its key range are recorded instead.
     pub fn watch(&mut self, range: &KeyRange) -> u64 {
         let watched = self.holding(&range.start).map_or(range, |entry| &entry.block.range).clone();
         self.last_watch += 1;
@@ -106,8 +106,9 @@ impl BlockCache {
         ))
     }
 
-    /// Caches a block, replacing the blocks that it overlaps, and marks the keys written since `watch` started as
-    /// changed. The block is dropped if there is no memory for it.
+    /// Adds a newly built block to the cache, replacing the blocks that it overlaps. The keys in `changed`, and those
+    /// written while the block was built (recorded under the id `watch`), are marked as outdated in it. The block is
+    /// dropped if there is no memory for it.
     pub fn offer(&mut self, watch: u64, block: &Arc<Block>, changed: &[Bytes], now: Instant) {
         let Some((_, since)) = self.watches.remove(&watch).filter(|(range, _)| range.covers(&block.range)) else {
             return;
@@ -122,7 +123,7 @@ impl BlockCache {
         changed.iter().chain(&since).for_each(|key| self.mark(key));
     }
 
-    /// Returns whether a write of a key from `first` to `last` may affect a cached block or one that is being built.
+    /// Returns whether writes to the keys between `first` and `last` may affect a cached block, or one being built.
     pub fn follows(&self, first: &[u8], last: &[u8]) -> bool {
         let end = self.entries.range::<[u8], _>(up_to(last)).next_back().map(|(_, entry)| &entry.block.range.end);
         !self.watches.is_empty() || end.is_some_and(|end| end.is_empty() || *first < **end)

@@ -45,12 +45,13 @@ impl BlockLimits {
     fn least_rows(self) -> usize {
         self.rows / 64
     }
-    /// Returns the number of changed keys above which a scan rebuilds a block with those changes. A rebuild costs about
-    /// as much as reading that many keys twice from the engine.
+    /// Returns how many of a cached block's keys may be outdated by later writes before a scan rebuilds the block. A
+    /// rebuild costs about as much as reading that many keys twice from the engine.
     pub(crate) fn fold_above(self) -> usize {
         (self.rows / 512).max(1)
     }
-    /// The number of changed keys above which a block is dropped, because scanning its range again is faster.
+    /// Returns how many of a cached block's keys may be outdated by later writes before the block is dropped. With
+    /// more, it is faster to scan the block's range again.
     fn most_changed(self) -> usize {
         (self.rows / 8).max(4)
     }

@@ -35,8 +35,9 @@ const WRITE_OVERHEAD: usize = 128;
 /// The generation (write sequence number) to read at in order to see all of the transaction's writes.
 pub(crate) const NEWEST: u64 = u64::MAX;
 
-/// A placeholder for the `seen_ts` (the timestamp above which versions conflict) of a write made by `Txn::put_covered`.
-/// Before the write is sent, `cover_up_to` replaces it by a timestamp above all the transaction's reads.
+/// A placeholder value of `Mutation::seen_ts`, the timestamp above which a key's versions are write conflicts. It marks
+/// the writes of `Txn::put_covered`, such as index entries. Before they are sent, `cover_up_to` replaces it by a
+/// timestamp above all the transaction's reads.
 const COVERED: u64 = u64::MAX - 1;
 
 /// One key's pending change.
@@ -100,12 +101,13 @@ impl Write {
 pub(crate) struct BufferPosition {
     /// The number of undo records before the savepoint, counted from the transaction's start.
     undo: usize,
-    /// The generation (write sequence number) of the last write before the savepoint. While this is held, the values at
-    /// that generation are retained.
+    /// The savepoint's position in the transaction's sequence of writes. While the mark is held, the values that the
+    /// keys had at that position are retained.
     pub(crate) mark: UndoMark,
 }
 
-/// A buffered write with its generation, which orders it relative to savepoints and statements.
+/// A key's latest write in the buffer. `generation` is a sequence number that orders the write relative to the
+/// transaction's savepoints and statements.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct BufferedWrite {
     generation: u64,
@@ -118,8 +120,8 @@ struct BufferedWrite {
     is_covered: bool,
 }
 
-/// Records how rows have left or reached a key, so that a transaction that waits for a row can follow it. Not needed
-/// for a plain insert, update or delete.
+/// Records that a row's primary key was changed from or to this key, or that its row was deleted and replaced. A
+/// transaction that waits for the row needs this to find it again. Plain inserts, updates and deletes have none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Lineage {
     /// Set if the transaction has deleted the key's original row or moved it to another key. Includes the generation
@@ -132,10 +134,11 @@ struct Lineage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RowRemoval {
     Deleted,
-    /// The row moved to another key, whose `Lineage::origin` points back to this one. If no key points back, the row
-    /// was deleted after the move.
+    /// The row's primary key was changed. The write of its new key has this key as its `Lineage::origin`. If there is
+    /// no such write, the row was deleted afterwards.
     Moved,
-    /// The row moved, but its new key is not recorded, so transactions that wait for the row cannot follow it.
+    /// The row's primary key was changed, but the new key is not recorded. Transactions that wait for the row cannot
+    /// find it again.
     Untraceable,
 }
 
@@ -152,7 +155,8 @@ impl BufferedWrite {
         self.lineage.as_ref()?.origin.as_ref()
     }
 
-    /// Returns the key's `Lineage` (how rows have left or reached it) once `write` has replaced this write.
+    /// Returns the `Lineage` (the record of key changes and replaced rows) that the key has after `write` replaces this
+    /// write.
     fn lineage_after(&self, write: &Write) -> Option<Box<Lineage>> {
         let has_row = matches!(write, Write::Put(_) | Write::Insert(_));
         let replaced = (has_row && self.write == Write::Delete).then_some((RowRemoval::Deleted, self.generation));
@@ -168,8 +172,8 @@ impl BufferedWrite {
         all.rev().find(|(at, _)| *at <= generation)
     }
 
-    /// Returns the writes of this key that running statements can still see. `views` has the generation (write sequence
-    /// number) at which each statement reads, in ascending order.
+    /// Returns the writes of this key that running statements can still see. `views` is sorted, and has one entry for
+    /// each statement: the generation (sequence number) of the last write that it sees.
     fn seen_by(&self, views: &[u64]) -> Vec<(u64, Write)> {
         let mut seen = Vec::from_iter(views.iter().filter_map(|view| self.at(*view)));
         seen.dedup_by_key(|(at, _)| *at);
@@ -188,10 +192,11 @@ pub(crate) struct Buffer {
     bytes: usize,
     /// The undo log: the entry that each write since the first savepoint replaced, oldest first.
     undo: VecDeque<(Bytes, Option<BufferedWrite>)>,
-    /// The number of undo records that were discarded, because no savepoint needed them or their writes were spilled.
+    /// The number of records that were removed from the front of `undo`: no savepoint needed them, or their writes were
+    /// already sent to the stores.
     undone: usize,
     undo_bytes: usize,
-    /// The write generations that savepoints or readers still refer to.
+    /// The points in the transaction's sequence of writes that savepoints or running reads still refer to.
     marks: UndoMarks,
     savepoints: UndoMarks,
     views: UndoMarks,
@@ -221,8 +226,8 @@ impl Buffer {
         self.views.hold_with(&self.marks)
     }
 
-    /// Records which statement, if any, makes the next write. A change of statement starts a new generation (write
-    /// sequence number), so that the generation of a write identifies its statement.
+    /// Records which statement, if any, makes the next write. Writes are numbered by a counter, the generation. It is
+    /// incremented when the writing statement changes, so a write's generation identifies its statement.
     pub(crate) fn attribute(&mut self, statement: Option<&UndoMark>) {
         let (generation, writer) = (self.marks.next(), statement.map(UndoMark::generation));
         if self.last_writer == (generation, writer) {
@@ -316,8 +321,8 @@ impl Buffer {
             earlier.extend(dated.viewed.iter().map(|(generation, write)| (*generation, write)));
             let earlier = earlier.range(..dated.generation).map(earlier_write).collect();
             let (kind, key, generation) = (kind as i32, key.clone(), dated.generation);
-            // Leave out the new key of a moved row. The row may move again after these writes have left the buffer, and
-            // the stored key would then be wrong.
+            // If the row's primary key was changed, do not send its new key to the store. The transaction may change
+            // the key again later, and the stored one would then be wrong.
             let row_end = dated.departure().map(|(departure, generation)| {
                 Box::new(RowEnd { moved: departure != RowRemoval::Deleted, new_key: Bytes::new(), generation })
             });
@@ -363,7 +368,7 @@ impl Buffer {
         self.writes.values().any(|dated| dated.is_covered)
     }
 
-    /// Deletes a key whose row is about to be written under `new_key`.
+    /// Deletes `key` because its row's primary key is being changed. The caller then writes the row under `new_key`.
     pub(crate) fn delete_moved(&mut self, key: Bytes, new_key: Option<Bytes>) -> Result<(), Error> {
         let old = self.writes.get(&key);
         let is_stored_row =
@@ -504,8 +509,8 @@ impl Buffer {
     }
 }
 
-/// Makes versions up to `ts` count as no conflict for the mutations that rely on another key's conflict check
-/// (`set_covered`).
+/// Sets `seen_ts` to `ts` in the mutations made by `set_covered`, such as index entries. Only versions of their keys
+/// that were committed after `ts` then count as write conflicts.
 pub(crate) fn cover_up_to(mutations: &mut [Mutation], ts: Timestamp) {
     mutations.iter_mut().filter(|mutation| mutation.seen_ts == COVERED).for_each(|mutation| mutation.seen_ts = ts.0);
 }
@@ -578,7 +583,8 @@ mod tests {
         assert_eq!((a.kind(), a.value.clone()), (MutationKind::Insert, b("3")));
         assert_eq!(earlier, [(place.mark.generation(), MutationKind::Insert)]);
         assert!(a.generation > place.mark.generation());
-        // A rollback undoes the writes that are still in the buffer, but not those that `split` has taken out.
+        // Rolling back undoes the write that is still in the buffer. The writes that `split` has moved into `spilled`
+        // are not affected.
         buffer.put(b("c"), b("1")).unwrap();
         buffer.roll_back_to(&place);
         assert_eq!(buffer.len(), 0);

@@ -22,13 +22,13 @@ use crate::{Error, Job, JobKind, error::KeyErrorClass};
 /// keeps the number of woken regions small. Ten thousand regions take a few minutes.
 const OLDER_PAUSE: Duration = Duration::from_millis(20);
 
-/// The scan for old locks skips hibernating regions, and refreshes its list of them after this many requests (five
-/// seconds). With an outdated list it would wake the regions that have hibernated or were split off since.
+/// The number of requests (five seconds' worth) after which the scan for old locks refreshes its list of hibernating
+/// regions. It skips the listed regions, so with an outdated list it would wake those that have hibernated since.
 const PAGES_PER_SLEEPER_LIST: usize = 256;
 
 /// The state of a scan that finds and resolves the locks in a key range.
 struct LockScan<F> {
-    /// The part of the range that is not yet known to be free of the sought locks.
+    /// The key range that is still to be scanned for locks.
     rest: KeyRange,
     sought: FindLocksRequest,
     /// A predicate that returns whether a lock found by the scan must be resolved.
@@ -50,13 +50,14 @@ impl<F> LockScan<F> {
 }
 
 impl Client {
-    /// Prepares the deletion of the `dropped` ranges, by scanning `range` for locks that depend on them. A lock does if
-    /// its key or its primary key is dropped. Resolves such locks, and waits for those of running transactions.
+    /// Resolves the locks in `range` whose key or primary key lies in one of the `dropped` ranges, so that those ranges
+    /// can be deleted. Waits for the locks of running transactions.
     ///
     /// No transaction that writes a dropped key may start to commit after this call.
     pub async fn finish_transactions(&self, dropped: &[KeyRange], range: &KeyRange, job: &Job) {
         let sought = FindLocksRequest { primaries: Some(range.into()), ..Default::default() };
-        // Dropped secondary keys matter too: the outcome of an async commit is determined from all its keys.
+        // Also resolve locks on dropped keys whose primary is not dropped: an async commit's outcome is determined from
+        // all its keys.
         let is_dropped = |key: &[u8]| dropped.iter().any(|keys| keys.contains(key));
         let needs_dropped = |lock: &LockRecord| is_dropped(&lock.primary) || is_dropped(&lock.key);
         let mut scan = LockScan::new(range.clone(), sought, needs_dropped);
@@ -66,7 +67,8 @@ impl Client {
     /// Waits until no lock of a transaction that started before `safe_point` is left in the cluster. Resolves the locks
     /// of finished and dead transactions. Hibernating regions without such locks are not woken.
     ///
-    /// PD must have stored `safe_point` durably, and every store that has not just become a leader must enforce it.
+    /// Before the call, PD must have stored `safe_point` durably. The stores must already refuse older transactions,
+    /// except those that have only just become leaders.
     pub async fn finish_older(&self, safe_point: Timestamp) {
         let all = KeyRange::new(keyspace::keyspace_range(keyspace::PD_KEYSPACE).end, Bytes::new());
         let older = FindLocksRequest { started_before: safe_point.0, ..Default::default() };
@@ -106,9 +108,9 @@ impl Client {
         }
     }
 
-    /// Fetches the next batch of locks, and resolves them or waits briefly for their owners. If there were none to
-    /// resolve, returns the key at which the scan continues. Otherwise returns `None`, and the caller scans this part
-    /// again.
+    /// Fetches the next batch of locks, and resolves them or waits briefly for their owners. Returns `None` in that
+    /// case, and the caller scans the same keys again. If the batch had no lock to resolve, returns the key at which
+    /// the scan continues.
     async fn clear_page(&self, scan: &mut LockScan<impl Fn(&LockRecord) -> bool>) -> Result<Option<Bytes>, Error> {
         let sought = &scan.sought;
         let body = |part: KeyRange| Body::FindLocks(FindLocksRequest { range: Some((&part).into()), ..sought.clone() });

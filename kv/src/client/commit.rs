@@ -65,17 +65,19 @@ pub(crate) struct CommitJob {
     /// The rows that the transaction has locked but not written, sorted. The commit verifies that their row locks were
     /// held until all writes were prewritten.
     pub(crate) proven: Vec<LockToVerify>,
-    /// Whether 1PC and async commit may only commit at exactly `floor` + 1. The row locks in `proven` then need no
-    /// further check, because they were still held after PD issued `floor`. So their next owner reads above `floor`: it
-    /// either sees this commit, or has read first, which makes the leader refuse that timestamp.
+    /// Whether a 1PC or async commit may only use the commit timestamp `floor` + 1. This saves checking the row locks
+    /// in `proven` after the prewrites, because they were still held after PD issued `floor`.
+    ///
+    /// The next transaction to lock those rows reads above `floor`. If it reads after this commit, it sees the writes.
+    /// If it reads before, the leader refuses the timestamp `floor` + 1.
     pub(crate) only_above_floor: bool,
-    /// Whether each leader must fetch the commit timestamp's lower bound from PD, because this client has not asked PD
-    /// for it.
+    /// Whether each region leader must ask PD for the lower bound of the commit timestamp. Set if this client has
+    /// skipped its own request to PD.
     pub(crate) leader_takes_floor: bool,
     /// The reads to validate. Empty unless the transaction is serializable.
     pub(crate) reads: Reads,
-    /// For each store, how many reads of a newest version (without a timestamp) it had reported before `floor` was
-    /// taken. A leader compares this with its current count to detect later reads, which the commit must follow.
+    /// Each store's count of reads without a timestamp, as known before `floor` was fetched. The prewrites carry it, so
+    /// that a leader can detect later reads of the written keys, and commit after them (`newest.rs`).
     pub(crate) known: Arc<KnownReads>,
     /// Whether the transaction has spilled its writes to the stores. Then all its keys are already prewritten, and
     /// `mutations` has only the primary.
@@ -101,10 +103,10 @@ pub(crate) struct Reads {
     pub(crate) spans: Vec<KeyRange>,
     /// The timestamp at which the spans were read.
     pub(crate) snapshot: Timestamp,
-    /// A timestamp fetched from PD at the start of the commit, at which the reads can be validated. No other
-    /// transaction has it.
+    /// A timestamp at which the reads can be validated, if one was fetched from PD at the start of the commit. PD has
+    /// issued it only to this transaction.
     pub(crate) fresh: Option<Timestamp>,
-    /// The newest version that the transaction saw when it locked rows.
+    /// The highest commit timestamp that any of the transaction's locked rows had when it was locked.
     pub(crate) newest: Timestamp,
     /// The transaction's registration with this node's `ConflictTracker`, which checks serializable reads.
     pub(crate) tracked: Option<Box<TrackedReads>>,
@@ -125,21 +127,22 @@ impl Reads {
         };
         let mut spans = tracked.begin_commit();
         tracked.add_locked(proven.iter().map(|proof| &proof.key));
-        // A written key needs no read validation if its prewrite checks for changes since the snapshot. Keys whose
-        // `seen_ts` is later than the snapshot are checked only from then on, so they stay in the read set.
+        // Remove written keys from the read set, because the prewrite checks them for changes anyway. But it only
+        // detects changes after `seen_ts`, so keep the keys whose `seen_ts` is later than the snapshot.
         let unchanged = |mutation: &&Mutation| mutation.seen_ts <= txn.start_ts().0;
         mutations.iter().filter(unchanged).for_each(|mutation| spans.forget(&mutation.key));
         Reads { spans: spans.take(), snapshot, tracked: Some(tracked), ..Reads::default() }
     }
 
-    /// Returns whether the transaction's place in the serial order must be its commit timestamp, and cannot be earlier.
-    /// If so, the commit needs a new timestamp from PD, in order to follow all reordered transactions (`reorder.rs`)
-    /// whose writes it may have missed.
+    /// Returns whether this serializable transaction must be serialized at its commit timestamp, and not earlier. If
+    /// so, the commit needs a new timestamp from PD. That orders it after all concurrent transactions whose writes it
+    /// may have missed (`reorder.rs`).
     pub(crate) fn keeps_commit_order(&self) -> bool {
         self.tracked.as_ref().is_some_and(|tracked| !tracked.may_reorder)
     }
 
-    /// Tells the conflict tracker how the commit has ended, if that is known.
+    /// Reports a serializable transaction's `outcome` to this node's `ConflictTracker`, unless the outcome is unknown.
+    /// Returns `outcome`.
     fn end(&self, outcome: Result<Timestamp, Error>) -> Result<Timestamp, Error> {
         if let Some(tracked) = self.tracked.as_ref().filter(|_| !matches!(outcome, Err(Error::CommitUnknown(_)))) {
             tracked.end(outcome.as_ref().ok().copied());
@@ -205,8 +208,8 @@ pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
                 Effect::Rollback { runs } => job.roll_back(runs),
                 Effect::AskPrimary { .. } if !asked => {
                     asked = true;
-                    // Never wait beyond `latest`. After that the primary's commit record may be deleted, and a
-                    // committed transaction could look rolled back.
+                    // Extend the deadline to ask for the outcome, but never beyond `latest`. After that time the
+                    // primary's commit record may be deleted, and a committed transaction could look rolled back.
                     deadline = Deadline(
                         (deadline.0.max(client.inner.clock.now()) + client.inner.config.outcome_grace).min(latest),
                     );
@@ -251,8 +254,8 @@ async fn next<S: Stream + Unpin>(requests: &mut S) -> Option<S::Item> {
     poll_fn(|cx| raftstore::together(|| requests.poll_next_unpin(cx))).await
 }
 
-/// Passes `event` to the committer, and adds the resulting effects to `waiting`. Once the prewrite phase is over, first
-/// drops the effects that are still in `waiting`.
+/// Passes `event` to the commit's state machine, and appends the resulting effects (I/O actions) to the queue
+/// `waiting`. If the prewrite phase is over, the effects that were already queued are obsolete and are dropped.
 fn step(committer: &mut Committer, waiting: &mut VecDeque<Effect>, event: Event) {
     let effects = committer.step(event);
     if !committer.is_prewriting() {
@@ -263,8 +266,8 @@ fn step(committer: &mut Committer, waiting: &mut VecDeque<Effect>, event: Event)
 
 struct Job {
     job: CommitJob,
-    /// Whether a leader has refused a 1PC that was to validate the reads. That leader may have served reads above
-    /// `Reads::fresh`, so the next validation needs a new timestamp from PD.
+    /// Whether a leader has refused to validate the reads as part of a one-phase commit. That leader may have served
+    /// reads after the timestamp `Reads::fresh`, so the separate validation needs a new timestamp from PD.
     is_declined: AtomicBool,
     keys: Vec<Mutation>,
 }
@@ -331,8 +334,8 @@ impl Job {
             return client.timestamp().await;
         }
         let ts = client.timestamp().await?;
-        // Check the row locks after the commit timestamp was issued. The next transaction to lock those rows then reads
-        // above that timestamp, and so sees this one's writes.
+        // Check that the row locks are still held only after the commit timestamp was issued. Any transaction that
+        // locks those rows later then reads above that timestamp, and so sees this transaction's writes.
         let proven = client.check_rows(self.job.start_ts, rows, deadline);
         try_join(self.validate(ts, true, deadline), proven).await.map(|_| ts)
     }
@@ -401,9 +404,9 @@ impl Job {
         Ok(runs)
     }
 
-    /// Returns the `max_commit_ts` for a prewrite. A prewrite that validates reads always gets one, at most
-    /// `commit_horizon`. So even if its response is lost, the client knows the latest time at which it can have
-    /// committed.
+    /// Returns the upper bound of the commit timestamp, which a prewrite sends as `max_commit_ts`. With `has_reads` (a
+    /// serializable transaction) there always is one, a few seconds ahead at most. So even if the response is lost, the
+    /// client knows the latest time at which the transaction can have committed.
     fn bound(&self, has_reads: bool) -> Option<Timestamp> {
         let horizon = has_reads.then(|| commit_horizon(self.job.floor));
         self.job.max_commit_ts.iter().map(CommitBound::now).chain(horizon).min()
@@ -513,7 +516,8 @@ impl Job {
         })
     }
 
-    /// Returns the reply of an attempt, or the committer's event if it got no reply.
+    /// Converts the result of sending request `id`. Returns the store's reply, or else the `Event` that makes the
+    /// commit's state machine send the request again. Fails if a retry cannot help.
     fn unanswered(&self, id: SendId, attempt: Attempt) -> Result<Result<Reply, Event>, Error> {
         match attempt {
             Attempt::Answer(reply) => Ok(Ok(reply)),

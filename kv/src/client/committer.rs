@@ -101,7 +101,7 @@ pub enum Effect {
     ClearLock {
         /// The id of the prewrite request that the lock has blocked.
         id: SendId,
-        /// The other transaction's lock.
+        /// The lock that has blocked the prewrite. It belongs to another transaction.
         lock: LockRecord,
     },
     /// Fetch a commit timestamp from PD. Check that the reads are unchanged at it, that the row locks are still held,
@@ -159,12 +159,12 @@ pub enum Event {
     /// An async-commit prewrite has locked its keys, but the leader fell back to two-phase commit. The transaction is
     /// not committed until its primary key is.
     Undecided(SendId),
-    /// The transaction is committed: by this 1PC request or an earlier attempt of it, or by a client that resolved its
-    /// locks.
+    /// The transaction is committed at this timestamp. Either a 1PC request has committed it, or another client has
+    /// done so while resolving its locks.
     IsCommitted(SendId, Timestamp),
     /// A lock of another transaction is in the way; nothing was written.
     Locked(SendId, LockRecord),
-    /// The blocking lock was resolved, or the wait for it is over.
+    /// The result of `Effect::ClearLock`: the lock that blocked this prewrite was resolved, or the wait for it is over.
     Cleared(SendId),
     /// The request failed permanently. This attempt wrote nothing.
     Refused(SendId, Error),
@@ -271,8 +271,8 @@ impl Committer {
         }
     }
 
-    /// Creates the committer for a large transaction that has already prewritten (spilled) all its writes. `primary`
-    /// contains only the mutation of the primary key. The commit skips the prewrite phase.
+    /// Creates the committer for a large transaction that has already stored all its writes as locks, so that the
+    /// prewrite phase is skipped. `primary` contains only the mutation of the primary key.
     pub fn spilled(primary: Vec<Mutation>) -> Self {
         let all = 0..primary.len();
         Committer { phase: Phase::Timestamp, locked: vec![all], ..Self::new(primary, false, false) }
@@ -374,8 +374,8 @@ impl Committer {
         effects.push(Effect::TakeTimestamp);
     }
 
-    /// Starts to validate the reads before `runs` are prewritten. `lost` is true if an earlier 1PC request for them got
-    /// no response.
+    /// Starts to validate a serializable transaction's reads. The mutations in `runs` are prewritten afterwards. `lost`
+    /// is true if an earlier 1PC request with those mutations got no response.
     fn validate(&mut self, runs: Vec<MutationRange>, lost: bool, effects: &mut Vec<Effect>) {
         self.phase = Phase::Validating { runs, lost };
         effects.push(Effect::Validate);
@@ -517,8 +517,8 @@ impl Committer {
         effects.push(Effect::Prewrite { id, run, protocol, validated, repeat });
     }
 
-    /// Reports success, and has the remaining locks committed in the background. For an async commit, that includes the
-    /// keys whose prewrite response has not arrived.
+    /// Finishes the commit successfully, and emits the effect that commits the remaining locks in the background. For
+    /// an async commit, these include the keys whose prewrite response has not arrived.
     fn committed(&mut self, commit_ts: Timestamp, effects: &mut Vec<Effect>) {
         let mut runs = std::mem::take(&mut self.locked);
         if self.asynchronous {

@@ -28,8 +28,8 @@ const MAX_NOTICE_BYTES: usize = 1 << 20;
 /// in milliseconds.
 const HORIZON_MS: u64 = 5000;
 
-/// Returns an upper bound on the commit timestamps of a client whose last timestamp is `issued`, including commits
-/// whose outcome it never learns.
+/// Returns the highest timestamp at which a client's serializable transactions can commit, if `issued` is the last
+/// timestamp that it got from PD. This also bounds commits whose response was lost.
 pub(super) fn commit_horizon(issued: Timestamp) -> Timestamp {
     Timestamp::new(issued.physical_ms() + HORIZON_MS, 0)
 }
@@ -55,7 +55,8 @@ pub(super) struct ReadSet {
     pub phase: Phase,
 }
 
-/// Announces the writes of a reordered transaction: one that is serialized before its commit timestamp.
+/// The writes that a transaction announces to all nodes before it is reordered: it commits at `commit_ts`, but takes
+/// the earlier place just before `first_change` in the serial order (`reorder.rs`).
 struct ReorderNotice {
     first_change: Timestamp,
     commit_ts: Timestamp,
@@ -63,8 +64,8 @@ struct ReorderNotice {
 }
 
 impl ReorderNotice {
-    /// Returns whether a reader at `snapshot` comes after the reordered transaction in the serial order, yet does not
-    /// see its writes.
+    /// Returns whether a read at `snapshot` would wrongly miss these writes. That is so if their transaction is
+    /// serialized before `snapshot`, but commits after it.
     fn is_hidden_from(&self, snapshot: Timestamp) -> bool {
         (self.first_change..self.commit_ts).contains(&snapshot)
     }
@@ -85,18 +86,20 @@ struct State {
     /// The reads of committed transactions, by position in the serial order and start timestamp.
     committed: BTreeMap<(Timestamp, Timestamp), SpanList>,
     committed_bytes: usize,
-    /// Reads that are serialized at or before this timestamp may be missing from the tracker.
+    /// The timestamp up to which the tracked reads may be incomplete. All reads that are serialized later are known.
     low_water: Timestamp,
-    /// Whether the node has restarted and has not fetched a timestamp from PD since. Until then, the tracker cannot
-    /// bound the reads that the restart has lost.
+    /// Whether the node has restarted, and has not fetched a timestamp from PD since. The reads of the previous process
+    /// are lost, and only such a timestamp tells how recent they can be.
     has_unknown_past: bool,
-    /// The number of removed stores for which `low_water` has been raised. The reads tracked on their nodes are lost.
+    /// The number of stores that are known to be removed from the cluster. The reads tracked on their nodes are lost,
+    /// and `low_water` has been raised to reflect that.
     removed_stores: usize,
-    /// Reads of a key's newest version, which have no timestamp and still need one as their place in the serial order.
-    /// The first set was read before the pending timestamp request to PD, and the second after it. `None` if no task is
-    /// fetching timestamps.
+    /// The keys that were read without a timestamp (at their newest version). A background task fetches a timestamp
+    /// from PD as their place in the serial order. The first set gets the timestamp that is being fetched, and the
+    /// second set the next one. `None` if that task is not running.
     unstamped: Option<[ReadSpans; 2]>,
-    /// The announced writes of reordered transactions, by commit timestamp and start timestamp.
+    /// The writes announced by transactions that are serialized before their commit timestamp (`reorder.rs`), keyed by
+    /// commit timestamp and start timestamp.
     notices: BTreeMap<(Timestamp, Timestamp), ReorderNotice>,
     notice_bytes: usize,
     /// The highest commit timestamp of the `ReorderNotice`s that were evicted. Reads at older snapshots can no longer
@@ -157,13 +160,15 @@ impl State {
 #[derive(Default)]
 pub(crate) struct ConflictTracker {
     state: Mutex<State>,
-    /// The highest commit timestamp of any `ReorderNotice`. A read at or above it need not lock `state`.
+    /// The highest commit timestamp of any `ReorderNotice` received. A read at or above it cannot conflict with one,
+    /// and so need not lock `state`.
     newest_notice: AtomicU64,
 }
 
 impl ConflictTracker {
-    /// Stores the writes that a reordered transaction announces, unless they conflict with this node's reads. Returns
-    /// whether they were accepted. A request without writes withdraws the transaction's earlier announcements.
+    /// Handles a transaction's request to be serialized before its commit timestamp (`reorder.rs`). Stores its writes
+    /// and returns `true`, unless they conflict with reads on this node. A request without writes withdraws the
+    /// transaction's earlier requests.
     pub(crate) fn receive(&self, request: ReorderRequest) -> bool {
         let (writer, commit_ts) = (Timestamp(request.start_ts), Timestamp(request.commit_ts));
         let mut writes = ReadSpans::default();
@@ -190,8 +195,8 @@ impl ConflictTracker {
         is_accepted
     }
 
-    /// Registers a transaction that reads at `snapshot`, before its first read. Returns `false` if it must take a newer
-    /// snapshot, because the tracker has evicted `ReorderNotice`s that it would need to check the reads.
+    /// Registers a serializable transaction that reads at `snapshot`, before its first read. Returns `false` if it must
+    /// take a newer snapshot: the tracker has already evicted writes that its reads would be checked against.
     pub(super) fn open(&self, start_ts: Timestamp, reads: &Arc<Mutex<ReadSet>>, snapshot: Timestamp) -> bool {
         let mut state = self.state.lock();
         let mut set = reads.lock();
@@ -222,8 +227,8 @@ impl ConflictTracker {
         self.has_notice_above(snapshot) && self.state.lock().notices_above(snapshot).any(hides)
     }
 
-    /// Returns whether reads of `spans` at `snapshot` may have missed a write of a reordered transaction (one that is
-    /// serialized before its commit timestamp).
+    /// Returns whether reads of `spans` at `snapshot` may have missed a write of a reordered transaction. Such a
+    /// transaction takes a place in the serial order that is earlier than its commit timestamp (`reorder.rs`).
     pub(super) fn may_miss_reordered(&self, snapshot: Timestamp, spans: &ReadSpans) -> bool {
         self.has_notice_above(snapshot) && {
             let state = self.state.lock();
@@ -232,8 +237,8 @@ impl ConflictTracker {
         }
     }
 
-    /// Records a read of the newest version of `key`, which has no timestamp yet. Returns `true` if the caller must
-    /// start the task that fetches timestamps for such reads from PD.
+    /// Records that the newest version of `key` is read without a timestamp. A background task later fetches a
+    /// timestamp from PD, as the read's place in the serial order. Returns `true` if the caller must start that task.
     pub(super) fn add_unstamped(&self, key: &[u8]) -> bool {
         let mut state = self.state.lock();
         let is_first = state.unstamped.is_none();
@@ -241,8 +246,8 @@ impl ConflictTracker {
         is_first
     }
 
-    /// Selects the reads from `add_unstamped` that the next timestamp from PD will apply to. Call it before requesting
-    /// that timestamp. Returns `false` if there are no such reads, and the fetching task should end.
+    /// Selects the reads recorded by `add_unstamped` so far, which will get the next timestamp from PD as their place
+    /// in the serial order. Call it before requesting that timestamp. Returns `false` if no read needs one.
     pub(super) fn begin_stamp(&self) -> bool {
         let mut state = self.state.lock();
         let [mut asked, later] = state.unstamped.take().unwrap_or_default();
@@ -266,8 +271,9 @@ impl ConflictTracker {
         self.state.lock().knows_reads_from(position)
     }
 
-    /// Records that some node's reads are unknown, because it was removed or does not answer. `issued` is at or above
-    /// that node's last timestamp. No transaction may then be reordered to a time at which that node may have read.
+    /// Records that another node's serializable reads cannot be checked, because it was removed or does not answer.
+    /// `issued` is at or above that node's last timestamp. Transactions can then no longer be moved, in the serial
+    /// order, to a time at which that node may have read.
     pub(super) fn lose_reads(&self, issued: Timestamp) {
         let mut state = self.state.lock();
         state.low_water = state.low_water.max(commit_horizon(issued));
@@ -287,13 +293,14 @@ impl ConflictTracker {
         }
     }
 
-    /// Returns whether [`Self::note_removed`] has recorded at least `stores` removed stores.
+    /// Returns whether the tracker already knows that at least `stores` stores were removed from the cluster. See
+    /// [`Self::note_removed`].
     pub(super) fn knows_removed(&self, stores: usize) -> bool {
         self.state.lock().removed_stores >= stores
     }
 
-    /// Records that `stores` stores in total were removed from the cluster before the timestamp `issued`, so their
-    /// nodes' reads are unknown. Those nodes stop at their next heartbeat.
+    /// Records that `stores` stores in total were removed from the cluster before the timestamp `issued`. The
+    /// serializable reads on their nodes can no longer be checked. Those nodes stop at their next heartbeat.
     pub(super) fn note_removed(&self, stores: usize, issued: Timestamp) {
         self.lose_reads(issued);
         self.state.lock().removed_stores = stores;

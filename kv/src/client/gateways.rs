@@ -18,8 +18,8 @@ use crate::Error;
 /// A store that has not answered within this time is treated as down.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// How long table lock requests may use the cached list of stores. A request that misses a newly joined node is retried
-/// after a longer pause than this, and then reaches it.
+/// How long the cached list of stores is used for table lock requests. A request may thus miss a node that has just
+/// joined. Its retry comes after the list has expired, and so reaches that node.
 const STORES_RECENT: Duration = Duration::from_millis(150);
 
 fn of_gateways(answers: Vec<(StoreId, kv_response::Body)>) -> Result<Vec<GatewayResponse>, Error> {

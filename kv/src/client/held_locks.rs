@@ -11,15 +11,16 @@ use crate::row_locks::LockScope;
 /// The rows that a transaction has locked or requested to lock.
 #[derive(Debug, Default)]
 pub(crate) struct HeldRows {
-    /// The iteration order of this map differs between runs, so every method that lists its keys sorts them.
+    /// The lock state of each row, by key. The iteration order differs between runs, so methods that list keys sort
+    /// them.
     rows: HashMap<Bytes, HeldRow>,
     /// The keys of `rows`, by the sequence number of their first request.
     order: BTreeMap<usize, Bytes>,
     asked: usize,
-    /// The lock upgrades, which a rollback to a savepoint undoes. Maps a row and its earlier mode to the sequence
-    /// number of the last request for a stronger mode.
+    /// The lock upgrades, recorded so that a rollback to a savepoint can undo them. The key is a row and the mode that
+    /// it had before. The value is the sequence number of the last request for a stronger mode.
     upgrades: BTreeMap<(Bytes, RowLockMode), usize>,
-    /// How many times the transaction has started to weaken row locks.
+    /// The number of lock downgrades (changes to a weaker mode) that the transaction has started.
     downgrades: u64,
     /// The key range of each pack (many shared row locks held as one), by its anchor: the key in `rows` that represents
     /// it.
@@ -48,7 +49,7 @@ pub(crate) struct LockToVerify {
 #[derive(Debug)]
 struct HeldRow {
     mode: RowLockMode,
-    /// The row's newest version when it was locked. `None` if the lock was requested but no grant was received.
+    /// The commit timestamp of the row's newest version when it was locked. `None` until the lock is granted.
     seen: Option<Timestamp>,
     /// The region and Raft term in which the lock was first granted. A later grant by another leader does not prove
     /// that the lock was held in between.
@@ -81,9 +82,10 @@ impl HeldRows {
         }
     }
 
-    /// Records that a row lock was granted. `seen` is the commit timestamp of the row's newest version. Returns `false`
-    /// if the transaction had locked the row before and it has changed since. An earlier KEY SHARE lock does not count,
-    /// because it allows updates.
+    /// Records that a row lock was granted. `seen` is the commit timestamp of the row's newest version.
+    ///
+    /// Returns `false` if the row has changed although the transaction had already locked it. A change under a KEY
+    /// SHARE lock is accepted, because that mode allows updates.
     pub(crate) fn granted(&mut self, key: &Bytes, mode: RowLockMode, seen: Timestamp, place: LockScope) -> bool {
         let Some(row) = self.rows.get_mut(key) else { return true };
         row.place.get_or_insert(place);
@@ -126,12 +128,12 @@ impl HeldRows {
         self.rows.get(key).map(|row| row.mode)
     }
 
-    /// Returns the row's version when it was locked, in any mode.
+    /// Returns the commit timestamp that the row had when it was locked, or `None` if it is not locked in any mode.
     pub(crate) fn version(&self, key: &Bytes) -> Option<Timestamp> {
         self.rows.get(key)?.seen
     }
 
-    /// Returns the newest version of any locked row.
+    /// Returns the highest commit timestamp that any of the rows had when it was locked, or zero if none is locked.
     pub(crate) fn newest(&self) -> Timestamp {
         self.rows.values().filter_map(|row| row.seen).max().unwrap_or(Timestamp::ZERO)
     }
@@ -149,8 +151,8 @@ impl HeldRows {
         self.take_all(&keys)
     }
 
-    /// Undoes the lock upgrades since `place`, an earlier result of `count`. The caller must send the returned request
-    /// to the stores.
+    /// Undoes the lock upgrades from lock request number `place` on (see `count`), for a rollback to a savepoint. The
+    /// caller must send the returned request to the stores.
     pub(crate) fn downgrade_since(&mut self, place: usize) -> Downgrade {
         let later = self.upgrades.iter().filter(|(_, at)| **at >= place);
         let mut earlier_modes = Vec::from_iter(later.map(|(upgrade, _)| upgrade.clone()));
@@ -172,13 +174,13 @@ impl HeldRows {
         downgrade
     }
 
-    /// Returns how many times the transaction has started to weaken row locks.
+    /// Returns the number of lock downgrades (changes to a weaker mode) that the transaction has started.
     pub(crate) fn downgrades(&self) -> u64 {
         self.downgrades
     }
 
-    /// Removes the locks on `keys` that were requested since `place`, an earlier result of `count`. Returns their keys
-    /// grouped by store.
+    /// Removes the locks on `keys`, except those requested before lock request number `place` (see `count`). Returns
+    /// the removed keys, grouped by store.
     pub(crate) fn take_some(&mut self, keys: &[Bytes], place: usize) -> BTreeMap<StoreId, Vec<Bytes>> {
         let since = |key: &&Bytes| self.rows.get(*key).is_some_and(|row| row.at >= place);
         let keys: Vec<Bytes> = keys.iter().filter(since).cloned().collect();
@@ -232,8 +234,9 @@ impl HeldRows {
         self.packs.contains_key(key)
     }
 
-    /// Creates the synthetic key (anchor) whose lock will stand for a pack of shared row locks, and records that lock
-    /// as requested. `first` is the pack's first key, and `owner` makes the anchor unique.
+    /// Prepares to replace many shared row locks by a single lock on a synthetic key, the anchor. Returns that key, and
+    /// records its lock as requested. It is built from `first`, the first of the rows, and from `owner`, which makes it
+    /// unique.
     pub(crate) fn ask_anchor(&mut self, first: &Bytes, owner: Timestamp) -> Bytes {
         let anchor = Bytes::from([first, &[0][..], &owner.0.to_be_bytes(), &self.asked.to_be_bytes()].concat());
         if let Some(&HeldRow { mode, store, .. }) = self.rows.get(first) {
@@ -242,8 +245,8 @@ impl HeldRows {
         anchor
     }
 
-    /// Replaces the row locks of `keys` by the one lock on `anchor`. That lock counts as requested with the oldest of
-    /// them, so that a rollback to a savepoint does not release any of them too early.
+    /// Replaces the row locks of `keys` by a single lock on the synthetic key `anchor`. The new lock gets the request
+    /// number of the oldest lock that it replaces. So a rollback to a savepoint releases none of the rows too early.
     pub(crate) fn packed(&mut self, anchor: Bytes, keys: &[Bytes], place: LockScope) {
         let rows = || keys.iter().filter_map(|key| self.rows.get(key));
         let (oldest, seen) = (rows().map(|row| row.at).min(), rows().filter_map(|row| row.seen).max());

@@ -46,8 +46,8 @@ fn proven(answers: &[(StoreId, SleepersResponse)]) -> Vec<KeyRange> {
     ranges
 }
 
-/// Returns the key up to which the sorted `ranges` cover all keys from `key` on; empty means unbounded. Returns `None`
-/// if no range contains `key`.
+/// Finds the range that contains `key` in the sorted `ranges`, and extends it over all adjoining ones. Returns the end
+/// key of the result (empty means unbounded), or `None` if no range contains `key`.
 pub(super) fn behind(ranges: &[KeyRange], key: &Bytes) -> Option<Bytes> {
     let mut at = ranges.partition_point(|range| range.start <= *key).checked_sub(1)?;
     if !ranges[at].contains(key) {

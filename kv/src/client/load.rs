@@ -27,8 +27,9 @@ const MAX_PARALLEL: usize = 2;
 const REQUEST_BYTES: usize = 6 << 20;
 
 impl Client {
-    /// Writes `run` at `ts`, the start of an open transaction of this client. Reads at `ts` or later see all rows once
-    /// this has completed. Rows that were written stay when the load fails or is dropped.
+    /// Bulk-loads the sorted rows `run` as versions at `ts`, which must be the start timestamp of an open transaction
+    /// of this client. Once this has completed, reads at `ts` or later see all rows. If the load fails or is dropped,
+    /// the rows already written stay.
     ///
     /// With `distinct`, fails with [`Error::AlreadyExists`] if a key has a value from another timestamp. Such loads of
     /// one range must not run concurrently.
@@ -51,16 +52,16 @@ impl Client {
         let client = self.clone();
         self.in_background(async move {
             let run = rows.sort()?;
-            // Discard one timestamp. An earlier commit may lie one above PD's last timestamp, and the load must be
-            // newer than that commit.
+            // Fetch and discard one timestamp. A 1PC may have committed at PD's last timestamp plus one, and the load
+            // must be newer than that commit.
             client.timestamp().await?;
             let txn = client.begin().await?;
             client.load(txn.start_ts(), run, distinct).await
         })
     }
 
-    /// Makes the leaders cache `range` as column blocks for the scan `pushdown`, in a background task. Stores without
-    /// spare memory build none.
+    /// Warms the leaders' columnar caches in a background task: scans `range` with the pushed-down scan `pushdown`,
+    /// without returning rows. Stores without spare memory cache nothing.
     pub fn build_blocks_in_background(
         &self,
         range: KeyRange,

@@ -1,4 +1,4 @@
-//! Keeps the row locks of this client's transactions alive while they are open: one task for all of them.
+//! Sends keep-alives for the row locks of this client's open transactions. One background task serves all of them.
 
 use std::{
     collections::BTreeMap,
@@ -20,7 +20,7 @@ use super::{Client, txn};
 /// Maximum number of transactions in one keep-alive message.
 const MAX_OWNERS: usize = 10_000;
 
-/// The transactions that have row locks.
+/// The state of the keep-alive task: the client's transactions that hold row locks, and whether the task is running.
 #[derive(Default)]
 pub(crate) struct LockHeartbeat {
     owners: Mutex<BTreeMap<Timestamp, Weak<txn::Inner>>>,

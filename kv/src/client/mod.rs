@@ -132,8 +132,8 @@ impl Default for ClientConfig {
             outcome_grace: Duration::from_secs(5),
             lock_ttl: Duration::from_millis(2000),
             spill_bytes: 32 << 20,
-            // Less than half of `spill_rows`, so that the batch being sent and the one being filled together stay below
-            // that limit.
+            // Two batches of writes can be in memory at once: one being sent and one being filled. Together they must
+            // stay below `spill_rows`.
             flush_keys: 48_000,
             spill_rows: 100_000,
             ingest_bytes: 256 << 10,
@@ -142,8 +142,8 @@ impl Default for ClientConfig {
     }
 }
 
-/// For each store, how many reads of a key's newest version (without a timestamp) it has reported. Commits send the
-/// count back, so that the store can order them after later reads (`newest.rs`).
+/// For each store, its last reported count of reads without a timestamp (reads of a key's newest version). A commit
+/// sends the count back, so that the store can order the commit after the reads served since (`newest.rs`).
 type KnownReads = BTreeMap<StoreId, wire::NewestReads>;
 
 /// Runs transactions. Cheap to clone; clones share the region map.
@@ -166,9 +166,9 @@ struct Inner {
     conflicts: Arc<ConflictTracker>,
     /// The newest timestamp from PD, and when it was requested.
     recent: Mutex<(Timestamp, Instant)>,
-    /// For each store, the last count it has reported of its reads of newest versions (`newest.rs`).
+    /// Each store's last reported count of reads without a timestamp, which commits send back to it (`newest.rs`).
     newest_reads: Mutex<Arc<KnownReads>>,
-    /// PD's last list of stores, and when it was asked for.
+    /// The cached ids of the cluster's stores, and the time at which they were requested from PD.
     stores: Mutex<Option<(Vec<StoreId>, Instant)>>,
     hot_rows: HotRows,
     jobs: Arc<JobScheduler>,
@@ -237,9 +237,9 @@ impl Client {
         Ok(Txn::new(self.clone(), self.timestamp().await?, known))
     }
 
-    /// Begins a transaction with a prefetched timestamp ([`Pd::spare_timestamp`]), which saves a request to PD. Returns
-    /// `None` if there is none. That timestamp is a few milliseconds old, so reads still fetch a new snapshot, as with
-    /// [`Txn::at_fresh_snapshot`].
+    /// Begins a transaction whose start timestamp was prefetched ([`Pd::spare_timestamp`]), which saves a request to
+    /// PD. Returns `None` if no such timestamp is cached. The start timestamp is a few milliseconds old, so reads fetch
+    /// a newer snapshot, as with [`Txn::at_fresh_snapshot`].
     pub fn begin_with_spare_timestamp(&self) -> Option<Txn> {
         let start_ts = self.inner.pd.spare_timestamp()?;
         Some(Txn::new(self.clone(), start_ts, Arc::default()).at_fresh_snapshot())
@@ -307,8 +307,9 @@ impl Client {
         &self.inner.jobs
     }
 
-    /// Returns each store's last reported count of reads of newest versions (`newest.rs`), which a commit sends back to
-    /// it. Call this before fetching the lower bound of the commit timestamp from PD.
+    /// Returns each store's last reported count of reads without a timestamp. A commit sends it back, so that the store
+    /// can order the commit after later reads (`newest.rs`). Call this before fetching the lower bound of the commit
+    /// timestamp from PD.
     pub(crate) fn known_reads(&self) -> Arc<KnownReads> {
         self.inner.newest_reads.lock().clone()
     }

@@ -62,7 +62,7 @@ struct Entry {
 
 struct UnresponsiveStore {
     store: StoreId,
-    /// How many more leader hints that name this store are ignored.
+    /// How many more `NotLeader` errors that name this store as the leader are ignored, before it is tried again.
     declines: usize,
 }
 
@@ -83,9 +83,9 @@ impl Entry {
     }
 }
 
-/// How many leader hints that name an unresponsive store are ignored before that store is tried again. This takes about
-/// a third of a second. So one lost message costs little, and a stopped leader is asked at most twice before its
-/// successor is elected.
+/// How many `NotLeader` errors that name an unresponsive store as the leader are ignored, before that store is tried
+/// again. They take about a third of a second. So one lost message costs little, and a stopped leader is asked at most
+/// twice before its successor is elected.
 const DECLINES: usize = 8;
 /// How many times all peers of a region are tried without finding its leader, before the region is looked up at PD
 /// again.
@@ -105,7 +105,8 @@ impl RegionMap {
         if entry.region.range.contains(key) { entry.route() } else { None }
     }
 
-    /// The region that holds the keys just below `end` (empty: the last region), for scans that run backwards.
+    /// Returns the cached region that holds the keys just below `end`, for reverse scans. An empty `end` selects the
+    /// last region.
     pub fn locate_before(&self, end: &[u8]) -> Option<Route> {
         let (_, entry) = if end.is_empty() {
             self.by_start.iter().next_back()?

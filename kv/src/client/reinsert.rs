@@ -15,10 +15,11 @@ use crate::Error;
 /// Maximum bytes of the keys that one transaction re-inserts after a concurrent delete, including their old values. A
 /// limit is needed because they cannot be spilled to the stores.
 const MAX_REINSERTED_BYTES: usize = 32 << 20;
-/// Approximate memory overhead of a reinserted key, in addition to its bytes.
+/// Approximate memory overhead of one entry of `Reinsertions`, in bytes, in addition to its key and value.
 const KEY_OVERHEAD: usize = 128;
 
-/// The keys that this transaction inserts although another one has deleted them after this one's snapshot.
+/// The keys that this transaction inserts, and that a concurrent transaction has deleted after this transaction's
+/// snapshot was taken.
 #[derive(Default)]
 pub(crate) struct Reinsertions {
     /// For each key: when it was deleted, and its value in the snapshot.
@@ -42,9 +43,9 @@ impl Reinsertions {
 pub struct ReinsertedKey {
     /// The key that was deleted and inserted again.
     pub key: Bytes,
-    /// The deleted value, which the snapshot still sees.
+    /// The key's old value. Another transaction has deleted it, but this transaction's snapshot still contains it.
     pub deleted: Bytes,
-    /// The value that this transaction has written, if the current statement sees one.
+    /// The key's new value, as written by this transaction. `None` if the current statement sees no such value.
     pub own: Option<Bytes>,
 }
 
@@ -94,8 +95,8 @@ impl Txn {
         let (keys, mut found) = (Vec::from_iter(self.state()?.reinserted.visible_in(range)), Vec::new());
         for (key, deleted_at, deleted) in keys {
             let own = match self.own(&key) {
-                // The transaction's write may have been spilled to the store. Read at the time of the deletion, when
-                // the key has no committed value, so that only that write is found.
+                // The transaction's own write may already have been sent to the store. Read at the time of the
+                // deletion: the key has no committed value then, so only the own write can be found.
                 None if self.has_spilled() => self.asking().read_at(key.clone(), self.at(deleted_at)).await?,
                 own => own.flatten(),
             };

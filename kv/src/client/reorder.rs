@@ -86,8 +86,9 @@ impl Client {
         Ok(members.iter().map(|store| StoreId(store.id)).collect())
     }
 
-    /// Announces a reordered transaction's writes to all `members`, and returns whether all accept. If not, withdraws
-    /// the announcement, so that no reader fails because of a transaction that never commits.
+    /// Asks all `members` to let a transaction be serialized before its commit timestamp, by sending them its writes.
+    /// Returns whether all accept. If not, withdraws the request, so that no reader fails because of a transaction that
+    /// never commits.
     async fn send_notice(&self, members: Vec<StoreId>, notice: ReorderRequest) -> bool {
         let (count, start_ts, commit_ts) = (members.len(), notice.start_ts, Timestamp(notice.commit_ts));
         let answers = self.ask_stores(members, Body::Reorder(notice)).await;

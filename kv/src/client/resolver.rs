@@ -63,13 +63,13 @@ impl LockWait {
         LockWait { yields: true, ..Self::on_keys() }
     }
 
-    /// Creates the wait state for a write of many keys. Unlike `writing_keys`, it resolves locks in batches, because
-    /// the next lock probably has the same owner.
+    /// Creates the lock wait state for a write of many keys. Unlike `writing_keys`, it resolves a blocking
+    /// transaction's locks in batches, because that transaction has probably locked the next keys too.
     pub(crate) fn writing_range() -> Self {
         LockWait { neighbours: SWEEP, ..Self::writing_keys() }
     }
 
-    /// Creates the wait state for a read of single keys at `read_ts`.
+    /// Creates the lock wait state for point reads at `read_ts`.
     pub(crate) fn reading_keys(read_ts: Timestamp) -> Self {
         LockWait { read_ts: Some(read_ts), ..Self::on_keys() }
     }

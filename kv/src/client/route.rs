@@ -261,8 +261,8 @@ impl Client {
         }
     }
 
-    /// Handles an attempt of a request that is safe to repeat. Returns the reply, `None` after a pause if the caller
-    /// should retry, or a final error.
+    /// Handles the result of one attempt to send a request that is safe to repeat. Returns the reply if there is one.
+    /// Returns `None`, after any backoff pause, if the caller should retry. Fails if a retry cannot help.
     pub(crate) async fn settle(
         &self,
         attempt: Attempt,
@@ -285,8 +285,9 @@ impl Client {
         }
     }
 
-    /// Returns the deadline for the next attempt of a large write. Each of the first three timeouts starts a new
-    /// deadline, so that a few slow attempts under load do not fail a transaction that has run for minutes.
+    /// Returns the deadline for the next attempt of a large write. The first three times that an attempt gets no
+    /// response, the deadline starts anew. So a few slow attempts under load do not fail a transaction that has run for
+    /// minutes.
     pub(crate) fn renewed(&self, deadline: Deadline, attempt: &Attempt, backoff: &Backoff) -> Deadline {
         const RENEWALS: u32 = 3;
         if matches!(attempt, Attempt::Lost(_)) && backoff.losses() < RENEWALS { self.deadline() } else { deadline }

@@ -38,8 +38,8 @@ const KEYS_BETWEEN_SPILLS: usize = 16 * MAX_KEYS;
 /// Maximum bytes of the statement text that is shown to other sessions.
 const MAX_LABEL_BYTES: usize = 200;
 
-/// The timeout of one `Await` request, in which a store watches for a deadlock. `AWAIT_PAUSE` is the pause before a
-/// retry if the store does not answer.
+/// The timeout of one `Await` request, which reports a wait for other transactions to a store for deadlock detection.
+/// `AWAIT_PAUSE` is the pause before a retry if the store does not answer.
 const AWAIT: Duration = Duration::from_secs(1);
 const AWAIT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -85,12 +85,13 @@ pub struct LockedRow {
     pub skipped: bool,
     /// Whether this transaction has itself changed the key since the current statement began.
     pub own_change: OwnChange,
-    /// Whether other transactions have deleted or moved the row since the snapshot. Not reported with
-    /// [`RowLock::absent`].
+    /// Whether other transactions have deleted the row or changed its key since the snapshot. Not reported if the
+    /// request has set [`RowLock::absent`].
     pub fate: RowStatus,
 }
 
-/// What has happened to a row since a snapshot. Unless it is `Same`, any value under the key belongs to another row.
+/// Whether a row was deleted, or got a new key, since a snapshot. In both cases, any value that is now stored under the
+/// old key belongs to a different row.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum RowStatus {
     /// The key still holds the same row, though it may have been updated.
@@ -105,7 +106,8 @@ pub enum RowStatus {
         /// The commit timestamp of the change.
         at: Timestamp,
     },
-    /// The row's new key is unknown: it moved to another table, or was moved by a transaction that has spilled.
+    /// The row's key was changed, but the new key is not recorded. That happens if the row moved to another table, or
+    /// if a large transaction sent the change to the stores before its commit.
     Untraceable,
 }
 
@@ -123,8 +125,8 @@ impl Txn {
         self.client().undo_row_locks(self.start_ts(), BTreeMap::new(), downgrade).await;
     }
 
-    /// Downgrades the locks of `keys` that were taken for a write that did not happen. The rows stay locked, but no
-    /// longer block uniqueness checks (`Probe` requests), which only wait for writers.
+    /// Weakens the write locks on those of `keys` that the transaction has not written after all. The rows stay locked,
+    /// but no longer block other transactions' uniqueness checks, which wait only for writers.
     pub async fn downgrade_unwritten(&self, keys: &[Bytes]) {
         let downgrade = {
             let Ok(mut state) = self.state() else { return };
@@ -196,9 +198,11 @@ impl Txn {
         Ok(rows)
     }
 
-    /// Takes the row locks of keys that are already in the write buffer, that is, written since the last
-    /// [`Txn::make_room`]. A returned row has a value only if it is a duplicate: this transaction has inserted the key,
-    /// but it already exists. Never spills the buffer.
+    /// Takes the row locks of keys that the transaction has already written to its buffer since the last
+    /// [`Txn::make_room`]. Never sends the buffer to the stores.
+    ///
+    /// A returned row has a value only for a duplicate: a key that this transaction has inserted, but that already
+    /// exists.
     pub async fn lock_written(&self, keys: &[Bytes], lock: &RowLock) -> Result<Vec<LockedRow>, Error> {
         let mut rows = self.lock_any_order(keys, keys.to_vec(), lock, None).await?;
         let state = self.state()?;
@@ -208,8 +212,9 @@ impl Txn {
         Ok(rows)
     }
 
-    /// Follows a row from [`Txn::lock_rows`] whose key other transactions have changed, and locks it under its present
-    /// key. Returns that key and the row. The row has no value if it was deleted or is [`RowStatus::Untraceable`].
+    /// Takes a `row` returned by [`Txn::lock_rows`], and follows the changes that other transactions have made to its
+    /// key. Locks the row under its current key, and returns that key and the row. The row has no value if it was
+    /// deleted or is [`RowStatus::Untraceable`].
     pub async fn follow_row(
         &self,
         mut key: Bytes,
@@ -252,8 +257,8 @@ impl Txn {
         for (row, own) in rows.iter_mut().zip(own) {
             let Some(((generation, value), version, is_reinserted)) = own else { continue };
             (row.value, row.own_change) = (value, self.change_in(generation));
-            // If this transaction has inserted the key after another one deleted it, the row is new. The other
-            // transaction's commit is then no change of this row.
+            // If this transaction has inserted the key after another one deleted it, the key holds a new row. Report no
+            // commit timestamp then, because the delete did not change that row.
             row.commit_ts =
                 if is_reinserted { Timestamp::ZERO } else { row.commit_ts.max(version.unwrap_or_default()) };
             if row.own_change == OwnChange::None || is_reinserted {
@@ -300,8 +305,9 @@ impl Txn {
         Ok(try_join_all(requests).await?.into_iter().flatten().collect())
     }
 
-    /// Upgrades the transaction's shared row locks to exclusive ones, except on rows that others also hold. Adds them
-    /// to the write buffer, so that they are moved to the stores (spilled) with it and free the client's memory.
+    /// Upgrades the transaction's shared row locks to exclusive ones, except on rows that others also hold. The
+    /// upgraded locks are added to the write buffer. They are later stored like prewrites, which frees the client's
+    /// memory.
     pub(super) async fn escalate_shared_locks(&self) -> Result<(), Error> {
         let lock = RowLock { mode: RowLockMode::Update, on_locked: OnLocked::Skip, absent: true, label: Bytes::new() };
         let keys = self
@@ -355,8 +361,8 @@ impl Txn {
         Ok(rows)
     }
 
-    /// Sends one lock request, for the first of `keys` that lie in one region. Returns the rows that it has locked, a
-    /// prefix of `keys`. An empty result means that the caller must try again.
+    /// Sends one lock request, with those of the sorted `keys` that lie in the first key's region. Returns the locked
+    /// rows, which correspond to a prefix of `keys`. An empty result means that the caller must try again.
     async fn lock_head(
         &self,
         keys: &[Bytes],
@@ -432,13 +438,13 @@ impl Txn {
             let commit_ts = Timestamp(row.commit_ts);
             let is_wanted = lock.mode != RowLockMode::Probe && (row.exists || lock.absent);
             if row.own {
-                // The transaction has already prewritten (spilled) this key. That lock makes an in-memory row lock
-                // unnecessary.
+                // The transaction has already written this key to the store, as a prewritten lock. That lock blocks
+                // others, so no in-memory row lock is needed.
                 state.locks.forget(key);
             } else if row.skipped || !(is_wanted || state.locks.version(key).is_some()) {
                 state.locks.forget(key);
-                // A `Probe` of a newer row only tells the caller which key to lock next, so it does not count as a
-                // read.
+                // A `Probe` (a uniqueness check) may find a row that is newer than the snapshot. The caller only uses
+                // it to choose the key to lock next, so it is not added to the read set.
                 let is_hint = lock.mode == RowLockMode::Probe && commit_ts > self.first_snapshot();
                 if let (false, Some(reads)) = (row.skipped || is_hint, &mut state.reads) {
                     // No lock protects the row's absence, so add the key to the read set for serializable validation.

@@ -43,8 +43,8 @@ pub struct SpanOptions {
     pub reverse: bool,
 }
 
-/// The first rows of one scanned key range (span). Only `rest` tells whether more follow: `rows` may be empty although
-/// they do.
+/// The first rows of one scanned key range (span). `rows` may be empty although the scan is not complete, so check
+/// `rest` to see whether more rows follow.
 #[derive(Clone, Debug, Default)]
 pub struct SpanPage {
     /// The rows, in scan order.

@@ -26,11 +26,11 @@ use crate::{Error, latch};
 
 /// The number of slots that keys are hashed into. A power of two.
 const SLOTS: usize = 1024;
-/// After a write based on a follower's row has failed, how long that row is locked at the leader instead.
+/// How long a row is not read from a follower, but locked at the leader, after a write based on such a read has failed.
 const BACKOFF: Duration = Duration::from_secs(1);
 
-/// The rows that must not be read from a follower for now, because a write based on such a read has failed. Keys are
-/// hashed into slots. Each slot has the time until which this applies, in milliseconds of the client's clock.
+/// The rows that are temporarily not read from a follower, because a write based on such a read has failed. Keys are
+/// hashed into slots. Each slot holds the end of that period, in milliseconds of the client's clock.
 pub(super) struct HotRows(Box<[AtomicU64]>);
 
 impl Default for HotRows {
@@ -94,8 +94,8 @@ impl Txn {
         Some(pair.value)
     }
 
-    /// Returns whether the transaction has read a row with [`Txn::get_speculative`]. If so, its errors may be due to a
-    /// stale value.
+    /// Returns whether the transaction has read a row from a follower, with [`Txn::get_speculative`]. If so, its errors
+    /// may be due to a stale value.
     pub fn is_speculative(&self) -> bool {
         self.inner.state.lock().speculative.is_some()
     }

@@ -68,12 +68,12 @@ use super::{
 /// The state of a large transaction that has spilled: sent buffered writes to the stores as locks before its commit.
 pub(crate) struct SpillState {
     hold: Arc<SpilledLocksGuard>,
-    /// The sequence number of the last batch of spilled writes.
+    /// The sequence number of the last batch of writes, or rollback to a savepoint, that was sent to the stores.
     parts: u64,
-    /// The newest generation (write sequence number) that was spilled.
+    /// The highest generation (write sequence number) that the writes sent to the stores can have.
     generation: u64,
-    /// The highest commit timestamp that the transaction saw when it locked the rows that are now spilled. It must
-    /// commit above this.
+    /// The highest commit timestamp that the rows sent to the stores had when they were locked. The transaction must
+    /// commit above it.
     newest: Timestamp,
     /// The batch of writes that is being sent to the stores.
     leaving: Option<Arc<SpillBatch>>,
@@ -88,7 +88,7 @@ struct SpillBatch {
     mutations: Vec<Mutation>,
     /// The keys of this batch that have in-memory row locks. Those are released once the batch is written.
     locked: Vec<Bytes>,
-    /// Rows whose in-memory locks must be held continuously until this batch's locks are stored.
+    /// The row locks to verify once this batch is written: they must not have been lost before that.
     guarded: Vec<LockToVerify>,
     marks: Vec<u64>,
 }
@@ -105,8 +105,8 @@ struct SpilledLocksGuard {
     /// The total number of keys that the transaction has spilled to the stores.
     writes: AtomicUsize,
     primary: Bytes,
-    /// For each index, by its key prefix: the lowest and the highest spilled key. The client finds its locks again
-    /// through these ranges.
+    /// The lowest and the highest key sent to the stores for each index, by the index's key prefix. The client does not
+    /// remember the single keys, so it commits or rolls back its locks by these ranges.
     extents: Mutex<BTreeMap<Bytes, (Bytes, Bytes)>>,
     /// Whether the primary lock has been written.
     stands: AtomicBool,
@@ -137,7 +137,7 @@ impl SpillState {
         self.leaving().map_or(BufferLookup::Unknown, |buffer| buffer.own(key, generation))
     }
 
-    /// Returns the batch of writes that is being spilled.
+    /// Returns the batch of writes that is being sent to the stores, if there is one.
     pub(crate) fn leaving(&self) -> Option<&Buffer> {
         self.leaving.as_ref().map(|part| &part.buffer)
     }
@@ -173,8 +173,8 @@ impl Txn {
         self.inner.state.lock().spilled.is_some()
     }
 
-    /// Returns a counter that grows whenever writes are moved from the client's memory to the stores. If two calls
-    /// return the same value, all writes between them are still in memory.
+    /// Returns a counter that grows whenever writes are moved from the client's memory to the stores. If it is
+    /// unchanged between two calls, all writes made in between are still in memory.
     pub fn spill_count(&self) -> u64 {
         self.inner.state.lock().spilled.as_ref().map_or(0, SpillState::parts_left)
     }
@@ -216,17 +216,20 @@ impl Txn {
         }
     }
 
-    /// Makes the transaction verify that its row locks were never lost, each time it replaces them by locks stored with
-    /// spilled writes. See [`Txn::guard_rows`].
+    /// Applies [`Txn::guard_rows`] to every locked row that the transaction sends to the stores before its commit. Each
+    /// time, the transaction fails if it has lost the in-memory lock of such a row.
     pub fn guard_spills(&self) {
         self.inner.state.lock().guard_spills = true;
     }
 
-    /// Reduces the number of row locks in the client's memory if it exceeds `spill_rows`. Exclusive locks are spilled,
-    /// that is, stored like prewrites. Shared locks are merged into packs, or else upgraded to exclusive ones and
-    /// spilled. A serializable transaction does not use packs, because it has to record each row that it releases.
+    /// Frees the client's memory if the transaction has more than `spill_rows` row locks:
     ///
-    /// Fails with [`Error::TooLarge`] if too many locks remain, because other transactions share their rows.
+    /// - Exclusive locks are written to the stores, like prewrites.
+    /// - Shared locks are merged into compact groups (packs). A serializable transaction skips this step, because it
+    ///   has to record each row that it releases.
+    /// - If too many shared locks remain, they are upgraded to exclusive ones and written to the stores too.
+    ///
+    /// Fails with [`Error::TooLarge`] if that is not enough, because other transactions share the rows.
     pub(crate) async fn make_room_for_locks(&self) -> Result<(), Error> {
         let limit = self.inner.client.inner.config.spill_rows;
         let held = || self.state().map(|state| state.locks.len());
@@ -256,7 +259,7 @@ impl Txn {
         })
     }
 
-    /// Starts to spill the buffered writes in the background.
+    /// Starts a background task that sends the buffered writes to the stores, where they are kept as locks.
     async fn flush(&self) -> Result<(), Error> {
         let _one = self.inner.spilling.lock().await;
         let Some((part, hold)) = self.advance_parts().await? else { return Ok(()) };
@@ -286,8 +289,8 @@ impl Txn {
         })
     }
 
-    /// Turns the write buffer into the next batch to send to the stores. Returns `None` if the buffer is empty. For
-    /// writes made by `Txn::put_covered`, only versions above `now` will count as conflicts.
+    /// Turns the write buffer into the next batch to send to the stores. Returns `None` if the buffer is empty. Writes
+    /// made by `Txn::put_covered` (index entries) will conflict only with versions committed after `now`.
     fn next_part(&self, now: Timestamp) -> Result<Option<InFlightSpill>, Error> {
         let mut guard = self.state()?;
         let state = &mut *guard;
@@ -362,8 +365,9 @@ impl Txn {
         hold.drop_generations(keep, spill).await.inspect_err(|_| self.rollback())
     }
 
-    /// Prepares to undo the spilled writes after generation `keep`, for a rollback to a savepoint. Returns the guard of
-    /// the spilled locks and the request's sequence number, or `None` if there is nothing to undo.
+    /// Prepares a rollback to a savepoint, for the writes that were already sent to the stores. Those after generation
+    /// (write sequence number) `keep` are to be undone. Returns the owner of the stored locks and a sequence number for
+    /// the rollback request, or `None` if there is nothing to undo.
     fn drop_part(&self, keep: u64) -> Result<Option<(Arc<SpilledLocksGuard>, u64)>, Error> {
         let mut state = self.state()?;
         let Some(spilled) = state.spilled.as_mut().filter(|spilled| spilled.generation > keep) else { return Ok(None) };
@@ -431,7 +435,7 @@ impl SpillState {
 }
 
 impl SpilledLocksGuard {
-    /// Extends `extents`, the range of spilled keys in each index, to cover the sorted `mutations`.
+    /// Widens the per-index key ranges in `extents`, so that they include the keys of the sorted `mutations`.
     fn reach(&self, mutations: &[Mutation]) {
         fn index_of(key: &[u8]) -> &[u8] {
             &key[..keyspace::split_prefix(key).map_or(0, |(_, _, _, rest)| key.len() - rest.len())]
@@ -445,7 +449,7 @@ impl SpilledLocksGuard {
         }
     }
 
-    /// How long the locks live without a heartbeat, in milliseconds.
+    /// Returns how long the transaction's stored locks live without a heartbeat, in milliseconds.
     fn ttl_ms(&self) -> u64 {
         self.client.inner.config.lock_ttl_for(self.writes.load(Ordering::Relaxed)).as_millis() as u64
     }
@@ -455,7 +459,7 @@ impl SpilledLocksGuard {
         self.extents.lock().values().map(|(first, last)| KeyRange::new(first.clone(), behind(last))).collect()
     }
 
-    /// Prewrites a batch of spilled writes at the stores. Returns once all its locks are written.
+    /// Prewrites a batch of a large transaction's writes at the stores. Returns once all its locks are written.
     async fn leave(&self, part: &SpillBatch) -> Result<(), Error> {
         if part.number == 1 {
             // Write the primary lock first, because the other locks are resolved through it.
@@ -538,7 +542,8 @@ impl SpilledLocksGuard {
         .await
     }
 
-    /// Sends `request` for each key range that the transaction has spilled, repeating it until the range is done.
+    /// Sends `request` for each key range in which the transaction has stored locks. Repeats it, region by region,
+    /// until the whole range is processed. `answer` extracts a reply's error and the key to resume at.
     async fn by_range(
         &self,
         request: impl Fn(proto::wire::KeyRange) -> Body,
@@ -574,7 +579,7 @@ impl SpilledLocksGuard {
         spawn.spawn_bulk(task.boxed());
     }
 
-    /// Prolongs the primary's TTL.
+    /// Extends the TTL of the transaction's primary lock. Sets `lost` if another transaction has removed that lock.
     async fn heartbeat(&self) {
         let (client, stood) = (&self.client, self.stands.load(Ordering::SeqCst));
         let Ok(now) = client.timestamp().await else { return };
@@ -588,8 +593,8 @@ impl SpilledLocksGuard {
         };
         match client.call(&self.primary, client.deadline(), request).await {
             Ok((_, reply)) => match reply.response.body {
-                // The primary lock is missing. That means a rollback by another transaction only if the lock was
-                // written before this heartbeat began.
+                // The primary lock is missing. If it was written before this heartbeat began (`stood`), another
+                // transaction has rolled it back. Otherwise it may just not have arrived yet.
                 Some(kv_response::Body::HeartbeatTxn(answer)) if answer.error.is_some() => {
                     self.lost.fetch_or(stood, Ordering::SeqCst);
                 }

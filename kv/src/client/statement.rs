@@ -1,4 +1,5 @@
-//! Statements of a transaction: which of its writes they read, and which they have made (PostgreSQL's command ids).
+//! Tracks which of a transaction's own writes each of its statements sees, and which statement has made each write.
+//! This corresponds to PostgreSQL's command ids.
 
 use super::{Txn, buffer::NEWEST, undo_marks::UndoMark};
 
@@ -16,8 +17,8 @@ pub enum OwnChange {
 }
 
 impl Txn {
-    /// Returns a handle of the transaction for a new statement. It sees the writes made so far, but no later ones. If
-    /// this handle already has such a limit, the new one keeps it.
+    /// Returns a handle of the transaction for a new statement, which sees the writes made so far but no later ones. If
+    /// this handle itself sees only the writes up to an earlier point, the new one sees the same writes.
     #[must_use]
     pub fn as_statement(&self) -> Txn {
         let statement = self.view().cloned().unwrap_or_else(|| self.inner.state.lock().buffer.view());
@@ -31,8 +32,9 @@ impl Txn {
         Txn { reads_newest: true, ..self.clone() }
     }
 
-    /// Returns whether, and by which statement, the transaction has changed `key` since this handle's statement began.
-    /// Returns `None` if that is unknown because writes were spilled to the stores; [`Txn::lock_rows`] then reports it.
+    /// Returns whether the transaction has changed `key` since this handle's statement began, and by which statement.
+    /// Returns `None` if the client cannot tell, because the write may already have left its memory for the stores.
+    /// [`Txn::lock_rows`] then has the answer.
     pub fn own_change(&self, key: &[u8]) -> Option<OwnChange> {
         let state = self.inner.state.lock();
         match state.newest_write(key) {
@@ -41,7 +43,8 @@ impl Txn {
         }
     }
 
-    /// Returns whether the writes of `generation` were made before this handle's statement, by it, or by a later one.
+    /// Returns which statement made the writes with the sequence number `generation`: an earlier one
+    /// (`OwnChange::None`), this handle's statement, or a later one.
     pub(crate) fn change_in(&self, generation: u64) -> OwnChange {
         match self.statement.as_ref().filter(|statement| generation > statement.generation()) {
             None => OwnChange::None,

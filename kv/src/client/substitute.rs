@@ -18,8 +18,9 @@ pub struct SubstituteSnapshot {
 }
 
 impl SubstituteSnapshot {
-    /// Creates a substitute snapshot at `ts`. `newer_keys` are the keys whose value at `ts` is newer than the
-    /// transaction's real snapshot. Reads return that value, but locking such a row reports it as changed.
+    /// Creates a snapshot at `ts`, at which a transaction can read bulk-loaded keys. `newer_keys` are the keys whose
+    /// value at `ts` is too new for the transaction's own snapshot. Reads return that value, but locking such a row
+    /// reports it as changed.
     pub fn new(client: &Client, ts: Timestamp, newer_keys: BTreeSet<Bytes>) -> Arc<Self> {
         Arc::new(SubstituteSnapshot { ts, newer_keys, _in_use: client.inner.in_use.begin(ts) })
     }
@@ -31,9 +32,9 @@ impl SubstituteSnapshot {
 }
 
 impl Txn {
-    /// Prepares a serializable transaction to read `range` at a `SubstituteSnapshot`. Such reads are not validated one
-    /// by one. So this adds the whole range to the read set, and makes the commit fail if the range has changed since
-    /// the transaction's own snapshot.
+    /// Prepares a serializable transaction to read `range` at a `SubstituteSnapshot`, instead of its own snapshot. Such
+    /// reads are not validated individually, so the whole range is added to the read set. The commit then fails if the
+    /// range has changed since the transaction's own snapshot.
     pub fn track_substituted(&self, range: &KeyRange) -> Result<(), Error> {
         self.keep_commit_order();
         self.inner.has_read(range, self.first_snapshot())

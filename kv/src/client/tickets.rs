@@ -18,7 +18,8 @@ pub struct Tickets {
     /// How many tickets (cached sequence values) the leader had before the call. The caller got the requested number,
     /// or all of them if there were fewer.
     pub left: u64,
-    /// The stored value of the key, in the version that the tickets belong to. Meaningless if no tickets were left.
+    /// The sequence's stored value, as written by the commit that reserved the tickets (cached sequence values).
+    /// Meaningless if `left` is 0.
     pub value: Bytes,
     /// A request template for depositing new tickets with the same leader.
     deposit: TicketsRequest,
@@ -34,9 +35,11 @@ impl Client {
         Ok(Tickets { left, value, deposit: TicketsRequest { take: 0, deposit, ..request } })
     }
 
-    /// Gives the leader `count` tickets (sequence values) to hand out, which the caller has reserved by its commit at
-    /// `commit_ts`. The key, tag and leader are those of the call that returned `earlier`. The tickets are lost if the
-    /// leader has changed since. Call it at most once per commit.
+    /// Hands `count` tickets (reserved sequence values) to the region's leader, which serves them from memory. The
+    /// caller must have reserved them by its commit at `commit_ts`, and may call this only once per commit.
+    ///
+    /// `earlier` is a result of `take_tickets`, and identifies the sequence and the leader. The tickets are lost if the
+    /// leader has changed since.
     pub async fn deposit_tickets(&self, earlier: Tickets, commit_ts: Timestamp, count: u64) -> Result<(), Error> {
         let deposit = earlier.deposit.deposit.map(|leader| TicketDeposit { commit_ts: commit_ts.0, count, ..leader });
         self.call_tickets(&TicketsRequest { deposit, ..earlier.deposit }).await.map(drop)

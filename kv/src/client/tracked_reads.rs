@@ -15,7 +15,8 @@ use super::{
 };
 use crate::{Error, planted::Planted};
 
-/// The pause between the timestamp requests of `track_latest_read`. All reads of that interval share one timestamp.
+/// The pause between two timestamp requests to PD for the reads recorded by `track_latest_read`. All reads of one such
+/// interval get the same timestamp as their place in the serial order.
 const STAMP_PAUSE: Duration = Duration::from_millis(10);
 
 /// The read set of one serializable transaction, registered with the node's conflict tracker. If it is dropped without
@@ -24,10 +25,10 @@ pub(crate) struct TrackedReads {
     client: Client,
     start_ts: Timestamp,
     set: Arc<Mutex<ReadSet>>,
-    /// The key ranges that constraint checks have read at snapshots later than the transaction's. Row locks keep them
-    /// unchanged until the commit.
+    /// The key ranges that constraint checks have read at a newer snapshot than the transaction's own. Row locks keep
+    /// these rows unchanged until the commit.
     pub(super) checked: ReadSpans,
-    /// The ranges of the transaction's spilled writes. Filled in at commit.
+    /// The key ranges of the writes that the transaction sent to the stores before its commit. Filled in at commit.
     pub(super) spilled: ReadSpans,
     /// Whether the transaction may be serialized before its commit timestamp if its reads have changed (`reorder.rs`),
     /// instead of failing.
@@ -49,9 +50,11 @@ impl TrackedReads {
         self.client.inner.conflicts.open(self.start_ts, &self.set, snapshot)
     }
 
-    /// Adds a read of `range` at `read_ts` to the read set. `None` stands for a new snapshot that has not been fetched
-    /// yet. Fails with [`Error::ReadConflict`] if the read does not see the write of a transaction that is serialized
-    /// before it.
+    /// Adds a read of `range` at `read_ts` to the read set. `read_ts` is `None` for a new snapshot whose timestamp is
+    /// not fetched yet.
+    ///
+    /// Fails with [`Error::ReadConflict`] if the read would miss a write of a transaction that precedes this one in the
+    /// serial order.
     pub(super) fn add(&mut self, range: &KeyRange, read_ts: Option<Timestamp>) -> Result<(), Error> {
         let mut set = self.set.lock();
         let snapshot = set.snapshot;
@@ -84,12 +87,12 @@ impl TrackedReads {
         self.set.lock().spans.forget(key);
     }
 
-    /// Whether the key was read at the snapshot.
+    /// Returns whether the transaction has read `key` at its own snapshot, alone or as part of a range.
     pub(super) fn contains(&self, key: &Bytes) -> bool {
         self.set.lock().spans.contains(key)
     }
 
-    /// Marks the transaction as committing writes. Returns the spans to validate.
+    /// Records that the transaction starts to commit its writes. Returns the key ranges it has read, for validation.
     pub(super) fn begin_commit(&mut self) -> ReadSpans {
         let mut set = self.set.lock();
         let (spans, snapshot) = (set.spans.clone(), set.snapshot);
@@ -101,7 +104,8 @@ impl TrackedReads {
         spans
     }
 
-    /// Records that the transaction has committed at or before `position`, or with `None` that it never commits.
+    /// Reports the transaction's end to the node's conflict tracker. `position` is its commit timestamp, or an upper
+    /// bound on it. `None` means that the transaction will never commit.
     pub(super) fn end(&self, position: Option<Timestamp>) {
         let position = position.filter(|_| !self.client.has(Planted::ForgetCommittedReads));
         let committed = position.map(|position| (position, self.set.lock().spans.to_list()));

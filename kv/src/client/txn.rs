@@ -40,8 +40,8 @@ use super::{
     undo_marks::UndoMark,
 };
 
-/// Maximum number of KEY SHARE locks on unwritten rows with which a commit still tries 1PC or async commit. It is
-/// bounded because a fallback to two-phase commit checks the locks a second time.
+/// Maximum number of rows that a transaction may hold in KEY SHARE mode without writing them, if it is to try 1PC or
+/// async commit. The limit exists because a fallback to two-phase commit has to check those locks a second time.
 const MAX_EARLY_PROOFS: usize = 64;
 
 /// The source of a commit timestamp's lower bound.
@@ -51,8 +51,8 @@ pub enum CommitTsFloor {
     /// then. For explicit transactions.
     #[default]
     Pd,
-    /// The transaction's start timestamp, which saves a request to PD. For an autocommit statement that has fetched
-    /// this timestamp itself.
+    /// The transaction's start timestamp is the lower bound, which saves a request to PD. Meant for an autocommit
+    /// statement that has just fetched that timestamp.
     StartTs,
 }
 
@@ -95,8 +95,9 @@ pub struct Savepoint {
     pub(crate) locks: usize,
 }
 
-/// A shared cell that names a second transaction of the same caller, by its start timestamp. `Txn::pair_with` uses it
-/// to detect deadlocks that involve both. The caller updates it when that transaction changes.
+/// A shared cell with the start timestamp of a session's second transaction, such as the one that queues for its
+/// advisory locks. `Txn::pair_with` takes it, so that deadlock detection treats both transactions as one waiter. The
+/// session updates it when that transaction changes.
 #[derive(Clone, Debug, Default)]
 pub struct PairedTxnId(Arc<AtomicU64>);
 
@@ -110,7 +111,8 @@ impl PairedTxnId {
     }
 }
 
-/// A position in the sequence of a transaction's row locks. The default is the position before all of them.
+/// A marker that separates the row locks taken so far from later ones, so that the later ones can be released. The
+/// default lies before all locks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LockPlace(usize);
 
@@ -129,8 +131,8 @@ pub struct LockPlace(usize);
 pub struct Txn {
     pub(crate) inner: Arc<Inner>,
     pub(crate) snapshot: Snapshot,
-    /// If this handle belongs to a statement: marks which of the transaction's writes were made before that statement
-    /// began.
+    /// Set if this handle belongs to a statement: the point in the transaction's sequence of writes at which that
+    /// statement began.
     pub(crate) statement: Option<UndoMark>,
     /// Whether the handle also reads the writes made since its statement began.
     pub(crate) reads_newest: bool,
@@ -155,7 +157,8 @@ pub(crate) struct Inner {
     pub(crate) state: Mutex<State>,
     /// Ensures that only one batch of writes is spilled to the stores at a time.
     pub(crate) spilling: tokio::sync::Mutex<()>,
-    /// Another transaction of the same caller, which is blocked whenever this one waits. Used for deadlock detection.
+    /// The same session's second transaction, if it has one (see `Txn::pair_with`). It cannot release its locks while
+    /// this one waits, which deadlock detection must know.
     twin: OnceLock<PairedTxnId>,
     /// Protects the versions that the transaction may still read from garbage collection.
     _in_use: TimestampGuard,
@@ -167,7 +170,8 @@ pub(crate) struct State {
     pub(crate) locks: HeldRows,
     /// The rows whose row locks must not be lost before all writes are prewritten. See `Txn::guard_rows`.
     pub(crate) guarded: BTreeSet<Bytes>,
-    /// Whether every row lock is verified, like those in `guarded`, when its row is spilled to the stores.
+    /// Whether all rows are treated like those in `guarded` when they are sent to the stores before the commit: their
+    /// row locks must not have been lost.
     pub(crate) guard_spills: bool,
     /// Set once the transaction has spilled, that is, sent writes to the stores before its commit.
     pub(crate) spilled: Option<SpillState>,
@@ -243,8 +247,8 @@ impl Inner {
 }
 
 impl Txn {
-    /// Creates a read-write transaction. `known` is the result of a `Client::known_reads` call from before `start_ts`
-    /// was requested.
+    /// Creates a read-write transaction. `known` has each store's count of reads without a timestamp. It must come from
+    /// a `Client::known_reads` call made before `start_ts` was requested.
     pub(crate) fn new(client: Client, start_ts: Timestamp, known: Arc<KnownReads>) -> Self {
         Self::begun(client, start_ts, Some(known), ReadSource::Leader)
     }
@@ -364,7 +368,8 @@ impl Txn {
         Txn { trips: Some(trips.clone()), ..self.clone() }
     }
 
-    /// Returns the client for this handle's reads and row locks. It counts their requests in `trips`, if that is set.
+    /// Returns the client to use for this handle's reads and row locks. If the handle counts its requests for EXPLAIN
+    /// ANALYZE, that client adds them to `trips`.
     pub(crate) fn asking(&self) -> Cow<'_, Client> {
         match &self.trips {
             None => Cow::Borrowed(&self.inner.client),
@@ -396,7 +401,8 @@ impl Txn {
     }
 
     /// Returns the transaction's own buffered value of `key`: `Some(None)` if it has deleted the key. Returns `None` if
-    /// it has not written the key, or has spilled the write, which only a read then finds.
+    /// the client's memory has no write of the key. A large transaction may then still have one at the stores, which
+    /// `get` finds.
     pub fn own(&self, key: &[u8]) -> Option<Option<Bytes>> {
         match self.inner.state.lock().own(key, self.generation()) {
             BufferLookup::Value(value) => Some(Some(value)),
@@ -534,13 +540,13 @@ impl Txn {
     }
 
     /// Sets a key that is only ever written together with another key, as an index entry is with its row. The other
-    /// key's lock and conflict check protect both. So this key needs no lock, and its versions from before the commit
-    /// are no conflict.
+    /// key's lock and conflict check protect both. So this key needs no lock, and other transactions' earlier writes of
+    /// it cause no conflict.
     pub fn put_covered(&self, key: Bytes, value: Bytes) -> Result<(), Error> {
         self.write(|buffer| buffer.set_covered(key, Some(value)))
     }
 
-    /// Removes a key that another key's lock and conflict check cover; see [`Txn::put_covered`].
+    /// Deletes a key without a lock or conflict check of its own, such as an index entry; see [`Txn::put_covered`].
     pub fn delete_covered(&self, key: Bytes) -> Result<(), Error> {
         self.write(|buffer| buffer.set_covered(key, None))
     }
@@ -568,15 +574,16 @@ impl Txn {
         change(&mut state.buffer)
     }
 
-    /// Makes the commit fail with [`Error::Conflict`] if the row lock on one of `keys` is lost before all writes are
-    /// prewritten. So no other transaction can have locked these rows in between.
+    /// Makes the commit verify that the row locks on `keys` were held until all writes were prewritten. It fails with
+    /// [`Error::Conflict`] if one was lost, or was never taken. Keys that this transaction has inserted are exempt.
     ///
-    /// The write conflict check alone would miss a transaction that locked such a row, read it, and wrote other keys. A
-    /// row that was never locked also fails the commit, unless this transaction has inserted it.
+    /// The usual write conflict check is not enough: it would miss another transaction that locked such a row, read it,
+    /// and wrote other keys.
     pub fn guard_rows(&self, keys: impl IntoIterator<Item = Bytes>) {
         let mut state = self.inner.state.lock();
         let state = &mut *state;
-        // Skip rows that were spilled to the stores: their locks were verified at that time ([`Txn::guard_spills`]).
+        // Skip rows that a large transaction has already sent to the stores. Their row locks were verified at that time
+        // (`Txn::guard_spills`).
         let held = |key: &Bytes| state.spilled.is_none() || state.locks.version(key).is_some();
         state.guarded.extend(keys.into_iter().filter(|key| held(key) && !state.buffer.is_inserted(key)));
     }
@@ -599,8 +606,8 @@ impl Txn {
         DetachedRows { client: self.inner.client.clone(), start_ts: self.inner.start_ts, rows }
     }
 
-    /// Returns the current position in the row locks, for [`Txn::unlock_rows`]. Unlike a savepoint, it does not cover
-    /// writes.
+    /// Returns a marker that separates the row locks taken so far from later ones, for [`Txn::unlock_rows`]. Unlike a
+    /// savepoint, it cannot undo writes.
     pub fn lock_place(&self) -> LockPlace {
         LockPlace(self.inner.state.lock().locks.count())
     }
@@ -666,7 +673,8 @@ impl Txn {
             (state.buffer.take(), locks, guarded, reads, state.spilled.take(), state.speculative.clone())
         };
         if let Some(read) = speculative {
-            // A transaction that has used `get_speculative` must have no spilled writes and no row locks.
+            // A transaction that has read its row from a follower (`get_speculative`) must not hold any locks: neither
+            // row locks, nor writes already sent to the stores.
             if spilled.is_some() || !locks.is_empty() {
                 drop(RowLockGuard { txn: self, locks });
                 return Err(Error::Conflict { key: read.key });
@@ -690,7 +698,7 @@ impl Txn {
         // `RowLockGuard` releases the row locks even if the commit fails or its future is dropped.
         let mut ending = RowLockGuard { txn: self, locks };
         let (mutations, proven) = ending.sort(mutations, &guarded);
-        // Whether the rows that are locked but not written all have just a KEY SHARE lock, as foreign key checks take.
+        // `shares_keys` is true if all locked but unwritten rows have only KEY SHARE locks, as foreign key checks take.
         let shares_keys = proven.iter().all(|proof| ending.locks.seen(&proof.key, RowLockMode::Share).is_none());
         let client = &self.inner.client;
         if mutations.is_empty() {
@@ -707,7 +715,7 @@ impl Txn {
             // The stores release the row locks of written rows when they apply the writes. Only the others are left to
             // release.
             ending.locks.retain(&proven);
-            // Do not wait for the release of mere KEY SHARE locks: that is not worth a round trip.
+            // Wait until the locks are released, unless all are KEY SHARE locks, which are not worth a round trip.
             if !shares_keys {
                 ending.release().await;
             }
@@ -729,10 +737,12 @@ impl Txn {
             // transactions that held a KEY SHARE lock on the row.
             let renewed =
                 self.inner.renewed.load(Ordering::Relaxed) || mutations.iter().any(|write| write.guard.is_some());
-            // If a locked row has a version newer than `start_ts`, fetch a new timestamp from PD. Committing just above
-            // that version could run ahead of PD, and later transactions would then miss the commit.
+            // If a locked row has a version newer than `start_ts`, the commit needs a new timestamp from PD. That
+            // version's timestamp plus one could be ahead of PD's clock, and later transactions would then miss the
+            // commit.
             let followed = newest > start_ts;
-            // `renewed`: the transaction has read at a snapshot later than `start_ts`, and must commit above that too.
+            // `renewed` is set if the transaction has read at a snapshot later than `start_ts`. It must commit above
+            // that snapshot.
             let needs_pd = options.floor == CommitTsFloor::Pd || renewed || followed || reads.keeps_commit_order();
             if needs_pd && reads.tracked.is_none() && proven.is_empty() && client.leader_should_ask_pd(&mutations) {
                 let job = self.commit_job(mutations, proven, reads, start_ts.max(newest), options);
@@ -748,8 +758,8 @@ impl Txn {
             buffer::cover_up_to(&mut mutations, floor);
             let only_above_floor =
                 shares_keys && !proven.is_empty() && proven.len() <= MAX_EARLY_PROOFS && reads.spans.is_empty();
-            // `only_above_floor` requires that the row locks were held after `floor` was issued. That is certain if
-            // `floor` is `start_ts`. For a later `floor`, the stores must confirm it.
+            // A commit at exactly `floor` + 1 is only safe if the row locks were still held after PD issued `floor`.
+            // That is certain if `floor` is `start_ts`. For a later `floor`, the stores must confirm it.
             if only_above_floor && floor > start_ts {
                 Box::pin(client.check_rows(start_ts, proven.clone(), client.deadline())).await?;
             }
@@ -758,8 +768,8 @@ impl Txn {
         })
     }
 
-    /// Builds the parameters of an ordinary commit, with `floor` as the lower bound of its timestamp. Callers then set
-    /// the flags for special cases.
+    /// Builds the parameters of an ordinary commit, with `floor` as the lower bound of its timestamp. Callers override
+    /// single fields of the result for special cases.
     pub(super) fn commit_job(
         &self,
         mutations: Vec<Mutation>,
@@ -834,10 +844,11 @@ impl RowLockGuard<'_> {
         Box::pin(inner.client.undo_row_locks(inner.start_ts, released, Downgrade::default())).await;
     }
 
-    /// Records in each mutation the version that its row had when it was locked (`seen_ts`). For a row in `guarded`,
-    /// also sets `guard`, so that the prewrite verifies the row lock under the key's latch.
+    /// Sets each locked row's `Mutation::seen_ts` to the commit timestamp that the row had when it was locked. For a
+    /// row in `guarded`, also sets `Mutation::guard`, so that the prewrite verifies the row lock.
     ///
-    /// Returns the mutations, and the rows that are locked but not written, whose locks the commit must verify.
+    /// Returns the mutations, and the rows that are locked but not written. The commit must verify their locks
+    /// separately.
     fn sort(&self, mut mutations: Vec<Mutation>, guarded: &BTreeSet<Bytes>) -> (Vec<Mutation>, Vec<LockToVerify>) {
         let trusting = self.txn.inner.client.inner.config.plant.has(Planted::TrustRowLocks);
         for mutation in &mut mutations {

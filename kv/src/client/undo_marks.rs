@@ -11,12 +11,12 @@ use std::{
 
 use parking_lot::Mutex;
 
-/// A set of `UndoMark`s: the points in a transaction's sequence of writes to which a savepoint or a running statement
-/// still refers. Clones share the set.
+/// A set of `UndoMark`s. Each is a point in a transaction's sequence of writes that a savepoint or a running statement
+/// still needs. Clones share the set.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UndoMarks {
     held: Arc<Mutex<BTreeMap<u64, usize>>>,
-    /// The number of finished generations. The transaction's next write belongs to the following one.
+    /// The counter that numbers the transaction's writes. The next write gets this value plus one as its generation.
     generation: Arc<AtomicU64>,
 }
 
@@ -29,8 +29,8 @@ pub(crate) struct UndoMark(Arc<LiveMarks>);
 struct LiveMarks {
     generation: u64,
     all: [Option<UndoMarks>; 2],
-    /// If a statement began at this point: a bitmap of the later generations (groups of writes) that this statement has
-    /// written.
+    /// If a statement began at this mark: a bitmap of the writes that it has made. Bit `n` stands for the writes with
+    /// the sequence number `generation + n`.
     written: Mutex<Vec<u64>>,
 }
 
@@ -40,7 +40,7 @@ impl UndoMarks {
         self.generation.load(Ordering::Relaxed) + 1
     }
 
-    /// Begins a new generation, so that later writes can be told from earlier ones.
+    /// Increments the generation (write sequence number), so that later writes can be told from earlier ones.
     pub(crate) fn advance(&self) {
         self.generation.fetch_add(1, Ordering::Relaxed);
     }
@@ -50,8 +50,8 @@ impl UndoMarks {
         self.hold_in(None)
     }
 
-    /// Returns a mark for the current point in the transaction's writes, and registers it in both this set and `main`.
-    /// The generation number comes from `main`.
+    /// Creates a mark for the current point in the transaction's writes, using the write counter of the set `main`. The
+    /// mark is registered in both `main` and this set.
     pub(crate) fn hold_with(&self, main: &UndoMarks) -> UndoMark {
         main.hold_in(Some(self.clone()))
     }
@@ -80,7 +80,7 @@ impl UndoMark {
         self.0.generation
     }
 
-    /// Records that the writes numbered `generation` were made by the statement that began at this mark.
+    /// Records that the statement that began at this mark has made the writes with the sequence number `generation`.
     pub(crate) fn note_write(&self, generation: u64) {
         let (bit, mut written) = (generation.saturating_sub(self.0.generation) as usize, self.0.written.lock());
         if written.len() <= bit / 64 {
@@ -89,7 +89,7 @@ impl UndoMark {
         written[bit / 64] |= 1 << (bit % 64);
     }
 
-    /// Returns whether [`UndoMark::note_write`] has recorded `generation`.
+    /// Returns whether the statement that began at this mark has made the writes with the sequence number `generation`.
     pub(crate) fn has_written_in(&self, generation: u64) -> bool {
         let bit = generation.saturating_sub(self.0.generation) as usize;
         self.0.written.lock().get(bit / 64).is_some_and(|word| word >> (bit % 64) & 1 == 1)

@@ -19,11 +19,11 @@ use super::{
 
 /// Maximum number of regions validated in parallel.
 const MAX_PARALLEL: usize = 16;
-/// How many times a validating transaction that holds locks retries at a younger transaction's lock, before it fails:
-/// about 800 ms in total.
+/// How often the validation of reads is retried while a younger transaction's lock blocks it: about 800 ms in total.
+/// After that it fails. Applies only if the validating transaction holds locks itself.
 const ROUNDS: u32 = 25;
-/// How many times a validating transaction that holds locks retries at an older transaction's lock: about 30 ms in
-/// total. This is less than `ROUNDS`, so if two wait for each other, the younger one fails first.
+/// Like `ROUNDS`, for an older transaction's lock: about 30 ms in total. It is lower, so that if two validating
+/// transactions block each other, the younger one fails first.
 const ROUNDS_FOR_OLDER: u32 = 5;
 
 /// The parameters for checking that a serializable transaction's reads are unchanged at its commit.
@@ -53,8 +53,8 @@ impl Client {
         stream::iter(parts).map(one).buffer_unordered(MAX_PARALLEL).map_ok(|_| ()).try_collect::<()>().await
     }
 
-    /// Returns the commit timestamp and key of the earliest change to `spans` after the snapshot. Fails with
-    /// [`Error::ReadConflict`] only if it gives up waiting for a lock.
+    /// Returns the commit timestamp and key of the earliest change to `spans` after the snapshot, or `None` if nothing
+    /// has changed. Fails with [`Error::ReadConflict`] if another transaction's lock blocks the search for too long.
     pub(super) async fn first_change(
         &self,
         spans: &[KeyRange],

@@ -24,8 +24,8 @@ impl super::Script for Script {
                 self.now = self.now + Duration::from_millis(next(args, "milliseconds")?);
                 Ok(String::new())
             }
-            // Script command: `report STORE WAITER-HOLDER… TWIN/WAITER… SOFT_WAITER.HOLDER…` reports a store's waits.
-            // The separator gives the kind of each wait.
+            // Script command: `report STORE WAIT…` reports a store's waits. `A-B` means that A waits for B's row lock,
+            // and `A.B` that A is only queued behind B. `A/B` means that A and the waiting B belong to one session.
             "report" => {
                 let store = next(args, "store")?;
                 let wait = |text: String| {

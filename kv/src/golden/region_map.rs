@@ -55,7 +55,8 @@ impl super::Script for Script {
                 let route = self.map.locate_before(args.next_pos().unwrap_or("").as_bytes());
                 self.locate(route)
             }
-            // The commands `answers` and `is_silent` apply to the store that the last `locate` returned.
+            // Script commands: `answers` records a response, and `is_silent` a timeout, of the store that the last
+            // `locate` command returned.
             "answers" => {
                 self.map.on_answer(&self.last()?);
                 Ok(String::new())

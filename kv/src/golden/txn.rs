@@ -81,7 +81,8 @@ fn prewrite(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     let (one_pc, async_ts): (u64, u64) = (key(args, "one_pc")?, key(args, "async")?);
     request.try_one_pc = one_pc != 0;
     request.async_commit = async_ts != 0;
-    // If `exact` is below the `one_pc` or `async` timestamp, fall back to two-phase locks, as a leader would.
+    // The option `exact` demands that commit timestamp. If the `one_pc` or `async` timestamp is higher, fall back to
+    // two-phase locks, as a leader would.
     request.validated_ts = key(args, "exact")?;
     let too_low = request.validated_ts != 0 && one_pc.max(async_ts) > request.validated_ts;
     let others: String = key(args, "others")?;
@@ -154,7 +155,8 @@ fn spill(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     Ok((batch, response.errors.first().map_or_else(|| "spilled".into(), show_error)))
 }
 
-/// Runs the script command `back NUMBER START KEEP KEY…`, which rolls spilled writes back to generation KEEP.
+/// Runs the script command `back NUMBER START KEEP KEY…`, a rollback to a savepoint for a large transaction. It undoes
+/// the stored writes whose generation (sequence number) is above KEEP.
 fn back(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     let (spill, start_ts, keep) = (next(args, "number")?, next(args, "start_ts")?, next(args, "keep")?);
     let request = DropGenerationsRequest { start_ts, keep, spill, range: None };
@@ -273,7 +275,8 @@ fn seen(args: &mut ArgumentConsumer<'_>) -> Result<BypassedLocks, Box<dyn std::e
     Ok(BypassedLocks { own: (own != 0).then_some((Timestamp(own), upto)), passed })
 }
 
-/// Runs the script command `get TS KEY…`. It also takes the options that the function `seen` parses.
+/// Runs the script command `get TS KEY… [own=] [upto=] [passed=]`, which reads keys at TS. The options name locks that
+/// do not block the read.
 fn get(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Outcome {
     let ts = Timestamp(next(args, "timestamp")?);
     let seen = seen(args)?;
@@ -288,8 +291,8 @@ fn get(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Outcome {
     Ok(lines.join("\n"))
 }
 
-/// Runs the script command `scan TS [from=] [to=] [limit=] [bytes=] [reverse=true]`. It also takes the options that the
-/// function `seen` parses.
+/// Runs the script command `scan TS [from=] [to=] [limit=] [bytes=] [reverse=true] [own=] [upto=] [passed=]`. The last
+/// three options name locks that do not block the scan.
 fn scan(view: &dyn Snapshot, args: &mut ArgumentConsumer<'_>) -> Outcome {
     let read_ts = Timestamp(next(args, "timestamp")?);
     let range = KeyRange::new(key::<String>(args, "from")?, key::<String>(args, "to")?);

@@ -57,9 +57,9 @@ async fn call(local: &LocalKv, body: Body) -> wire::KvResponse {
     response
 }
 
-/// Sends a prewrite of "e" with an old timestamp, after another transaction has committed. With `looked_at`, "e" is
-/// read in between. With `exact`, the prewrite may only commit at that old timestamp. Returns the other transaction's
-/// commit timestamp and the prewrite's response.
+/// Commits a write of "a", then sends a 1PC of "e" whose timestamp was fetched before that commit. With `looked_at`,
+/// "e" is read between the two. With `exact`, the 1PC may only commit at its old timestamp. Returns the commit
+/// timestamp of "a", and the response to the 1PC.
 async fn overtaken(looked_at: bool, exact: bool) -> (Timestamp, wire::PrewriteResponse) {
     let local = local();
     // These writes make both leaders sync `max_ts` with PD.

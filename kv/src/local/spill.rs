@@ -350,8 +350,8 @@ impl Rpc for GatedRpc {
     }
 }
 
-/// Reads a key after a spilled transaction has taken its commit timestamp, but before it commits its primary. Returns
-/// that value, and the value at the same snapshot after the commit.
+/// Pauses a large transaction after it has taken its commit timestamp, but before it commits its primary. Reads its key
+/// during that pause, and again at the same snapshot after the commit. Returns both values.
 async fn seen_around_a_commit(plant: PlantedSlot) -> [Option<Bytes>; 2] {
     let config = ClientConfig { spill_bytes: 0, spill_rows: 0, plant, ..ClientConfig::default() };
     let local = LocalKv::start_with(&[], None, config.clone());

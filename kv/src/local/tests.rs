@@ -115,7 +115,7 @@ async fn lost_update_is_refused_and_write_skew_is_allowed() {
     assert_eq!(lost, Err(Error::Conflict { key: b("a") }));
     assert!(lost.unwrap_err().is_retryable());
 
-    // Each reads both and writes one: snapshot isolation lets both commit.
+    // Write skew: each transaction writes the key that the other has read. Snapshot isolation lets both commit.
     let (one, two) = (local.client.begin().await.unwrap(), local.client.begin().await.unwrap());
     assert_eq!((read(&one, "e").await, read(&two, "a").await), (Some("1".into()), Some("one".into())));
     one.put(b("a"), b("0")).unwrap();
@@ -229,7 +229,8 @@ async fn a_dropped_range_is_gone_and_its_neighbours_are_not() {
     let local = local();
     write(&local.client, &[("a", "1"), ("c", "1"), ("e", "1"), ("n", "1"), ("z", "1")]).await;
     let dropped = KeyRange::new("c", "o");
-    // Secondaries may still be committing in the background, and resolving them needs all the transaction's keys.
+    // Resolve the locks before deleting the range: the write's secondary keys may still be committing in the
+    // background, and its outcome is determined from all its keys.
     let job = local.client.jobs().start(crate::JobKind::DroppedData, Bytes::new(), 1);
     local.client.finish_transactions(std::slice::from_ref(&dropped), &KeyRange::default(), &job).await;
     local.client.delete_range_unsafe(&dropped, &job).await;
@@ -279,8 +280,8 @@ async fn a_row_that_a_leader_grants_anew_was_not_held_all_the_time() {
         label: Bytes::new(),
     };
     holder.lock_rows(&[b("a")], &lock).await.unwrap();
-    // `queued` joins the lock queue in term 1, and is granted the row in term 3. A lock that another leader granted it
-    // in term 2 must not count as still held.
+    // Transaction `queued` joins the lock queue in Raft term 1, and is granted the row in term 3. Another leader may
+    // have granted it the same row in term 2, but that lock must not count as still held.
     let queued = local.client.timestamp().await.unwrap();
     assert!(waits(ask(kv_request::Body::LockRows(claim(queued))).await));
     local.elect_again();

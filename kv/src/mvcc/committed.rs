@@ -1,5 +1,5 @@
-//! Scans the rows that are committed at a timestamp. Locks do not stop the scan: their keys are reported. It only reads
-//! an engine snapshot.
+//! Scans an engine snapshot for the rows that are committed at a timestamp. Locks do not stop the scan: their keys are
+//! reported to the caller.
 
 use std::collections::BTreeSet;
 
@@ -66,7 +66,7 @@ impl Reader<'_> {
                 _ => cursor.next()?,
             };
         }
-        // Rollback records count towards the limit too, because stepping over them costs as much.
+        // Examine a bounded number of lock records. Rollback records count too, because skipping them costs as much.
         let (locks, rest) = self.locks_where(&range, 4 * most_changed, |_| true)?;
         changed.extend(locks.into_iter().map(|lock| lock.key));
         Ok((rest.is_none() && changed.len() <= most_changed).then(|| WalkSummary {

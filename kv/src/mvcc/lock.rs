@@ -52,7 +52,7 @@ impl WriteKind {
     }
 }
 
-/// A write that is not committed yet.
+/// A prewritten lock, as in Percolator: one key's uncommitted write, stored in the `lock` column family.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lock {
     /// Whether the write is a put, a delete, or only a lock.
@@ -62,7 +62,7 @@ pub struct Lock {
     /// The lock's time to live, in milliseconds from `start_ts` by PD's clock. After that, other transactions may roll
     /// its owner back.
     pub ttl_ms: u64,
-    /// The minimum commit timestamp.
+    /// The lowest timestamp at which the lock's transaction may commit. Reads below it can ignore the lock.
     pub min_commit_ts: Timestamp,
     /// The key whose record decides the transaction's outcome.
     pub primary: Bytes,
@@ -72,7 +72,8 @@ pub struct Lock {
     pub secondaries: Option<Vec<Bytes>>,
     /// Set if a large transaction wrote the lock before its commit, to free the gateway's memory (a spill).
     pub spilled: Option<SpillHistory>,
-    /// How the key's previous row was deleted or moved, if `kind` does not show that.
+    /// Set if the transaction has changed the key of the row that was stored here, or has deleted that row and inserted
+    /// a new one. `kind` alone would show only a plain delete or update.
     pub row_end: Option<Box<RowEnd>>,
 }
 
@@ -115,7 +116,7 @@ impl Lock {
         out.freeze()
     }
 
-    /// Where the value starts in the stored form.
+    /// Returns the byte offset of the value within the encoded lock.
     pub fn value_offset(&self) -> u64 {
         let listed = |keys: &Vec<Bytes>| 4 + keys.iter().map(|key| 4 + key.len()).sum::<usize>();
         let spilled = self.spilled.as_ref().map_or(0, SpillHistory::encoded_len);

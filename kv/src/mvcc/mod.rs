@@ -33,7 +33,7 @@ pub use lock::{Lock, WriteKind};
 pub use reader::{BypassedLocks, Reader};
 pub use version::Version;
 
-/// The stored state can't be read.
+/// An error while reading or processing stored versions and locks.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MvccError {
     /// The disk failed.

@@ -175,7 +175,7 @@ proptest! {
             run(&engine, &mut model, write, 10 * (at as u64 + 1));
         }
         let view = engine.snapshot();
-        // Keys in the reader's range share a cursor, which has to move back for each timestamp.
+        // This reader uses one cursor for the keys 1 to 3, so the test also covers moving that cursor backwards.
         let reader = Reader::for_keys(view.as_ref(), &[key(1), key(3)]);
         for ts in (0..10 * (writes.len() as u64 + 2)).step_by(7) {
             let state = model.at(ts);

@@ -1,4 +1,4 @@
-//! Reads of single keys. It only reads an engine snapshot.
+//! Point reads of a key's versions and locks, from an engine snapshot.
 
 use std::cell::RefCell;
 
@@ -22,8 +22,8 @@ use super::{
 /// The transactions whose locks do not block a read.
 #[derive(Clone, Debug, Default)]
 pub struct BypassedLocks {
-    /// Set if the reading transaction has itself stored (spilled) writes as locks: its start timestamp, and the
-    /// generation (write sequence number) up to which the read sees those writes.
+    /// Set if the reader is a large transaction whose own uncommitted writes are stored as locks. Holds its start
+    /// timestamp, and the sequence number (generation) of the last of those writes that the read sees.
     pub own: Option<(Timestamp, u64)>,
     /// The start timestamps of transactions that are known to commit only above the read's snapshot.
     pub passed: Vec<u64>,
@@ -70,8 +70,8 @@ pub struct LatestState {
     pub newest: Option<NewestWrite>,
     /// The current value; `None` for a key without a row.
     pub value: Option<Bytes>,
-    /// No version above this timestamp has deleted or moved the row. Saves each waiter for a hot row from reading all
-    /// versions written during its wait.
+    /// A timestamp after which the row was neither deleted nor given a new key, if one is known. A transaction that has
+    /// waited for a hot row then need not read all versions written during its wait.
     pub same_row_since: Option<Timestamp>,
 }
 
@@ -248,10 +248,10 @@ impl<'a> Reader<'a> {
         Ok(found)
     }
 
-    /// Returns up to `limit` keys of `range` that transaction `start_ts` has locked, among the first `MAX_VISITED`
-    /// records.
+    /// Returns up to `limit` keys of `range` that transaction `start_ts` has locked. The result may be incomplete,
+    /// because at most `MAX_VISITED` lock records are examined.
     pub fn locks_of(&self, start_ts: Timestamp, range: &KeyRange, limit: usize) -> Result<Vec<Bytes>, MvccError> {
-        /// Bounds the search in a range where other transactions have many locks.
+        /// Maximum number of lock records examined. Bounds the search where other transactions have many locks.
         const MAX_VISITED: usize = 4096;
         let mut keys = Vec::new();
         let mut cursor = self.snapshot.cursor(Cf::Lock, &range.start, &range.end);

@@ -60,8 +60,8 @@ pub enum PageEnd {
     Done,
     /// A limit was reached. Resume at this key (inclusive forwards, exclusive backwards).
     More(Bytes),
-    /// The scan is blocked by this lock before it has returned any row. If it has returned rows, it ends with `More`
-    /// instead, and the next call reports the lock.
+    /// This lock blocks the scan at its first row. A scan that has already returned rows ends with `More` instead, and
+    /// its next call reports the lock.
     Locked(LockRecord),
 }
 
@@ -98,8 +98,8 @@ pub fn scan_page(
             Some(ScanLockCheck::Own(own)) => Some(own),
             None => None,
         };
-        // `versions.visited` does not end the page here: the window's rows are already read, so returning them is
-        // cheap.
+        // The limit on examined versions is only checked before the next batch of rows is read. The rows of the current
+        // batch are already in memory, so returning them is cheap.
         let full = rows >= spec.limit || bytes >= spec.max_bytes || locks.visited >= MAX_VISITED;
         let Some(next) = own.as_ref().map(|(key, _)| key.as_ref()).or(key) else {
             let Some(border) = window.border() else { return Ok((PageEnd::Done, rows)) };
@@ -143,8 +143,8 @@ struct Window {
     rows: Vec<(usize, usize)>,
     at: usize,
     range: KeyRange,
-    /// The key range that remains after this batch of rows, and the boundary between the two, at which a later call
-    /// resumes. `None` at the end of the scan.
+    /// The key range that is still to be scanned after this batch, and the key at which a scan that stops here resumes.
+    /// `None` at the end of the scan.
     rest: Option<(KeyRange, Bytes)>,
     /// In a reverse scan, the last key that was examined. It becomes the lower boundary of this batch's range.
     last: Vec<u8>,
@@ -209,9 +209,9 @@ impl Window {
         self.rows.get(self.at).map(|(key_end, end)| &self.bytes[*key_end..*end])
     }
 
-    /// The fast path for a batch without locks: passes its rows to `row`, and adds them to the counts `rows` and
-    /// `bytes`. Stops one row before the end of the batch or the page, because the caller needs that row's key to
-    /// resume.
+    /// The fast path for a batch of rows without locks: passes them to `row`, and updates the counts `rows` and
+    /// `bytes`. Leaves the last row of the batch, or the row that would reach a limit of `spec`, to the caller, which
+    /// needs its key to resume.
     fn hand_out(
         &mut self,
         spec: ScanSpec,
@@ -510,7 +510,8 @@ impl<'a> LockScanner<'a> {
             rollbacks = 0;
             self.visited += 1;
             let bound = ahead.is_none() && self.visited >= MAX_VISITED;
-            // If the scan stops at this lock, it must resume at the same key, whose row has not been returned yet.
+            // If the scan stops here because it has examined too many locks, it must resume at this same key, whose row
+            // has not been returned yet.
             let bound = bound.then(|| {
                 if self.spec.reverse { codec::behind_versions(at).into() } else { Bytes::copy_from_slice(at) }
             });
@@ -572,7 +573,8 @@ mod tests {
         }
     }
 
-    /// When most rows are deleted, each call still returns all rows that it found before reaching `MAX_VISITED`.
+    /// A scan over mostly deleted rows must need few calls: each returns all live rows among the `MAX_VISITED` records
+    /// that it examines.
     #[test]
     fn few_rows_among_many_deleted_ones_take_few_pages() {
         const KEYS: u32 = 10_000;

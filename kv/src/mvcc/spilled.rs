@@ -22,7 +22,7 @@ use super::lock::{Lock, WriteKind};
 /// Maximum bytes of one key's earlier writes, which are stored in one record.
 pub const MAX_EARLIER_BYTES: usize = 16 << 20;
 
-/// A write that a later one has replaced.
+/// An earlier write of a key by the same transaction, which a savepoint or a running statement may still need.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SupersededWrite {
     /// The write's generation: a sequence number that orders it relative to the transaction's savepoints and
@@ -114,7 +114,8 @@ impl SpillHistory {
 }
 
 impl Lock {
-    /// Returns the value that the lock's own transaction reads, considering only its writes up to `generation`.
+    /// Returns the value that the lock's own transaction reads from it. Writes with a sequence number above
+    /// `generation` are ignored.
     pub fn own(&self, generation: u64) -> OwnWrite {
         let Some(spilled) = &self.spilled else { return own(self.kind, &self.value) };
         if spilled.generation <= generation {

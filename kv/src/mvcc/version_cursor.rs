@@ -9,10 +9,11 @@ use raftstore::engine::{Cursor, EngineError, Snapshot};
 use super::scan::STEPS_BEFORE_SEEK;
 use crate::codec;
 
-/// How many `next` calls are tried before a seek when recent keys have been far apart, so that more would be wasted.
+/// The number of `next` calls that the cursor tries before it seeks, while the requested keys are far apart.
 const SPARSE_STEPS: usize = 1;
-/// When the requested keys are far apart, the cursor seeks almost at once. In each cycle of this many seeks it still
-/// tries `STEPS_BEFORE_SEEK` steps three times, to notice when the keys are close together again.
+/// The length of a cycle, in seeks, for adapting to the distance between keys. For the first three seeks of each cycle,
+/// the cursor tries `STEPS_BEFORE_SEEK` calls of `next` first, and otherwise only `SPARSE_STEPS`. So it notices when
+/// the keys are close together again.
 const SEEKS_FOR_A_TRIAL: usize = 16;
 
 /// An engine key and its value.
@@ -26,8 +27,8 @@ pub(super) struct VersionCursor<'a> {
     /// The target of the last `seek`, if any. The cursor is on the first record at or after it, so it can step forward
     /// to any later target.
     floor: Option<Vec<u8>>,
-    /// The number of engine seeks since stepping last paid off, that is, reached a target with more than `SPARSE_STEPS`
-    /// calls of `next`.
+    /// The number of seeks since the cursor last reached a key by several `next` calls instead. A high count means that
+    /// the requested keys are far apart.
     seeks: usize,
 }
 

@@ -209,9 +209,9 @@ impl RowCache {
         segment.map_or(ScanStop::Gap, |segment| segment.scan(rest, (ts, self.pruning(ts)), reverse, accept))
     }
 
-    /// For a scan that got [`ScanStop::Gap`] and reads from the engine: returns a key in `rest` at which it should
-    /// return to the cache. That is where deleted rows begin that the cache has pruned, and the engine would have to
-    /// step over.
+    /// Returns a key in `rest` at which a scan that got [`ScanStop::Gap`] should switch from the engine back to the
+    /// cache. It is the first key of a run of deleted rows: the cache skips these at once, whereas the engine would
+    /// step over each.
     pub fn end_of_gap(&self, rest: &KeyRange, ts: Timestamp, reverse: bool) -> Option<Bytes> {
         let inside = |(_, segment): (&SegmentStart, &Segment)| {
             segment.first_pruned(ts, reverse).filter(|key| **key > rest.start && rest.contains(key)).cloned()
@@ -233,7 +233,8 @@ impl RowCache {
         }
     }
 
-    /// Adds a segment that overlaps no other. It absorbs an empty segment directly before it.
+    /// Adds a segment (a cached key range) that overlaps no other. An empty segment directly before it is merged into
+    /// it.
     fn insert(&mut self, mut segment: Segment) {
         let before = self.segments.range::<[u8], _>(up_to(&segment.range.start)).next_back();
         let empty = before.filter(|(_, before)| before.is_empty_before(&segment)).map(|(start, _)| start.clone());
@@ -285,9 +286,9 @@ impl RowCache {
         (self.last_watch, KeyRange::new(start, next.unwrap_or_default()))
     }
 
-    /// Adds a newly loaded segment to the cache, and ends its `watch`. The segment is cut off at the first key that was
-    /// written during the load. Tombstones much older than `read_ts` are left out. Returns the end of the range that
-    /// was cached, or `None` if nothing was.
+    /// Adds a newly loaded segment (a key range with its rows) to the cache. `watch` is the id under which concurrent
+    /// writes were recorded, and the segment is cut off at the first key that they touched. Tombstones much older than
+    /// `read_ts` are left out. Returns the end of the cached range, or `None` if nothing was cached.
     pub fn offer(&mut self, watch: u64, segment: Option<Segment>, read_ts: Timestamp) -> Option<Bytes> {
         let (watch, mut segment) = (self.watches.remove(&watch)?, segment?);
         match watch.first_written.filter(|key| segment.is_before_end(key)) {
@@ -305,7 +306,7 @@ impl RowCache {
         Some(end)
     }
 
-    /// Returns whether a write of a key from `first` to `last` may affect a cached range or one that is being loaded.
+    /// Returns whether writes to the keys between `first` and `last` may affect a cached range, or one being loaded.
     pub fn follows(&self, first: &[u8], last: &[u8]) -> bool {
         let before = self.segments.range::<[u8], _>(up_to(last)).next_back();
         !self.watches.is_empty() || before.is_some_and(|(_, segment)| segment.is_before_end(first))

@@ -33,13 +33,13 @@ struct Row {
     /// The commit timestamp of the newest version; zero if there is none.
     commit_ts: Timestamp,
     start_ts: Timestamp,
-    /// The offset of the key, which the value follows, in [`Segment::records`].
+    /// The offset of the row's key in [`Segment::records`]. The value directly follows the key.
     offset: u32,
     key_len: u32,
     /// The length of the value, at most [`LARGEST_VALUE_BYTES`].
     value_len: u16,
-    /// How many milliseconds before `commit_ts` the key is known to have held this same row, without a delete or a key
-    /// change. Zero if unknown.
+    /// The length of the period before `commit_ts` in which the row was neither deleted nor given a new key, in
+    /// milliseconds. Zero if unknown.
     unbroken_ms: u16,
     /// Whether the newest version is a put, a delete, or no change. `None` if the key has no version, and is cached
     /// only because it was locked.
@@ -124,9 +124,9 @@ pub(super) fn prefetch(group: &[(&Bytes, Option<&Segment>)]) {
 /// The thresholds for pruning a segment's tombstones, the entries of deleted keys.
 #[derive(Clone, Copy)]
 pub(super) struct TombstonePruning {
-    /// Only tombstones older than this are pruned.
+    /// The cutoff timestamp: only tombstones of earlier deletes are removed.
     pub before: Timestamp,
-    /// The minimum number of tombstones that is worth pruning.
+    /// The minimum number of old tombstones that a segment must have before they are removed.
     pub least_rows: usize,
 }
 
@@ -219,8 +219,8 @@ impl Segment {
         Ok(Some(segment))
     }
 
-    /// Recomputes `heads`, the four-byte key prefixes used for searching, after the range has changed or rows were
-    /// removed.
+    /// Recomputes `heads`, the four bytes of each key that a search compares first. Call it after the segment's range
+    /// has changed or rows were removed.
     fn abbreviate(&mut self) {
         self.rows.shrink_to_fit();
         self.shared = self.range.start.iter().zip(&self.range.end).take_while(|(a, b)| a == b).count();
@@ -246,7 +246,7 @@ impl Segment {
         self.abbreviate();
     }
 
-    /// Keeps only the first `most_rows` rows of a segment that has grown to twice as many.
+    /// Truncates the segment to its first `most_rows` rows, if it has more than twice that many.
     pub(super) fn bound(&mut self, most_rows: usize) {
         if self.rows.len() > 2 * most_rows {
             let end = self.rows[most_rows].key(&self.records).to_vec();
@@ -275,8 +275,8 @@ impl Segment {
         self.pruned = all.reduce(|(a, b), (c, d)| (a.min(c), b.max(d))).map(Box::new);
     }
 
-    /// Returns the first deleted key, in scan order, that was pruned from this segment. Returns `None` if there is
-    /// none, or if `ts` is too old to use the segment.
+    /// Returns the first key, in scan order, whose tombstone was removed from this segment to save scan time. Returns
+    /// `None` if there is none, or if a read at `ts` is too old to use the segment.
     pub(super) fn first_pruned(&self, ts: Timestamp, reverse: bool) -> Option<&Bytes> {
         let (lowest, highest) = self.pruned.as_deref().filter(|_| ts >= self.horizon)?;
         Some(if reverse { highest } else { lowest })
@@ -402,8 +402,9 @@ impl Segment {
         is_known.then(|| row.value(&self.records).map(Bytes::copy_from_slice))
     }
 
-    /// Returns a timestamp after which the row's key has not changed. If no version is cached, the key's tombstone may
-    /// have been pruned, so the result is the time of the newest pruned one (`horizon`).
+    /// Returns a timestamp after which the key of `row` has not changed. If the key has no cached version, its
+    /// tombstone may have been removed from the segment. The result is then `horizon`, the newest of the removed
+    /// tombstones.
     fn unchanged_since(&self, row: &Row) -> Timestamp {
         if row.kind.is_some() { row.commit_ts } else { self.horizon }
     }

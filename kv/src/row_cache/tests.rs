@@ -18,7 +18,7 @@ enum Step {
     DeleteFrom(u8),
     /// Starts to load a segment into the cache, and reads it from a snapshot.
     Begin(u8),
-    /// Finishes the oldest load that `Begin` has started, by adding its segment to the cache.
+    /// Adds the oldest pending segment, which an earlier `Begin` step has loaded, to the cache.
     Offer,
     /// Prunes the old tombstones in the cached range around a key, as a scan does.
     Prune(u8),

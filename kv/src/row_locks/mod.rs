@@ -53,7 +53,8 @@ const CROWD: usize = 32;
 /// The interval between checks of a row with many waiters for expired transactions. Each waiter polls the row often.
 const CROWD_REFRESH: std::time::Duration = std::time::Duration::from_millis(100);
 
-/// The number of region splits that are remembered. A row lock granted before an older split cannot be verified.
+/// The number of recent region splits that a store remembers. A row lock cannot be verified if its region was split
+/// after the grant and that split is forgotten.
 const MAX_SPLITS: usize = 4096;
 
 /// The region and leader term in which a lock is valid.
@@ -88,20 +89,22 @@ pub struct LockRequest {
     pub until: Instant,
     /// The statement text, for lock listings and deadlock reports.
     pub label: Bytes,
-    /// Another transaction of the same client, which is blocked while this one waits; zero if there is none.
+    /// The start timestamp of the same session's second transaction, or zero if it has none. That transaction cannot
+    /// release its locks while this request waits, which deadlock detection must know.
     pub twin: Timestamp,
     /// How many lock downgrades the transaction has sent so far. If one of those arrives after this request, it is
     /// ignored ([`RowLocks::downgrade`]).
     pub downgrades: u64,
 }
 
-/// What deadlock reports need to know about a transaction that calls `RowLocks::wait_behind`. The fields are as in
-/// [`LockRequest`].
+/// The details that deadlock detection needs about a transaction that waits for other transactions to end
+/// (`RowLocks::wait_behind`). The fields are as in [`LockRequest`].
 #[derive(Clone, Debug, Default)]
 pub struct Waiter {
     /// The text of the waiting statement.
     pub label: Bytes,
-    /// Another transaction of the same client, which is blocked while this one waits; zero if there is none.
+    /// The start timestamp of the same session's second transaction, which is blocked during this wait; zero if it has
+    /// none.
     pub twin: Timestamp,
 }
 
@@ -147,15 +150,16 @@ struct LockHolder {
 struct Owner {
     until: Instant,
     label: Bytes,
-    /// Another transaction of the same client, which is blocked while the owner waits; zero if there is none.
+    /// The start timestamp of the same session's second transaction, which is blocked while the owner waits; zero if it
+    /// has none.
     twin: Timestamp,
-    /// The highest [`LockRequest::downgrades`] among the owner's requests. A downgrade with a number up to this was
-    /// overtaken by a later lock request, and is ignored.
+    /// How many lock downgrades the owner had sent before its latest lock request ([`LockRequest::downgrades`]). If one
+    /// of those arrives late, it is ignored, so that it cannot weaken the newer lock.
     downgrades: u64,
     /// The rows that the owner holds or waits for.
     keys: HashSet<Bytes>,
-    /// Set while the owner waits for other transactions to end (`wait_behind`): a row that it holds, and those
-    /// transactions.
+    /// Set while the owner waits for other transactions to end, and not for a row lock (`wait_behind`). Holds the key
+    /// of a row that it has locked, and the start timestamps of those transactions.
     behind: Option<(Bytes, Vec<Timestamp>)>,
 }
 
@@ -169,8 +173,8 @@ impl Owner {
 /// The row locks of one store.
 #[derive(Debug, Default)]
 pub struct RowLocks {
-    /// The iteration order of this map and of [`Owner::keys`] differs between runs, so every method that lists their
-    /// keys sorts them.
+    /// The holders and waiters of each row, by key. The iteration order of this map and of [`Owner::keys`] differs
+    /// between runs, so methods that list keys sort them.
     rows: HashMap<Bytes, Row>,
     owners: BTreeMap<Timestamp, Owner>,
     packs: Vec<packs::LockPack>,
@@ -296,7 +300,7 @@ impl RowLocks {
         Some(Grant { owner, key: key.clone() })
     }
 
-    /// Returns whether the owner has registered a wait for other transactions on this row, with
+    /// Returns whether `owner` holds the row `key` while it waits for other transactions to end. See
     /// [`RowLocks::wait_behind`].
     pub fn is_behind(&self, owner: Timestamp, key: &Bytes) -> bool {
         self.owners.get(&owner).and_then(|entry| entry.behind.as_ref()).is_some_and(|(at, _)| at == key)
@@ -316,8 +320,8 @@ impl RowLocks {
         grants
     }
 
-    /// Records that the owner, which holds the row `key`, waits for `others` to end. These need not have locks here.
-    /// Returns `false` if the owner does not hold the row.
+    /// Records, for deadlock detection, that `owner` holds the row `key` and waits for the transactions `others` to
+    /// end. They need not have locks on this store. Returns `false` if `owner` does not hold the row.
     pub fn wait_behind(&mut self, owner: Timestamp, key: &Bytes, others: Vec<Timestamp>, who: Waiter) -> bool {
         let holds = |row: &Row| row.holders.iter().any(|part| part.owner == owner);
         if !self.rows.get(key).is_some_and(holds) {
@@ -329,7 +333,7 @@ impl RowLocks {
         true
     }
 
-    /// Ends the wait that `wait_behind` recorded.
+    /// Records that `owner` no longer waits for other transactions to end. Undoes `wait_behind`.
     pub fn go_on(&mut self, owner: Timestamp) {
         if let Some(entry) = self.owners.get_mut(&owner) {
             entry.behind = None;
@@ -379,7 +383,7 @@ impl RowLocks {
         self.rows.get(key).is_some_and(|row| row.holders.iter().any(held)) && self.is_alive(owner, now)
     }
 
-    /// Returns whether the owner has held the row continuously since it was granted at `place`.
+    /// Returns whether `owner` still holds the row lock that it was granted in the region and Raft term `place`.
     pub fn holds(&self, key: &[u8], owner: Timestamp, place: LockScope, now: Instant) -> bool {
         let held = |part: &LockHolder| part.owner == owner && part.place == place;
         self.rows.get(key).is_some_and(|row| row.holders.iter().any(held)) && self.is_alive(owner, now)
@@ -394,8 +398,9 @@ impl RowLocks {
         self.splits.push_back((parent, child));
     }
 
-    /// Returns whether locks granted in the region and term `granted` are still valid in `present`. They are if the two
-    /// are equal, or if `present` descends from `granted` through splits on this store.
+    /// Returns whether row locks granted in the region and term `granted` are still valid in the region and term
+    /// `present`. That is so if the two are equal, or if this store has split `present` off `granted`, in one or more
+    /// steps.
     pub fn continues(&self, granted: LockScope, mut present: LockScope) -> bool {
         let mut splits = self.splits.iter().rev();
         while present != granted {
@@ -419,8 +424,8 @@ impl RowLocks {
         self.owners.get(&owner).is_some_and(|entry| entry.until > now)
     }
 
-    /// Removes a row's expired holders and waiters, and the holders whose lock is from another Raft term than `place`.
-    /// Remaining waiters are moved to that term.
+    /// Removes a row's expired holders and waiters. If the current region and term `place` is given, also removes the
+    /// holders from other Raft terms, and carries the waiters over into the current term.
     fn refresh(&mut self, key: &Bytes, place: Option<LockScope>, now: Instant, grants: &mut Vec<Grant>) {
         let Some(row) = self.rows.get_mut(key) else { return };
         let stale = |part: &&LockHolder| place.is_some_and(|place| part.is_stale(place));
@@ -486,8 +491,8 @@ impl RowLocks {
         self.swept = now;
         let dead = |entry: &&Owner| entry.until <= now;
         let keys: BTreeSet<Bytes> = self.owners.values().filter(dead).flat_map(|entry| entry.keys.clone()).collect();
-        // Skip rows that have a live waiter, because a grant made here would not wake it. The waiter's next request
-        // removes the expired locks.
+        // Skip rows that have a live waiter: this sweep could grant it the lock, but cannot wake it. That waiter's next
+        // request removes the expired locks.
         let waited_for = |key: &Bytes| {
             self.rows.get(key).is_some_and(|row| row.queue.iter().any(|part| self.is_alive(part.owner, now)))
         };
@@ -498,8 +503,8 @@ impl RowLocks {
 }
 
 impl LockHolder {
-    /// Returns whether the lock was granted in another term of the region `place`, and so is void. A lock from a
-    /// different region still counts, because a split or merge has only moved its row.
+    /// Returns whether the lock is void because it was granted in the same region as `place`, but in another Raft term.
+    /// A lock from a different region stays valid: a split or merge has only put its row into a new region.
     fn is_stale(&self, place: LockScope) -> bool {
         self.place.region == place.region && self.place.term != place.term
     }

@@ -14,7 +14,7 @@ use crate::latch::hash;
 
 /// Maximum number of shared row locks that one store keeps in compact form (`LockPack`). Their key hashes take 128 MiB.
 const MAX_PACKED_ROWS: usize = 1 << 24;
-/// Maximum number of `LockPack`s on one store. Each row lock request checks them all.
+/// Maximum number of `LockPack`s (compact sets of shared row locks) on one store. Each lock request checks them all.
 const MAX_PACKS: usize = 4096;
 
 #[derive(Debug)]
@@ -68,8 +68,8 @@ impl RowLocks {
         self.owners.entry(owner).and_modify(|entry| _ = entry.keys.insert(anchor.clone()));
         self.packs.push(LockPack { owner, mode, anchor, range, hashes });
         for key in keys {
-            // Drop the row's waiters, or releasing the individual lock below would grant it to them. They repeat their
-            // requests, and then wait for the pack.
+            // Remove the row's waiters from its queue. Otherwise the release of the single row locks below would grant
+            // them the row. They repeat their requests, and then wait for the new `LockPack`.
             let queue = self.rows.get_mut(key).map(|row| std::mem::take(&mut row.queue)).unwrap_or_default();
             queue.iter().for_each(|waiter| drop(self.give_up(waiter.owner, key)));
         }
@@ -97,7 +97,8 @@ impl RowLocks {
         self.packs.iter().filter(|pack| pack.range.intersect(range).is_some()).map(|pack| pack.owner)
     }
 
-    /// Drops each `LockPack` of `owner` whose anchor, the lock that represents the pack, has been released.
+    /// Drops the `LockPack`s (compact sets of shared row locks) that `owner` has released. A pack is released together
+    /// with the lock on its synthetic key, `anchor`.
     pub(super) fn drop_packs(&mut self, owner: Timestamp) {
         let is_anchored =
             |pack: &LockPack| self.owners.get(&owner).is_some_and(|entry| entry.keys.contains(&pack.anchor));

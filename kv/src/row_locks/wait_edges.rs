@@ -57,8 +57,10 @@ impl RowLocks {
         parts.take(limit).map(status).collect()
     }
 
-    /// Returns the edges of the wait-for graph for all waiters. To keep the graph small, a waiter gets no edges past
-    /// the nearest earlier request that is at least as strong: that request already waits for everything ahead of it.
+    /// Returns the edges of the wait-for graph for all waiters.
+    ///
+    /// Redundant edges are left out. If an earlier request in the queue is at least as strong as a waiter's, the waiter
+    /// needs no edges to anything ahead of that request, which already waits for all of it.
     pub fn waits(&self) -> Vec<WaitEdge> {
         let mut waits = self.waits_behind();
         for (key, row) in first_in_key_order(self.rows.iter().filter(|(_, row)| !row.queue.is_empty()), usize::MAX) {
@@ -95,11 +97,10 @@ impl RowLocks {
         waits
     }
 
-    /// Returns the waits to report to the deadlock detector. Only waiters for which `asks` is true, because they have
-    /// an active request, are included. A queue entry can outlive its request, and a cycle through such an entry is no
-    /// deadlock.
+    /// Returns the waits to report to the deadlock detector. `asks` tells whether a waiter still has an active request.
+    /// Other waiters are left out, because a cycle through an abandoned queue entry is no deadlock.
     ///
-    /// If a waiter's client has a second transaction, an edge from that one to the waiter is added.
+    /// If a waiter's session has a second transaction, that one is blocked too, and gets an edge to the waiter.
     pub fn reported(&self, asks: impl Fn(Timestamp, &Bytes) -> bool) -> Vec<WaitEdge> {
         let mut waits = self.waits();
         waits.retain(|wait| asks(wait.waiter, &wait.key));

@@ -34,7 +34,8 @@ impl Drop for Watch<'_> {
 }
 
 impl Call<'_> {
-    /// Starts to collect the writes to `range`, if the scan can use column blocks. Call it before taking the snapshot.
+    /// Starts to record the keys that are written in `range`, so that a column block built by this scan misses none.
+    /// Returns `None` if the scan cannot use column blocks. Call it before taking the snapshot.
     pub(super) fn watch(&self, range: &KeyRange, request: &ScanRequest) -> Option<Watch<'_>> {
         let cache = &self.inner.caches.blocks;
         (!request.pushdown.is_empty() && request.limit == 0 && !request.reverse)
@@ -66,8 +67,8 @@ impl Call<'_> {
         Ok(Reply { chunk: None, ..self.page_through_blocks(watch, &snapshot, range, request) })
     }
 
-    /// Returns the first page of scan results for `range`. Uses the cache of column blocks if `watch` is set (see
-    /// `watch`), and otherwise scans the engine.
+    /// Returns the first page of scan results for `range`. If `watch` is set, the scan is one that can use the cache of
+    /// column blocks, and tries that first. Otherwise it reads the engine.
     pub(super) fn page_through_blocks(
         &self,
         watch: Option<Watch<'_>>,
@@ -83,8 +84,8 @@ impl Call<'_> {
         }
     }
 
-    /// Reads one page of scan results from a column block, building the block if needed. Returns `None` if the row
-    /// store has to answer.
+    /// Reads one page of scan results from a column block (cached rows in columnar form), building the block if needed.
+    /// Returns `None` if the caller has to scan the engine instead.
     fn block_page(
         &self,
         watch: &Watch<'_>,
@@ -109,8 +110,9 @@ impl Call<'_> {
             BlockLookup::Block(block, changed) => {
                 match scan.widen(&block.spec, &request.pushdown).map_err(MvccError::Pushdown)? {
                     Some(wider) => {
-                        // Rebuild only the part of the block inside the region, which may have been split since the
-                        // block was built.
+                        // The cached block cannot serve this scan, so rebuild it. Limit it to the region's current
+                        // range,
+                        // which may have been split since the block was built.
                         let own = block.range.intersect(&snapshot.region.range).unwrap_or_else(|| range.clone());
                         Block::build(&read, &own, wider, limits)?.map(offer)
                     }

@@ -35,7 +35,7 @@ struct CacheMiss {
     target: Target,
     first: Bytes,
     last: Bytes,
-    /// The timestamp of a scan, used to prune tombstones; zero for a read by key.
+    /// The timestamp of the scan that missed, or zero for a point read. Much older tombstones are not cached.
     read_ts: Timestamp,
 }
 
@@ -55,7 +55,8 @@ impl Call<'_> {
         small.take(MISSES_OF_A_REQUEST).for_each(|(key, _)| self.cache_span(key, key, Timestamp::ZERO));
     }
 
-    /// Queues the keys from `first` to `last` to be loaded into the row cache, after a short scan of the row store.
+    /// Queues the keys from `first` to `last` to be loaded into the row cache, after a short scan has read them from
+    /// the engine.
     pub(super) fn cache_span(&self, first: &[u8], last: &[u8], read_ts: Timestamp) {
         let caches = &self.inner.caches;
         let cache = caches.rows.read();
@@ -104,8 +105,8 @@ struct CacheFill<'a> {
 }
 
 impl CacheFill<'_> {
-    /// Reads ahead while memory is spare: loads consecutive segments, starting where the uncached range around the
-    /// missed key begins. Stays within that key's index.
+    /// Prefetches neighbouring rows into the row cache while it has spare memory. Starts at the beginning of the
+    /// uncached range around the missed key, and stays within that key's index.
     fn read_ahead(&self) -> Option<()> {
         let (cache, first) = (&self.caches.rows, &self.miss.first);
         let (space, table, index, _) = keyspace::split_prefix(first)?;

@@ -55,7 +55,8 @@ pub(super) struct Callers {
     ended: Notify,
 }
 
-/// Registers a write that holds latches, for as long as it may still be executed.
+/// Counts a write as running on behalf of its calling process. It is held from when the write has its latches until the
+/// write can no longer be executed.
 pub(super) struct WriteGuard {
     callers: Arc<Callers>,
     caller: Caller,

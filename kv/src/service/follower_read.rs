@@ -92,7 +92,8 @@ impl Service {
 }
 
 impl Call<'_> {
-    /// Serves a get as a follower read. Returns `None` if only the leader can answer and this store may be the leader.
+    /// Serves a get as a follower read. Returns `None` if that is not possible but this store may be the leader, so
+    /// that the caller serves it as a leader read.
     pub(super) async fn get_past(&self, request: &GetRequest) -> Result<Option<Reply>, RegionError> {
         let read_ts = Timestamp(request.read_ts);
         let Some(snapshot) = self.past_snapshot(read_ts) else { return self.for_the_leader() };
@@ -124,8 +125,8 @@ impl Call<'_> {
         Ok(reply)
     }
 
-    /// Serves a scan as a follower read. Like [`Self::get_past`], returns `None` if the request must be handled as the
-    /// leader.
+    /// Serves a scan as a follower read. Like [`Self::get_past`], returns `None` if the caller must serve it as a
+    /// leader read instead.
     pub(super) async fn scan_past(
         &self,
         range: &KeyRange,

@@ -1,9 +1,9 @@
-//! Reports the hibernating regions that have no locks below a safe point. The store answers, so that no region is
-//! woken.
+//! Reports which of a store's hibernating regions have no locks below a GC safe point, without waking them.
+//!
+//! The store first waits for older prewrites, then reads the replicas' status, and then reads the engine.
 //!
 //! A hibernating leader has no lease and may have been replaced, so its report alone proves nothing. The client
-//! compares the terms that the voters' stores report: while a majority is still in the leader's term, no other leader
-//! has been elected. The store first waits for older prewrites, then reads the replicas' status, then reads the engine.
+//! therefore also checks that a majority of the voters is still in that leader's term.
 
 use proto::{
     KeyRange, PeerRole, Timestamp,
@@ -15,8 +15,8 @@ use crate::{Reply, mvcc::Reader};
 
 use super::{Call, read::reply};
 
-/// Maximum number of records of the lock column family that are examined. Regions beyond them are not reported as free
-/// of old locks.
+/// Maximum number of lock records examined for one request. Regions that the scan does not reach are not reported as
+/// free of old locks.
 const MAX_LOCKS_VISITED: usize = 100_000;
 
 impl Call<'_> {

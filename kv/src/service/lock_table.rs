@@ -40,8 +40,8 @@ struct State {
     locks: RowLocks,
     waiting: BTreeMap<(Timestamp, Bytes), WaiterHandle>,
     next: u64,
-    /// Regions whose leadership is about to move (`quiesce.rs`), each with the youngest transaction that may still lock
-    /// a row there.
+    /// The regions whose row locks are being drained for a leader transfer (`quiesce.rs`). Each has the start timestamp
+    /// of the youngest transaction that may still lock rows there.
     gates: BTreeMap<RegionId, Timestamp>,
 }
 
@@ -126,7 +126,8 @@ impl RowLockTable {
                     let (sender, woken) = oneshot::channel();
                     state.next += 1;
                     let id = state.next;
-                    // This replaces any earlier request of this transaction for the row, whose caller is told to retry.
+                    // If the transaction has an earlier request waiting for this row, this replaces it. The earlier
+                    // request's caller is told to retry.
                     state.waiting.insert(name.clone(), WaiterHandle { id, sender });
                     LockAttempt::Waits(LockWaiter { rows: self.clone(), name, id, woken })
                 }
@@ -147,8 +148,8 @@ impl RowLockTable {
         })
     }
 
-    /// Drains a region's row locks: from now on, refuses transactions younger than the youngest current lock owner.
-    /// Returns true if no owner is left, in which case all lock requests are refused.
+    /// Drains a region's row locks for a leader transfer. From now on, transactions that are younger than all current
+    /// lock owners get no locks there. Returns `true` if no owner is left; all lock requests are then refused.
     pub(super) fn narrow_gate(&self, region: RegionId, range: &KeyRange) -> bool {
         let mut state = self.state.lock();
         let youngest = state.locks.owners_in(range).last().copied();
@@ -160,8 +161,8 @@ impl RowLockTable {
         self.state.lock().gates.remove(&region);
     }
 
-    /// Hands the row lock from `claimant` to `holder`, which has a prewritten lock on the row. The new lock expires
-    /// after `patience`.
+    /// Transfers the in-memory row lock from `claimant` to `holder`, a transaction that turns out to have prewritten
+    /// the row. The transferred lock expires after `patience`.
     pub(super) fn yield_to(&self, holder: Timestamp, key: &Bytes, claimant: Timestamp, patience: Duration) {
         let until = self.clock.now() + patience;
         self.change(|state, _| state.locks.yield_to(holder, key, claimant, until));
@@ -320,9 +321,10 @@ impl RowLockTable {
         self.spawn.spawn(report.boxed());
     }
 
-    /// Resolves a deadlock, normally by ending the victim's wait with an error. If the cycle is caused only by queue
-    /// order, the waiter jumps the queue instead. If the waiter's blocker is itself in `wait_behind` on that row, the
-    /// blocker is woken instead, so that it can release the row.
+    /// Resolves a deadlock, normally by ending the victim's wait with an error.
+    ///
+    /// If the cycle is caused only by queue order, the waiter jumps the queue instead. If it is caused by a row holder
+    /// that waits for other transactions to end (`wait_behind`), that holder is woken, so that it can release the row.
     fn break_up(&self, deadlock: crate::deadlock::Deadlock) {
         let Some(wait) = deadlock.cycle.first() else { return };
         let soft = wait.soft;

@@ -51,14 +51,14 @@ use super::{
 const MAX_LOCK_KEYS: usize = 4096;
 /// Maximum number of locks in a store's list, which must fit into one message.
 const MAX_LISTED: usize = 10_000;
-/// Maximum number of transactions in one `Await` request. A deadlock with further ones is found once some of these have
-/// ended.
+/// Maximum number of transactions that one `Await` request reports as waited for. A deadlock with one of the others is
+/// only found after some of the reported ones have ended.
 const MAX_AWAITED: usize = 1_000;
 /// How long a row lock request waits for another transaction's prewrite on the row to be resolved. After that, the
 /// client is told to resolve it.
 const SOON: Duration = Duration::from_millis(50);
-/// A row with a large transaction's stored (spilled) lock counts as held by that transaction for this long. Meanwhile
-/// the waiting client checks whether the transaction is still alive.
+/// How long a large transaction counts as the holder of a row's in-memory lock, after a waiter has found its prewritten
+/// lock on that row. Meanwhile the waiting client checks whether the transaction is still alive.
 const SPILLED_STANDS_IN: Duration = Duration::from_secs(2);
 /// The longest wait of one request. The caller then repeats it.
 const SLICE: Duration = Duration::from_millis(500);
@@ -155,9 +155,11 @@ impl Call<'_> {
         self.read_taken(request, place, &unlocked, &own).await
     }
 
-    /// Releases the row locks that this request has newly taken on keys after `key`, where it is blocked by a spilled
-    /// lock. The client will request them again. Those rows may have spilled locks too, and their owner would otherwise
-    /// wait for the requester as if it were an earlier KEY SHARE holder.
+    /// Releases the row locks that this request has newly taken on keys after `key`, at which a large transaction's
+    /// prewritten lock blocks it. The client will request them again.
+    ///
+    /// The large transaction may have written those rows too. If the locks were kept, it would mistake the requester
+    /// for an earlier KEY SHARE holder, and wait for it.
     fn release_behind(&self, request: &LockRowsRequest, key: &Bytes) {
         let new = request.keys.iter().filter(|later| *later > key && request.held.binary_search(later).is_err());
         self.inner.rows.release(Timestamp(request.start_ts), &Vec::from_iter(new.cloned()));
@@ -196,8 +198,8 @@ impl Call<'_> {
         }
     }
 
-    /// Returns the requested keys that the transaction has already prewritten (spilled). It needs no row lock on them,
-    /// and must not queue behind the transactions that wait for it there.
+    /// Returns the requested keys on which the requesting transaction already has a prewritten lock. It needs no row
+    /// lock on those, and must not queue behind the transactions that are waiting for that prewritten lock.
     fn spilled_rows(&self, snapshot: &RegionSnapshot, request: &LockRowsRequest) -> Result<BTreeSet<Bytes>, MvccError> {
         let mut own = BTreeSet::new();
         if request.spilled {
@@ -211,11 +213,12 @@ impl Call<'_> {
         Ok(own)
     }
 
-    /// Finds the requested keys that another transaction holds but that have no committed row, and returns their
-    /// results. The request need not wait for them. Keys with a prewritten lock are left out, because it may be
-    /// committed already.
+    /// Returns the results for the requested keys that another transaction has locked, but that have no committed row.
+    /// The request need not wait for those. Keys with a prewritten lock are left out, because that write may already be
+    /// committed.
     ///
-    /// If a request for a single row has no `snapshot_ts` and must wait, sets that to the row's current version.
+    /// If the request is for a single row, must wait, and has no `snapshot_ts`, this sets `snapshot_ts` to the commit
+    /// timestamp of the row's newest version.
     fn uncommitted_rows(
         &self,
         snapshot: &RegionSnapshot,
@@ -244,8 +247,8 @@ impl Call<'_> {
         Ok(rows)
     }
 
-    /// For a row that the caller has already prewritten (spilled), waits for the transactions that took KEY SHARE on it
-    /// before that. The spilled lock alone only keeps out later requests.
+    /// Waits for the transactions that hold KEY SHARE on a row that the caller has already prewritten. The prewritten
+    /// lock blocks only later lock requests, so earlier holders may remain.
     async fn outwait_sharers(
         &self,
         key: &Bytes,
@@ -255,8 +258,8 @@ impl Call<'_> {
         let (rows, owner) = (&self.inner.rows, Timestamp(request.start_ts));
         let row = self.take_row(key, place, request, SLICE).await?;
         let (Row::Held, Some(sharer)) = (&row, rows.blocker(key, owner, request.mode(), place)) else { return Ok(row) };
-        // The caller holds the row although a conflicting KEY SHARE lock remains: a waiter that found the caller's
-        // spilled lock has handed it the row. So wait for that other transaction explicitly.
+        // The caller holds the row, although `sharer` still has a conflicting KEY SHARE lock. That happens if a third
+        // transaction found the caller's prewritten lock and handed it the row. So wait for `sharer` explicitly.
         let who = Waiter { label: request.label.clone(), twin: Timestamp(request.twin) };
         let mut behind = match request.policy() {
             RowLockPolicy::Skip => return Ok(Row::Skipped),
@@ -379,16 +382,16 @@ impl Call<'_> {
         let rows = match read {
             Ok(Ok(rows)) => rows,
             Ok(Err((key, lock))) => {
-                // Hand the row lock to the transaction that has prewritten the row. Do so while holding the latch, so
-                // that its commit is applied afterwards and wakes this request.
+                // Hand the row lock to the transaction that has prewritten the row. The latch is still held, so that
+                // transaction's commit comes afterwards, and wakes this request.
                 match (&lock.spilled, request.policy()) {
                     (Some(_), _) => {
                         self.inner.rows.yield_to(lock.start_ts, &key, owner, SPILLED_STANDS_IN);
                         self.release_behind(request, &key);
                     }
                     (None, RowLockPolicy::Wait) => self.inner.rows.yield_to(lock.start_ts, &key, owner, SOON),
-                    // Do not hand the row lock to the prewriting transaction. Once its lock is resolved, the retry of
-                    // this NOWAIT or SKIP LOCKED request must find the row free.
+                    // For NOWAIT and SKIP LOCKED, do not hand over the row lock. The client resolves the prewritten
+                    // lock and retries, and that retry must find the row free.
                     (None, RowLockPolicy::Refuse | RowLockPolicy::Skip) => {}
                 }
                 return Ok(Err((key, lock)));
@@ -416,8 +419,8 @@ impl Call<'_> {
         let owner = Timestamp(request.start_ts);
         match request.action() {
             RowLocksAction::Release => {
-                // The owner may have read these rows, and this store does not know its commit timestamp. So record a
-                // read of each row now, which makes the next writer commit after the owner (`newest.rs`).
+                // The releasing transaction may have read these rows, so their next writer must commit after it. This
+                // store does not know its commit timestamp, so record a read of each row now (`newest.rs`).
                 request.keys.iter().for_each(|key| self.inner.concurrency.newest().note(key));
                 if self.inner.rows.has_packs(owner) {
                     self.inner.concurrency.newest().note_all();
@@ -509,8 +512,8 @@ fn read_rows(
     Ok(Ok(rows))
 }
 
-/// Sets `row.row_end` and `row.ended_ts` if the row that `key` had at `snapshot_ts` has since been deleted or moved to
-/// another key.
+/// Checks whether the row that was under `key` at `snapshot_ts` has since been deleted or given a new key. If so,
+/// records how and when in `row.row_end` and `row.ended_ts`.
 fn with_row_end(mut row: LockedRow, reader: &Reader<'_>, key: &[u8], snapshot_ts: u64) -> Result<LockedRow, MvccError> {
     if (1..row.commit_ts).contains(&snapshot_ts)
         && let Some((ended_ts, end)) = reader.row_end(key, Timestamp(snapshot_ts))?

@@ -175,7 +175,7 @@ impl Service {
         Service { inner: Arc::new(inner) }
     }
 
-    /// Plants a bug. Panics if the service has already been cloned.
+    /// Injects a deliberate bug, to check that the tests detect it. Panics if the service has already been cloned.
     pub fn plant(mut self, plant: PlantedSlot) -> Self {
         Arc::get_mut(&mut self.inner).expect("the service is not shared yet").plant = plant;
         self

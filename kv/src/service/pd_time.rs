@@ -16,7 +16,7 @@ use crate::{Clock, Pd, PdError};
 /// can push a commit into the future.
 const SLACK: Duration = Duration::from_millis(20);
 
-/// PD's time as this store knows it.
+/// A store's estimate of PD's current timestamp: the last one received, plus the time elapsed since.
 pub(super) struct PdTime {
     pd: Arc<dyn Pd>,
     clock: Arc<dyn Clock>,

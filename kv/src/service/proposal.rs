@@ -1,4 +1,5 @@
-//! A running proposal, with the latches and locks that must be held until its outcome is known.
+//! A Raft proposal in progress. It owns the write's latches and in-memory locks, and holds them until its outcome is
+//! known.
 
 use std::{
     future::Future,

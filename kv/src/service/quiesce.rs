@@ -12,8 +12,8 @@ use proto::{Region, RegionId};
 
 use super::{Service, lock_table::RowLockTable};
 
-/// The initial interval between checks whether a region still has row locks. Also the pause before a lock request that
-/// was refused meanwhile is retried.
+/// The initial interval between checks whether a region's row locks have drained before a leader transfer. Lock
+/// requests that are refused during the drain are also retried after this pause.
 pub(super) const POLL: Duration = Duration::from_millis(2);
 /// How long to wait for the current lock owners to finish.
 const WATCH: Duration = Duration::from_millis(500);

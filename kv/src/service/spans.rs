@@ -224,8 +224,8 @@ impl Call<'_> {
         Ok(Some(PageEnd::Done))
     }
 
-    /// Scans the uncached first part of `rest` in the engine. Returns `None` if it has finished that part and removed
-    /// it from `rest`, so that the scan can continue in the row cache.
+    /// Scans `rest` in the engine, up to the key at which the row cache can take over. If it gets there, it advances
+    /// `rest` to that key and returns `None`. Otherwise it returns why the scan has stopped.
     fn scan_gap(
         &self,
         rest: &mut KeyRange,

@@ -27,8 +27,8 @@ impl Call<'_> {
                 }
                 (response.left, response.value) = (tickets.take(&key, commit_ts, tag, take), value);
             }
-            // Hand out no cached sequence values for an absent or locked key: the lock may belong to a newer version
-            // that is already committed.
+            // Hand out no cached sequence values if the key is absent or locked. The lock's transaction may already
+            // have committed a newer state of the sequence.
             Ok(_) => {}
             Err(fault) => response.error = Some(fault.into()),
         }

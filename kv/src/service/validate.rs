@@ -44,7 +44,8 @@ impl Call<'_> {
                 return Err(RegionError::key_not_in_region(&span.start, &snapshot.region));
             }
         }
-        // Refuse a transaction below the GC safe point: a deletion that it missed may already be garbage-collected.
+        // Refuse a transaction that started below the GC safe point. A delete that conflicts with its reads may already
+        // be garbage-collected, and would go unnoticed.
         if let Err(refused) = self.check_age(Timestamp(request.start_ts)).await? {
             return Ok(refuse(refused));
         }

@@ -49,8 +49,8 @@ impl Call<'_> {
         if let Err(refused) = self.check_timestamp(newest).await? {
             return Ok(answer(txn::prewrite_failed(refused)));
         }
-        // A row that was read from a follower (speculatively) had no lock request here, so it may be missing from the
-        // leader's row cache. Load it now.
+        // The client read these rows from a follower, without locking them here, so the leader's row cache may lack
+        // them. Queue them for loading.
         for write in request.mutations.iter_mut().filter(|write| write.is_speculative) {
             self.cache_rows([(&write.key, write.value.len())].into_iter());
             if self.inner.plant.has(Planted::TrustSpeculativeRead) {
@@ -109,8 +109,7 @@ impl Call<'_> {
     }
 
     /// Locks the keys of a 1PC or async commit in memory, and chooses a commit timestamp above every read served by
-    /// this or an earlier leader. The timestamp is `None` if the request allows only a specific one, and that is too
-    /// low.
+    /// this or an earlier leader. Returns no timestamp if the request demands a specific one that is already too low.
     async fn announce_write(
         &self,
         snapshot: &RegionSnapshot,
@@ -137,8 +136,8 @@ impl Call<'_> {
         Ok((Some(commit_ts), published))
     }
 
-    /// Returns the transaction whose row lock conflicts with a write, if any. Returns zero, for an unknown transaction,
-    /// if the write requires its own row lock (`guard`) and that lock was lost.
+    /// Returns the transaction whose row lock conflicts with a write, if any. If the write requires the writer's own
+    /// row lock (`guard`) and that lock was lost, returns timestamp zero, which stands for an unknown transaction.
     pub(super) fn write_blocker(
         &self,
         write: &Mutation,
@@ -155,11 +154,11 @@ impl Call<'_> {
         !self.inner.plant.has(Planted::ForgetNewestReads) && published.was_read_since(known)
     }
 
-    /// Returns the lower bound for a write's commit timestamp. That is `floor`, unless the newest version of one of its
-    /// keys was read after this store reported the read count `known`. The write must then follow that read, so the
-    /// bound is a new timestamp from PD (`newest.rs`).
+    /// Returns the lower bound for a write's commit timestamp, normally `floor`.
     ///
-    /// PD must have issued `floor` after the client learnt `known`.
+    /// `known` is the store's count of reads without a timestamp, as the client knew it before PD issued `floor`. If
+    /// one of the keys has had such a read since, the write must commit after it. The bound is then a new timestamp
+    /// from PD (`newest.rs`).
     pub(super) async fn floor_above_reads(
         &self,
         published: &MemoryLockGuard,
@@ -353,8 +352,8 @@ impl Call<'_> {
         self.propose(&snapshot, batch, then).await
     }
 
-    /// Replicates and applies a batch. `then` owns everything that must be held until the outcome is known, and is
-    /// called with whether the batch was applied.
+    /// Replicates a batch through Raft and applies it. Once the outcome is known, calls `then` with whether the batch
+    /// was applied. The closure should own the latches and other guards that must be held until then.
     pub(super) async fn propose(
         &self,
         snapshot: &RegionSnapshot,

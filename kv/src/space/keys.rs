@@ -34,7 +34,7 @@ pub enum Mode {
 /// A namespace of the public KV service: a named, separate set of keys with one consistency mode.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Namespace {
-    /// The name that clients use.
+    /// The namespace's name, by which clients refer to it.
     pub name: String,
     /// The consistency mode, which never changes.
     pub mode: Mode,

@@ -31,8 +31,8 @@ pub use keys::{Mode, Namespace};
 use keys::{Token, after};
 use lww::StampedWrite;
 
-/// Maximum length of a key, in bytes. Even with every byte escaped, it is well below the limits of locks and region
-/// boundaries.
+/// Maximum length of a key, in bytes. Even if escaping doubles that, the key is well below the size limits for locks
+/// and region boundaries.
 pub const KEY_BYTES_MAX: usize = 2048;
 /// Maximum length of a value, in bytes. A write of several values must fit into one proposal.
 pub const VALUE_BYTES_MAX: usize = 1 << 20;

@@ -10,9 +10,11 @@ use crate::mvcc::{MvccError, Reader};
 
 use super::keep_out;
 
-/// Checks whether an async commit has locked all of the given keys. A key with neither lock nor version gets a rollback
-/// record, so that the transaction can never commit. A plain two-phase lock shows that the transaction has fallen back
-/// to two-phase commit, so only its primary decides.
+/// Checks whether an async commit has locked all of the given keys. A key that it has neither locked nor committed gets
+/// a rollback record, so that it can never commit.
+///
+/// If a key has a plain two-phase lock, the transaction has fallen back to two-phase commit. Its primary alone then
+/// decides the outcome.
 pub fn check_secondaries(
     reader: &Reader<'_>,
     request: &CheckSecondariesRequest,

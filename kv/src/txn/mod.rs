@@ -58,11 +58,11 @@ fn key_error(kind: Kind) -> wire::KeyError {
     wire::KeyError { kind: Some(kind) }
 }
 
-/// The number of keys from which a commit batch counts as large. Looking up that many values in their locks during
-/// apply would stall the store's Raft loop.
+/// A commit of at least this many keys counts as large. Normally each replica copies the values from the locks when it
+/// applies a commit, but that many lookups would stall the store's Raft loop.
 const LARGE_BATCH_KEYS: usize = 64;
-/// A large commit batch includes values of up to this many bytes, instead of having each replica copy them from the
-/// locks. That is cheaper than the lookups.
+/// The size of the largest value that a commit of many keys puts into its Raft entry, in bytes. For such short values,
+/// that is cheaper than having each replica look them up in the locks.
 const SHORT_VALUE_BYTES: usize = 512;
 
 /// Adds the operations that turn a lock into a version. `keys` is the number of keys in the batch.
@@ -85,8 +85,8 @@ fn roll_back_lock(batch: &mut Batch, key: &Bytes, lock: &Lock) {
     }
 }
 
-/// Adds a rollback record of transaction `start_ts` for `key`. It makes a late prewrite of that key fail, if the key is
-/// the primary or the transaction is an async commit.
+/// Adds a rollback record of transaction `start_ts` for `key`, so that a late prewrite of that key fails. Prewrites
+/// check such records only on the primary key, or on all keys in an async commit.
 fn keep_out(batch: &mut Batch, key: &[u8], start_ts: Timestamp) {
     batch.put(Cf::Lock, codec::versioned(key, start_ts), rollback_record());
 }

@@ -109,8 +109,8 @@ pub fn prewrite(
     Ok((batch, response))
 }
 
-/// Returns the response to a prewrite below the safe point: the error `refused`, unless an earlier attempt has
-/// committed the transaction.
+/// Returns the response to a prewrite whose `start_ts` is below the GC safe point. That is the error `refused`, unless
+/// an earlier attempt has already committed the transaction.
 pub fn prewrite_too_old(
     reader: &Reader<'_>,
     request: &PrewriteRequest,
@@ -140,8 +140,8 @@ pub(super) fn obstacle(
     let (key, start_ts) = (&mutation.key, Timestamp(request.start_ts));
     if let Some(lock) = lock {
         return Ok(Some(match lock.start_ts == start_ts {
-            // The transaction's existing lock must be of the kind that it requests. The exception: an async commit that
-            // needs a specific timestamp may have fallen back to a two-phase lock.
+            // A repeated prewrite must find the same kind of lock (async or two-phase) that it asks for. But an async
+            // commit that demands a specific timestamp may have fallen back to a two-phase lock.
             true if lock.secondaries.is_some() != request.async_commit
                 && !request.try_one_pc
                 && (lock.secondaries.is_some() || (request.validated_ts == 0 && !request.only_above_floor)) =>
@@ -170,8 +170,8 @@ pub(super) fn obstacle(
         let conflict = WriteConflict { key: key.clone(), start_ts: start_ts.0, conflict_start_ts, conflict_commit_ts };
         Ok(Some(PrewriteConflict::Error(Kind::Conflict(conflict))))
     };
-    // A speculative write was computed from a follower's version of the row. If that version is gone here, the row has
-    // since been deleted and garbage-collected, which is a conflict.
+    // With `is_speculative`, the write was computed from a follower's version of the row. If the leader no longer has
+    // that version, the row has since been deleted and garbage-collected, which is a conflict.
     if mutation.is_speculative && newest.is_none_or(|newest| newest.commit_ts.0 < mutation.seen_ts) {
         return conflict((Timestamp::ZERO, Timestamp::ZERO));
     }

@@ -69,8 +69,8 @@ pub fn spill(
     Ok((batch, PrewriteResponse::default()))
 }
 
-/// Returns the batch for a rollback to a savepoint. It undoes the spilled writes of `keys` after generation
-/// `request.keep`.
+/// Returns the batch that rolls a large transaction's stored writes of `keys` back to a savepoint. It undoes the writes
+/// whose generation (sequence number) is above `request.keep`.
 pub fn drop_generations(
     reader: &Reader<'_>,
     request: &DropGenerationsRequest,
@@ -135,8 +135,8 @@ fn over(
             return Ok(OwnLockAction::Refused(Kind::AlreadyExists(AlreadyExists { key: key.clone() })));
         }
     }
-    // Keep the first delete or move that was recorded for the key. It is the one that ended the committed row; later
-    // ones concern rows that this transaction has inserted.
+    // Keep the first delete or key change that was recorded for the key, because it applies to the committed row. Later
+    // ones apply to rows that this transaction has inserted itself.
     let deleted = (own.kind == WriteKind::Delete)
         .then(|| Box::new(RowEnd { generation: spilled.generation, ..RowEnd::default() }));
     let row_end = own.row_end.clone().or(deleted).or_else(|| mutation.row_end.clone());
@@ -147,8 +147,8 @@ fn over(
     Ok(OwnLockAction::Replaced(Lock { kind, value, spilled: Some(spilled), row_end, ..own }))
 }
 
-/// Returns the oldest of the writes that `mutation` carries for its key. Only that one is checked against the key's
-/// previous state.
+/// Returns the transaction's oldest write of the key: the first of `mutation.earlier`, or else `mutation` itself. Only
+/// that write is checked against the key's previous state.
 fn oldest(mutation: &Mutation) -> Cow<'_, Mutation> {
     let Some(first) = mutation.earlier.first() else { return Cow::Borrowed(mutation) };
     Cow::Owned(Mutation {

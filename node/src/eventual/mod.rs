@@ -194,7 +194,8 @@ fn decode(record: Bytes) -> Result<StampedWrite, SpaceError> {
     decoded.ok_or_else(|| SpaceError::Kv(Error::Corrupt("a value of an eventual namespace does not decode".into())))
 }
 
-/// Returns whether the snapshot has the region's complete state, and the region contains `key`.
+/// Returns whether `key` can be read from this store's replica of `region`: the replica exists in the engine snapshot,
+/// covers the key, and is not in the middle of installing a Raft snapshot.
 fn holds(snapshot: &dyn Snapshot, region: proto::RegionId, key: &[u8]) -> Result<bool, EngineError> {
     let half_taken = snapshot.get(Cf::Meta, &raftstore::keys::snapshot_key(region))?.is_some();
     let Some(record) = snapshot.get(Cf::Meta, &raftstore::keys::region_key(region))? else { return Ok(false) };

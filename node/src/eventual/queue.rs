@@ -36,7 +36,7 @@ pub fn record_key(number: u64) -> Bytes {
     key.freeze()
 }
 
-/// First key of all queued writes' records, and the first key after them.
+/// Returns the engine key range (start inclusive, end exclusive) in which the queued writes are persisted.
 pub fn record_keys() -> (Bytes, Bytes) {
     (Bytes::from_static(&NUMBERED), Bytes::from_static(b"Nr"))
 }
@@ -69,7 +69,7 @@ fn decode(mut record: Bytes) -> Option<(NamespacedKey, StampedWrite)> {
     Some(((keyspace, key), StampedWrite::decode(record)?))
 }
 
-/// A queued write, with the number of its record.
+/// A queued write, with the serial number under which it is persisted in the local engine.
 #[derive(Clone, Debug)]
 struct QueuedWrite {
     number: u64,
@@ -163,13 +163,13 @@ impl Queue {
         Ok(stamped.collect())
     }
 
-    /// Returns the on-disk keys of obsolete queue records, for the caller to delete. A record is obsolete once a later
-    /// write of the same user key is durable.
+    /// Returns the engine keys of persisted queue entries that are obsolete, for the caller to delete. An entry is
+    /// obsolete once a later queued write of the same user key is durable.
     pub fn replaced(&mut self) -> Vec<Bytes> {
         std::mem::take(&mut self.replaced).into_iter().map(record_key).collect()
     }
 
-    /// Adds writes to the in-memory queue, where this node's reads see them. Their queue records must be durable.
+    /// Adds writes to the in-memory queue, where this node's reads see them. They must already be persisted.
     pub fn accept(&mut self, accepted: Vec<AcceptedWrite>) {
         accepted.into_iter().for_each(|a| self.put(a.place, a.waiting));
     }
@@ -201,8 +201,9 @@ impl Queue {
         Some(carried)
     }
 
-    /// Removes a batch from the queue after it was flushed to the regions. Returns the keys of the queue records to
-    /// delete, and the encoded last write timestamp, which the caller must store before it deletes them.
+    /// Removes a batch from the queue after it has been written to its regions. Returns the engine keys of the batch's
+    /// persisted copies, for the caller to delete. Also returns the encoded timestamp of the last write, which the
+    /// caller must persist before that deletion.
     pub fn arrived(&mut self, carried: FlushBatch) -> (Vec<Bytes>, Bytes) {
         for (key, write) in carried.writes {
             let place = (carried.keyspace, key);
@@ -217,7 +218,7 @@ impl Queue {
     }
 }
 
-/// A write that has its timestamp, but whose queue record is not durable yet.
+/// A write that has been given its timestamp, but is not yet persisted in the local queue.
 #[derive(Debug)]
 pub struct AcceptedWrite {
     /// The key and value of the on-disk queue record that the caller must write.

@@ -1,5 +1,7 @@
 //! Cluster bootstrap: how nodes that know only each other's addresses form exactly one cluster.
 //!
+//! The founders are the nodes named in `--join`. They agree on a founding record: the cluster's id and initial members.
+//!
 //! ```text
 //!   Looking ──all founders empty, I am the first──▶ compose ─┐
 //!      │  └──somebody holds a record that names me───────────┤ sync
@@ -34,21 +36,22 @@ use record::{Founder, Proposal};
 /// The results of one round of probes: each address, with its answer or the reason for the failure.
 pub type Answers = Vec<(String, Result<ProbeResponse, String>)>;
 
-/// The next action of a node that is bootstrapping a cluster, after a round of probing the other nodes.
+/// What a node must do next to bootstrap or join a cluster, given the other nodes' latest answers.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
     /// Probe the other nodes again after a pause. The string tells the user what this node is waiting for.
     Wait(String),
-    /// Sync this founding record to disk, call [`FoundingState::synced`], and probe again at once.
+    /// The caller must write this founding record (the new cluster's id and first members) durably to disk, call
+    /// [`FoundingState::synced`], and then query the other nodes again at once.
     Sync(FoundingRecord),
-    /// Send this node's founding record to these addresses, then probe again. The string tells the user what this node
-    /// is waiting for.
+    /// Send this node's founding record (the new cluster's id and initial members) to these addresses, then probe
+    /// again. The string tells the user what this node is waiting for.
     Hand(Vec<String>, String),
     /// The cluster is bootstrapped: mark the store as started and run.
     Start(StoreId),
     /// This data directory is not one of the cluster's initial members. Register it with PD as a new store.
     Join(FoundingRecord),
-    /// The founding cannot continue without an administrator, for this reason.
+    /// Cluster bootstrap cannot continue until an administrator intervenes. The string is the reason.
     Fail(String),
 }
 
@@ -56,20 +59,21 @@ pub enum Step {
 #[derive(Clone, Debug)]
 pub struct FoundingState {
     me: Founder,
-    /// The addresses of `--join`, sorted and deduplicated. All founders must have the same list.
+    /// The addresses of the cluster's initial members (`--join`), sorted and deduplicated. They must all have the same
+    /// list.
     founders: Vec<String>,
-    /// The cluster id and settings to use if this node is the one that creates the founding record.
+    /// The cluster id and settings to use if this node is the one that bootstraps the cluster.
     proposal: Proposal,
     held: Option<FoundingRecord>,
     started: bool,
-    /// The error from another founder's probe that had a conflicting `--join` list or UUID. It is remembered, because
-    /// that founder may have exited since.
+    /// A remembered configuration error: another initial member has probed this node with a conflicting `--join` list
+    /// or UUID. It is kept because that node may have exited since.
     conflict: Option<String>,
 }
 
 impl FoundingState {
-    /// Creates the state machine from the node's durable state: its founding record, if any, and whether its store has
-    /// started.
+    /// Creates the bootstrap state machine from the node's durable state. `held` is the persisted founding record (the
+    /// new cluster's id and first members), if any. `started` tells whether the node's store has ever run.
     pub fn new(me: Founder, join: &[String], proposal: Proposal, held: Option<FoundingRecord>, started: bool) -> Self {
         let mut founders = join.to_vec();
         founders.sort();
@@ -86,7 +90,7 @@ impl FoundingState {
         all.into_iter().filter(|a| *a != self.me.address).collect()
     }
 
-    /// Returns the probe that this node sends to the others.
+    /// Returns the request with which this node asks the others for their identity and bootstrap state.
     pub fn question(&self) -> ProbeRequest {
         ProbeRequest {
             founders: self.founders.clone(),
@@ -96,8 +100,8 @@ impl FoundingState {
         }
     }
 
-    /// Answers another node's bootstrap probe with this node's UUID, `--join` list and founding record. The answer is a
-    /// refusal if the two nodes share a data directory or disagree on the founders.
+    /// Answers another node's bootstrap probe with this node's UUID, its `--join` list, and the cluster that it knows,
+    /// if any. The answer is a refusal if the two nodes have the same UUID or different `--join` lists.
     pub fn answer(&mut self, asked: &ProbeRequest) -> ProbeResponse {
         let refusal = if asked.uuid == self.me.uuid {
             format!(
@@ -116,8 +120,8 @@ impl FoundingState {
         } else {
             String::new()
         };
-        // If the prober is in the `--join` list, remember the conflict, so that both nodes stop whichever probed first.
-        // A prober outside the list is only refused.
+        // If the probing node is in the `--join` list, remember the conflict, so that this node stops too. A probing
+        // node outside the list is only refused.
         if !refusal.is_empty() && self.founders.contains(&asked.address) {
             self.conflict = Some(refusal.clone());
         }
@@ -132,8 +136,9 @@ impl FoundingState {
         }
     }
 
-    /// Checks a founding record that another founder has sent. On `Ok(true)`, the caller must sync it and call
-    /// [`FoundingState::synced`]. `Ok(false)` means that this node already holds it.
+    /// Checks a founding record (the new cluster's id and initial members) that another node has sent. On `Ok(true)`,
+    /// the caller must store it durably and call [`FoundingState::synced`]. `Ok(false)` means that this node already
+    /// has it.
     pub fn accept(&self, record: &FoundingRecord) -> Result<bool, String> {
         let me = &self.me.address;
         if let Some(held) = &self.held {
@@ -155,7 +160,7 @@ impl FoundingState {
         Ok(true)
     }
 
-    /// Records that `record` is durable on this node.
+    /// Notes that this node has durably stored `record`, which holds the new cluster's id and first members.
     pub fn synced(&mut self, record: FoundingRecord) {
         assert!(self.held.as_ref().is_none_or(|h| *h == record), "a founder holds one record for good");
         self.held = Some(record);
@@ -171,7 +176,8 @@ impl FoundingState {
     pub fn round(&self, answers: &Answers) -> Step {
         for (address, answer) in answers {
             match answer {
-                // A refused probe is fatal only while this node has no founding record yet.
+                // A refused probe is fatal only while this node does not know its cluster yet (it has no founding
+                // record).
                 Ok(a) if !a.refusal.is_empty() && self.held.is_none() => {
                     return Step::Fail(format!("{address} refuses: {}", a.refusal));
                 }
@@ -241,7 +247,7 @@ impl FoundingState {
         Step::Sync(record::compose(proposal, &self.all_empty(answers)))
     }
 
-    /// Returns all founders with the UUIDs that they have just reported, in order of address.
+    /// Returns the new cluster's initial members, in order of address, each with the UUID that it has just reported.
     fn all_empty(&self, answers: &Answers) -> Vec<Founder> {
         let uuid_at = |address: &String| match answers.iter().find(|(a, _)| a == address) {
             Some((_, Ok(answer))) => answer.uuid.clone(),
@@ -252,7 +258,8 @@ impl FoundingState {
 
     fn holding(&self, record: &FoundingRecord, answers: &Answers) -> Step {
         let Some(store) = record::store_of(record, &self.me.uuid) else {
-            // This node began to join as a new store earlier, and stopped before PD had answered.
+            // The record does not list this node as an initial member. So the node was joining the cluster earlier, and
+            // stopped before PD gave it a store id.
             return Step::Join(record.clone());
         };
         let (mut hold, mut to_hand, mut waiting) = (1, Vec::new(), Vec::new());
@@ -271,8 +278,8 @@ impl FoundingState {
                     }
                     None => to_hand.push(founder.address.clone()),
                 },
-                // A different data directory answers at this founder's address. So the founder's directory is lost,
-                // along with any founding record in it, and there is no need to wait for it.
+                // This initial member's address now answers with another UUID, so its data directory was wiped. It
+                // cannot take part in any bootstrap any more, so there is no need to wait for it.
                 Some(Ok(_)) => {}
                 Some(Err(reason)) => waiting.push(format!("{} ({reason})", founder.address)),
                 None => waiting.push(founder.address.clone()),

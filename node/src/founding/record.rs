@@ -1,4 +1,5 @@
-//! The founding record: the cluster's id, its founders and its first regions.
+//! The founding record, which is agreed on at cluster bootstrap: the cluster's id, its initial nodes and its first
+//! regions.
 
 use bytes::Bytes;
 use proto::{
@@ -6,9 +7,9 @@ use proto::{
     wire::{self, FoundingRecord},
 };
 
-/// The format version of the founding records that this build writes and reads.
+/// The format version of the founding record (a cluster's id and initial members) that this build writes and reads.
 pub const RECORD_FORMAT: u32 = 1;
-/// The number of replicas of each initial region, if there are that many founders.
+/// The number of replicas of each initial region, if the new cluster has that many nodes.
 pub const REPLICAS: usize = 3;
 /// Maximum number of user regions in a new cluster. More are created by splits.
 pub const MAX_USER_REGIONS: u32 = 10_000;
@@ -16,13 +17,13 @@ pub const MAX_USER_REGIONS: u32 = 10_000;
 /// A founder: one of the initial members of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Founder {
-    /// The address as it appears in every founder's `--join`.
+    /// The node's address, as it appears in the `--join` list of every initial member.
     pub address: String,
-    /// The UUID of the founder's data directory.
+    /// The UUID of the node's data directory.
     pub uuid: Bytes,
 }
 
-/// The settings of the new cluster, used if this node is the one that creates the founding record.
+/// The id and settings for a new cluster. They are used only if this node is the one that bootstraps the cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct Proposal {
     /// The cluster's id: random, and not 0.
@@ -54,7 +55,8 @@ pub fn compose(proposal: Proposal, founders: &[Founder]) -> FoundingRecord {
     });
     let (mut next_peer, count) = (1, founders.len());
     let regions = ranges(user_regions).into_iter().zip(0..).map(|(range, index)| {
-        // Rotate the stores by one for each region, to spread the leaders and, with many founders, the replicas.
+        // Shift each region's stores by one from the previous region's, to spread leaders and replicas over the initial
+        // nodes.
         let peers = (0..count.min(REPLICAS)).map(|i| {
             let store = StoreId(((index + i) % count) as u64 + 1);
             next_peer += 1;
@@ -80,12 +82,13 @@ fn ranges(user_regions: u32) -> Vec<KeyRange> {
     std::iter::once(pd.clone()).chain(user).collect()
 }
 
-/// Returns the store id that the founding record assigns to the data directory with this UUID.
+/// Returns the store id of the cluster's initial member whose data directory has this UUID; `None` if there is none.
 pub fn store_of(record: &FoundingRecord, uuid: &[u8]) -> Option<StoreId> {
     record.founders.iter().find(|f| f.uuid == uuid).map(|f| StoreId(f.id))
 }
 
-/// Returns the initial regions of a founding record. Fails if the record is invalid, or has an unknown format.
+/// Returns the regions with which a cluster starts, as given by its bootstrap record. Fails if the record is invalid,
+/// or has an unknown format.
 pub fn regions(record: &FoundingRecord) -> Result<Vec<Region>, String> {
     if record.format != RECORD_FORMAT {
         return Err(format!("founding record of format {}, this program knows {RECORD_FORMAT}", record.format));

@@ -19,7 +19,7 @@ struct Host {
     up: bool,
 }
 
-/// Nodes that reach each other at once, unless they are down.
+/// A simulated set of nodes. Their messages arrive at once, unless a node is down.
 #[derive(Default)]
 struct World {
     hosts: BTreeMap<String, Host>,
@@ -50,7 +50,7 @@ impl World {
         &mut self.hosts.get_mut(of).expect("a known node").founding
     }
 
-    /// Performs a founding step as `Membership` does in production.
+    /// Carries out the bootstrap action `step` for the node `of`, as `Membership` does in production.
     fn follow(&mut self, of: &str, step: &Step) -> Vec<String> {
         match step {
             Step::Sync(record) => self.me(of).synced(record.clone()),
@@ -123,7 +123,8 @@ impl Runner for World {
                 let answers = self.answers(&at);
                 self.hosts[&at].founding.stray(&answers).unwrap_or("at home".into())
             }
-            // Delivers a delayed founding record that was created long ago.
+            // The `late` command delivers an old, delayed bootstrap message (a founding record) for the given cluster
+            // id.
             "late" => {
                 let cluster = u64::from_str_radix(args.take_key("cluster").ok_or("cluster=")?, 16)?;
                 let uuids = args.take_key("uuids").ok_or("uuids=")?.split(',');
@@ -145,9 +146,9 @@ enum Event {
     Round(usize),
     /// A node is cut off, or comes back.
     Toggle(usize),
-    /// A node's directory is lost.
+    /// A node's data directory is wiped.
     Wipe(usize),
-    /// A founding record that some node created earlier arrives late at a node.
+    /// A delayed bootstrap message, with a founding record that some node created earlier, arrives at a node.
     Late(usize, usize),
 }
 

@@ -16,7 +16,7 @@ const PATIENCE: Duration = Duration::from_secs(20 * 60);
 
 /// The task that advances the safe point while this node is PD.
 pub struct GcCoordinator {
-    /// Tells whether this node is PD.
+    /// This node's PD role. The coordinator works only while the node is the active PD.
     pub role: Arc<PdRole>,
     /// The transaction client, used to resolve the locks below a new GC safe point.
     pub client: kv::Client,

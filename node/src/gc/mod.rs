@@ -203,7 +203,8 @@ impl OldVersions {
         let lowest = |a: Option<Timestamp>, b: Option<Timestamp>| a.into_iter().chain(b).min();
         let page = |view: &dyn Snapshot, from: &[u8]| {
             let (page, stay) = rollbacks(view, from, end, safe_point, PAGE).map_err(|e| e.to_string())?;
-            // A retained rollback record becomes garbage at any safe point above its timestamp.
+            // The oldest rollback record that was kept becomes garbage as soon as the GC safe point passes its
+            // timestamp.
             next = lowest(next, stay.map(Timestamp::next));
             Ok(page)
         };
@@ -220,8 +221,8 @@ impl OldVersions {
         let (mut from, mut proposals) = (start.clone(), 0);
         loop {
             let Page { goes, resume } = job.batch(async { page(&*self.engine.snapshot(), &from) }).await?;
-            // Put all deletions of this step into one proposal. The planted (test-only) bug `GcMarkerFirst` needs one
-            // proposal per record, so that its wrong deletion order becomes observable.
+            // Put all these deletions into one Raft proposal. Only the injected test bug `GcMarkerFirst` proposes them
+            // one by one, so that a test can observe its wrong order of deletion.
             let part = if self.plant.has(Planted::GcMarkerFirst) { 1 } else { goes.len().max(1) };
             for part in goes.chunks(part) {
                 job.batch(self.propose(target, part)).await?;

@@ -80,13 +80,14 @@ struct Inner {
     drivers: PdClientDrivers,
     /// This node's store id and PD role, once it has a store.
     local: RwLock<Option<(StoreId, Arc<PdRole>)>>,
-    /// The boot id of this process.
+    /// This process's boot id: a counter that grows with every start of the node.
     boot_id: AtomicU64,
     /// Whether all stores have confirmed that they reject requests from this node's earlier processes.
     outlived: AtomicBool,
     target: Mutex<Target>,
     timestamps: Mutex<Queue>,
-    /// Notified when this node sees a new leader of region 1, which is the new PD. It wakes pending calls in order.
+    /// Notified when this node learns that PD has moved, which is when region 1 gets a new leader. It wakes the calls
+    /// that wait for PD.
     moved: Notify,
 }
 
@@ -101,7 +102,7 @@ struct Target {
     turn: usize,
 }
 
-/// The destination of an attempt.
+/// Where to send one attempt of a PD request: to this node itself, or to another node.
 enum PdEndpoint {
     /// This node's own PD role.
     Here(StoreId, Arc<PdRole>),
@@ -154,8 +155,8 @@ impl PdClient {
         }));
     }
 
-    /// Records that all stores reject requests from this node's earlier processes. Every later catalog lease request
-    /// tells PD so, which lets it end their leases early.
+    /// Records that all stores now reject requests from this node's processes before its last restart. Later catalog
+    /// lease requests tell PD so, and PD can then end the leases of those processes early.
     pub fn has_outlived(&self) {
         self.inner.outlived.store(true, Ordering::Relaxed);
     }
@@ -343,7 +344,8 @@ impl PdClient {
         }
     }
 
-    /// Asks PD to change regions. Returns the operators that do so; none if no change is needed.
+    /// Asks PD for a region change, such as a split or a move. Returns the operators (multi-step changes) that PD has
+    /// started for it; none if nothing needs to change.
     pub async fn plan(&self, request: PlanRequest) -> Result<PlanResponse, PdError> {
         match self.call(Body::Plan(request), self.deadline()).await? {
             Out::Plan(planned) => Ok(planned),
@@ -351,7 +353,7 @@ impl PdClient {
         }
     }
 
-    /// Returns PD's running and recently finished operators.
+    /// Returns PD's running and recently finished operators. An operator is a multi-step change to a region.
     pub async fn operators(&self, request: OperatorsRequest) -> Result<OperatorsResponse, PdError> {
         match self.call(Body::Operators(request), self.deadline()).await? {
             Out::Operators(found) => Ok(found),
@@ -383,7 +385,7 @@ impl PdClient {
         }
     }
 
-    /// Returns one region, with any operator that is running on it.
+    /// Returns PD's view of one region, with any operator (multi-step change) that is running on it.
     pub async fn find_region(&self, request: FindRegionRequest) -> Result<FindRegionResponse, PdError> {
         match self.call(Body::FindRegion(request), self.deadline()).await? {
             Out::FindRegion(found) => Ok(found),

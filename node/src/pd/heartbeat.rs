@@ -1,9 +1,9 @@
 //! The store's heartbeats to PD: their content and their timing.
 //!
 //! A heartbeat every second shows that the store is alive, and lists its regions that have made progress. A change of
-//! its leaderships is reported within 200 ms, or within milliseconds after an operator step. A new PD knows nothing
-//! yet, and at once gets all regions that the store leads. The responses carry steps for [`StepRunner`], and between
-//! heartbeats the store long-polls for more.
+//! its leaderships is reported within 200 ms, or within milliseconds if PD ordered it. A new PD knows nothing yet, and
+//! at once gets all regions that the store leads. The responses carry scheduling steps, such as splits, for
+//! [`StepRunner`]. Between heartbeats the store long-polls for more steps.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,18 +34,20 @@ use crate::{
 
 /// The interval between checks for changes to report.
 const POLL: Duration = Duration::from_millis(200);
-/// A shorter interval between checks for changes to report to PD, used just after an operator step has ended. The
-/// step's result, such as the leader of a newly split region, appears within milliseconds.
+/// The interval between checks for changes to report to PD, right after the store has executed a scheduling step such
+/// as a split. It is shorter than `POLL`, because the step's result appears within milliseconds.
 const SOON: Duration = Duration::from_millis(5);
-/// The number of checks at the interval `SOON`.
+/// The number of checks for changes that use the short interval `SOON`, before the normal interval applies again.
 const SOON_ROUNDS: u32 = 4;
 /// The longest interval between heartbeats. PD considers a store disconnected after five of them.
 const BEAT: Duration = Duration::from_secs(1);
-/// The longest interval between full reports, which repair any gaps in PD's view.
+/// The longest interval between heartbeats that list all regions that the store leads. They repair any gaps in PD's
+/// view.
 const FULL: Duration = Duration::from_secs(30);
 /// The pause before retrying a heartbeat to PD that failed.
 const RETRY: Duration = Duration::from_millis(100);
-/// How long PD may hold a long poll for operator steps before it answers.
+/// How long PD may hold a store's long poll for scheduling steps (splits, leader transfers and so on) before it
+/// answers.
 const LISTEN: Duration = Duration::from_secs(2);
 
 /// The size and free space of the store's disk.
@@ -82,7 +84,8 @@ impl ReportedRegion {
 struct ReplicaSummary {
     /// The value of [`StoreHandle::changes`] before the status was read.
     changes: u64,
-    /// The replicas, sorted by region. PD's region comes first, and is refreshed every time.
+    /// The status of each replica, sorted by region id. That of PD's own region comes first, and is refreshed every
+    /// time.
     replicas: Vec<ReplicaStatus>,
 }
 
@@ -212,13 +215,14 @@ pub struct Heartbeat {
     pub record: wire::Store,
     /// The handle of the store whose replicas are reported.
     pub store: StoreHandle,
-    /// The PD client.
+    /// The client through which heartbeats are sent to the current PD.
     pub pd: PdClient,
     /// The address book, which is updated from PD's list of stores.
     pub book: Arc<AddressBook>,
     /// The node's clock.
     pub clock: Arc<dyn Clock>,
-    /// The node's I/O, from which heartbeats read the disk space, CPU time, region sizes and cluster version.
+    /// The node's interfaces to its environment. Heartbeats read the disk space, CPU time, region sizes and cluster
+    /// version through them.
     pub drivers: Drivers,
     /// Measures the request load of the regions that this store leads.
     pub load: Arc<LoadMeter>,
@@ -280,7 +284,8 @@ impl Heartbeat {
                     continue;
                 }
             }
-            // Wake early if PD's leader has changed or an operator step has finished.
+            // Wake early if PD has moved to another node, or if this store has finished a scheduling step such as a
+            // split.
             let news = select(Box::pin(region_one.changed()), Box::pin(ended.changed()));
             let pause = if soon > 0 { SOON } else { POLL };
             soon = match select(news, self.clock.sleep(pause)).await {
@@ -290,7 +295,8 @@ impl Heartbeat {
         }
     }
 
-    /// Long-polls PD for operator steps and starts them, until the node stops.
+    /// Long-polls PD for the scheduling steps (such as adding a peer) that this store should execute, and starts them.
+    /// Runs until the node stops.
     pub async fn listen(self: Arc<Self>) {
         loop {
             let request = HeartbeatRequest {
@@ -387,8 +393,8 @@ impl Heartbeat {
         *before = now;
     }
 
-    /// Removes a local replica that has missed its removal from the region, by delivering the message that another
-    /// replica would send.
+    /// Destroys a local replica that PD knows to be no longer a member of its region. It feeds the store the same "you
+    /// were removed" message that another replica would send.
     fn leave(&self, gone: wire::Region) {
         let replica = self.store.status(RegionId(gone.id));
         let (Some(replica), Some(from)) = (replica, gone.peers.first().copied()) else { return };
@@ -396,12 +402,12 @@ impl Heartbeat {
         let (region_id, epoch) = (gone.id, gone.epoch);
         let message =
             wire::RaftMessage { region_id, from: Some(from), to, epoch, gone: Some(gone), ..Default::default() };
-        // If the inbox is full, the next full report finds the stale replica again.
+        // Ignore a full inbox: PD will point out the stale replica again after the next full heartbeat.
         let _ = self.store.deliver(wire::RaftFrame { messages: vec![message], ..Default::default() });
     }
 
-    /// Acts on PD's response: starts steps, removes stale replicas, and updates region 1's peers and the stores'
-    /// addresses.
+    /// Acts on PD's heartbeat response. Starts the scheduling steps in it, and removes replicas that have left their
+    /// regions. Also updates the known peers of PD's region and the stores' addresses.
     async fn follow(&self, answer: HeartbeatResponse, full: bool) {
         self.steps.begin(answer.steps);
         answer.gone.into_iter().for_each(|region| self.leave(region));

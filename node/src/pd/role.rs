@@ -5,7 +5,8 @@
 //!   role:                      –        │ Service(t7) ─────────────┤ –        │ Service(t9)
 //! ```
 //!
-//! A service that outlives its leadership briefly does no harm, because its term fences everything it does.
+//! A service may keep running briefly after the leadership is lost. That does no harm, because all its writes and lease
+//! checks are tied to its Raft term, and fail in any other term.
 
 use std::{sync::Arc, time::Duration};
 
@@ -31,8 +32,8 @@ use crate::load::LoadMeter;
 const TICK: Duration = Duration::from_millis(250);
 /// The pause between attempts to start PD while region 1 can't be read.
 const RETRY: Duration = Duration::from_millis(100);
-/// How long PD stays on this node after moving here, even if another node requests most timestamps. PD should move
-/// rarely, because each move restarts its GC and merge timers.
+/// The minimum time for which this node stays PD before it hands the role to a node that requests more timestamps. PD
+/// should move rarely, because each move restarts its timers for garbage collection and region merges.
 const STAYS_FOR: Duration = Duration::from_secs(600);
 /// The longest wait of a long-polling call, in milliseconds. Callers then repeat it.
 pub const MAX_WAIT_MS: u64 = 10_000;
@@ -42,11 +43,11 @@ pub const MAX_WAIT_MS: u64 = 10_000;
 pub struct PdBootstrap {
     /// The cluster's id.
     pub cluster: ClusterId,
-    /// The founders, from the founding record.
+    /// The stores with which the cluster was created.
     pub founders: Vec<wire::Store>,
-    /// The initial regions, from the founding record.
+    /// The regions with which the cluster was created.
     pub founded: Vec<Region>,
-    /// The cluster version of the founding record.
+    /// The cluster version (which gates features during upgrades) with which the cluster was created.
     pub founded_version: u32,
     /// The scheduling rules.
     pub rules: pd::Rules,
@@ -63,7 +64,8 @@ pub struct PdRole {
     /// Watches who leads region 1, as this store's replica sees it. Shows no leader if the store has no such replica.
     leadership: watch::Receiver<Leadership>,
     running: RwLock<Option<Arc<Service>>>,
-    /// The wait-for graph of all stores. Each new PD rebuilds it from their reports.
+    /// The deadlock detector, which holds the lock wait-for graph of all stores. A new PD rebuilds it from the stores'
+    /// reports.
     deadlocks: Mutex<Detector>,
     load: Arc<LoadMeter>,
     /// When this node last saw another node as PD.
@@ -200,8 +202,9 @@ impl PdRole {
         Some(last)
     }
 
-    /// Like `try_timestamps`, but for one start timestamp that need not be the latest. The request is not counted when
-    /// deciding which node PD should move to, because remote nodes prefetch such timestamps at no extra cost.
+    /// Like `try_timestamps`, but allocates one start timestamp for a transaction that does not need the very latest
+    /// one. Such requests do not influence which node PD moves to, because remote nodes get them just as cheaply by
+    /// prefetching.
     pub fn try_spare_timestamp(&self) -> Option<Timestamp> {
         self.running.read().as_ref()?.try_timestamps(now(&*self.clock), 1)
     }
@@ -266,7 +269,8 @@ impl PdRole {
         PdResponse { body, ..PdResponse::default() }
     }
 
-    /// Holds a store's long poll until PD has an operator step for that store, or the poll times out.
+    /// Holds a store's long poll until PD has a scheduling step (such as a split) for that store, or the poll times
+    /// out.
     async fn listen(&self, service: &Service, request: &HeartbeatRequest) -> Result<HeartbeatResponse, MetaError> {
         let until = self.clock.now() + Duration::from_millis(request.listen_ms.min(MAX_WAIT_MS));
         let mut changes = service.changes();

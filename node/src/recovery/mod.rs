@@ -105,8 +105,8 @@ impl StoppedStore {
         })
     }
 
-    /// Checks that the recovery plan includes this store, and that the store has not run since it was surveyed for the
-    /// plan.
+    /// Checks that the plan of an unsafe recovery includes this store, and that the store has not run since its
+    /// replicas were listed for that plan.
     fn check(&self, plan: &RecoveryPlan) -> Result<(), RecoveryError> {
         if plan.format != FORMAT {
             return refused(format!("a plan of format {}, this program knows {FORMAT}", plan.format));
@@ -148,7 +148,7 @@ impl StoppedStore {
         for rescue in plan.rescues.iter().filter(|r| r.store_id == self.store.0) {
             let id = region_of(rescue);
             if self.engine.snapshot().get(Cf::Meta, &raftstore::keys::region_key(id))?.is_none() {
-                // A merge in a neighbour's log has absorbed this region.
+                // Skip this region: applying a neighbour's log has merged it into that neighbour.
                 continue;
             }
             let keeps = rescue.keeps.clone().map(|range| (range.into(), rescue.version_floor));
@@ -167,8 +167,8 @@ impl StoppedStore {
         Ok(regions)
     }
 
-    /// Applies the remaining log entries of all regions that are recovered on this store. This must precede any change
-    /// of their membership, because a merge entry applies only while both regions are unchanged since its proposal.
+    /// Applies the remaining log entries of all regions that are recovered on this store. This must be done before any
+    /// region's membership is rewritten, because a merge entry is refused if either of its regions has changed.
     fn catch_up(&self, plan: &RecoveryPlan) -> Result<(), RecoveryError> {
         let here = |id: RegionId| self.engine.snapshot().get(Cf::Meta, &raftstore::keys::region_key(id));
         let mine = plan.rescues.iter().filter(|r| r.store_id == self.store.0).map(region_of);
@@ -212,7 +212,8 @@ impl StoppedStore {
     fn born(&self, plan: &RecoveryPlan) -> Result<Vec<Region>, RecoveryError> {
         let lost = plan.lost_stores.iter().map(|id| StoreId(*id)).collect();
         let found = remains(&*self.engine, &*self.log)?;
-        // A region just created by a split has applied nothing, and is unknown to the plan.
+        // Find the regions that a split created while the recovery applied the log. They have applied no entry, and are
+        // not in the plan.
         let born = found.into_iter().filter(|r| r.applied == INITIAL && !plan.known_regions.contains(&r.region.id.0));
         let mut regions = Vec::new();
         for remains in born {

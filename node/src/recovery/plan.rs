@@ -184,8 +184,8 @@ fn rescue(known: &KnownReplicas<'_>, lost: &BTreeSet<StoreId>) -> Result<Rescue,
     })
 }
 
-/// Shrinks a recovered region's range so that it overlaps no other region. An overlap means that the surviving replica
-/// missed a split or merge. The region then keeps only the keys that no newer region has.
+/// Shrinks the key range of a region that an unsafe recovery restores, so that it overlaps no other region. An overlap
+/// means that the surviving replica missed a split or merge. The region keeps only the keys that no newer region has.
 fn narrow(regions: &[&KnownReplicas<'_>], rescue: &mut Rescue) -> Result<(), String> {
     let Some(region) = rescue.region.clone().and_then(|r| Region::try_from(r).ok()) else { return Ok(()) };
     let mut keeps = vec![region.range.clone()];
@@ -193,8 +193,7 @@ fn narrow(regions: &[&KnownReplicas<'_>], rescue: &mut Rescue) -> Result<(), Str
         let Some(common) = other.range.intersect(&region.range) else { continue };
         if other.epoch.version <= region.epoch.version {
             // The overlapping region is not newer, so this region keeps the shared keys. If the other region is being
-            // recovered too, its own call of `narrow` handles the overlap. If it still has a quorum, both keep their
-            // claim.
+            // recovered too, it is shrunk when its turn comes. If it still has a quorum, neither range changes.
             continue;
         }
         rescue.version_floor = rescue.version_floor.max(other.epoch.version);

@@ -128,7 +128,7 @@ impl Runner for Surveys {
     }
 }
 
-/// A founder's directory after its first start.
+/// Returns the engines of one of a cluster's initial stores, as they are after its first start.
 fn founder(store: u64) -> (Arc<dyn Engine>, Arc<dyn LogEngine>) {
     let (engine, log) = (Arc::new(MemoryEngine::new()), Arc::new(MemoryLog::default()));
     let founders: Vec<_> =

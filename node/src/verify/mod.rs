@@ -48,7 +48,7 @@ pub struct Verifier {
     pub cluster: ClusterId,
     /// This node's store.
     pub store: StoreHandle,
-    /// Looks up regions.
+    /// The PD client, used to look up a region's leader and peers.
     pub pd: PdClient,
     /// Calls other nodes.
     pub rpc: Arc<dyn NodeRpc>,

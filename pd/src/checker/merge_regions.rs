@@ -10,7 +10,8 @@ use crate::{
     scheduling_view::SchedulingView,
 };
 
-/// Two regions are idle if their total load is at most `split_load` divided by this.
+/// Two regions count as idle enough to merge if their total load is at most the split threshold `split_load` divided by
+/// this number.
 const IDLE_PART: u64 = 100;
 
 /// Plans a merge of the region with its right neighbour. The smaller of the two is merged into the larger.

@@ -56,9 +56,10 @@ fn too_few(survey: &SchedulingView<'_>, view: &RegionView, missing: usize) -> Op
     Some(plan(view, Kind::Repair, "replica-count", steps, reason))
 }
 
-/// Plans the removal of one surplus voter. In order of importance, it prefers a voter that is on a dead store, is on a
-/// disallowed store, is not on the last preferred store, shares its failure domain most, is a follower, and is on the
-/// store with the most data. Draining stores are left to `store_leaving`, which never lowers the count.
+/// Plans the removal of one surplus voter. Voters on draining stores are left to the `store_leaving` checker.
+///
+/// The criteria, most important first: the store is dead; the placement policy disallows it; it is not the last
+/// preferred store; it shares its failure domain most; the voter is a follower; the store has the most data.
 fn too_many(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     let (wanted, eligibility) = (wanted(survey, view), survey.eligibility(view));
     // Do not remove a voter just because few stores are usable at present: the region would lose a copy for nothing.

@@ -1,7 +1,7 @@
 //! Splits a region that is too large or too busy. The leader's store chooses the split keys.
 //!
-//! A region whose leader is pinned to one store by its affinity (the SQL gateway that uses it most) is not split by
-//! load, because both halves would stay on that store.
+//! A region is not split by load if PD keeps its leader next to the SQL gateway that uses it most. Both halves would
+//! stay on that same store, so the split would not spread the load.
 
 use proto::PD_REGION;
 

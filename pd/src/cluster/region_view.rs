@@ -39,7 +39,7 @@ pub struct Load {
 
 /// The number of bytes that count as one request in [`Load::score`]: about the size of a response with a few rows.
 const BYTES_A_REQUEST: u64 = 4 << 10;
-/// A new leader's load is a moving average, which understates the real load for this long.
+/// How long after a leader change the reported load is unreliable, in ms. It is a moving average that starts from zero.
 const LOAD_IS_KNOWN_AFTER_MS: u64 = 15_000;
 /// How long PD remembers a region's affinity (which gateway or regions its requests are tied to) after the last report
 /// of it. Otherwise a leader would move away during a pause in the load, and return to cold caches.
@@ -98,8 +98,8 @@ pub struct RegionView {
     /// The SQL gateway that sends most of the region's short requests, or the regions that it commits with. PD moves
     /// the leader near them. The value is kept across leader changes and idle periods.
     pub affinity: Option<wire::Affinity>,
-    /// When the leader stopped reporting an affinity (a main SQL gateway), in ms on PD's monotonic clock. Set only
-    /// while `affinity` is left over from an earlier report.
+    /// When the leader's reports stopped naming a SQL gateway as the region's main user, in ms on PD's monotonic clock.
+    /// Until it expires, `affinity` keeps the earlier value. `None` while the reports name one.
     pub affinity_unreported_ms: Option<u64>,
     /// Since when the same SQL gateway has been the region's main user, in ms on PD's monotonic clock.
     pub gateway_since_ms: u64,

@@ -8,9 +8,9 @@ use super::*;
 /// A change to the model's regions.
 #[derive(Clone, Debug)]
 enum Change {
-    /// Splits a region (by position) at a key, if the key lies inside it.
+    /// Splits the region with this index in the model at this key, if the key lies inside the region.
     Split(usize, u8),
-    /// A region gets another leader.
+    /// The region with this index in the model gets another leader.
     Lead(usize, u64),
 }
 
@@ -79,8 +79,8 @@ proptest! {
             cluster.observe_region(ClockReading::default(), index.get(&reports).clone());
             check_picture(&cluster)?;
         }
-        // Finally every region is reported twice, starting at a random one: the first report of a region created by a
-        // split may be ignored because of its parent's stale entry.
+        // At the end, report every region twice, starting at a random one. PD may ignore the first report of a newly
+        // split region while it still has the parent's old range.
         let start = last.index(truth.len());
         for at in (0..truth.len() * 2).map(|i| (start + i) % truth.len()) {
             cluster.observe_region(ClockReading::default(), (&truth[at]).into());

@@ -43,7 +43,8 @@ impl fmt::Display for Step {
     }
 }
 
-/// Builds the message for step `index` of `op`. Returns `None` if the step, or a peer or region it needs, is missing.
+/// Builds the message that tells a store to execute step `index` of the scheduling operator `op`. Returns `None` if
+/// there is no such step, or if a peer or region that it needs is missing.
 pub fn for_store(op: &Operator, index: usize, view: &RegionView, cluster: &Cluster) -> Option<RegionStep> {
     use region_step::Kind;
     let kind = match op.plan.steps.get(index)? {

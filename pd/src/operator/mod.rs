@@ -30,10 +30,11 @@ pub use registry::{Operators, PlanRejection};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OperatorId(pub u64);
 
-/// A plan's priority. A plan replaces a running operator of lower priority on its region, and is refused otherwise.
+/// The priority of a planned region change. If another change is running on the region, the plan replaces it if its
+/// priority is higher, and is refused otherwise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// An optimization: a scheduler's plan, or a split or merge by size or load.
+    /// The lowest priority, for optimizations: balancing, or a split or merge because of size or load.
     Improve,
     /// A repair, such as a checker's fix of a region's replicas.
     Repair,
@@ -211,8 +212,8 @@ pub struct Operator {
     pub plan: Plan,
     /// The stores of the region's peers when the operator started, sorted.
     pub(crate) stores: Vec<StoreId>,
-    /// The stores on which a learner may still be added or removed, by a step that a preempted operator had already
-    /// sent. This operator ignores peer changes on these stores.
+    /// The stores on which a learner may still appear or disappear, because of a step that was sent for the operator
+    /// that this one replaced. This operator ignores peer changes on these stores.
     pub(crate) loose: Vec<StoreId>,
     /// The index in `plan.steps` of the current step, which is the first one that is not done.
     pub(crate) at: usize,

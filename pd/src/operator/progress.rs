@@ -18,7 +18,7 @@ pub fn limit_ms(step: &Step) -> u64 {
 /// The progress of an operator, a multi-step change that PD is making to a region.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OperatorProgress {
-    /// This many steps are done.
+    /// The operator is under way, and this many of its steps are done.
     At(usize),
     /// The region has changed in a way that the steps cannot explain; the string says how.
     Astray(String),
@@ -96,7 +96,8 @@ fn astray(op: &Operator, at: usize, view: &RegionView) -> Option<String> {
     let mut now: Vec<_> = view.region.peers.iter().map(|p| p.store).collect();
     now.sort_unstable();
     let now = own(now);
-    // The current step may be half done: its learner exists but has not caught up.
+    // Accept the peers from before or after the current step. A step that adds a learner changes the peers at once, but
+    // is done only when the learner has caught up.
     if now != own(stores_at(op, at)) && now != own(stores_at(op, at + 1)) {
         let list: Vec<_> = now.iter().map(ToString::to_string).collect();
         return Some(format!("somebody else changed its peers, they are on {} now", list.join(" ")));

@@ -16,13 +16,13 @@ use crate::{
 
 /// The number of finished operators kept for inspection: about a working day of a busy cluster.
 pub const HISTORY: usize = 1_000;
-/// A step that has had no effect for this long is sent again, because the store may have restarted.
+/// The time after which PD sends a scheduling step again if it has had no effect, in ms. The store may have restarted.
 pub const RESEND_MS: u64 = 1_000;
-/// After an operator fails or times out, the checker or scheduler that created it skips the region for this long (a
-/// sixth of this for repairs).
+/// How long a checker or scheduler leaves a region alone after its change to that region has failed or timed out, in
+/// ms. For repairs the pause is a sixth of this.
 const COOL_DOWN_MS: u64 = 60_000;
-/// An operator fails after this many refusals of a step. One is not enough: a leader also refuses a step that merely
-/// comes too early, when its view of a learner lags.
+/// The number of times that a region's leader may refuse a step before PD gives up the whole operator. It is more than
+/// one, because a leader also refuses a step that merely comes too early, such as the promotion of a lagging learner.
 pub const REFUSALS_MAX: u32 = 3;
 /// The number of low bits of an operator id that hold a counter. The higher bits hold PD's term.
 const COUNT_BITS: u32 = 24;
@@ -42,7 +42,8 @@ pub struct Operators {
     finished: VecDeque<FinishedOperator>,
     /// The number of finished operators, by the checker or scheduler that created them and by outcome.
     ended: BTreeMap<(&'static str, &'static str), u64>,
-    /// Skips the safety check of steps, for `Planted::RemovalBelowQuorum`.
+    /// Whether to skip the quorum safety check of each step. Set only by tests, to inject
+    /// `Planted::RemovalBelowQuorum`.
     #[cfg(feature = "planted-bugs")]
     pub(crate) reckless: bool,
 }
@@ -271,9 +272,11 @@ impl Operators {
     }
 }
 
-/// Adapts `plan` to the steps that the operators it replaces (`others`) have already sent, which cannot be recalled. If
-/// such a step adds a learner on a store where `plan` wants one too, `plan` reuses that peer id. Returns the other
-/// stores that those steps affect, whose peer changes the new operator must ignore.
+/// Adapts `plan` to the running operators that it replaces (`others`). A step that they have already sent to a store
+/// may still take effect.
+///
+/// If such a step adds a learner where `plan` wants one too, `plan` reuses its peer id. Returns the other stores whose
+/// peers those steps may change; the new operator must tolerate changes there.
 fn take_over<'a>(plan: &mut Plan, others: impl Iterator<Item = &'a Operator>) -> Vec<StoreId> {
     let mut loose = Vec::new();
     for other in others.filter(|other| other.plan.region == plan.region) {
@@ -297,8 +300,8 @@ fn take_over<'a>(plan: &mut Plan, others: impl Iterator<Item = &'a Operator>) ->
     loose
 }
 
-/// The maximum number of leader transfers in one operator. PD inserts an extra one whenever a step would demote the
-/// current leader.
+/// The maximum number of leader transfers in one operator (a multi-step region change). PD inserts a transfer whenever
+/// the next step would demote the current leader.
 const DETOURS_MAX: usize = 3;
 
 /// Inserts a leader transfer if the current step would demote the leader, which can happen after an election or an

@@ -1,9 +1,10 @@
 //! Moves leaders from stores that lead many regions to stores that lead few, idle regions first. A busy region never
 //! moves to a store that already has more load.
 //!
-//! A leader is not moved in three cases. First, if `colocate_leader` keeps it near the clients that use it. Second, if
-//! it is in use on PD's store, where commits get timestamps without a network message, unless that store is overloaded.
-//! Third, if it would leave the stores that its placement policy prefers.
+//! A leader is not moved:
+//! - if `colocate_leader` keeps it near the clients that use it;
+//! - if it is in use on PD's store, where commits get their timestamps locally, unless that store is overloaded;
+//! - if it would leave the stores that its placement policy prefers.
 
 use std::collections::{BTreeMap, BTreeSet};
 

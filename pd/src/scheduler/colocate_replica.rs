@@ -26,16 +26,16 @@ const STEADY_MS: u64 = 10_000;
 /// A region is worth moving near its SQL gateway only if it is busy for its size: at least one request per second for
 /// every this many bytes.
 const BYTES_A_REQUEST: u64 = 1 << 20;
-/// A replica moves to a store near its SQL gateway only if the store's data then stays within this percentage of the
-/// mean over all stores, plus twice the region's size.
+/// The size limit for a store that receives a replica to be near its SQL gateway, as a percentage of the mean store
+/// size. The store may exceed it by twice the size of the moved region.
 const ARRIVE_PERCENT: u64 = 125;
-/// A store keeps colocated replicas until its data reaches this percentage of the mean. The gap to `ARRIVE_PERCENT`
-/// prevents moves back and forth.
+/// The store size, as a percentage of the mean over all stores, up to which a store keeps the replicas that were moved
+/// there to be near their SQL gateway. It is above `ARRIVE_PERCENT`, so that replicas do not move back and forth.
 const STAY_PERCENT: u64 = 150;
 
 /// The copysets of one planning round. A copyset is the group of stores that should hold one gateway's regions.
 pub(super) struct Copysets {
-    /// The copysets computed so far, by the gateway's store and the placement policy.
+    /// A cache of the store groups chosen so far, keyed by the SQL gateway's own store and the placement policy.
     known: BTreeMap<(StoreId, usize), Vec<StoreId>>,
     mean_weight: u64,
 }

@@ -11,7 +11,8 @@ use crate::{
 const RULE: &str = "hot-region";
 /// The load score (roughly requests per second) from which a store counts as busy. Lower loads are not balanced.
 const BUSY_FROM: u64 = 1_000;
-/// The maximum number of concurrent transfers. Load is averaged over seconds, so a transfer's effect shows late.
+/// The maximum number of concurrent leader transfers off hot stores. It is low because load is averaged over seconds,
+/// so the effect of a transfer shows only after a delay.
 const MOVES: usize = 2;
 
 /// Plans leader transfers from the busiest store to less busy ones.
@@ -28,9 +29,9 @@ pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     plans
 }
 
-/// Returns whether moving a region with `load` helps, from a store with the load `from` to one with the load `to`. The
-/// region's load must be between an eighth and a half of the difference. Less is noise, and more would reverse the
-/// imbalance.
+/// Returns whether it is worthwhile to move a region that carries `load` from a store with the total load `from` to one
+/// with `to`. `load` must be between an eighth and a half of the two stores' difference. A smaller load is noise, and a
+/// larger one would reverse the imbalance.
 pub(super) fn evens_out(load: u64, from: u64, to: u64) -> bool {
     let gap = from.saturating_sub(to);
     from >= BUSY_FROM && load > 0 && load * 8 >= gap && load * 2 <= gap

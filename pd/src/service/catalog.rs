@@ -1,8 +1,9 @@
-//! Serves catalog lease requests, and lets a DDL statement wait until no gateway can commit under an older version.
+//! Serves the SQL gateways' requests for leases on the catalog. Also lets a DDL statement wait until no gateway can
+//! commit under an older catalog version.
 //!
-//! PD passes the catalog change behind the published version on to the gateways, which saves each gateway a read. PD
-//! persists the version number only if some gateway has not acknowledged it, since that gateway may ask the next PD for
-//! a lease.
+//! With each new version PD also sends the catalog change itself, so that the gateways need not read it from storage.
+//! PD persists the version number only if some gateway has not acknowledged it, since that gateway may ask the next PD
+//! for a lease.
 
 use std::collections::BTreeSet;
 
@@ -23,12 +24,13 @@ use crate::{
 };
 
 impl State {
-    /// Records that all processes that ran on the same store before `process` have ended, and ends their gateways'
-    /// catalog leases. Returns whether any lease ended.
+    /// Handles a store's restart as `process`: ends the catalog leases that the SQL gateways of its earlier processes
+    /// held. Returns whether any lease ended.
     fn outlived(&mut self, process: Process, granted: Option<LeaseGrant>) -> bool {
         let over = self.gateways.outlived(process);
         self.catalog.end(&over);
-        // A gateway without a lease from this PD may still hold one from the previous PD, on an older version.
+        // Count this gateway only once it has a lease from this PD. Until then it may still use a lease from the
+        // previous PD, on an older catalog version.
         let has_lease = granted.is_some_and(|grant| grant.expires_at > Timestamp::ZERO);
         let knows_all = has_lease && self.gateways.knows(process.store, self.cluster.store_ids());
         if knows_all {
@@ -37,8 +39,8 @@ impl State {
         knows_all || !over.is_empty()
     }
 
-    /// Whether a gateway of every store has acknowledged catalog `version`. A gateway that restarts later loads the
-    /// catalog from storage, so it cannot have an older version.
+    /// Returns whether the SQL gateway on every store has acknowledged catalog `version`. Gateways that start later
+    /// need no check, because they load the current catalog from storage.
     fn is_known_everywhere(&self, version: u64) -> bool {
         let gateways = self.catalog.working_with(version);
         let stores = BTreeSet::from_iter(gateways.filter_map(|gateway| self.gateways.store_of(gateway)));
@@ -71,7 +73,8 @@ impl Service {
         let grant = granted.ok_or_else(|| {
             Failure::Refused(format!("{MAX_GATEWAYS} gateways hold a catalog lease already; try again in a minute"))
         })?;
-        // Notify only on real changes. If every renewal counted as one, waiting renewals would wake each other forever.
+        // Wake the waiting calls only if something has changed. If every lease renewal woke them, the long-polling
+        // renewals would wake each other forever.
         if grant.news || ended {
             self.changed();
         }

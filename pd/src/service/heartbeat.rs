@@ -46,8 +46,9 @@ impl Service {
         })
     }
 
-    /// Serves a store's long poll for operator steps. Responds with the steps that are due, or with a refusal of the
-    /// store. Returns `None` if there is neither, so that the caller keeps waiting.
+    /// Serves a store's long poll for scheduling steps, such as splits and leader transfers. Responds with the steps
+    /// that are due, or refuses the store. Returns `None` if there is nothing to say yet, so that the caller keeps
+    /// waiting.
     pub async fn listen(
         &self,
         now: ClockReading,

@@ -17,7 +17,8 @@ const MAX_STORES: usize = 1_000;
 /// Length of a data directory's UUID.
 const UUID_LEN: usize = 16;
 
-/// Reads all store records from PD's durable records. In a new cluster there are none, so it writes `founders`.
+/// Returns the stores that are registered in PD's persisted state. In a new cluster there are none yet, so it registers
+/// the initial stores `founders`.
 pub(super) async fn load_or_found(
     meta: &dyn MetaStore,
     durable: &BTreeMap<Bytes, Bytes>,

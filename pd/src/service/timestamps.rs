@@ -14,7 +14,8 @@ use crate::{
 /// The state needed to issue timestamps. It has its own lock, so that no transaction waits for a planning round.
 pub(super) struct TimestampOracle {
     pub tso: Tso,
-    /// A copy of `Cluster::clocks`, as of the last heartbeat.
+    /// The stores' wall clocks, which limit how far timestamps may run ahead. Copied from `Cluster::clocks` at each
+    /// heartbeat.
     pub clocks: StoreClocks,
 }
 

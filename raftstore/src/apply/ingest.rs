@@ -10,8 +10,9 @@ use super::ApplyBatch;
 use crate::{engine::EngineError, log::Position};
 
 impl ApplyBatch<'_> {
-    /// Ingests the SST files of the entry being applied, after making all earlier entries durable. The entry's own
-    /// writes begin at `ops[first_op]`. `previous` is the position of the preceding entry in the same task.
+    /// Ingests the SST files carried by the log entry being applied, after making all earlier entries durable.
+    /// `first_op` is the index in `ops` of this entry's first write. `previous` is the preceding entry, if it is in the
+    /// same apply task.
     pub(super) fn ingest(
         &mut self,
         region: &Region,

@@ -21,8 +21,8 @@ impl Applier {
 }
 
 impl ApplyBatch<'_> {
-    /// Takes an engine snapshot for each replica comparison that the entry at `position` requests. The entry must be
-    /// completely applied.
+    /// Takes the engine snapshots that will be hashed for the consistency checks requested by the log entry at
+    /// `position`. Call it after that entry is completely applied.
     pub(super) fn views(&mut self, region: &Arc<Region>, position: Position) -> Result<(), EngineError> {
         if self.marks.is_empty() {
             return Ok(());
@@ -33,8 +33,8 @@ impl ApplyBatch<'_> {
         }
         let snapshot = self.engine.snapshot();
         for id in std::mem::take(&mut self.marks) {
-            // Limit the engine snapshots that wait to be hashed, because nothing takes them during the log replay at
-            // startup.
+            // Limit the number of engine snapshots that wait to be hashed. Nothing collects them while the log is
+            // replayed at startup, so they would pile up.
             if self.marked.len() < WAITING_AT_MOST {
                 self.marked.push(HashTask { id, region: region.clone(), position, snapshot: snapshot.clone() });
             }

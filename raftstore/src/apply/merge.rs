@@ -128,7 +128,7 @@ impl ApplyBatch<'_> {
         });
     }
 
-    /// Reads a metadata record, including this round's unwritten changes.
+    /// Reads a record of the `meta` column family, including the changes of this apply batch that are not written yet.
     fn stored(&mut self, key: Bytes) -> Result<Option<Bytes>, EngineError> {
         self.value(&(Cf::Meta, key))
     }

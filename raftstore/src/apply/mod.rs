@@ -98,10 +98,11 @@ impl Applier {
         if !marked.is_empty() {
             self.marked.lock().extend(marked);
         }
-        // Two results need an engine sync. A tombstone must be durable before the log is deleted, or the replica could
-        // return as a voter that forgot its votes. A split must be durable before the new replica sends messages.
-        // Otherwise, after a crash, a snapshot of the parent could skip the split and orphan the new replica's votes
-        // and acknowledgements.
+        // Destroying a replica and splitting a region both need an engine sync.
+        //
+        // The tombstone must be durable before the log is deleted, or the replica could return as a voter that forgot
+        // its votes. A split must be durable before the new replica sends messages, or a crash could lose that replica
+        // along with the votes and acknowledgements that it has given.
         let to_be_durable = |done: &ApplyResult| match done {
             ApplyResult::Destroyed(_) => true,
             ApplyResult::Entries { outcomes, .. } => self.syncs_births && outcomes.iter().any(gives_birth),
@@ -141,7 +142,7 @@ struct ApplyBatch<'a> {
     absorbed: &'a mut BTreeSet<RegionId>,
     trusts_any_epoch: bool,
     marks_early: bool,
-    /// An engine snapshot from before this round's unwritten operations, taken on first use.
+    /// An engine snapshot, taken on first use. It does not include this apply batch's pending operations (`ops`).
     before: OnceLock<Arc<dyn Snapshot>>,
     ops: Vec<WriteOp>,
     /// The values that `ops[..seen]` write, so that reads see writes that are not in the engine yet. `value` updates
@@ -150,7 +151,7 @@ struct ApplyBatch<'a> {
     /// The key ranges that the range deletions in `ops[..seen]` cover.
     deleted: Vec<(Cf, Bytes, Bytes)>,
     seen: usize,
-    /// The ids of the replica comparisons that the entry being applied requests.
+    /// The ids of the replica consistency checks that the log entry being applied asks for.
     marks: Vec<u64>,
     files: Vec<(Cf, wire::Ingest)>,
     marked: Vec<HashTask>,
@@ -335,7 +336,7 @@ impl<'a> ApplyBatch<'a> {
         Ok(())
     }
 
-    /// Returns a key's value, including the effect of this round's unwritten operations.
+    /// Returns a key's value, including the writes of this apply batch that have not reached the engine yet.
     fn value(&mut self, key: &(Cf, Bytes)) -> Result<Option<Bytes>, EngineError> {
         for op in &self.ops[self.seen..] {
             match op {
@@ -346,8 +347,8 @@ impl<'a> ApplyBatch<'a> {
                     self.pending.insert((*cf, k.clone()), None);
                 }
                 WriteOp::DeleteRange(cf, start, end) => {
-                    // Mark the keys that this batch has already written in the deleted range as deleted. For keys that
-                    // exist only in the engine, `range_deleted` is consulted instead.
+                    // Mark this batch's own earlier writes in the range as deleted. Keys that exist only in the engine
+                    // are covered by remembering the range itself, for `range_deleted`.
                     self.pending
                         .iter_mut()
                         .filter(|((c, k), _)| c == cf && k >= start && (end.is_empty() || k < end))
@@ -366,7 +367,7 @@ impl<'a> ApplyBatch<'a> {
         self.before.get_or_init(|| self.engine.snapshot()).get(key.0, &key.1)
     }
 
-    /// Returns whether one of this round's range deletions covers the key.
+    /// Returns whether a range deletion in the current apply batch covers the key.
     fn range_deleted(&self, (cf, key): &(Cf, Bytes)) -> bool {
         self.deleted.iter().any(|(c, start, end)| c == cf && start <= key && (end.is_empty() || key < end))
     }
@@ -528,7 +529,7 @@ mod tests {
         bed.apply(vec![entry(6, 6, vec![(epoch, lock.clone())])]).unwrap();
         bed.apply(vec![entry(7, 6, vec![(epoch, commit("d"))])]).unwrap();
         assert_eq!((bed.get(Cf::Data, "d"), bed.get(Cf::Lock, "c")), (Some(">value".into()), None));
-        // Lock, commit, lock again and commit again, all in one round.
+        // Lock a key, commit, lock it again and commit again, all in one batch of applied entries.
         let twice = vec![(epoch, lock.clone()), (epoch, commit("e")), (epoch, lock), (epoch, commit("f"))];
         bed.apply(vec![entry(8, 6, twice)]).unwrap();
         assert_eq!((bed.get(Cf::Data, "e"), bed.get(Cf::Data, "f")), (Some(">value".into()), Some(">value".into())));

@@ -64,9 +64,9 @@ impl ApplyBatch<'_> {
         Ok(Ok(RegionChange::Split { regions, born }))
     }
 
-    /// Writes the initial metadata of a region that a split creates, and returns `true`. If this store is not to hold
-    /// the region, it deletes the range's data instead and returns `false`. That happens if the store is not a member,
-    /// or if the region already moved away and left a tombstone.
+    /// Writes the initial metadata of a region that a split creates, and returns `true`. Returns `false` if this store
+    /// is not a member of the new region, or already has a tombstone for it. The data in the new region's range is then
+    /// deleted.
     fn gives_birth(&mut self, new: &Region, position: Position) -> Result<bool, EngineError> {
         let peer = new.peer_on(self.store);
         let before = self.before.get_or_init(|| self.engine.snapshot());

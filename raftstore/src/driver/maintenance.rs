@@ -12,8 +12,8 @@ use tracing::{debug, error};
 use super::Drivers;
 use crate::{Event, StoreHandle};
 
-/// The interval between checks of the free disk space. It is too short for writes to use up half of the space that the
-/// store keeps in reserve.
+/// The interval between checks of the free disk space. It is short enough that writes cannot use up half of the store's
+/// disk reserve between two checks.
 const DISK_EVERY: Duration = Duration::from_millis(250);
 
 /// Owns the maintenance thread. Dropping it ends the thread.

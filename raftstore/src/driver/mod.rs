@@ -49,8 +49,8 @@ use time_slice::{DEFAULT_SLICE_NS, SHORT_SLICE_NS, set_slice};
 /// The approximate byte limit of one batch of Raft messages passed to the transport. A single message may exceed it.
 const FRAME_BYTES_ABOUT: usize = 4 << 20;
 
-/// A worker thread that processes the store's events in place of the store loop counts as slow beyond this time. It has
-/// then hit a write stall, or had to tick many regions.
+/// The time above which a worker thread counts as slow when it processes the store's events in place of the store loop.
+/// Such a delay means that it has hit a write stall, or had to tick many regions.
 const SLOW_TURN: Duration = Duration::from_millis(20);
 /// After a worker thread was slow to process the store's events, only the store loop's own thread processes them for
 /// this long.
@@ -67,8 +67,8 @@ pub fn become_worker() {
     IS_WORKER.set(true);
 }
 
-/// Undoes [`become_worker`]. Call it when the thread becomes CPU-bound: the kernel might then preempt it for a long
-/// time while it processes a store's events, and so stall the store.
+/// Undoes [`become_worker`], which lets this thread run a store's event loop. Call it before long CPU-bound work. The
+/// kernel may preempt a CPU-bound thread for a long time, which would stall the store.
 pub fn cease_to_be_worker() {
     set_slice(DEFAULT_SLICE_NS);
     IS_WORKER.set(false);
@@ -180,8 +180,9 @@ fn caught<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     std::panic::catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(panic_message(&*panic)))
 }
 
-/// The body of the store loop's thread. While the thread is parked, it leaves the `StoreLoop` in `shared`, where worker
-/// threads can use it. At all other times `shared` is empty, so a worker never uses a loop that has ended.
+/// Runs the store's event loop on its dedicated thread. While that thread sleeps, it leaves the `StoreLoop` in
+/// `shared`, so that worker threads can process events themselves. Otherwise `shared` is empty, also after the loop has
+/// ended.
 fn run(shared: &Mutex<Option<StoreLoop>>, held: &mut Option<StoreLoop>, stopping: &AtomicBool) -> Result<(), String> {
     // Run the first iteration at once, so that committed entries are applied and a sole voter becomes leader without
     // waiting for a tick.
@@ -218,7 +219,8 @@ fn run(shared: &Mutex<Option<StoreLoop>>, held: &mut Option<StoreLoop>, stopping
 struct Workers {
     /// When the parked store loop will wake on its timer; `None` until it first parks.
     loop_wakes_at: Option<Instant>,
-    /// Worker threads must not process the store's events before this time.
+    /// The time until which worker threads must leave the store's events to the store loop, because a worker was too
+    /// slow.
     not_before: Option<Instant>,
     failure: Option<String>,
 }
@@ -272,7 +274,8 @@ impl StoreLoop {
     /// Alternates event processing and log writes until no completion event or write is pending.
     fn finish(&mut self, mut completed: Vec<Event>) -> Result<(), String> {
         while (!completed.is_empty() || !self.writes.is_empty()) && !self.stopping.load(Ordering::Acquire) {
-            // Respond for applied entries before blocking on the disk.
+            // Process the results of the applied entries first, so that their responses do not wait for the next disk
+            // write.
             if !completed.is_empty() {
                 completed = self.turn(completed)?;
             }
@@ -339,7 +342,7 @@ impl StoreLoop {
     }
 }
 
-/// The store loop's metrics.
+/// The methods that record the store loop's metrics.
 impl StoreLoop {
     fn count_applied(&self, begun: Instant, applied: &[ApplyResult]) {
         let counters = self.handle.counters();

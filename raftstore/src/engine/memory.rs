@@ -38,7 +38,7 @@ struct State {
     /// The keys that have obsolete versions, each with the sequence number at which the version became obsolete. The
     /// version is dropped once no open snapshot is older than that.
     garbage: VecDeque<(u64, Cf, Bytes)>,
-    /// Present when crashes are to be simulated.
+    /// The writes that a simulated crash can lose. `None` if this engine does not simulate crashes.
     durability: Option<Durability>,
 }
 
@@ -81,7 +81,7 @@ struct Shared {
     live: Mutex<BTreeMap<u64, usize>>,
 }
 
-/// An engine without a disk.
+/// An in-memory state engine, for tests and the simulator.
 #[derive(Clone, Default)]
 pub struct MemoryEngine {
     shared: Arc<Shared>,
@@ -485,7 +485,7 @@ mod tests {
         assert_eq!((read(&lost_all, "a"), read(&lost_all, "b")), (Some("1".into()), None));
         let lost_one = engine.after_crash(1);
         assert_eq!((read(&lost_one, "a"), read(&lost_one, "b")), (Some("2".into()), None));
-        // What survived one crash is durable in the next.
+        // A write that survived the first crash is durable, so it also survives a second one.
         assert_eq!(read(&lost_one.after_crash(0), "a"), Some("2".into()));
     }
 

@@ -24,13 +24,13 @@ pub use proto::Cf;
 /// A disk failure or corrupt data. The store stops on such an error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EngineError {
-    /// Read or write failed.
+    /// A read or write of the disk failed. The string is the cause.
     #[error("storage engine: {0}")]
     Io(String),
     /// The engine's directory cannot be created or written, or another process has it open.
     #[error("{0}")]
     Directory(String),
-    /// A record does not decode.
+    /// A stored record cannot be decoded. The string says which and why.
     #[error("corrupt record: {0}")]
     Corrupt(String),
 }
@@ -73,7 +73,8 @@ pub struct Statistic {
     pub values: Vec<(&'static str, u64)>,
 }
 
-/// State of all regions of a store. Implemented by RocksDB and by memory (the simulator); both pass one contract suite.
+/// The state engine: the key-value storage for the applied data of all regions of a store. It is implemented on RocksDB
+/// and, for the simulator, in memory.
 pub trait Engine: Send + Sync + 'static {
     /// Returns a snapshot, which later writes do not change.
     fn snapshot(&self) -> Arc<dyn Snapshot>;
@@ -99,9 +100,10 @@ pub trait Engine: Send + Sync + 'static {
     /// Exports the user data and locks of `range` in `snapshot` as new sorted files in `folder`. It reads the whole
     /// range, so never call it on the store loop.
     fn export(&self, snapshot: &dyn Snapshot, range: &KeyRange, folder: &str) -> Result<Vec<Part>, EngineError>;
-    /// Ingests the exported files of one column family on top of the existing data, without deleting the files. The
-    /// result is visible on return, and is durable even if earlier writes are not. To replace data, delete it before
-    /// each attempt, because a crash may have undone an earlier deletion.
+    /// Ingests the exported files of one column family on top of the existing data. The files are not deleted. The
+    /// result is visible on return, and is durable even if earlier writes are not.
+    ///
+    /// So a caller that replaces data must delete the old data again when it retries after a crash.
     fn ingest(&self, folder: &str, parts: &[Part], cf: Cf) -> Result<(), EngineError>;
     /// Builds an in-memory sorted file (for RocksDB, an SST) of `data` column family records, without changing the
     /// engine. Any engine of the same type accepts it in [`Engine::ingest_file`].

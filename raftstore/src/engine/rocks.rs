@@ -36,7 +36,7 @@ pub struct RocksOptions {
     /// The size of one memtable of the `data` column family, in bytes. The `lock` column family's memtables are half as
     /// big.
     pub memtable_bytes: usize,
-    /// Threads that flush and compact.
+    /// The number of RocksDB's background threads for flushes and compactions.
     pub background_jobs: i32,
 }
 

@@ -42,9 +42,9 @@ const BUSY_BACKOFF_MS: u64 = 20;
 pub struct ReplicaStatus {
     /// The replica's region metadata, Raft role, term, known leader and lease.
     pub view: Arc<ReplicaView>,
-    /// A lower bound of the applied index.
+    /// The replica's applied index when it was last published. The real one may already be higher.
     pub applied: LogIndex,
-    /// A lower bound of the commit index.
+    /// The replica's commit index when it was last published. The real one may already be higher.
     pub committed: LogIndex,
     /// Every peer's progress, if the replica is the leader.
     pub progress: Vec<PeerProgress>,
@@ -172,8 +172,8 @@ impl StoreHandle {
         self.shared.replicas.settled(region).await;
     }
 
-    /// Takes a snapshot for a follower read, with every write that can ever be visible at `at`. Later writes may be
-    /// missing. Returns `None` unless the replica is known to have caught up to `at`.
+    /// Returns an engine snapshot for a follower read at the timestamp `at`. It has every write that is visible at
+    /// `at`, but may lack later ones. Returns `None` unless the replica is known to have caught up to `at`.
     pub fn past_snapshot(&self, target: &Target, at: Timestamp) -> Option<RegionSnapshot> {
         let replica = self.shared.replicas.get(target.region)?;
         let before = replica.view();
@@ -510,7 +510,8 @@ impl StoreHandle {
         self.shared.metrics.disk_room.set(effects.room as i64);
     }
 
-    /// Returns the error for a region without a local replica: a redirect if it was merged, or else RegionNotFound.
+    /// Returns the error for a request to a region that has no replica here. If the region was merged into a local one,
+    /// the error points the client to that region. Otherwise it is RegionNotFound.
     fn not_here(&self, region: RegionId) -> RegionError {
         match self.shared.replicas.heir(region) {
             Some(heir) => heir.view().epoch_mismatch(),

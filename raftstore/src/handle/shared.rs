@@ -49,7 +49,7 @@ impl From<&ReplicaView> for Leadership {
 }
 
 impl Leadership {
-    /// The value shown when the store has no replica of the region.
+    /// The leadership state that is reported for a region of which this store has no replica.
     const NONE: Leadership = Leadership { role: Role::Follower, term: Term(0), leader: None, serves: false };
 }
 
@@ -58,7 +58,8 @@ pub(crate) struct ReplicaShared {
     /// The replica's last published state, which is replaced at each lease renewal. It is not an `ArcSwap`, whose
     /// writes get slower with the number of threads, and there is one thread for each session.
     view: RwLock<Arc<ReplicaView>>,
-    /// The leadership watch channel, set once there is a subscriber. The channel outlives the replica.
+    /// The channel on which subscribers watch this region's leadership; unset until there is one. It outlives the
+    /// replica.
     leadership: OnceLock<watch::Sender<Leadership>>,
     /// Notified when the view changes or the replica is removed.
     changed: Notify,
@@ -99,12 +100,12 @@ impl ReplicaShared {
         self.progress.lock().clone()
     }
 
-    /// A lower bound of the applied index.
+    /// Returns the replica's last published applied index. The real one may already be higher.
     pub(crate) fn applied(&self) -> LogIndex {
         LogIndex(self.applied.load(Ordering::Acquire))
     }
 
-    /// A lower bound of the commit index.
+    /// Returns the replica's last published commit index. The real one may already be higher.
     pub(crate) fn committed(&self) -> LogIndex {
         LogIndex(self.committed.load(Ordering::Acquire))
     }
@@ -158,7 +159,8 @@ pub(crate) struct Replicas {
     shards: [ArcSwap<Shard>; SHARDS],
     /// The watch channel of every region ever watched. The lock also serializes adding and removing replicas.
     watched: Mutex<BTreeMap<RegionId, watch::Sender<Leadership>>>,
-    /// The merge target of each region merged away since the start, to redirect its requests.
+    /// Maps each region that was merged away since the store started to the region that took it over. Used to redirect
+    /// requests.
     heirs: Mutex<BTreeMap<RegionId, RegionId>>,
     /// Incremented whenever a replica is added or removed, or changes (except in PD's region).
     changes: AtomicU64,
@@ -235,8 +237,8 @@ impl Replicas {
                     led.remove(&region)
                 };
             }
-            // Do not count changes of PD's region. It changes all the time, so callers that wait for an unchanged
-            // counter could never skip their scans.
+            // Background tasks skip their scan of all replicas while the change counter stays the same. So do not count
+            // changes of PD's region, which changes all the time.
             if known.publish(seen) && region != PD_REGION {
                 self.changed();
             }
@@ -342,7 +344,7 @@ pub(crate) struct Shared {
     /// The number of snapshots being received.
     pub(crate) receiving: AtomicUsize,
     pub(crate) metrics: Metrics,
-    /// The hash trees of recent replica comparisons.
+    /// A cache of the Merkle trees that this store has computed for recent replica consistency checks.
     pub(crate) kept: RecentHashes,
 }
 

@@ -21,7 +21,8 @@ pub(super) fn entry(index: u64, term: u64) -> Entry {
     Entry { index, term, data: vec![7; 100].into(), ..Entry::default() }
 }
 
-/// Builds a batch that appends entries with these terms, from index `first`, to a log that starts after (5, 5).
+/// Builds a batch that appends one entry for each of `terms` to a region's log, starting at index `first`. It also sets
+/// a hard state with commit index 5, where the test logs begin.
 pub(super) fn append(region: u64, first: u64, terms: &[u64]) -> LogBatch {
     let entries = terms.iter().enumerate().map(|(i, &term)| entry(first + i as u64, term)).collect();
     let hard_state = Some(HardState { term: *terms.last().unwrap(), commit: 5, ..HardState::default() });
@@ -108,8 +109,8 @@ pub(super) fn restart(region: u64, behind: u64) -> LogBatch {
 }
 
 fn a_restarted_log_forgets_everything(log: &dyn LogEngine) {
-    // Reset a log as a snapshot does, in three cases: at an index past its end, at one in its middle, and for a region
-    // that has no log yet.
+    // Reset a region's log as a snapshot installation does. Test three cases: a snapshot index past the log's end, one
+    // in its middle, and a region that has no log yet.
     for (region, behind) in [(1, 20), (2, 8), (3, 50)] {
         if region != 3 {
             start(log, region);

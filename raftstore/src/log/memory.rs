@@ -53,7 +53,7 @@ struct State {
     unsynced: VecDeque<LogBatch>,
 }
 
-/// A log without a disk.
+/// An in-memory Raft log engine, for tests and the simulator.
 #[derive(Default)]
 pub struct MemoryLog {
     state: Mutex<State>,

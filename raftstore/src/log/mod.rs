@@ -17,7 +17,7 @@ pub use memory::MemoryLog;
 /// A failure of the log. The store stops, because acknowledged entries may be missing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LogError {
-    /// Read, write or sync failed.
+    /// A read, write or sync of the Raft log's files failed. The string is the cause.
     #[error("Raft log: {0}")]
     Io(String),
     /// The log's directory cannot be created or written, or another process has it open.
@@ -44,7 +44,7 @@ pub struct RegionLog {
     pub entries: Vec<Entry>,
     /// The new term, vote and commit index.
     pub hard_state: Option<HardState>,
-    /// Truncates the log, removing this entry and all before it.
+    /// If set, the log is compacted: the entry at this position and all entries before it are removed.
     pub truncated: Option<Position>,
     /// Whether to delete all of the region's log first, because its replica was destroyed or installs a snapshot. After
     /// a snapshot the log restarts at `truncated`.

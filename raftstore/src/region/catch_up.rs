@@ -160,8 +160,9 @@ impl Replica {
         self.snapshots.end_with(ending);
     }
 
-    /// Called when this replica is removed before it starts to install an accepted snapshot. Returns the replicas of
-    /// merged-away regions that the installation would have destroyed, so that the caller destroys them instead.
+    /// Cancels the pending installation's duty to destroy the replicas of regions that were merged into this one.
+    /// Returns those replicas, for the caller to destroy. Used when this replica is removed before the installation
+    /// starts.
     pub(crate) fn abandon_ending(&mut self) -> Vec<EndingReplica> {
         self.snapshots.abandon_ending()
     }

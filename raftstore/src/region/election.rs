@@ -19,7 +19,8 @@ use raft::StateRole;
 
 use crate::keys::INITIAL;
 
-/// Each voter campaigns in its own time slot. The slots are spread over about this many tenths of an election timeout.
+/// The period over which the voters' campaigns are staggered, in tenths of an election timeout. Each voter has its own
+/// time slot in it, so that they do not split the vote.
 const SPREAD_TENTHS: u32 = 6;
 
 /// The Raft state that determines when a replica campaigns, relative to the other voters.
@@ -52,8 +53,9 @@ pub(super) struct Election {
 }
 
 impl Election {
-    /// Creates the state for an election timeout of `ticks`. The replica must not vote during the first timeout,
-    /// because a leader's lease may depend on it, unless it is `fresh`: it has never heard from a leader.
+    /// Creates the state for an election timeout of `ticks`. A restarted replica must not vote during the first
+    /// timeout, because a leader's lease may rely on it. A `fresh` replica, which has never heard from a leader, may
+    /// vote at once.
     pub(super) fn new(ticks: u32, seed: u64, fresh: bool, eager: bool) -> Self {
         let silent_ticks = if fresh { 0 } else { ticks };
         let led = (false, Term::default());
@@ -81,8 +83,8 @@ impl Election {
         self.silent_ticks > 0
     }
 
-    /// Returns whether to campaign without waiting for a timeout. In a new cluster, each region's designated first
-    /// leader does so until elected.
+    /// Returns whether to campaign at once, without waiting for an election timeout. In a new cluster, the designated
+    /// first leader of each region does so until the region has a leader.
     pub(super) fn stands_eagerly(&mut self, term: Term, role: StateRole, leader_known: bool) -> bool {
         self.eager &= term <= INITIAL.term && !leader_known;
         self.eager && matches!(role, StateRole::Follower | StateRole::PreCandidate)
@@ -109,8 +111,8 @@ impl Election {
     }
 }
 
-/// Returns the ticks from the end of the election timeout until this voter campaigns. If the timeout is long enough,
-/// voters are at least two ticks apart, because stores tick at different moments.
+/// Returns how many ticks this voter waits after the election timeout before it campaigns. Each voter gets a different
+/// delay. If the timeout allows, the delays are at least two ticks apart, because the stores' ticks are not aligned.
 fn turn(region: &Region, own: PeerId, standing: ElectionState, ticks: u32, random: u64) -> u32 {
     let place = |peer: PeerId| mix(mix(region.id.0 ^ standing.term.0.rotate_left(32)) ^ peer.0);
     let may_stand = |peer: &&Peer| peer.role != PeerRole::Learner && Some(peer.id) != standing.leader;

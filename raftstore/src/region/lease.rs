@@ -79,7 +79,7 @@ impl Lease {
         }
     }
 
-    /// Whether a peer answered a heartbeat that was sent within this long.
+    /// Returns whether the peer has acknowledged a heartbeat that was sent at most `within` ago.
     pub(super) fn heard_within(&self, peer: PeerId, now: Instant, within: Duration) -> bool {
         self.acknowledged.get(&peer).is_some_and(|&sent| now.since(sent) <= within)
     }

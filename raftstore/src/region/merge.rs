@@ -38,7 +38,8 @@ use crate::{
     log::Position,
 };
 
-/// A merge is abandoned after this many election timeouts, because the source serves no requests meanwhile.
+/// The timeout of a merge, in election timeouts. It is short because the source region serves no requests during a
+/// merge.
 const PATIENCE_ELECTIONS: u32 = 2;
 /// A merge starts only if no peer lags by more than this many log entries, which is about one round trip's worth.
 const LAG_ENTRIES: u64 = 128;
@@ -50,14 +51,15 @@ const COMMIT_CONTEXT: &[u8] = b"merge";
 pub struct MergeState {
     /// Set while this region has applied PrepareMerge, and waits for the target region to take it over.
     pub prepared: Option<Box<PreparedMerge>>,
-    /// The position of the region's last CommitMerge entry; index 0 if it was never a target.
+    /// The log position of the last CommitMerge entry, by which this region took over a neighbour. Index 0 if there is
+    /// none.
     pub absorbed: Position,
 }
 
 /// The state of a merge's source after PrepareMerge.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PreparedMerge {
-    /// The target's metadata, which must be unchanged when the merge commits.
+    /// The metadata of the merge's target region. It must be unchanged when the merge commits.
     pub into: Region,
     /// The position of the PrepareMerge entry.
     pub at: Position,
@@ -126,7 +128,8 @@ pub(crate) enum CommitMergeWait {
 }
 
 impl MergeProgress {
-    /// Adopts a new merge record, and resets the state of the previous merge attempt.
+    /// Replaces the region's applied merge state with `record`, and resets the timers and flags of the previous merge
+    /// attempt.
     pub(super) fn becomes(&mut self, record: MergeState) {
         let (held, merged_away) = (self.held.take(), self.merged_away);
         *self = MergeProgress { record, held, merged_away, ..MergeProgress::default() };
@@ -230,8 +233,8 @@ impl Replica {
         self.changes.merging.is_prepared()
     }
 
-    /// Returns whether the region refuses reads because it is being merged away. This equals `is_silenced`, unless a
-    /// test has injected the bug `MergeSourceStillRead`.
+    /// Returns whether the region refuses reads because it is being merged into a neighbour. Tests can turn this off by
+    /// injecting the bug `MergeSourceStillRead`.
     pub(super) fn refuses_reads(&self) -> bool {
         self.is_silenced() && !self.config.has(Planted::MergeSourceStillRead)
     }
@@ -393,9 +396,9 @@ impl Replica {
         }
     }
 
-    /// Returns whether this target's leader may propose CommitMerge. The source's local replica must match the request,
-    /// and no peer of the target may need a snapshot. For that, each peer must have an entry of the current term, which
-    /// no earlier leader can have truncated.
+    /// Returns whether this leader of a merge's target region may propose CommitMerge. The local replica of the source
+    /// region must match the request. Also, every peer of the target must be nearly caught up and have an entry of the
+    /// current term, so that none of them will need a snapshot.
     fn may_absorb(&self, source: &Region, prepared: &PreparedMerge, ask: &wire::MergeAsk) -> bool {
         let told = ask.source_epoch.map(Epoch::from);
         let fits = Some(source.epoch) == told
@@ -421,12 +424,14 @@ impl Replica {
         self.changes.merging.merged_away = Some((into, version));
     }
 
-    /// Returns the target and its epoch version after the merge, if the region is known to be merged away.
+    /// If this region is known to have been merged into a neighbour, returns that neighbour's id and its epoch version
+    /// after the merge.
     pub(crate) fn merged_away(&self) -> Option<(RegionId, u64)> {
         self.changes.merging.merged_away
     }
 
-    /// Returns whether a snapshot of `target` includes this region's merge, and so replaces this replica.
+    /// Returns whether this region was merged into `target` at or before `target`'s epoch. A snapshot of `target` then
+    /// includes this region's data, and replaces this replica.
     pub(crate) fn ends_with(&self, target: &Region) -> bool {
         let into_it = |(into, version)| into == target.id && version <= target.epoch.version;
         self.merged_away().is_some_and(into_it)
@@ -496,8 +501,9 @@ impl Replica {
         self.changes.merging.record.absorbed
     }
 
-    /// Handles the leader's announcement that its last CommitMerge entry is at `absorbed`. If the local log has that
-    /// entry, marks it as committed, so that it is applied and not skipped by a snapshot.
+    /// Handles the leader's notice that the region's last CommitMerge entry is at `absorbed`. If the local log has that
+    /// entry, this marks it as committed. The replica then applies the merge itself, instead of skipping it through a
+    /// snapshot.
     pub(super) fn told_of_merge(&mut self, absorbed: Position) {
         if absorbed.index > self.applied.index && self.is_initialised() {
             self.commit_through(absorbed);
@@ -512,7 +518,8 @@ impl Replica {
         ahead && has_entry(&self.node.raft.raft_log, absorbed)
     }
 
-    /// Returns whether a merge may be in progress. If so, no entry that any peer lacks may be truncated.
+    /// Returns whether a merge of this region may be in progress. If so, the log must keep every entry that some peer
+    /// lacks.
     pub(super) fn keeps_log_for_merge(&self) -> bool {
         self.is_silenced() || self.changes.absorbs() || !self.node.raft.apply_to_current_term()
     }

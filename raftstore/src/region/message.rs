@@ -163,8 +163,8 @@ fn check(message: &Message) -> Result<(), DroppedMessage> {
     Ok(())
 }
 
-/// Checks a message against a local log that is truncated at `truncated` and ends at `last`. A violation means that the
-/// sender or this store has lost acknowledged entries.
+/// Checks that a Raft message is consistent with the local log, which is truncated at `truncated` and ends at index
+/// `last`. If it is not, the sender or this store has lost entries that it had acknowledged.
 pub(crate) fn check_against_log(message: &Message, truncated: Position, last: u64) -> Result<(), DroppedMessage> {
     match message.get_msg_type() {
         MessageType::MsgAppend if message.index >= truncated.index.0 && message.log_term < truncated.term.0 => {

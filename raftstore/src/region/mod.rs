@@ -80,8 +80,8 @@ const APPLY_BYTES_AT_ONCE: u64 = 4 << 20;
 /// The backoff suggested to a caller when the region's queue of proposals or reads is full, in ms. It is about the time
 /// of one log sync and apply.
 const BUSY_BACKOFF_MS: u64 = 20;
-/// How many election timeouts an outgoing snapshot is kept after its last use. A live peer that needs it may be silent
-/// for that long.
+/// How long an outgoing snapshot is kept after its last use, in election timeouts. A live peer that still needs the
+/// snapshot may take that long to respond.
 const SNAPSHOT_LINGERS_ELECTIONS: u32 = 3;
 
 /// One region's replica on one store: its raft-rs node, and the state around it.
@@ -145,12 +145,12 @@ impl Replica {
         let truncation = Truncation::new(config.log, storage.truncated(), applied.index);
         let node = RawNode::new(&raft_config, storage, &crate::raft_logger::logger(region.id, peer))?;
         let seed = config.seed ^ region.id.0.rotate_left(32) ^ peer.id.0;
-        // A replica has never heard from a leader if its term is still a new region's initial term, or 0 (no snapshot
-        // yet).
+        // The replica has never heard from a leader if it is still in a new region's initial term. An uninitialised
+        // replica, with term 0, counts too.
         let unled = node.raft.term <= INITIAL.term.0;
         let fresh = unled || config.has(Planted::VoteAfterRestart);
-        // A replica is alone only if there are no learners either. A learner may be a demoted leader, whose lease still
-        // depends on this voter.
+        // Count learners too when deciding whether this replica is the only one. A learner may be a leader that was
+        // just demoted, and whose lease still relies on this voter not starting an election.
         let alone = region.peers.len() == 1;
         // Only a new cluster's initial regions elect a leader early. For a region created by a split, the parent's
         // leader may still hold a lease that covers its keys.
@@ -621,9 +621,8 @@ impl Replica {
         let (snapshots, messages) =
             ready.take_messages().into_iter().partition(|m| m.get_msg_type() == MessageType::MsgSnapshot);
         let mut promises = ready.take_persisted_messages();
-        // A leader may send appends in parallel with its own log write, but only once its term is persisted. Otherwise
-        // a sole voter, which elects itself at once, could lead the same term again after a crash, with different
-        // entries.
+        // A leader may send appends while it is still writing its own log, but only once its term is on disk. Otherwise
+        // a sole voter could crash, win the same term again, and send different entries for the same indexes.
         match self.writes.voted > self.writes.persisted {
             true => promises.splice(..0, messages).for_each(drop),
             false => out.messages.extend(self.envelopes(messages, now)),

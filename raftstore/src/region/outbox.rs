@@ -39,13 +39,13 @@ pub(crate) struct Outbox {
     /// Whether the batch must be synced.
     pub(crate) sync: bool,
     pub(crate) apply: Vec<ApplyTask>,
-    /// Changes that create or delete a region's log. They must precede the same region's other changes in the log
-    /// batch.
+    /// The pending log changes that create or delete a region's Raft log. In the write batch they must precede the same
+    /// region's other changes.
     begun: BTreeMap<RegionId, RegionLog>,
     pub(crate) snapshots: SnapshotOrders,
     /// The regions whose replica was removed while this batch of events was processed.
     pub(crate) gone: Vec<RegionId>,
-    /// The (source, target) pairs of the regions in `gone` that were merged away.
+    /// Those removed regions (`gone`) that were merged into a neighbour, as (source, target) pairs.
     pub(crate) merged: Vec<(RegionId, RegionId)>,
     /// The replicas that must be removed.
     pub(crate) removed: Vec<Removal>,
@@ -60,12 +60,13 @@ pub(crate) struct Removal {
     /// The epoch in which the replica is no longer a member.
     pub(crate) epoch: Epoch,
     pub(crate) reason: &'static str,
-    /// Set if the region was merged away; see [`crate::keys::Tombstone::merged`].
+    /// Set if the region was merged into a neighbour: that neighbour's id and epoch version; see
+    /// [`crate::keys::Tombstone::merged`].
     pub(crate) merged: Option<(RegionId, u64)>,
 }
 
 impl Outbox {
-    /// Creates an empty outbox, with the store's current budget of outgoing snapshots.
+    /// Creates an empty outbox. `snapshots` tells how many more outgoing Raft snapshots the store may start.
     pub(crate) fn new(snapshots: SnapshotOrders) -> Self {
         Outbox { snapshots, ..Outbox::default() }
     }
@@ -91,8 +92,8 @@ impl Outbox {
         change.hard_state = Some(hard_state);
     }
 
-    /// Queues `first`, which creates or deletes the region's log, ahead of the region's other changes in the pending
-    /// log batch. Call it before `Replica::collect`.
+    /// Queues the log change `first`, which creates or deletes the region's Raft log. It is written before the region's
+    /// other changes in the pending batch. Call it before `Replica::collect`.
     pub(crate) fn begin_log(&mut self, region: RegionId, first: RegionLog) {
         self.begun.insert(region, first);
     }

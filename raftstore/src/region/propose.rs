@@ -133,7 +133,8 @@ impl Proposals {
         self.in_doubt.extend(self.in_flight.drain(..).map(|entry| (doubt_ticks, entry)));
     }
 
-    /// Handles the replica's removal: queued proposals fail with `error`, and all others with an unknown outcome.
+    /// Fails all pending proposals, because the replica is being removed. Those not yet in the log fail with `error`.
+    /// Those in the log may still commit, so they fail with an unknown outcome.
     pub(super) fn end(&mut self, error: &RegionError, doubt: &str, replies: &mut Replies) {
         self.leadership_lost(error, 0, replies);
         for (_, entry) in std::mem::take(&mut self.in_doubt) {

@@ -7,7 +7,8 @@ use raft::{Progress, ProgressState};
 use super::{Replica, membership};
 
 impl Replica {
-    /// Returns the voters other than this replica with their replication progress, and how many of them a quorum needs.
+    /// Returns the other voters with their replication progress. Also returns how many of them, besides this replica,
+    /// are needed for a quorum.
     fn voters_progress(&self) -> (impl Iterator<Item = (&Peer, &Progress)>, usize) {
         let voters = || self.region.peers.iter().filter(|peer| peer.role == PeerRole::Voter);
         let others = voters().filter(|peer| peer.id != self.peer.id);
@@ -22,8 +23,9 @@ impl Replica {
             && others.filter(|(_, progress)| progress.matched >= index).count() < needed
     }
 
-    /// Returns whether appends to the follower on `store` may be delayed, because the quorum does not need it. That is
-    /// so if the leader and the voters with a lower `rank` form a quorum, and no region change is in progress.
+    /// Returns whether appends to the follower on `store` may be delayed and batched, because commits do not wait for
+    /// it. That requires that the leader has a quorum with the voters of lower `rank`, and that no split, merge or
+    /// membership change is in progress.
     pub(crate) fn is_spare(&self, store: StoreId, rank: impl Fn(StoreId) -> usize) -> bool {
         let is_steady = self.leads()
             && self.node.raft.lead_transferee.is_none()

@@ -19,7 +19,8 @@
 
 use proto::{Epoch, LogIndex, Timestamp};
 
-/// A resolved timestamp: a replica that has applied up to `index` in `epoch` has every write visible at `ts`.
+/// A resolved timestamp, for follower reads. A replica in region epoch `epoch` that has applied the log up to `index`
+/// has every write that is visible at `ts`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResolvedTsMark {
     /// The region's epoch in which the resolved timestamp is valid.

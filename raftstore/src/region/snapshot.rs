@@ -68,7 +68,8 @@ struct RetainedSnapshot {
     since: LogIndex,
     /// Whether the snapshot is built and offered to raft-rs.
     offered: bool,
-    /// Whether the region's range has changed since the snapshot, so that a receiver might be unable to install it.
+    /// Whether the region's key range has changed since the snapshot was taken. A receiver might then be unable to
+    /// install the snapshot.
     outdated: bool,
     sending: BTreeSet<PeerId>,
     ticks_left: u32,
@@ -82,7 +83,8 @@ enum IncomingSnapshotState {
     Taking(SnapshotMeta, Vec<RegionId>),
     /// Installed in the state engine; raft-rs's `Ready` for the snapshot comes next.
     Taken(SnapshotMeta),
-    /// The snapshot is installed, and raft-rs's `Ready` for it (with this number) waits for its log write.
+    /// The snapshot is installed. raft-rs's `Ready` for it, which has this number, is still being written to the Raft
+    /// log.
     Persisting(u64, Position),
 }
 
@@ -109,9 +111,9 @@ impl Snapshots {
         Snapshots { region, linger_ticks, kept: None, incoming: None, taken: 0 }
     }
 
-    /// Starts building an outgoing snapshot, because raft-rs needs one and has no suitable one. It will include at
-    /// least the entries up to `applied`. Returns whether an old snapshot was discarded, which must then be withdrawn
-    /// from raft-rs.
+    /// Starts building a snapshot for a lagging peer, after raft-rs has asked for one. It will include at least the
+    /// entries up to `applied`. Returns whether an older snapshot was discarded; the caller must then stop offering
+    /// that to raft-rs.
     pub(super) fn wanted(&mut self, applied: LogIndex, orders: &mut SnapshotOrders) -> bool {
         let stale = match &self.kept {
             Some(kept) if !kept.offered || !kept.sending.is_empty() => return false,
@@ -178,8 +180,8 @@ impl Snapshots {
         }
     }
 
-    /// Discards an idle outgoing snapshot that has expired or is outdated. Returns whether it must be withdrawn from
-    /// raft-rs.
+    /// Discards the outgoing snapshot if it is not being sent, and has expired or is outdated. Returns whether it did
+    /// so; the caller must then stop offering the snapshot to raft-rs.
     pub(super) fn tick(&mut self, orders: &mut SnapshotOrders) -> bool {
         let Some(kept) = self.kept.as_mut().filter(|kept| kept.offered && kept.sending.is_empty()) else {
             return false;
@@ -241,8 +243,8 @@ impl Snapshots {
         }
     }
 
-    /// Returns the replicas that `end_with` has registered, so that the caller can destroy them without the snapshot.
-    /// Returns none once the installation has started.
+    /// Takes back the replicas of merged regions that were to be destroyed with the accepted snapshot (`end_with`). The
+    /// caller then destroys them itself. Returns none once the installation has started.
     pub(super) fn abandon_ending(&mut self) -> Vec<EndingReplica> {
         match &mut self.incoming {
             Some(IncomingSnapshotState::Accepted(.., ending)) => std::mem::take(ending),
@@ -250,8 +252,9 @@ impl Snapshots {
         }
     }
 
-    /// Returns whether the replica must put off raft-rs's `Ready` until a snapshot is installed. It also starts
-    /// installing an accepted snapshot if the replica is `still`, that is, has no pending log write or apply task.
+    /// Returns whether the replica must put off handling raft-rs's `Ready` until a snapshot is installed. Also starts
+    /// the installation of an accepted snapshot if `still` is true, which means that no log write or apply task is
+    /// pending.
     pub(super) fn blocks(
         &mut self,
         still: bool,

@@ -31,14 +31,14 @@ use super::{
     outbox::{Outbox, Removal},
 };
 
-/// How many message senders a replica remembers that its own membership does not list yet. This is more peers than one
-/// membership change can add.
+/// The number of unknown peers that a replica remembers: senders of Raft messages that are not in its copy of the
+/// membership yet. It is more than one membership change can add.
 const REMEMBERED: usize = 16;
 /// After this many election timeouts without a leader, a replica asks whether it is still a member.
 const ASKS_AFTER_TIMEOUTS: u32 = 5;
 
-/// The message senders that this replica's membership does not list yet (newest last), and for how many ticks the
-/// replica has had no leader.
+/// The peers that have sent this replica messages but are not in its copy of the membership yet, newest last. Also
+/// counts the ticks for which the replica has had no leader.
 #[derive(Default)]
 pub(super) struct UnknownPeers {
     peers: VecDeque<Peer>,
@@ -67,7 +67,8 @@ fn sender_of(envelope: &wire::RaftMessage) -> Result<(Peer, Epoch), message::Dro
 }
 
 impl Replica {
-    /// Returns the message's sender, or refuses the message if the sender cannot be a member.
+    /// Returns the peer that sent a Raft message. Fails, so that the message is dropped, if that peer cannot be a
+    /// member of the region.
     pub(super) fn sender(
         &mut self,
         message: &Message,

@@ -19,15 +19,15 @@ use crate::{config::LogBounds, log::Position};
 
 /// The factor by which the log may exceed its limits for a live peer that is catching up while writes continue.
 pub(super) const CATCHING_UP_TIMES: u64 = 4;
-/// The log's cumulative size is recorded each time it grows by its byte limit divided by this value. The samples locate
-/// the middle of the log by bytes.
+/// The number of size samples taken while a Raft log grows by its byte limit. The samples are used to find the index
+/// that halves the log by bytes.
 const MILESTONES: u64 = 64;
 
 /// Tracks the size of a Raft log: the total bytes ever appended, and samples of that total at some log indexes.
 #[derive(Debug, Default)]
 struct Size {
     total: u64,
-    /// The bytes appended before the truncation point.
+    /// The total bytes of the entries that have been truncated from the log.
     gone: u64,
     milestones: VecDeque<(LogIndex, u64)>,
 }
@@ -84,8 +84,8 @@ impl Truncation {
         }
     }
 
-    /// Returns the index at which to truncate an oversized log, even if peers still need its entries. That is the
-    /// middle of the log, once the log exceeds its entry or byte limit multiplied by `times`.
+    /// If the log exceeds `times` times its entry or byte limit, returns the index of its middle. The log is then
+    /// truncated there, even if peers still need those entries.
     pub(super) fn excess(&self, last: LogIndex, times: u64) -> Option<LogIndex> {
         let entries = last.0.saturating_sub(self.truncated.0);
         if entries > self.bounds.entries * times {
@@ -100,7 +100,7 @@ impl Truncation {
     }
 
     /// Returns the index up to which the log should be truncated now, or `None` if too few entries could be removed.
-    /// `unsafe_end` overrides the index, for a bug that tests inject.
+    /// Only tests pass `unsafe_end`: it overrides the index, to inject a bug.
     pub(super) fn due(&self, last: LogIndex, unsafe_end: Option<LogIndex>) -> Option<LogIndex> {
         let end = match unsafe_end {
             Some(end) => end,

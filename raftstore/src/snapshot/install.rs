@@ -152,7 +152,8 @@ pub struct SnapshotInstaller {
 }
 
 impl SnapshotInstaller {
-    /// Starts a snapshot installation at its first step. `unmarked` skips the crash-recovery marker, for a planted bug.
+    /// Creates an installer for a received snapshot. `unmarked` injects a bug for tests: it skips writing the marker
+    /// that lets the installation resume after a crash.
     pub(super) fn new(engine: Arc<dyn Engine>, log: Arc<dyn LogEngine>, task: InstallTask, unmarked: bool) -> Self {
         SnapshotInstaller { engine, log, task, next: if unmarked { Step::Cut } else { Step::Mark } }
     }

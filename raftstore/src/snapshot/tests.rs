@@ -63,7 +63,8 @@ fn records(engine: &dyn Engine) -> Vec<String> {
     found
 }
 
-/// Sets up an old replica of `b..z`, and a received and synced snapshot of its left part, built by `maker`.
+/// Sets up a store with an outdated replica of the keys `b..z`, and a received snapshot of the left part of that range.
+/// The engine `maker` builds the snapshot. Returns the task that installs it.
 fn prepare((engine, log): &Disk, maker: &dyn Engine) -> InstallTask {
     let source = Region { id: MERGED_AWAY.region, ..region("z", "", 1) };
     bootstrap(&**engine, &**log, StoreId(1), &[region("b", "z", 1), source.clone()]).unwrap();
@@ -147,7 +148,7 @@ fn dies_after(steps: usize, disk: Disk, maker: &dyn Engine, crash: impl FnOnce(D
 #[test]
 fn a_crash_behind_any_step_ends_in_one_state_in_memory() {
     for steps in 0..=STEPS {
-        // The crash keeps none, one or all of the unsynced writes.
+        // `kept` is how many of the unsynced writes survive the crash: none, one or all.
         for kept in [0, 1, 100] {
             let (engine, log) = (MemoryEngine::crashable(), Arc::new(MemoryLog::crashable()));
             let crash = {

@@ -26,10 +26,10 @@ pub enum BootError {
     /// The state engine failed.
     #[error(transparent)]
     Engine(#[from] EngineError),
-    /// The log failed.
+    /// An operation on the Raft log engine failed.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// The records contradict each other.
+    /// A region's records on disk contradict each other.
     #[error("region {}: {why}; the data directory is damaged or mixed up", region.0)]
     Damaged {
         /// The region whose stored records are inconsistent.
@@ -138,7 +138,8 @@ fn bury(
 ) -> Result<(), EngineError> {
     let mut batch = WriteBatch::default();
     for region in left {
-        // The removed peer's id is no longer known. Use the highest known id, since any later peer has a higher one.
+        // The tombstone needs the removed peer's id, which is no longer known. Use the region's highest peer id
+        // instead: any peer that is added later has a higher one, so the tombstone does not block it.
         let highest = region.peers.iter().map(|p| p.id).max().unwrap_or_default();
         let tombstone = Tombstone { peer: highest, epoch: region.epoch, merged: None };
         info!(region = region.id.0, "a replica that was removed is destroyed");

@@ -33,7 +33,7 @@ struct StoreQueue {
 /// The delayed appends for each other store, and the stores' order by how recently a quorum needed them.
 #[derive(Default)]
 pub(super) struct DeferredAppends {
-    /// Stores whose acknowledgement was needed for a quorum, the latest first.
+    /// The followers' stores, ordered by how recently a commit needed their acknowledgement, the most recent first.
     order: Vec<StoreId>,
     lanes: BTreeMap<StoreId, StoreQueue>,
 }

@@ -27,8 +27,8 @@ use crate::{clock::Instant, region::membership};
 /// Log appends stop when the free disk space falls below `StoreConfig::disk_reserve` divided by this value. The
 /// remaining space is needed to flush the memtables.
 const LAST_PART: u64 = 4;
-/// The hysteresis of the disk space levels. A store leaves a low level only when its free space exceeds the threshold
-/// by the disk reserve divided by this value, because each change of level moves leaders.
+/// The hysteresis of the disk space levels, as a divisor of the disk reserve. A store counts as recovered only once its
+/// free space is that much above the threshold. Each change of level moves leaders, so it should not flap.
 const RETURN_PART: u64 = 8;
 /// The backoff suggested to a client while the leadership moves to another store.
 const BACKOFF_MS: u64 = 20;
@@ -69,9 +69,9 @@ impl StoreCore {
         }
     }
 
-    /// Returns an error if a proposal must be refused for lack of disk space. That is `DiskFull` if at least half of
-    /// the region's voters lack space. If only this leader has none left, it is `ServerBusy`, since the leadership is
-    /// about to move.
+    /// Returns the error with which a proposal is refused for lack of disk space, if any. It is `DiskFull` if at least
+    /// half of the region's voters are short of space. It is `ServerBusy` if only this leader is full, because the
+    /// leadership is about to move to another store.
     pub(super) fn lacks_room(&self, region: RegionId) -> Option<RegionError> {
         if self.room == DiskRoom::Enough && self.beats.all_have_room() {
             return None;
@@ -93,8 +93,8 @@ impl StoreCore {
         if store == self.config.store { self.room } else { self.beats.room(store) }
     }
 
-    /// Returns whether this store is fit to lead: it has disk space, and no log sync has been pending for an election
-    /// timeout. In production the store loop syncs the log itself, so a hanging disk stops its heartbeats instead.
+    /// Returns whether this store is fit to lead regions: it has enough disk space, and its disk does not hang. A hang
+    /// is a Raft log sync that has been pending for an election timeout.
     pub(super) fn may_lead(&self, now: Instant) -> bool {
         let waits = self.writes.waiting_since().map_or(Duration::ZERO, |since| now.since(since));
         self.room == DiskRoom::Enough && waits < self.config.election_timeout()

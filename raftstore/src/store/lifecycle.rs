@@ -50,8 +50,8 @@ pub(super) struct AbsentReplicas {
     pub(super) dying: BTreeMap<RegionId, Arc<Region>>,
     /// Merged-away regions whose logs are kept, because the merge is not yet synced in the state engine.
     pub(super) absorbed: Vec<RegionId>,
-    /// The merged-away regions whose logs can be deleted once the running state engine sync has made their merge
-    /// durable.
+    /// The regions that were merged into a neighbour, and whose merge the running sync of the state engine makes
+    /// durable. Their Raft logs are deleted when that sync ends.
     pub(super) syncing: Vec<RegionId>,
     /// Vote requests for regions whose split is not applied here yet, by region and sender, with their remaining ticks.
     waiting: BTreeMap<(RegionId, u64), (u32, wire::RaftMessage)>,
@@ -168,9 +168,9 @@ impl StoreCore {
         }
     }
 
-    /// Returns a region on this store whose keys overlap `range`, ignoring the live regions in `but`. It checks
-    /// replicas, replicas being deleted, and snapshots being installed. Snapshots count because one of a parent from
-    /// before a split can arrive together with one of its child.
+    /// Returns a region on this store whose keys overlap `range`, other than the live regions in `but`. Besides the
+    /// replicas, it checks replicas that are being deleted and snapshots that are being installed. (Snapshots from
+    /// before and after a split can arrive at the same time.)
     pub(super) fn covered_by(&self, range: &proto::KeyRange, but: &[RegionId]) -> Option<RegionId> {
         let held = self.replicas.values().map(|replica| &**replica.region());
         let arriving = self.replicas.values().filter_map(Replica::arriving);
@@ -232,7 +232,8 @@ impl StoreCore {
         self.dirty.insert(id);
     }
 
-    /// Stops the replicas in `out.removed`, and schedules the deletion of their state.
+    /// Stops the replicas that have been removed from this store (`out.removed`), and schedules the deletion of their
+    /// data.
     pub(super) fn bury(&mut self, out: &mut Outbox) {
         for Removal { region, epoch, reason, merged } in std::mem::take(&mut out.removed) {
             if self.replicas.get(&region).is_some_and(Replica::is_taking_snapshot) {
@@ -247,8 +248,8 @@ impl StoreCore {
             }
             replica.end(out);
             let tombstone = Tombstone { peer: peer.id, epoch: epoch.max(replica.region().epoch), merged };
-            // Drop the replica's messages that wait for a log write. Its state is deleted after the apply tasks that
-            // are already queued.
+            // Drop the removed replica's messages that still wait for a log write. The replica's data is deleted later,
+            // after the apply tasks that are already queued.
             self.writes.forget(region);
             self.absent.dying.insert(region, replica.region().clone());
             self.absent.tombstones.insert(region, tombstone);

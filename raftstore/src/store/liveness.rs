@@ -64,7 +64,7 @@ impl StoreLiveness {
         self.neighbours.get(&store).is_some_and(|neighbour| !neighbour.silent)
     }
 
-    /// Returns the disk space that a store last reported; `Enough` if it has reported none.
+    /// Returns how much free disk space another store last reported; `Enough` if it has not reported yet.
     pub(super) fn room(&self, store: StoreId) -> DiskRoom {
         self.neighbours.get(&store).map_or(DiskRoom::Enough, |neighbour| neighbour.room)
     }

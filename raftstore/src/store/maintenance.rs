@@ -29,7 +29,8 @@ impl MaintenanceState {
         self.entries_since += entries as u64;
     }
 
-    /// Returns whether a sync should start now. If so, it calls `applied` to record each region's applied index.
+    /// Returns whether the state engine should be synced now. If so, it records each region's applied index from
+    /// `applied`, as the state that this sync will make durable.
     pub(super) fn start(&mut self, now: Instant, applied: impl FnOnce() -> BTreeMap<RegionId, LogIndex>) -> bool {
         let due = self.entries_since >= ENTRIES || (self.entries_since > 0 && now.since(self.last_at) >= self.interval);
         if self.running.is_some() || !due {

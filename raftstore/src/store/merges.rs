@@ -53,7 +53,8 @@ impl StoreCore {
                         }
                         false
                     }
-                    // Without a source replica, let the applier report the corruption.
+                    // A missing source replica means corruption. Let the entry be applied, so that the applier reports
+                    // it.
                     None => true,
                 },
             };
@@ -151,8 +152,9 @@ impl StoreCore {
         }
     }
 
-    /// Returns whether this store's replica `own` of a merge's target moved past epoch `then`, and was later merged
-    /// away itself. Had it taken over the source first, the source would have a tombstone on this store.
+    /// Returns whether this store's replica `own` of the merge target `target` got an epoch newer than `then`, and was
+    /// later merged away itself. If the source has no tombstone here, that proves that the target never took the source
+    /// over.
     fn ended_behind(&self, target: RegionId, own: Peer, then: Epoch) -> bool {
         let ended =
             |buried: &Tombstone| buried.peer == own.id && buried.merged.is_some() && moved_on(buried.epoch, then);

@@ -62,7 +62,7 @@ use slow_score::SlowScore;
 use snapshots::Snapshots;
 use writes::InFlightWrites;
 
-/// All replicas of a store.
+/// The Raft state machine of a store: it holds all of the store's replicas, and does no I/O itself.
 pub struct StoreCore {
     config: Arc<StoreConfig>,
     _closer: CloseGuard,
@@ -147,7 +147,7 @@ impl StoreCore {
             self.bury(&mut out);
         }
         if now.since(self.last_tick) >= self.config.tick {
-            // Run one tick however many were missed, because a stalled store must not catch up on them.
+            // Run only one tick, even if a stall made the store miss several. A burst of ticks would fire timeouts.
             self.last_tick = now;
             if self.config.hibernates {
                 self.beat(now, &mut out);
@@ -171,7 +171,7 @@ impl StoreCore {
 
     fn tick(&mut self, now: Instant, out: &mut Outbox) {
         let may_lead = self.may_lead(now);
-        // Add the dirty replicas, because they include every replica that has just left hibernation.
+        // A replica that has just left hibernation is always in `dirty`, so this adds it to the ones that tick.
         self.awake.extend(&self.dirty);
         for region in std::mem::take(&mut self.awake) {
             let Some(replica) = self.replicas.get_mut(&region).filter(|r| !r.is_asleep()) else { continue };
@@ -305,7 +305,7 @@ impl StoreCore {
         }
     }
 
-    /// Returns the region's replica, and marks it dirty.
+    /// Returns the region's replica, and marks it dirty so that its pending messages and writes are collected.
     fn replica(&mut self, region: RegionId) -> Option<&mut Replica> {
         let replica = self.replicas.get_mut(&region)?;
         self.dirty.insert(region);
@@ -372,8 +372,8 @@ impl StoreCore {
         let (last, first_open) = (self.writes.last(), self.writes.first_open());
         effects.snapshots = self.snapshots.tasks(out.snapshots, last, first_open);
         let replicas = &self.replicas;
-        // Track only the replicas with unsynced applied entries. Each tracked replica is marked dirty when the engine
-        // sync completes, which would be wasted work for the others.
+        // Remember the applied index only of replicas that have unsynced changes. Each remembered replica must be
+        // processed again when the engine sync completes, which would be wasted work for the others.
         let unsynced = || replicas.iter().filter(|(_, r)| r.wants_engine_sync());
         effects.maintenance =
             self.maintenance.start(now, || unsynced().map(|(id, r)| (*id, r.applied_index())).collect());

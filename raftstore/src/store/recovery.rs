@@ -54,10 +54,10 @@ pub struct SurvivingReplica {
 pub struct RecoveryFloor {
     /// The recovered region's conf_ver will be above this.
     pub conf_ver: u64,
-    /// The recovered region's term will be above this.
+    /// A lower bound for the recovered region's Raft term: the new term will be above it.
     pub term: Term,
-    /// If set, the region is shrunk to this key range, and the number is a lower bound for its new epoch version.
-    /// `None` keeps the whole range.
+    /// The key range to which the recovered region is shrunk, with the minimum for its new epoch version. `None` keeps
+    /// the whole range.
     pub keeps: Option<(KeyRange, u64)>,
 }
 
@@ -92,8 +92,8 @@ fn stored(engine: &dyn Engine, region: RegionId) -> Result<Region, BootError> {
     Ok(keys::decode_region(&value).map_err(|e| EngineError::Corrupt(e.to_string()))?)
 }
 
-/// Applies all entries in the log of a stopped store's replica. Call it for a merge's source region before its target;
-/// otherwise the call fails for the target, and can be repeated afterwards.
+/// Applies all entries in the Raft log of a replica, while its store is stopped. If the log ends a merge, the source
+/// region must be caught up first. Otherwise the call fails, and can be repeated after that is done.
 pub fn catch_up(
     engine: &Arc<dyn Engine>,
     log: &dyn LogEngine,
@@ -104,9 +104,9 @@ pub fn catch_up(
     apply_all(engine, log, store, &region).map(drop)
 }
 
-/// Makes a stopped store's peer the only member of its region, durably. The writes that `also` returns go into the same
-/// batch. It is safe to repeat after a crash: it does nothing if the region already has one peer and an epoch above
-/// `floor`.
+/// Unsafe recovery: durably makes a stopped store's replica the only member of its region. `also` returns further
+/// writes for the same atomic batch. The call can be repeated after a crash: it does nothing if the region already has
+/// one peer and an epoch above `floor`.
 pub fn go_on_alone(
     engine: &Arc<dyn Engine>,
     log: &dyn LogEngine,

@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use crate::clock::Instant;
 
-/// The score's increase per second of slow writes. A disk with only slow writes reaches PD's limit of 50 in four
-/// seconds.
+/// How much a disk's slowness score (0 to 100) rises per second of slow writes. With only slow writes, it takes four
+/// seconds to reach 50, from which PD treats the store as slow.
 const UP_PER_SECOND: f64 = 15.0;
 /// The score's decrease per second without slow writes.
 const DOWN_PER_SECOND: f64 = 1.0;

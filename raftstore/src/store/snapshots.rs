@@ -42,8 +42,8 @@ impl Snapshots {
         SnapshotOrders { room: self.room.unwrap_or(fresh.room), full, last_number: self.last_number, ..fresh }
     }
 
-    /// Returns the snapshot tasks that may start now. `last` is the sequence number of the latest log write,
-    /// `first_open` that of the oldest unfinished one.
+    /// Returns the snapshot tasks that may start now. An installation must wait for the Raft log writes issued before
+    /// it. `last` is the sequence number of the latest log write, and `first_open` that of the oldest unfinished one.
     pub(super) fn tasks(&mut self, orders: SnapshotOrders, last: u64, first_open: Option<u64>) -> Vec<SnapshotTask> {
         (self.room, self.last_number) = (Some(orders.room), orders.last_number);
         let (taking, mut due): (Vec<_>, Vec<_>) =
@@ -88,8 +88,8 @@ impl StoreCore {
     }
 
     /// Returns the local replicas that a snapshot of `region` replaces, because they were merged into that region.
-    /// Fails if any other replica overlaps the snapshot. A merged-away replica is replaced only after it has applied
-    /// its own earlier merges, which its PrepareMerge entry proves to be committed.
+    /// Fails if any other replica overlaps the snapshot. Also fails while a merged replica still has committed entries
+    /// to apply, because those may include an earlier merge into it.
     fn make_room(&self, region: &Region) -> Result<Vec<RegionId>, String> {
         let ends = |other: &&Replica| {
             let overlaps = other.id() != region.id && other.region().range.intersect(&region.range).is_some();

@@ -24,7 +24,7 @@ pub(super) struct InFlightWrites {
     pub(super) pace: SlowScore,
 }
 
-/// A completed log write, with the messages that it releases.
+/// A completed Raft log write, with the messages that had to wait for it and may now be sent.
 pub(super) struct CompletedWrite {
     pub(super) held: Vec<MessagesAfterPersist>,
     pub(super) synced: bool,

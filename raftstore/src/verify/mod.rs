@@ -40,20 +40,20 @@ pub const WAITING_AT_MOST: usize = 4;
 
 /// A region's state at a mark (the log entry at which all replicas are compared), to be hashed.
 pub struct HashTask {
-    /// The id of the replica comparison.
+    /// The id of the consistency check that asked for this hash.
     pub id: u64,
     /// The region's metadata at the log entry that requested the comparison.
     pub region: Arc<Region>,
     /// The position of the log entry that requested the comparison.
     pub position: Position,
-    /// An engine snapshot taken right after the entry was applied.
+    /// An engine snapshot taken right after applying the log entry at which the replicas are compared.
     pub snapshot: Arc<dyn Snapshot>,
 }
 
-/// One replica's hashes for a replica comparison.
+/// The hashes of one replica's data, computed for a consistency check between the replicas.
 #[derive(Clone, Debug)]
 pub struct HashedReplica {
-    /// The id of the replica comparison.
+    /// The id of the consistency check that these hashes belong to.
     pub id: u64,
     /// The region's metadata at the log entry that requested the comparison.
     pub region: Arc<Region>,

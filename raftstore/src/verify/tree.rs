@@ -18,8 +18,8 @@ use bytes::Bytes;
 use proto::{Cf, KeyRange};
 use sha2::{Digest, Sha256};
 
-/// How many more trailing zero bits each level of the Merkle tree requires than the level below. A node starts at each
-/// key whose CRC-32 has that level's number of trailing zeros, so a node has 4 children on average.
+/// Sets the fan-out of the Merkle tree. A node begins at each key whose CRC-32 ends in enough zero bits, and each level
+/// requires this many more zero bits than the one below. So a node has 4 children on average.
 const STEP_BITS: u32 = 2;
 /// A leaf starts at each key whose CRC-32 ends in this many zero bits, which gives it 16 records on average.
 const LOWEST_BITS: u32 = 4;

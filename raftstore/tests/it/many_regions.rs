@@ -1,4 +1,4 @@
-//! A store with very many regions: they elect, write and rest without disturbing each other.
+//! Tests stores with very many regions, which must elect leaders, write and hibernate without disturbing each other.
 
 use std::{
     collections::VecDeque,
@@ -63,8 +63,8 @@ impl Cluster {
         let store = |id| {
             let (engine, log) = (Arc::new(MemoryEngine::new()), Arc::new(MemoryLog::new()));
             bootstrap(&*engine, &*log, StoreId(id), &regions).unwrap();
-            // Do not delay appends: the clock moves only by ticks, so delayed ones would be counted in the test's next
-            // step.
+            // Turn off the pause that batches log appends. The test's clock advances only in whole ticks, so a delayed
+            // append would be counted in the next step of the test.
             let config = StoreConfig { spare_pause: Duration::ZERO, ..StoreConfig::new(StoreId(id), id) };
             let applier = Applier::new(engine.clone(), &config);
             let (core, handle) = StoreCore::open(config, engine, log.clone(), clock.clone()).unwrap();

@@ -302,8 +302,8 @@ async fn a_store_that_was_away_for_long_catches_up_by_a_snapshot_while_others_wr
     assert!(std::fs::read_dir(directories[at].path().join("state/snapshots")).unwrap().next().is_none());
 }
 
-/// How many replica comparisons to try, because a replica that skips the comparison's entry by a snapshot has no
-/// result.
+/// The maximum number of consistency checks to try. A check gives no result for a replica that catches up by a
+/// snapshot, and so skips the check's log entry.
 const MARKS: u64 = 10;
 const MARK_PATIENCE: Duration = Duration::from_secs(10);
 

@@ -46,7 +46,7 @@ pub struct Finding {
 pub struct Activity {
     /// The number of statements that wait for a lock and have run for longer than [`LOCK_WAIT_SECONDS`].
     pub blocked: usize,
-    /// Transactions older than [`TRANSACTION_MINUTES`].
+    /// The number of open transactions that are older than [`TRANSACTION_MINUTES`].
     pub old_transactions: usize,
     /// The number of background jobs that are retrying after a failure.
     pub failing_jobs: usize,

@@ -10,9 +10,11 @@ use serde::{Serialize, Serializer};
 
 /// The minimum time between two refreshes of the cluster snapshot while a browser shows the console, in milliseconds.
 const REFRESH_MS_MIN: u64 = 1_000;
-/// Limits PD's load while a browser shows the console: one node fetches at most this many regions per second.
+/// The number of regions per second that one node may fetch from PD while a browser shows the console. It limits PD's
+/// load.
 const REFRESH_REGIONS_PER_S: u64 = 2_000;
-/// Limits PD's load while no browser shows the console: all nodes together fetch at most this many regions per second.
+/// The number of regions per second that all nodes together may fetch from PD while no browser shows the console. It
+/// limits PD's load.
 const BACKGROUND_REGIONS_PER_S: u64 = 500;
 /// A newly elected PD knows the regions only once the stores have reported them. Until then the console shows the
 /// previous cluster snapshot, for at most this many milliseconds.
@@ -143,7 +145,7 @@ impl TableNames {
 pub struct Snapshot {
     /// When the snapshot was taken, in milliseconds since 1970.
     pub at_ms: u64,
-    /// The store whose node is PD.
+    /// The id of the store on the node that is currently the PD leader.
     pub pd_store: u64,
     /// The Raft term of PD's region.
     pub pd_term: u64,
@@ -191,7 +193,8 @@ impl Snapshot {
         Snapshot { at_ms, pd_store, pd_term: status.pd_term, stores, labels, regions }
     }
 
-    /// Whether this snapshot comes from a new PD that has not heard of all regions yet, so that `previous` is the better one to show.
+    /// Returns whether this cluster snapshot comes from a newly elected PD leader that does not know all regions yet.
+    /// The console then shows `previous` instead.
     pub fn is_incomplete(&self, previous: &Snapshot) -> bool {
         let is_new_pd = self.pd_term != previous.pd_term && self.at_ms.saturating_sub(previous.at_ms) < NEW_PD_GRACE_MS;
         is_new_pd

@@ -1,7 +1,7 @@
 //! The web console's event log: region splits, merges and moves, elections, and changes of store state.
 //!
-//! Each node keeps its own log, because a newly elected PD does not know the region changes (operators) of the previous
-//! one.
+//! Each node keeps its own log, because a newly elected PD leader does not know which region changes its predecessor
+//! scheduled.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
@@ -18,20 +18,21 @@ const EVENTS_MAX: usize = 200;
 pub struct Event {
     /// When the event began, in milliseconds since 1970.
     pub at_ms: u64,
-    /// The kind of event: `store`, `election` or `pd`. For a PD operator (a region change), it is the name of the
-    /// scheduling rule that created the operator.
+    /// The kind of event: `store`, `election` or `pd`. For a region change that PD scheduled, it is instead the name of
+    /// the scheduling rule that caused the change.
     pub kind: String,
     /// The id of the region that the event concerns, or 0 if there is none.
     pub region: u64,
     /// A human-readable description of the event.
     pub text: String,
-    /// For a PD operator (a region change), the reason why PD created it. Empty for other events.
+    /// If the event is a region change that PD scheduled, the reason for it. Empty for other events.
     pub reason: String,
-    /// For a PD operator (a region change), its state as in `flaredb.operators`. Empty for other events.
+    /// If the event is a region change that PD scheduled, its state as in `flaredb.operators`. Empty for other events.
     pub state: String,
-    /// For a PD operator (a region change) that did not succeed, the reason. Otherwise empty.
+    /// If the event is a region change that PD scheduled and that failed, the reason. Otherwise empty.
     pub outcome: String,
-    /// For a PD operator (a region change), PD's Raft term and the operator's id, which together identify it.
+    /// If the event is a region change that PD scheduled: PD's Raft term and the id of the change (operator), which
+    /// together identify it.
     #[serde(skip)]
     operator: Option<(u64, u64)>,
 }
@@ -54,7 +55,8 @@ impl EventLog {
         &self.events
     }
 
-    /// Logs the differences from the previous snapshot, and PD's running and finished operators.
+    /// Adds events to the log: for what has changed since the previous cluster snapshot, and for the region changes
+    /// (`operators`) that PD is running or has finished.
     pub fn record(&mut self, snapshot: &Snapshot, operators: &[OperatorStatus]) {
         self.record_stores(snapshot);
         self.record_elections(snapshot, operators);
@@ -83,8 +85,8 @@ impl EventLog {
         }
     }
 
-    /// Logs the leader changes since the previous snapshot as elections. Regions with a recent PD operator are skipped,
-    /// because the operator explains their change.
+    /// Logs the Raft leader changes since the previous cluster snapshot as elections. Skips regions that PD has
+    /// recently scheduled (see `operators`), because PD caused their change.
     fn record_elections(&mut self, snapshot: &Snapshot, operators: &[OperatorStatus]) {
         let since_ms = snapshot.at_ms.saturating_sub(self.previous_ms) + snapshot.refresh_ms();
         let is_recent = |operator: &&OperatorStatus| {
@@ -110,7 +112,8 @@ impl EventLog {
     fn record_operators(&mut self, snapshot: &Snapshot, operators: &[OperatorStatus]) {
         let listed: BTreeSet<_> = operators.iter().map(|operator| (snapshot.pd_term, operator.id)).collect();
         self.events.retain(|event| event.operator.is_none_or(|key| !listed.contains(&key)));
-        // An operator that was running, and that PD no longer lists, has ended with an unknown result. Clear its state.
+        // A region change (operator) that was running, and that PD no longer lists, has ended with an unknown result.
+        // Clear its state.
         self.events.iter_mut().filter(|event| event.state == "running").for_each(|event| event.state.clear());
         self.events.extend(operators.iter().map(|operator| Event {
             at_ms: snapshot.at_ms.saturating_sub(operator.age_ms),

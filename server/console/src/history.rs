@@ -49,7 +49,7 @@ pub struct Window {
     pub end_ms: u64,
     /// The time between two data points, in milliseconds.
     pub step_ms: u64,
-    /// The number of points, at least 2.
+    /// The number of data points in the time window, at least 2.
     pub points: usize,
 }
 

@@ -4,7 +4,8 @@ use std::{collections::HashMap, time::Duration};
 
 use sha2::{Digest, Sha256};
 
-/// The maximum number of console logins. At the limit, a new login evicts one of the SQL role that has the most logins.
+/// The maximum number of console logins. At the limit, a new login evicts an existing one, taken from the SQL role with
+/// the most logins.
 const LOGINS_MAX: usize = 1_024;
 /// A login ends after this time without a request.
 const IDLE_MAX: Duration = Duration::from_secs(30 * 60);
@@ -16,7 +17,7 @@ const AGE_MAX: Duration = Duration::from_secs(12 * 3_600);
 pub struct Secrets<'a> {
     /// The value of the session cookie, which scripts cannot read.
     pub cookie: &'a str,
-    /// The value of the token header, which other origins cannot read.
+    /// The secret token that the browser sends in a request header. Pages of other origins cannot read it.
     pub token: &'a str,
 }
 

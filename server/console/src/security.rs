@@ -43,7 +43,7 @@ pub struct RequestHead<'a> {
     pub fetch_site: Option<&'a str>,
     /// The `Cookie` header, or an empty string.
     pub cookies: &'a str,
-    /// The header [`TOKEN_HEADER`].
+    /// The value of the request header [`TOKEN_HEADER`], if present.
     pub token: Option<&'a str>,
 }
 

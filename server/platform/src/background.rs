@@ -20,7 +20,8 @@ use tokio::runtime::{Builder, Handle, Runtime};
 const NICENESS: i32 = 8;
 /// A background scan pauses this many times as long as its thread has waited for a CPU core.
 const PAUSE_PER_WAIT: u32 = 3;
-/// A background scan pauses at most this many times as long as its thread has run, so that it always advances.
+/// The maximum ratio of a background scan's pause to its preceding run time. The limit ensures that the scan always
+/// makes progress.
 const PAUSE_PER_RUN: u32 = 15;
 /// The longest pause after one batch of rows, which limits how long a slow batch holds up the thread's other scans.
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
@@ -66,8 +67,8 @@ struct Throttle {
 }
 
 impl Throttle {
-    /// Extends the throttling pause in proportion to the thread's scheduler times since the last call. Returns how long
-    /// the pause still lasts from `now`.
+    /// Lengthens the throttling pause in proportion to the time that the thread has run and has waited for a core since
+    /// the last call. Returns how long the pause still lasts from `now`.
     fn pause(&mut self, now: Duration, times: SchedStats) -> Duration {
         let before = std::mem::replace(&mut self.counted, times);
         let (ran, waited) = (times.ran.saturating_sub(before.ran), times.waited.saturating_sub(before.waited));

@@ -82,7 +82,7 @@ impl Tasks {
     pub async fn wait(&self) {
         self.tracker.wait().await;
     }
-    /// Lets [`Tasks::wait`] complete once the last task is done.
+    /// Closes the set of tasks, so that [`Tasks::wait`] completes once the last task is done.
     pub fn close(&self) {
         self.tracker.close();
     }

@@ -53,7 +53,8 @@ impl DataDir {
             let _ = lock.read_to_string(&mut owner);
             bail!("data directory {} is in use by another flaredb process (pid {})", path.display(), owner.trim());
         }
-        // Check again under the lock: its previous owner may have raised the cluster version meanwhile.
+        // Check the directory's cluster version again under the lock: the process that held the lock may have raised it
+        // meanwhile.
         check()?;
         let written =
             lock.rewind().and_then(|()| lock.set_len(0)).and_then(|()| writeln!(lock, "{}", std::process::id()));

@@ -19,14 +19,15 @@ use tokio::runtime::Handle;
 
 type Task = BoxFuture<'static, ()>;
 
-/// The maximum polling rounds in one call. Sending a message needs two: the request body's task, then the connection's.
+/// The maximum number of times that one call polls the tasks. Sending a message needs two rounds: one for the request
+/// body's task, then one for the connection's.
 const ROUNDS: usize = 4;
 
 /// The waker that all tasks of the connection share.
 #[derive(Default)]
 struct Signal {
-    /// Whether the tasks have been woken since their last poll. It is cleared only under their lock, right before the
-    /// next poll.
+    /// Whether the tasks have been woken since their last poll. The flag is cleared only while holding the tasks'
+    /// mutex, right before the next poll.
     is_woken: AtomicBool,
     /// Set while a thread polls the tasks directly (in `inline`), or is about to. That thread checks `is_woken` again
     /// when it is done, so a wake-up need not go to the runtime.
@@ -47,7 +48,8 @@ impl Wake for Signal {
     }
 }
 
-/// A set of tasks that are polled by the thread that wakes them, or else by a task on the runtime.
+/// A set of tasks that the thread which wakes them can poll directly, avoiding a thread switch. Otherwise a task on the
+/// tokio runtime polls them.
 pub struct InlineTasks {
     running: Mutex<FuturesUnordered<Task>>,
     added: Arc<Mutex<Vec<Task>>>,
@@ -55,8 +57,8 @@ pub struct InlineTasks {
     runtime: Handle,
 }
 
-/// Spawns hyper's tasks into an [`InlineTasks`]. Its reference is weak to avoid a cycle, because the spawned tasks hold
-/// the executor themselves.
+/// A hyper executor that spawns tasks into an [`InlineTasks`]. It holds the task list by a weak reference, because the
+/// tasks hold the executor, and a strong one would form a cycle.
 #[derive(Clone)]
 pub struct Executor(Weak<Mutex<Vec<Task>>>, Arc<Signal>);
 
@@ -112,7 +114,8 @@ impl InlineTasks {
         self.hand_over();
     }
 
-    /// Leaves any wake-up that the calling thread has not handled to the tokio task that polls in `run`.
+    /// If the tasks were woken and the calling thread has not polled them since, wakes the tokio task in `run` to do
+    /// so.
     fn hand_over(&self) {
         if self.signal.is_woken.load(SeqCst) {
             self.signal.wake_by_ref();

@@ -21,17 +21,18 @@ use super::{
 
 /// The number of key ranges that are exported concurrently.
 const WORKERS: usize = 2;
-/// While SQL clients are busy, a worker sleeps this many times as long as its last export took.
+/// The throttling factor of a backup: while SQL clients are busy, a worker sleeps this many times as long as its last
+/// export took.
 const REST_FACTOR: u32 = 9;
-/// The throttling sleep after an export is based on the export's duration, capped at this. An export that took longer
-/// was not working, but waiting for a lock or an election.
+/// The cap on the export duration from which a backup computes its throttling sleep. An export that took longer was not
+/// working, but waiting for a lock or an election.
 const WORK_MAX: Duration = Duration::from_millis(400);
 /// The interval between checks of the SQL clients' activity.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// A node's SQL clients count as busy, which slows the backup down, if they ran at least this many statements between
 /// two checks.
 const BUSY_STATEMENTS: u64 = 25;
-/// The interval between renewals of the hold that keeps the snapshot readable: a sixth of its lifetime.
+/// How often a backup renews its snapshot's protection from garbage collection. The protection lasts six times as long.
 const RENEW_EVERY: Duration = Duration::from_secs(session::backup_hold::TERM.as_secs() / 6);
 /// The timeout for asking one node to keep protecting the backup's snapshot from garbage collection. A slower node is
 /// skipped.
@@ -61,7 +62,8 @@ pub async fn take(nodes: &Nodes, storage: &Storage, full_speed: bool) -> anyhow:
     Ok((taken?, taking.written.get()))
 }
 
-/// Returns the keys at which to split files: those of this cluster's last backup, or else the region boundaries.
+/// Returns the keys at which to divide the backup into files. They are the same as in this cluster's previous backup,
+/// if there is one, and otherwise the region boundaries.
 async fn borders(nodes: &Nodes, storage: &Storage) -> anyhow::Result<BTreeSet<Bytes>> {
     if let Some(id) = storage.ids().await?.pop()
         && let Ok(last) = storage.manifest(Some(id)).await
@@ -130,8 +132,8 @@ impl BackupJob<'_> {
         Ok(entry)
     }
 
-    /// Keeps renewing the snapshot's protection from garbage collection on every node, so that it survives the failure
-    /// of any one.
+    /// Keeps renewing the backup snapshot's protection from garbage collection. It renews on every node, so that the
+    /// protection survives the failure of any one.
     async fn keep_hold(&self) -> Infallible {
         loop {
             for mut node in self.nodes.each() {

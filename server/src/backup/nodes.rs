@@ -74,8 +74,8 @@ impl Nodes {
         self.all.iter().map(|node| service(node.channel.clone()))
     }
 
-    /// Retries `call` until a node responds or refuses permanently. Each attempt uses the node with the fewest recent
-    /// failures, and on a tie the one with the store id `near`.
+    /// Retries `call` until a node succeeds or fails permanently. Each attempt goes to the node with the fewest recent
+    /// failures. On a tie, the node with the store id `near` is preferred.
     pub(super) async fn call<T>(
         &self,
         near: Option<u64>,

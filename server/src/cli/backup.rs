@@ -26,7 +26,7 @@ pub struct BackupOptions {
     /// files of earlier backups there are reused.
     #[arg(long, value_name = "PLACE", required = true)]
     to: Option<String>,
-    /// Does not slow down while SQL clients are busy.
+    /// Runs at full speed, instead of slowing down while SQL clients are busy.
     #[arg(long)]
     full_speed: bool,
     #[command(flatten)]

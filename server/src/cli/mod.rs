@@ -44,7 +44,7 @@ enum Command {
     Backup(backup::BackupOptions),
     /// Restores a backup into a new cluster of any size. May be repeated after a failure.
     Restore(backup::RestoreOptions),
-    /// Load generators with built-in history checks.
+    /// Runs a test workload against a database, and checks the recorded transactions for anomalies.
     Workload(WorkloadOptions),
     /// Collects diagnostics for a bug report.
     Debug(tools::debug::DebugOptions),

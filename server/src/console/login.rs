@@ -39,8 +39,8 @@ pub(super) struct Login {
     /// The role's oid, which tells it from a later role of the same name.
     role_oid: u32,
     database: String,
-    /// The credential that the login rules required when the user logged in. The login ends if they later require a
-    /// different one, for example after a password change.
+    /// The credential that the host-based login rules required when the user logged in. The login ends if the required
+    /// credential changes, for example with the password.
     proof: RequiredCredential,
 }
 

@@ -137,7 +137,8 @@ pub(super) async fn plan(State(server): State<Arc<Server>>, viewer: Viewer, body
     }
     check_plannable(&query).map_err(ApiError::bad_request)?;
     let author = Identity { user: role, database, address: viewer.identity.address };
-    // Report all errors as status 400. A 401, caused by an author who may not log in, would log the viewer out.
+    // EXPLAIN runs as the role that issued the statement, which may be unable to log in. Passing on that 401 would log
+    // the console's user out, so report all errors as status 400.
     let lines = sql::run(&server, &viewer.gateway, &author, Work::Plan { statement: query, search_path }).await;
     json(&serde_json::json!({ "plan": lines.map_err(|error| ApiError::bad_request(error.message))? }))
 }

@@ -126,9 +126,10 @@ async fn read_values(session: &mut Session) -> SqlResult<Vec<String>> {
     Ok(values)
 }
 
-/// Returns the EXPLAIN output of an untrusted statement, without executing it. Parse refuses a second statement, and
-/// the text follows the closed list of EXPLAIN options, so it cannot add ANALYZE. The transaction is read-only, and is
-/// rolled back when the session closes.
+/// Returns the EXPLAIN output of an untrusted statement, without executing it.
+///
+/// The text cannot smuggle in a second statement, because Parse refuses that. It cannot add ANALYZE, because it comes
+/// after EXPLAIN's option list. The transaction is also read-only, and is rolled back when the session closes.
 async fn explain(session: &mut Session, statement: &str) -> SqlResult<Vec<String>> {
     prepare(session, &format!("EXPLAIN (ANALYZE false) {statement}")).await?;
     fetch(session, "BEGIN READ ONLY").await?;
@@ -144,9 +145,10 @@ async fn explain(session: &mut Session, statement: &str) -> SqlResult<Vec<String
     Ok(lines)
 }
 
-/// Prepares a statement from `flaredb.statements`. Its constants were replaced by untyped parameters, whose types
-/// cannot always be inferred, as in `a + CASE … THEN $1 ELSE $2 END`. So after a failure, this retries with more and
-/// more of the last parameters declared as integers. If all tries fail, returns the first error.
+/// Prepares a statement recorded in `flaredb.statements`, whose constants were replaced by untyped parameters.
+///
+/// Their types cannot always be inferred, as in `a + CASE … THEN $1 ELSE $2 END`. So after each failure, more of the
+/// trailing parameters are declared as integers. If all attempts fail, returns the first error.
 async fn prepare(session: &mut Session, text: &str) -> SqlResult<()> {
     let Err(error) = session.parse(PREPARED_NAME, text, &[]).boxed().await else { return Ok(()) };
     let number = |rest: &str| rest.split(|c: char| !c.is_ascii_digit()).next()?.parse::<u8>().ok();

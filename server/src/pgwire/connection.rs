@@ -255,8 +255,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         let result_formats = formats(&bind.result_column_format_codes)?;
         let (portal, statement) = (named(&bind.portal_name), named(&bind.statement_name));
         self.session.bind(portal, statement, &param_formats, bind.parameters, &result_formats).await?;
-        // Skip taking a snapshot at Bind if Execute follows directly: the client cannot tell, and Execute may need
-        // none.
+        // If Execute follows this Bind directly, do not take a snapshot yet. The client cannot tell the difference, and
+        // Execute may not need one.
         if !self.wire.executes_next(portal).await? {
             self.session.open_portal(portal).boxed().await?;
             self.notices();
@@ -376,7 +376,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
                 PgWireFrontendMessage::CopyDone(_) => return Ok(self.session.copy_done().await?),
                 PgWireFrontendMessage::CopyFail(why) => return Ok(self.session.copy_fail(&why.message).await?),
                 PgWireFrontendMessage::Terminate(_) => return Err(MessageError::Left),
-                // Flush and Sync, sent by clients that do not know yet that they are in a COPY.
+                // Ignore Flush and Sync. Clients send them before they learn that the statement was a COPY.
                 _ => {}
             }
         }

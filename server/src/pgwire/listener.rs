@@ -51,10 +51,10 @@ const CLOSING_GRACE: Duration = Duration::from_secs(5);
 
 /// The interval between readiness probes, which check that admission control would let a statement start.
 const PROBE_PAUSE: Duration = Duration::from_secs(1);
-/// The node is not ready if no probe has succeeded for this long.
+/// The node reports itself as not ready if none of its readiness probes has succeeded for this long.
 const PROBE_AGE_MAX: Duration = Duration::from_secs(6);
 
-/// The CPU admission control, which is process-wide because all nodes of a process share its cores.
+/// The admission control for CPU time. It is process-wide, because all nodes in one process share its cores.
 static ADMISSION: LazyLock<Admission> = LazyLock::new(|| {
     let threads = ThreadControl {
         cpu_time: thread_cpu_time,
@@ -77,7 +77,7 @@ pub struct ListenerConfig {
     pub startup_deadline: Duration,
     /// The certificate for clients that request TLS.
     pub tls: Option<Arc<Tls>>,
-    /// Sessions without TLS are refused.
+    /// Whether SQL connections without TLS are refused.
     pub tls_required: bool,
     /// The memory that all sessions together may use for reading large protocol messages, in bytes.
     pub message_bytes: usize,
@@ -105,7 +105,8 @@ pub struct SqlListener {
     phase: watch::Sender<Phase>,
     tasks: Tasks,
     counters: Counters,
-    /// When a readiness probe last succeeded, that is, was admitted to run like a statement.
+    /// When the last readiness probe succeeded. A probe succeeds if admission control lets it start, as it would a
+    /// statement.
     probed_at: Mutex<Instant>,
 }
 
@@ -118,9 +119,9 @@ pub struct Counters {
     pub statements: AtomicU64,
     /// The number of client messages that ended in an error.
     pub errors: AtomicU64,
-    /// Statements that failed with a serialization failure or a deadlock, which the client has to retry.
+    /// The number of statements that failed with a serialization failure or a deadlock, which the client has to retry.
     pub conflicts: AtomicU64,
-    /// Connections that were refused before their session began.
+    /// The number of connections that were refused before their session began.
     pub refused_connections: AtomicU64,
     /// The duration of each Query and Execute message, including the time to send its rows.
     pub statement_seconds: Histogram,
@@ -255,7 +256,7 @@ impl SqlListener {
     async fn talk(&self, stream: TcpStream, permit: PreauthPermit) -> io::Result<()> {
         rustix::net::sockopt::set_socket_keepalive(&stream, true)?;
         let deadline = Instant::now() + self.config.startup_deadline;
-        // On a timeout, continue anyway: the startup code then sends the client the reason.
+        // On a timeout, continue anyway, so that the startup code can tell the client why it is disconnected.
         let first = timeout_at(deadline, permit.unless_evicted(permit.first_byte(&stream))).await.ok().transpose()?;
         let mut stream = Socket::new(stream);
         let mut caller = Caller { permit, certificate: None, tls: None, deadline };

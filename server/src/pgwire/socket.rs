@@ -20,7 +20,8 @@ use tokio::{
     net::TcpStream,
 };
 
-/// The timeout of a blocking read, which is also the most that it delays a notification or termination.
+/// The timeout of a blocking read from the client. It is also the longest time by which such a read can delay a NOTIFY
+/// message or the session's termination.
 const BLOCKING_TIMEOUT: Duration = Duration::from_millis(10);
 /// The buffer sizes for a blocking read. The buffer is zeroed for every read, so the long size is used only after a
 /// read has filled its buffer.

@@ -36,10 +36,10 @@ use super::{call_streams::Answers, client::call_error};
 const SHORT_REQUEST_BYTES: usize = 16 << 10;
 /// The maximum number of requests in a batch.
 const BATCH_REQUESTS: usize = 64;
-/// A response batch is closed once it reaches this size.
+/// The size, in bytes, at which a batch of responses is sent without adding more.
 const BATCH_BYTES: usize = 256 << 10;
-/// The upper limit on batch streams to one node. Below it, there is one stream per two cores, because each stream is
-/// served by a single thread.
+/// The maximum number of gRPC streams for batched KV calls to one node. Up to this limit, there is one stream for every
+/// two cores, because a single thread serves each stream.
 const MAX_STREAMS: usize = 8;
 
 /// Returns whether a request is small and quick enough to share a stream with others, without delaying them much.
@@ -168,7 +168,8 @@ impl BatchCalls {
         let flush = move || match tokio::task::try_id() {
             // On the runtime a plain wake-up is cheap, since the stream's task runs next on the same worker.
             Some(_) => woken.sender.wake(),
-            // Outside tokio, on a session's dedicated thread, poll the connection right here to avoid waking a worker.
+            // Outside tokio, this is a session's dedicated thread. Poll the gRPC connection on it, to avoid waking a
+            // tokio worker.
             None => connection.inline(|| woken.sender.wake()),
         };
         Ok(Arc::new(BatchStream { calls, flush: Arc::new(flush) }))
@@ -285,9 +286,9 @@ mod tests {
 
     use super::*;
 
-    /// The region id of a request that is never answered.
+    /// A special region id: the test server never answers a request for it.
     const WAITS: u64 = 0;
-    /// The region id of a request that breaks the stream.
+    /// A special region id: on a request for it, the test server breaks the stream.
     const BREAKS: u64 = 99;
 
     /// A server that echoes each request's region id, and reports batch sizes and cancelled calls.

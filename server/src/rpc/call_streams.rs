@@ -17,7 +17,8 @@ use tonic::{Response, Status, Streaming};
 
 /// The maximum number of idle streams per method and address. Each holds about 40 KiB on each side.
 const IDLE_STREAMS: usize = 128;
-/// A stream is closed after a message larger than this, because its buffers would keep that size.
+/// The message size, in bytes, above which a gRPC stream is closed instead of reused, because its buffers would stay
+/// that large.
 const KEPT_MESSAGE_BYTES: usize = 64 << 10;
 
 /// The channel from which a newly opened gRPC stream takes the requests that it sends.

@@ -41,7 +41,8 @@ pub struct AuthenticatedConnection {
     _slot: OwnedSemaphorePermit,
 }
 
-/// Refuses calls from certificates below this role, with PERMISSION_DENIED.
+/// A gRPC interceptor that requires the caller's TLS certificate to have at least this role. Other calls fail with
+/// PERMISSION_DENIED.
 #[derive(Clone, Copy)]
 pub struct RequireRole(pub CertificateRole);
 

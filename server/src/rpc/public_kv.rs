@@ -26,8 +26,8 @@ use tonic::{Request, Response, Status, async_trait, metadata::MetadataMap};
 use self::Privilege::{Select, Update};
 use super::services::Services;
 
-/// A call fails with DEADLINE_EXCEEDED this long before its deadline. At the deadline itself, the gRPC transport would
-/// fail it with the less helpful CANCELLED.
+/// How long before its deadline the server fails a call with DEADLINE_EXCEEDED. At the deadline itself, the gRPC
+/// transport would fail it with the less helpful CANCELLED.
 const BEFORE_THE_TRANSPORT: Duration = Duration::from_millis(20);
 
 /// The default and maximum timeout of a call. It is longer than the kv client's own retries.
@@ -45,8 +45,8 @@ impl Services {
     /// Returns the privileges of a request's caller on a namespace. Certificates of admins and nodes have all of them.
     fn privileges<T>(&self, request: &Request<T>, namespace: &str) -> Result<NamespaceGrant, Status> {
         let caller = request.extensions().get::<Arc<Subject>>().ok_or_else(|| Status::internal("an unknown caller"))?;
-        // Until the cluster version enables namespace grants, every caller has all privileges. No grants can exist yet,
-        // and nodes of the previous release do not check them.
+        // Admins have all privileges. So does every caller until the cluster is upgraded to a version with grants on KV
+        // namespaces: no grants can exist before that, and nodes of the previous release do not check them.
         if caller.role >= CertificateRole::Admin || !self.node.version().current().allows(Feature::NamespaceGrants) {
             return Ok(NamespaceGrant { select: true, update: true, ..NamespaceGrant::default() });
         }

@@ -50,7 +50,7 @@ pub struct Services {
     pub sql_listener: Arc<SqlListener>,
     /// The web console, which holds the metric samples for its charts.
     pub console: Arc<crate::console::Console>,
-    /// The tasks in which kv calls run.
+    /// The set of tasks on which incoming KV requests run.
     pub tasks: platform::clock::Tasks,
     /// The whole server, for diagnostics.
     pub server: std::sync::Weak<crate::process::Server>,

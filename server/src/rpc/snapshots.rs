@@ -26,8 +26,8 @@ use tonic::Streaming;
 /// The number of blocks read ahead, so that one is sent while the next is read.
 const BLOCKS_AHEAD: usize = 2;
 
-/// The fixed part of a snapshot transfer's timeout, to which `TRANSFER_TIMES` the expected duration is added. A timeout
-/// is needed because a store may run only a few transfers at once.
+/// The fixed part of a Raft snapshot transfer's timeout; the rest grows with the expected duration (`TRANSFER_TIMES`).
+/// Stuck transfers must time out, because a store may run only a few at once.
 const TRANSFER_AT_LEAST: Duration = Duration::from_secs(30);
 /// A snapshot transfer may take this many times its duration at the rate limit, plus [`TRANSFER_AT_LEAST`].
 const TRANSFER_TIMES: u32 = 4;

@@ -46,14 +46,15 @@ const QUEUE_FRAMES: usize = 4096;
 /// is far below the gRPC limit.
 const FRAME_BYTES: usize = 1 << 20;
 
-/// The store's Raft loop writes batches of messages up to this size to the socket itself. It leaves larger ones to
-/// tokio, because copying and encrypting them would take it too long.
+/// The size, in bytes, up to which the store's Raft thread writes a batch of messages to the socket itself. It leaves
+/// larger batches to tokio, because copying and encrypting them would take too long.
 const INLINE_BYTES: usize = 64 << 10;
 
 /// The pause between attempts to open a stream. It is short, because an election may be waiting.
 const RECONNECT_AFTER: Duration = Duration::from_millis(100);
 
-/// A stream that has lasted this long counts as connected, since a failed connect or a silent host fails sooner.
+/// A Raft stream counts as connected once it has been open for this long. A failed connection attempt or an
+/// unresponsive host ends it sooner.
 const ESTABLISHED_AFTER: Duration = Duration::from_secs(6);
 
 /// The sending end of the Raft stream to one node: the queue of message batches, and the tasks of the connection.
@@ -162,7 +163,8 @@ impl PeerStream {
     }
 }
 
-/// The outgoing message batches of one Raft stream. When the stream breaks, the queued ones go to the next stream.
+/// The outgoing message batches of one Raft stream. If the stream breaks, the queued batches are sent on its
+/// replacement.
 struct Frames {
     introduced: bool,
     waiting: Arc<Mutex<mpsc::Receiver<RaftFrame>>>,
@@ -194,7 +196,8 @@ fn size(messages: &[RaftMessage]) -> usize {
     messages.iter().map(|m| m.message.len()).sum()
 }
 
-/// Merges queued frames into `frame`, which is possible because all have the same sender and receiver.
+/// Appends the queued batches of Raft messages to `frame`. They can be merged because all have the same sender and
+/// receiver.
 fn take_more(frame: &mut RaftFrame, waiting: &mut mpsc::Receiver<RaftFrame>) {
     let mut bytes = size(&frame.messages);
     while bytes < FRAME_BYTES {

@@ -28,7 +28,7 @@ pub fn patient() -> ListenerConfig {
     }
 }
 
-/// An open SQL port.
+/// A listening SQL (PostgreSQL wire) port of the in-process test database.
 pub struct Port {
     pub sql_listener: Arc<SqlListener>,
     pub address: std::net::SocketAddr,

@@ -79,8 +79,8 @@ impl EndpointOptions {
         }
     }
 
-    /// Prepares `error` for display: adds the endpoint, and replaces the error with the hint of `mistake` if there is
-    /// one.
+    /// Prepares `error` for display by adding the endpoint. If `mistake` diagnoses a wrong endpoint or TLS setting, its
+    /// hint replaces the error.
     pub async fn explain(&self, error: anyhow::Error) -> anyhow::Error {
         self.mistake(&error).await.map_or(error, anyhow::Error::msg).context(format!("asking {}", self.endpoint))
     }

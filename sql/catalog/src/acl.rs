@@ -108,7 +108,7 @@ impl AclItem {
 /// The combined privileges and grant options of a set of roles.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HeldPrivileges {
-    /// The privileges that at least one of the roles holds.
+    /// The privileges that the examined roles hold, taken together.
     pub privileges: Privileges,
     /// The privileges that at least one of the roles may grant to others (WITH GRANT OPTION).
     pub options: Privileges,
@@ -118,7 +118,7 @@ pub struct HeldPrivileges {
 pub struct Grantors<'a> {
     /// The object's owner, who always has all grant options.
     pub owner: u32,
-    /// Returns a role together with the roles whose privileges it inherits.
+    /// A callback that returns a role together with the roles whose privileges it inherits.
     pub inherited: &'a dyn Fn(u32) -> Vec<u32>,
 }
 

@@ -18,8 +18,8 @@ use crate::{Object, Sequence, Table, error::SqlResult};
 
 /// The capacity of the main cache. One entry takes about 100 KiB.
 const MAX_KEPT: NonZeroUsize = NonZeroUsize::new(1024).expect("not zero");
-/// The capacity, in entries, of the separate cache for analyser catalogs that list all relations of the database. It is
-/// small, because such entries are large and every catalog change makes them stale.
+/// The number of entries in the second cache, which holds the analyser catalogs that list every relation of a database.
+/// It is small, because such entries are large and go stale at every catalog change.
 const MAX_WIDE: NonZeroUsize = NonZeroUsize::new(32).expect("not zero");
 
 /// The cache key: all descriptors and options from which an `AnalyzerCatalog` is built. Descriptors are compared by
@@ -34,7 +34,7 @@ pub(super) struct Sources {
     pub sequences: Vec<Sequence>,
     pub system: BTreeSet<(&'static str, String)>,
     pub constraints: bool,
-    /// All relations of the catalog, if a `regclass` value may refer to any of them.
+    /// All tables and sequences of the catalog, if the statement has a `regclass` value that may refer to any of them.
     pub relations: Option<(Vec<Table>, Vec<Sequence>, Vec<Object>)>,
 }
 

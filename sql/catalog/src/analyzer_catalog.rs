@@ -49,21 +49,24 @@ fn spoken_kind(word: &str) -> Option<ObjectKind> {
 struct RequestedObjects<'a> {
     snapshot: &'a CatalogSnapshot,
     tables: BTreeMap<u32, &'a Table>,
-    /// The tables that are referenced directly. For their partitions and children, only the columns are needed.
+    /// The ids of the tables that the statement references directly. The analyser needs them in full, but needs only
+    /// the columns of their partitions and children.
     named: BTreeSet<u32>,
     objects: BTreeMap<u32, &'a Object>,
     sequences: BTreeSet<u32>,
-    /// The (schema, name) pairs that may refer to a system table which the crate `pg` does not define itself.
+    /// The (schema, name) pairs in the statement that may refer to a system table which the SQL analyser (crate `pg`)
+    /// does not already know.
     system: BTreeSet<(&'static str, String)>,
     /// The queue of SQL texts that have yet to be scanned for the names of catalog objects.
     texts: Vec<String>,
-    /// The statement may modify rows, so triggers and rules are needed.
+    /// Whether the statement may modify rows. If so, the triggers and rules of its tables are needed too.
     writes: bool,
-    /// The statement may refer to any relation without naming it, for example through `regclass`.
+    /// Whether the statement may refer to any relation without naming it, for example through `regclass`.
     speaks: bool,
-    /// The statement is DDL, so the analyser also needs the CHECK constraints and indexes that call functions.
+    /// Whether the statement is DDL. If so, the analyser also needs the CHECK constraints and indexes that call
+    /// functions.
     constraints: bool,
-    /// The statement will be executed, so function bodies are needed.
+    /// Whether the statement will be executed, and not only analysed. If so, the bodies of functions are needed too.
     runs: bool,
     /// If set, a PL/pgSQL EXECUTE is assumed to reference all tables, since its SQL is unknown until run time.
     dynamic: bool,
@@ -88,8 +91,8 @@ pub fn table_locks(sql: &str, snapshot: &CatalogSnapshot) -> Vec<(u32, Mode)> {
     views.map(|view| (view.id, Mode::AccessShare)).chain(tables.map(|id| (*id, mode))).collect()
 }
 
-/// Returns the analyser catalog for the bodies of the functions in `callers`, and for `texts`. `callers` may come from
-/// an older catalog version.
+/// Returns the SQL analyser's catalog for analysing `texts` and the bodies of the functions in `callers`. `callers` may
+/// come from an older catalog version.
 pub fn for_routines(
     callers: &AnalyzerCatalog,
     texts: &[String],
@@ -97,14 +100,15 @@ pub fn for_routines(
 ) -> SqlResult<Arc<AnalyzerCatalog>> {
     let mut wanted = RequestedObjects { texts: texts.to_vec(), ..RequestedObjects::new("", snapshot) };
     callers.object_ids().into_iter().for_each(|id| wanted.by_id(id));
-    // Add the tables in `callers` too, because function arguments and a trigger's OLD and NEW may have their row types.
+    // Also add the tables that the calling functions (`callers`) know, because function arguments and a trigger's OLD
+    // and NEW may have their row types.
     callers.tables().filter_map(|oid| snapshot.by_id(pg::oids::id_of(oid)?)).for_each(|table| wanted.one(table));
     wanted.follow();
     wanted.names()
 }
 
 /// Returns the names of the objects, other than tables, that the dynamic SQL `dynamic` needs, in a deterministic order.
-/// Appending them to another statement's text brings those objects into its analyser catalog.
+/// A caller appends them to another statement's text, so that the analyser loads these objects for it too.
 pub fn needed_by(dynamic: &str, snapshot: &CatalogSnapshot) -> Vec<String> {
     let mut wanted = RequestedObjects::new(dynamic, snapshot);
     wanted.follow();
@@ -128,20 +132,22 @@ pub fn about(id: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatal
     group(vec![id], snapshot).map(|group| Arc::clone(&group.kept.names))
 }
 
-/// A batch of catalog objects or tables that share one analyser catalog. Of a table, only the columns are included.
+/// A batch of catalog objects or tables that are loaded into one catalog for the SQL analyser. Tables are loaded with
+/// their columns only.
 pub struct Group {
     /// The ids of the objects or tables in the group.
     pub ids: Vec<u32>,
-    /// The analyser catalog that contains the group's members and everything that they depend on.
+    /// The SQL analyser's catalog for this batch of objects: it contains them and everything that they depend on.
     pub kept: Arc<CachedAnalyzerCatalog>,
 }
 
-/// The number of consecutive ids that one `Group` covers. Groups are small, because the time to build an analyser
-/// catalog grows at least quadratically with its size.
+/// The number of consecutive object ids that are loaded together into one catalog for the SQL analyser (a `Group`). It
+/// is small, because building such a catalog takes at least quadratic time.
 const GROUP_IDS: u32 = 32;
 
-/// Splits ascending object or table ids into groups by id range, and builds an analyser catalog for each group. So a
-/// new object invalidates only one cached group. All operators belong to one group, because they reference each other.
+/// Splits ascending object or table ids into groups by id range, and builds the SQL analyser's catalog for each group.
+/// A new object then invalidates only one cached group. All operators are in one group, because they reference each
+/// other.
 ///
 /// Fails if an object cannot be built. Skipping the object would let pg_dump succeed with an incomplete dump.
 pub fn groups(ids: impl Iterator<Item = u32>, snapshot: &CatalogSnapshot) -> SqlResult<Vec<Group>> {
@@ -217,10 +223,10 @@ pub fn with_users(ids: impl IntoIterator<Item = u32>, snapshot: &CatalogSnapshot
     closure(ids, |id| snapshot.users_of(id).map(|user| user.id))
 }
 
-/// Returns the analyser catalog for DDL that can be analysed [without the
-/// dependents](pg::ParsedStatement::stands_alone) of the objects that it names.
+/// Returns the analyser's catalog for a DDL statement that [needs only the objects that it
+/// names](pg::ParsedStatement::stands_alone), not the objects that depend on them.
 pub fn for_definition(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
-    // The string of a COMMENT statement references no objects, so cut it off.
+    // In a COMMENT statement, the quoted comment text references no objects, so do not search it for names.
     let text = sql.split_once('\'').filter(|(head, _)| is_comment(sql) && head.matches('"').count() % 2 == 0);
     let mut wanted = RequestedObjects::defining(text.map_or(sql, |(head, _)| head), snapshot);
     wanted.follow();
@@ -295,7 +301,8 @@ impl<'a> RequestedObjects<'a> {
         }
     }
 
-    /// Starts collecting the catalog objects that the DDL statement `sql` needs. All schemas are included.
+    /// Starts collecting the catalog objects that the DDL statement `sql` needs for its analysis. All schemas are
+    /// included.
     fn defining(sql: &str, snapshot: &'a CatalogSnapshot) -> Self {
         let schemas = snapshot.of_kind(ObjectKind::Schema).map(|schema| (schema.id, schema));
         RequestedObjects {
@@ -306,7 +313,7 @@ impl<'a> RequestedObjects<'a> {
         }
     }
 
-    /// Adds the objects that depend on the collected tables.
+    /// Adds the objects that depend on the tables collected so far to the objects that the analyser needs.
     fn users(&mut self) {
         let users = self.tables.keys().flat_map(|id| self.snapshot.users_of(*id));
         Vec::from_iter(users).into_iter().for_each(|object| self.object(object));
@@ -344,7 +351,7 @@ impl<'a> RequestedObjects<'a> {
             .extend(table.expressions().filter(|text| !is_drawn(text)).chain(table.named_types()).map(str::to_owned));
     }
 
-    /// Adds the table, sequence or object with this id.
+    /// Adds the table, sequence or object with this id to those that the analyser's catalog must contain.
     fn named_by_alias(&mut self, id: u32) {
         let snapshot = self.snapshot;
         self.by_id(id);
@@ -435,7 +442,7 @@ impl<'a> RequestedObjects<'a> {
         spoken.for_each(|object| self.object(object));
     }
 
-    /// Adds the triggers and rules of the collected tables and views.
+    /// Adds the triggers and rules of the tables and views collected so far to the objects that the analyser needs.
     fn triggers(&mut self) {
         let snapshot = self.snapshot;
         let views = self.objects.values().filter(|object| object.kind == ObjectKind::View).map(|view| view.id);
@@ -449,12 +456,13 @@ impl<'a> RequestedObjects<'a> {
         }
     }
 
-    /// Returns true for another session's temporary child table, which a running statement on its parent must skip.
+    /// Returns true if `table` is another session's temporary table that inherits from a parent. A statement on the
+    /// parent must skip it.
     fn is_detached(&self, table: &TableDescriptor) -> bool {
         self.runs && !table.family.parents.is_empty() && self.snapshot.is_other_temporary(table)
     }
 
-    /// Returns the ids of the partitions that execution skips because their detach is pending.
+    /// Returns the ids of the partitions that statements skip because DETACH PARTITION CONCURRENTLY is in progress.
     fn omitted_partitions(&self) -> Vec<u32> {
         let pending = self.tables.values().filter_map(|table| table.family.detach_pending);
         pending.filter(|id| self.runs && self.tables.contains_key(id) && self.snapshot.omits_partition(*id)).collect()
@@ -644,7 +652,8 @@ pub fn tree(snapshot: &CatalogSnapshot, table: u32, apart: Option<u32>) -> SqlRe
     Ok(names)
 }
 
-/// Tells `names` which columns of a table have the collation "C" or "POSIX". No other collation is stored.
+/// Records in the analyser catalog `names` which columns of a table have the collation "C" or "POSIX". No other
+/// collation is stored.
 pub fn add_collations(names: &mut AnalyzerCatalog, table: &TableDescriptor) {
     for (at, (_, column)) in table.visible().enumerate() {
         if table.annotation(crate::descriptor::annotation::AnnotationKind::Collation, column.id).is_some() {

@@ -17,16 +17,16 @@ use crate::{
 };
 
 impl ColumnDescriptor {
-    /// Returns the `TextKind` of the column's default or generation expression, which gets an assignment cast to the
-    /// column's type.
+    /// Returns how the column's default or generation expression must be analysed (its `TextKind`): with an assignment
+    /// cast to the column's type.
     pub fn assignment(&self) -> TextKind {
         TextKind::Assignment(self.column_type.pg_type.oid(), self.column_type.type_mod)
     }
 }
 
 impl TableDescriptor {
-    /// Returns the table's stored SQL expressions, for rewriting. Omits defaults that are a plain `nextval`, which are
-    /// stored by sequence id.
+    /// Returns mutable references to the SQL expression texts in the table's definition. Column defaults that only call
+    /// `nextval` are left out, because they are stored as a sequence id.
     pub fn texts_mut(&mut self) -> Vec<(TextKind, &mut String)> {
         let mut texts = Vec::new();
         for column in self.columns.iter_mut().filter(|column| column.sequence.is_none()) {
@@ -56,9 +56,8 @@ impl TableDescriptor {
 }
 
 impl ObjectDescriptor {
-    /// Returns true if the names in this object's statements get bound, that is, pinned to the objects that they
-    /// resolve to. False for an extension's objects, whose script is analysed with the extension's schema as the search
-    /// path.
+    /// Returns true if the names in this object's statements are pinned to the objects that they resolve to (bound).
+    /// False for an extension's objects: their names are always resolved in the extension's schema.
     pub fn is_bindable(&self) -> bool {
         use ObjectKind::{Condition, Function, Operator, Query, Rule, Trigger, Type, View};
         self.extension.is_none()
@@ -72,8 +71,8 @@ impl ObjectDescriptor {
     }
 
     /// Rewrites the object's statements, and the additional statement `further`, so that their names no longer depend
-    /// on the search path. Names are resolved in the catalog `names[0]`, and written as they are spelled in `names[1]`.
-    /// The two catalogs differ after a rename.
+    /// on the search path. Names are resolved in the catalog `names[0]`, and spelled as in the catalog `names[1]`. For
+    /// a rename, these are the catalogs before and after it.
     pub fn bind(
         &self,
         further: Option<(&str, &SessionSnapshot)>,
@@ -82,8 +81,8 @@ impl ObjectDescriptor {
         self.bind_with(RenameMode::References, further, names)
     }
 
-    /// Like [`Self::bind`]. After a rename, `mode` selects whether a query uses the new names, or keeps the old names
-    /// through aliases.
+    /// Pins the names in the object's statements, like [`Self::bind`]. After a rename, `mode` selects whether a query
+    /// uses the new names, or keeps the old ones as aliases.
     pub fn bind_with(
         &self,
         mode: RenameMode,
@@ -104,8 +103,8 @@ impl ObjectDescriptor {
 }
 
 impl CatalogSnapshot {
-    /// Binds the names in a new expression of `table`, so that it no longer depends on session settings. The table need
-    /// not be in the catalog yet. Returns any analysis error.
+    /// Pins the names in a new expression of `table` to specific objects, so that it no longer depends on session
+    /// settings. The table need not be in the catalog yet. Fails if the expression cannot be analysed.
     pub fn bind(&self, table: &TableDescriptor, text: (TextKind, &str), facts: &SessionSnapshot) -> SqlResult<String> {
         let (mut catalog, mut bare) = (self.clone(), table.without_expressions());
         bare.family = self.by_id(table.id).map(|known| known.family.clone()).unwrap_or_default();
@@ -182,8 +181,9 @@ impl CatalogSnapshot {
         changes
     }
 
-    /// Resolves and pins the names in the expressions of a table stored by an older FlareDB version. The search path is
-    /// `public` and the table's schema, extended by one more schema at a time until the expression can be analysed.
+    /// Upgrades a table that an older FlareDB version stored, by pinning the names in its expressions to specific
+    /// objects. It first searches `public` and the table's schema, and adds one schema at a time until an expression
+    /// can be analysed.
     fn upgraded_table(&self, old: &TableDescriptor, now: &SessionSnapshot) -> TableDescriptor {
         let others = self.of_kind(ObjectKind::Schema).map(|schema| schema.name.clone());
         let schemas = Vec::from_iter([PUBLIC_SCHEMA.to_owned(), old.schema.clone()].into_iter().chain(others));
@@ -201,8 +201,9 @@ impl CatalogSnapshot {
         table
     }
 
-    /// Returns the catalog change that resolves and pins the names in one object stored by an older FlareDB version.
-    /// The change is validated separately, so that one bad object cannot fail the whole upgrade.
+    /// Upgrades one object that an older FlareDB version stored: returns the catalog change that pins the names in its
+    /// definition to specific objects. Each change is validated separately, so one bad object cannot fail the whole
+    /// upgrade.
     fn upgraded_object(&self, old: &ObjectDescriptor, now: &SessionSnapshot) -> SqlResult<CatalogChanges> {
         let (names, facts) =
             (analyzer_catalog::about(old.id, self)?, SessionSnapshot { schemas: old.path.clone(), ..now.clone() });

@@ -23,32 +23,34 @@ pub fn duplicate_relation(name: &str) -> SqlError {
 /// The changes that a DDL transaction makes to the catalog. Table rows are not included.
 #[derive(Clone, Debug, Default)]
 pub struct CatalogChanges {
-    /// New tables, and tables with a new descriptor.
+    /// The new descriptors of the tables that the transaction has created or altered.
     pub put: Vec<Table>,
-    /// Dropped tables.
+    /// The descriptors of the tables that the transaction has dropped.
     pub dropped: Vec<Table>,
-    /// The storage ids (key prefixes) whose rows can be deleted once all gateways know the change.
+    /// The storage ids (key prefixes) of dropped table data. Their rows can be deleted once all SQL nodes know the
+    /// change.
     pub garbage: Vec<u32>,
     /// The storage id and index id of each dropped index whose table is not dropped.
     pub dropped_indexes: Vec<(u32, u32)>,
-    /// New sequences, and sequences with a new descriptor.
+    /// The new descriptors of the sequences that the transaction has created or altered.
     pub put_sequences: Vec<Sequence>,
-    /// Dropped sequences.
+    /// The ids of the sequences that the transaction has dropped.
     pub dropped_sequences: Vec<u32>,
-    /// New objects, and objects with a new descriptor.
+    /// The new descriptors of the objects, such as views and functions, that the transaction has created or altered.
     pub put_objects: Vec<Object>,
-    /// Dropped objects.
+    /// The ids of the objects, such as views and functions, that the transaction has dropped.
     pub dropped_objects: Vec<u32>,
-    /// All roles, when one of them has changed.
+    /// The new record of all roles, if the transaction has changed any role.
     pub roles: Option<Arc<Roles>>,
-    /// The committed roles that `roles` was derived from: the base for merging with concurrent role changes.
+    /// The committed roles from which the transaction's new `roles` were derived. They are the base of the three-way
+    /// merge with concurrent role changes.
     pub base_roles: Option<Arc<Roles>>,
     /// Changes of owners, ACLs and policies.
     pub protections: BTreeMap<ProtectionKey, ProtectionChange>,
     /// The ids of sequence counters that are no longer used.
     pub ended_values: Vec<u32>,
-    /// The ids of [same-named objects](CatalogSnapshot::namesakes), such as overloads, that the transaction has already
-    /// seen. They are not conflicts at commit.
+    /// The ids of the [objects that share a name](CatalogSnapshot::namesakes) with a new object, such as function
+    /// overloads, and that the transaction has already seen. At commit they do not count as name conflicts.
     pub namesakes: BTreeSet<u32>,
     /// Versions of the table descriptors and object descriptors that the changes started from, by id.
     pub expected: BTreeMap<u32, u64>,
@@ -91,8 +93,8 @@ impl CatalogChanges {
             .chain(self.protections.iter().map(|(key, change)| Record::Protection(*key, change.after.clone())))
     }
 
-    /// Merges this transaction's role changes with those committed in the meantime. On a conflict the changes are left
-    /// as they are, and the commit fails later.
+    /// Merges this transaction's role changes with those committed in the meantime. On a conflict, this transaction's
+    /// changes stay unmerged, and its commit fails later.
     pub fn rebase_roles(&mut self, newest: &CatalogSnapshot) {
         if let (Some(base), Some(ours)) = (&self.base_roles, &self.roles)
             && base.version < newest.roles().version

@@ -30,7 +30,7 @@ pub enum View {
     Statements,
     /// `flaredb.jobs`: the background jobs of all nodes.
     Jobs,
-    /// Privileges on the namespaces of the public KV service.
+    /// `flaredb.namespace_grants`: the privileges on the namespaces of the public KV service.
     NamespaceGrants,
     /// `pg_locks`: the locks that sessions hold or wait for.
     PgLocks,

@@ -133,7 +133,7 @@ impl CatalogSnapshot {
 }
 
 impl CatalogChanges {
-    /// Converts the changes of one database to their stored form, with the database id in the schema names.
+    /// Converts one database's catalog changes to their stored form, in which schema names include the database's id.
     pub fn stored(&self, database: u32) -> Cow<'_, Self> {
         if database == FIRST {
             return Cow::Borrowed(self);

@@ -16,15 +16,15 @@ use crate::{ObjectDescriptor, TableDescriptor, shared_map::SharedMap};
 pub(super) enum DirectoryKey {
     Word(u64),
     Kind(u8),
-    /// Finds the descriptors that depend on the table, sequence or object with this id.
+    /// The index key for finding the descriptors that depend on the table, sequence or object with this id.
     MadeOf(u32),
-    /// Finds the table that has the index or constraint with this id.
+    /// The index key for finding the table that has the index or constraint with this id.
     Member(u32),
 }
 
 impl DirectoryKey {
-    /// Returns the lookup key for an object name: the hash of the name's first word. An operator's name has no word, so
-    /// the empty string is hashed.
+    /// Returns the lookup key for an object name: the hash of the name's first word. The name of a SQL operator, such
+    /// as `+`, has no word, so the empty string is hashed.
     pub(super) fn name(name: &str) -> Self {
         let mut hasher = DefaultHasher::new();
         hasher.write(name.split(|letter| !is_word_letter(letter)).next().unwrap_or_default().as_bytes());
@@ -35,7 +35,8 @@ impl DirectoryKey {
         DirectoryKey::Kind(kind as u8)
     }
 
-    /// Returns the keys of a table, which include the names of its indexes and foreign keys.
+    /// Returns the keys under which a table is indexed for lookups. They include the names of its indexes and foreign
+    /// keys.
     pub(super) fn of_table(table: &TableDescriptor) -> impl Iterator<Item = Self> {
         let names = table.relation_names().chain(table.foreign_keys.iter().map(|key| &key.name));
         let named = table.family.callable.named().iter().map(|id| DirectoryKey::MadeOf(*id));

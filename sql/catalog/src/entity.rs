@@ -147,7 +147,8 @@ impl CatalogSnapshot {
         }
     }
 
-    /// Returns the object that a user must own in order to alter `entity`: the entity itself, or its relation.
+    /// Returns the object that a user must own in order to alter `entity`: the entity itself, or the relation that it
+    /// is part of.
     pub fn holder(&self, entity: Entity<'_>) -> SqlResult<Option<Securable>> {
         Ok(match entity {
             Entity::Schema(name) => Some(self.securable_schema(name)?),

@@ -265,7 +265,7 @@ pub struct ErrorObject {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SqlError(Box<Report>);
 
-/// The fields of a [`SqlError`], which boxes them to keep `Result` values small.
+/// The fields of a [`SqlError`]. That type holds them in a `Box`, to keep `Result` values small.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
     /// How serious the report is, such as ERROR or NOTICE.
@@ -317,7 +317,8 @@ impl From<pg::Error> for SqlError {
 }
 
 impl SqlError {
-    /// Converts an error of `pg`, translating its 0-based byte offset in `sql` to a 1-based character position.
+    /// Converts an error of the SQL parser or analyser (crate `pg`). Its 0-based byte offset in `sql` becomes a 1-based
+    /// character position.
     pub fn located(error: pg::Error, sql: &str) -> Self {
         let before = error.position().and_then(|at| sql.get(..at)).map(|before| before.chars().count() + 1);
         let converted = SqlError::from(error);
@@ -551,7 +552,7 @@ impl From<kv::Error> for SqlError {
             E::Deadlock(deadlock) => Self::new(SqlState::DEADLOCK_DETECTED, "deadlock detected")
                 .with_detail(deadlock_detail(&deadlock))
                 .with_hint("Repeat the transaction."),
-            // Callers that know the table add the constraint and the duplicate key.
+            // Callers that know the table add the constraint's name and the duplicate key to this error.
             E::AlreadyExists { .. } => {
                 Self::new(SqlState::UNIQUE_VIOLATION, "duplicate key value violates unique constraint")
             }

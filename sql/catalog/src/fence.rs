@@ -9,12 +9,12 @@
 //! ```
 //!
 //! A session that changes a table locks it first ([`crate::table_locks`]), so the transactions that used the table have
-//! normally ended. A transaction is doomed (forced to abort) if its gateway, the SQL node that runs it, was presumed
-//! dead, or if it writes while CREATE INDEX CONCURRENTLY starts. It then fails with 40001 at its next statement, its
-//! next batch of rows, or its commit.
+//! normally ended. There are two exceptions: a transaction whose gateway (SQL node) was presumed dead, and one that
+//! writes while CREATE INDEX CONCURRENTLY starts. Such a transaction is doomed: it fails with 40001 at its next
+//! statement, its next batch of rows, or its commit.
 //!
-//! The gateway records a table lock or installs a new catalog before it inspects the fences. So either a session sees
-//! the change in `enter`, or the gateway sees that session's use of the table.
+//! The gateway records a table lock or installs a new catalog before it inspects its sessions' fences. So either a
+//! session sees the change in `enter`, or the gateway sees that session's use of the table.
 
 use std::sync::{
     Arc,
@@ -51,19 +51,20 @@ struct State {
     /// The table lock that the transaction is waiting for.
     wanted: Option<(u32, Mode)>,
     committing: bool,
-    /// The end of the gateway's catalog lease, if that lease expired during the commit. The commit timestamp must stay
-    /// below it.
+    /// The upper bound for the commit timestamp, if the node's catalog lease expired during the commit: the end of that
+    /// lease.
     bound: Option<Timestamp>,
 }
 
 /// Whether a transaction may use the tables that it passed to `SchemaFence::enter`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FenceOutcome {
-    /// The transaction may use the tables.
+    /// The transaction may use the tables, so the statement can run.
     Yes,
     /// The catalog has changed, so the statement must be replanned.
     Stale,
-    /// Another session holds a conflicting lock on this table. None of the requested uses was registered.
+    /// Another session holds a conflicting lock on this table, so none of the statement's tables was registered as in
+    /// use.
     Blocked(u32, Mode),
 }
 
@@ -74,14 +75,16 @@ impl State {
 }
 
 impl SchemaFence {
-    /// Creates the fence of a new session. `barriers` is shared by all sessions of the gateway.
+    /// Creates a new session's record of the tables that its transactions use. `barriers` holds the table locks that
+    /// this node knows, and is shared by all its sessions.
     pub fn new(session: SessionId, barriers: Arc<Barriers>) -> Self {
         let (state, doomed, transaction) = (Mutex::default(), AtomicBool::default(), AtomicU64::default());
         SchemaFence { session, barriers, state, doomed, transaction, ended: Notify::new() }
     }
-    /// Registers that the transaction uses `tables`, for a statement that was planned against catalog version
-    /// `planned`. `current` returns the current catalog version, and is called with this fence's mutex held. `past` is
-    /// true for a historical read, which ignores table locks.
+    /// Records that the transaction uses `tables`, in a statement planned against catalog version `planned`.
+    ///
+    /// `current` returns the current catalog version; it is called with this struct's mutex held. `past` is true for a
+    /// read of a past timestamp, which ignores table locks.
     pub fn enter(
         &self,
         tables: &[(u32, Mode)],
@@ -101,8 +104,8 @@ impl SchemaFence {
             let stopped =
                 new.iter().find(|(table, mode)| self.barriers.stop(*table, *mode, state.held(*table), self.session));
             if let Some((table, mode)) = stopped {
-                // The new uses were registered for a moment, and are withdrawn again. Wake any session that has begun
-                // to wait for them.
+                // This statement's tables were briefly registered as in use, and are withdrawn again. Wake any session
+                // that has begun to wait for them.
                 self.barriers.use_less();
                 return FenceOutcome::Blocked(*table, *mode);
             }
@@ -126,7 +129,8 @@ impl SchemaFence {
     pub fn begins(&self, transaction: u64) {
         self.transaction.store(transaction, Ordering::Relaxed);
     }
-    /// Returns a savepoint marker for [`SchemaFence::end_since`].
+    /// Returns the number of table locks registered so far. A savepoint stores it, and passes it to
+    /// [`SchemaFence::end_since`] on rollback.
     pub fn place(&self) -> usize {
         self.state.lock().uses.len()
     }
@@ -154,7 +158,7 @@ impl SchemaFence {
         state.committing = true;
         Ok(())
     }
-    /// Resets the fence at the end of a transaction.
+    /// Clears the record of the tables in use, at the end of a transaction.
     pub fn end(&self) {
         let mut state = self.state.lock();
         state.uses.clear();
@@ -185,9 +189,9 @@ impl SchemaFence {
         }
         state.committing
     }
-    /// Handles the expiry of the catalog lease at `end`, after which other sessions may have changed tables. A
-    /// transaction that uses tables is forced to abort. If it is already committing, its commit timestamp must stay
-    /// below `end`, even if a new lease is granted.
+    /// Handles the expiry of the node's catalog lease at `end`, after which other sessions may have changed tables. If
+    /// the transaction uses tables, it is forced to abort. If it is already committing, its commit timestamp must
+    /// instead stay below `end`, even after a new lease is granted.
     pub fn lapse(&self, end: Timestamp) {
         let mut state = self.state.lock();
         if state.committing {

@@ -1,7 +1,7 @@
-//! Ids that a gateway has reserved for tables, indexes and other objects.
+//! The ids that a SQL node has reserved for new tables, indexes and other objects.
 //!
-//! A gateway that makes many objects reserves ids ahead, which saves a commit for each object.
-//! Ids must follow creation order, so the gateway discards its reserve when the catalog contains a higher id.
+//! A node that creates many objects reserves ids in advance, which saves a commit for each object. Ids must follow
+//! creation order, so the node discards its reserved ids once the catalog contains a higher one.
 
 use std::ops::Range;
 
@@ -10,18 +10,19 @@ use parking_lot::Mutex;
 
 use crate::{error::SqlResult, store};
 
-/// A SQL node reserves ids in advance: the number that it has used in a row, divided by this. So few ids are wasted.
+/// Limits how many ids a SQL node reserves in advance: the number of ids that it has just used in succession, divided
+/// by this constant. That way few reserved ids go unused.
 const AHEAD_DIVISOR: u32 = 8;
 const MAX_AHEAD: u32 = 256;
 
-/// The ids that a gateway has reserved.
+/// The descriptor ids that this SQL node has reserved in advance.
 #[derive(Default)]
 pub struct IdAllocator(Mutex<ReservedIds>);
 
 #[derive(Default)]
 struct ReservedIds {
     left: Range<u32>,
-    /// The number of ids that this gateway has used since another gateway last allocated any.
+    /// The number of ids that this SQL node has used since another node last allocated any.
     used: u32,
 }
 

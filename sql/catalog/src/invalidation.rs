@@ -34,7 +34,7 @@ impl CatalogSnapshot {
     }
 
     /// Like `invalidates`, but a relation or function counts as changed only if its name, columns, indexes or number of
-    /// checks differ. This ignores the table rewrites and new definition texts that renaming an enum label causes.
+    /// checks differ. So renaming an enum label does not count, although it rewrites tables and definition texts.
     pub fn invalidates_beside_labels(&self, earlier: &CatalogSnapshot, mut used: BTreeSet<u32>) -> bool {
         used.retain(|oid| {
             let [before, now] = [earlier, self].map(|catalog| {
@@ -70,9 +70,9 @@ impl CatalogSnapshot {
         before != now
     }
 
-    /// Returns a copy of this catalog without the objects that could shadow a relation or function in `used`. These are
-    /// the objects of the same name that have appeared on the search path since the catalog `earlier`. Returns `None`
-    /// if there are none.
+    /// Returns a copy of this catalog without the objects that could shadow a relation or function in `used`, or `None`
+    /// if there are none. Such an object has the same name, and has appeared on the search path since the catalog
+    /// `earlier`.
     pub fn without_later_namesakes(&self, earlier: &CatalogSnapshot, used: &BTreeSet<u32>) -> Option<CatalogSnapshot> {
         let mut without = None;
         for (_, name, is_function) in used.iter().filter_map(|oid| self.name_of_id(descriptor_id(*oid)?)) {

@@ -1,14 +1,14 @@
-//! The gateway's cached copy of the catalog, and the lease that allows the gateway to use it.
+//! A SQL node's cached copy of the catalog, and the lease that allows the node to use it.
 //!
-//! The placement driver (PD) grants the lease for a few seconds at a time, up to an end timestamp. Every commit
-//! timestamp stays below that end, no statement starts after it, and no result that was read after it is sent. So a
-//! schema change need not wait for an unresponsive gateway once that gateway's lease has ended.
+//! The placement driver (PD) grants the lease for a few seconds at a time, up to an end timestamp. After that end, the
+//! node commits nothing, starts no statement, and sends no newly read result. So a schema change need not wait for an
+//! unresponsive node once that node's lease has ended.
 //!
-//! The lease's end on this node's clock is the local time *before* a timestamp was requested from PD, plus the time
-//! from that timestamp to the lease's end, minus a margin for clock drift.
+//! The node converts the end to its own clock conservatively. It counts from the local time *before* it requested a
+//! timestamp from PD, and subtracts a margin for clock drift.
 //!
 //! The lease implicitly grants the weak lock modes on every table ([`crate::table_locks`]). If it expires before its
-//! renewal, other sessions may have locked tables in the meantime. The gateway then aborts its open transactions and
+//! renewal, other sessions may have locked tables in the meantime. The node then aborts its open transactions and
 //! reloads the table locks before it uses the next lease.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -33,10 +33,11 @@ use crate::{
     user_types,
 };
 
-/// How long PD may hold a renewal request while it waits for a new catalog version. Well below the lease duration.
+/// How long PD may delay its answer to a catalog lease renewal while it waits for a new catalog version (long polling).
+/// Must be well below the lease duration.
 const RENEW_WAIT: Duration = Duration::from_secs(1);
-/// The longest time for which this node treats a catalog lease as valid: the 8 s that the placement driver (PD) grants,
-/// plus the time for which PD may hold the renewal request.
+/// The longest time for which this node treats a catalog lease as valid. It is the 8 s that the placement driver (PD)
+/// grants, plus the time by which PD may delay its answer to a renewal.
 const LONGEST: Duration = Duration::from_secs(8).saturating_add(RENEW_WAIT);
 /// The pause after a failed renewal, for example during the election of PD's leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -52,24 +53,24 @@ struct Lease {
     renewed: Instant,
 }
 
-/// A record of the leases that expired before they were renewed.
+/// A record of this node's catalog leases that expired before they were renewed.
 #[derive(Default)]
 struct ExpiredLeases {
     count: u64,
-    /// The end timestamp of the last expired lease.
+    /// The timestamp at which this node's most recently expired catalog lease ended.
     end: Timestamp,
 }
 
-/// A timestamp from the placement driver (PD), and the local time just before it was requested. The pair converts a
-/// lease's end to local time without overestimating the lease.
+/// A timestamp from the placement driver (PD), and the local time just before it was requested. With this pair, the end
+/// of a lease is converted to local time in a way that never extends the lease.
 #[derive(Clone, Copy)]
 struct PdTime {
     asked: kv::Instant,
     now: Timestamp,
 }
 
-/// The maximum age of a [`PdTime`] that a lease renewal reuses instead of requesting a new timestamp. Reuse shortens
-/// the lease by that age.
+/// The maximum age of a PD timestamp ([`PdTime`]) that a lease renewal reuses instead of requesting a new one. Reusing
+/// it shortens the lease by its age.
 const RECENT: Duration = Duration::from_millis(50);
 
 /// One version of the catalog, both for the whole cluster and split by database.
@@ -81,8 +82,8 @@ struct Catalogs {
 }
 
 impl Catalogs {
-    /// Returns the next version of the cluster-wide and per-database catalogs, with `update` applied. `all` is the
-    /// cluster-wide catalog that already includes the update.
+    /// Applies `update` to the per-database catalogs, and returns them together with `all`, the cluster-wide catalog,
+    /// which already includes the update.
     fn next(&self, all: CatalogSnapshot, update: &Update) -> Self {
         let own = |database: u32| {
             let own = match self.apart.get(&database).filter(|_| !update.is_whole) {
@@ -145,7 +146,7 @@ impl LeasedCatalog {
     /// The newest catalog of one database.
     pub fn of(&self, database: u32) -> Arc<CatalogSnapshot> {
         let current = self.current.load();
-        // A session may outlive its database for a moment.
+        // The database may just have been dropped, while one of its sessions still exists.
         current.apart.get(&database).cloned().unwrap_or_else(|| Arc::new(current.all.of_database(database)))
     }
 
@@ -157,12 +158,12 @@ impl LeasedCatalog {
     pub fn current_version(&self) -> u64 {
         self.current.load().all.version
     }
-    /// Returns the upper bound for the commit timestamp of the transaction that `fence` tracks: the end of the catalog
-    /// lease. A renewal raises the bound, unless the lease expired first.
+    /// Returns the upper bound for the commit timestamp of the transaction that `fence` tracks. It is the end of this
+    /// node's catalog lease. Renewing the lease raises the bound, unless the lease expired first.
     pub fn bound(self: &Arc<Self>, fence: &Arc<SchemaFence>) -> CommitBound {
         let (catalog, fence) = (Arc::clone(self), Arc::clone(fence));
-        // The order of these two reads matters. After an expiry, the old lease's end is recorded in each fence before
-        // the new lease is stored. So reading the lease first, and the fence second, cannot miss an expiry.
+        // Read the lease first, and the session's `SchemaFence` second. After an expiry, the old lease's end is
+        // recorded in each fence before the new lease is stored, so this order cannot miss an expiry.
         CommitBound::new(move || {
             let end = catalog.lease.load().end;
             fence.bound(end)
@@ -185,14 +186,16 @@ impl LeasedCatalog {
     pub fn uses(&self) -> Vec<TableUse> {
         self.all_fences().iter().flat_map(|fence| fence.uses()).collect()
     }
-    /// Handles another session's request for a strong lock on `table`: blocks new conflicting uses of the table on this
-    /// gateway, and waits up to `wait` for existing ones to end. Returns the conflicting uses that remain.
+    /// Handles another session's request for a strong lock (SHARE UPDATE EXCLUSIVE or above) on `table`. Blocks new
+    /// conflicting uses of the table on this node, and waits up to `wait` for existing ones to end. Returns those that
+    /// remain.
     pub async fn called_back(&self, table: u32, holder: Holder, wait: Duration) -> Vec<TableUse> {
         self.barriers.set(table, holder);
         if self.plant.has(Planted::AcknowledgeInUse) {
             return Vec::new();
         }
-        // Sessions created after this point need no check: the lock recorded above already blocks them.
+        // Sessions that are created after this point need not be checked for conflicts: the table lock that was
+        // recorded above already blocks them.
         let fences = self.all_fences();
         let against = || {
             let stands = fences.iter().filter_map(|fence| fence.against(table, holder.modes, holder.session));
@@ -205,8 +208,8 @@ impl LeasedCatalog {
     fn all_fences(&self) -> Vec<Arc<SchemaFence>> {
         self.fences.lock().iter().filter_map(std::sync::Weak::upgrade).collect()
     }
-    /// Loads the current table locks, then the catalog. A schema change releases its locks on commit, so in this order
-    /// the gateway sees either the lock or the changed catalog.
+    /// Loads the current table locks, and only then the catalog. A schema change releases its locks on commit, so this
+    /// order guarantees that the node sees either the lock or the changed catalog.
     async fn read_locks(&self) -> SqlResult<()> {
         self.barriers.merge(table_locks::read_all(&self.client).await?);
         self.refresh().await.map(drop)
@@ -289,8 +292,8 @@ impl LeasedCatalog {
         }
     }
 
-    /// Renews the catalog lease, and loads the new catalog version if one was published. If it loads one, returns the
-    /// timestamp that came with it, which the next renewal can reuse.
+    /// Renews the catalog lease, and loads a new catalog version if one was published. In that case, returns the PD
+    /// timestamp that came with the version; the next renewal can reuse it as `time`.
     async fn follow(&self, time: Option<PdTime>) -> SqlResult<Option<PdTime>> {
         let (acknowledged, asked) = (self.current_version(), self.clock.now());
         let lease = self.renew(acknowledged, RENEW_WAIT, time).await?;
@@ -324,7 +327,8 @@ impl LeasedCatalog {
                 self.read_locks().await?;
             }
         }
-        // Cap the lease's length, because PD's clock may have jumped forward between `now` and `end`.
+        // Cap the lease's length, because PD's clock may have jumped forward between issuing the timestamps `now` and
+        // `end`.
         let length = Duration::from_millis(end.physical_ms().saturating_sub(now.physical_ms())).min(LONGEST);
         self.lease.store(Arc::new(Lease {
             end,

@@ -29,7 +29,8 @@ impl CatalogSnapshot {
     pub fn is_detach_pending(&self, partition: u32) -> bool {
         self.partitioned(partition).is_some_and(|parent| parent.family.detach_pending == Some(partition))
     }
-    /// Returns true if the partition's detach is pending, and the session's snapshot does not predate the detach.
+    /// Returns true if this session's scans skip the partition, because DETACH PARTITION CONCURRENTLY has begun on it
+    /// and the session's snapshot is not older than that.
     pub fn omits_partition(&self, partition: u32) -> bool {
         self.is_detach_pending(partition) && !self.searched().snapshot_partitions.contains(&partition)
     }
@@ -141,8 +142,8 @@ impl CatalogSnapshot {
             .unwrap_or((table, key))
     }
 
-    /// Maps a foreign key to the columns and the unique index of `holder`, which is the referenced table or one of its
-    /// partitions. Fails with 42830 if `holder` has no such index.
+    /// Translates a foreign key so that it refers to the columns and the unique index of `holder`, which is the
+    /// referenced table or one of its partitions. Fails with 42830 if `holder` has no such index.
     pub fn key_within(&self, key: &ForeignKeyDescriptor, holder: &TableDescriptor) -> SqlResult<ForeignKeyDescriptor> {
         let Some(parent) = self.by_id(key.parent).filter(|parent| parent.id != holder.id) else {
             return Ok(key.clone());

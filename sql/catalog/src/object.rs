@@ -33,7 +33,8 @@ pub struct ObjectDescriptor {
     pub statements: Vec<String>,
     /// The search path at creation time. It is ignored if `is_bound` is set.
     pub path: Vec<String>,
-    /// The names in the statements are [bound](pg::binding): pinned to their objects, independent of the search path.
+    /// Whether the names in the statements are [bound](pg::binding): pinned to their objects, independent of the search
+    /// path.
     pub is_bound: bool,
     /// The ids of the tables that the object depends on.
     pub tables: Vec<u32>,
@@ -100,7 +101,8 @@ impl ObjectDescriptor {
     /// Returns true if the object is a part of `table`, such as its trigger, rule or comment.
     pub fn goes_with(&self, table: u32) -> bool {
         match self.kind {
-            // A trigger's `tables` also lists the partitions that it fires for, so compare `rule_of` instead.
+            // A trigger's list of tables also includes the partitions that it fires for. So compare `rule_of`, the
+            // table that it was created on.
             ObjectKind::Trigger if self.rule_of.is_some() => self.rule_of == Some(table),
             ObjectKind::Trigger | ObjectKind::Note => self.tables.contains(&table),
             ObjectKind::Rule | ObjectKind::Query | ObjectKind::Condition => self.rule_of == Some(table),

@@ -1,9 +1,8 @@
-//! Placement parameters of tables and of the cluster, and the rules for PD that follow from them. Pure logic, without
-//! I/O.
+//! Placement parameters of tables and of the cluster, and the replica placement rules for PD that follow from them.
+//! Pure logic, without I/O.
 //!
 //! A table inherits each parameter that it does not set from its partitioned ancestors, and finally from the cluster.
-//! The rules are derived only from the catalog, so they commit and roll back with their DDL, and follow a table to a
-//! new storage id.
+//! The rules are computed from the catalog alone, so they commit and roll back with the DDL that changes them.
 
 use std::collections::BTreeMap;
 
@@ -128,8 +127,8 @@ impl CatalogSnapshot {
     }
 }
 
-/// Returns the placement policy for the system tables and the keys of the placement driver (PD). It is the cluster's
-/// policy, raised to the highest replica count of any table, because no table can be read without this data.
+/// Returns the placement policy for the system tables and PD's own data. It is the cluster's default policy, with as
+/// many replicas as the most replicated table has, because no table can be read without this data.
 pub fn system_policy<'a>(
     default: &PlacementPolicy,
     tables: impl Iterator<Item = &'a PlacementPolicy>,

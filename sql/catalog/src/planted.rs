@@ -1,7 +1,7 @@
 //! Bugs that tests inject on purpose, to verify that the simulator detects them. Without the Cargo feature
 //! `planted-bugs`, every check for such a bug is a constant `false`.
 
-/// A deliberate bug that breaks one correctness rule of the gateway.
+/// A bug that tests inject into the SQL layer on purpose. Each breaks one correctness rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {
     /// Injected bug: commit timestamps may exceed the catalog lease, so a node with an expired lease can commit against
@@ -39,7 +39,8 @@ pub enum Planted {
     /// Injected bug: CREATE TRIGGER does not wait for the table's writers. Their rows commit later, without having
     /// fired the trigger.
     TriggerWithoutLock,
-    /// Injected bug: ALTER COLUMN TYPE misses the rows that were committed while it waited for its lock.
+    /// Injected bug: the table rewrite of ALTER COLUMN TYPE misses the rows that were committed while it waited for its
+    /// table lock.
     SkipLastCatchUp,
     /// Injected bug: after waiting for a row lock, a statement continues with the row version of its snapshot instead
     /// of the newest one.
@@ -51,7 +52,7 @@ pub enum Planted {
     UpdateTwice,
 }
 
-/// The deliberate bug that is enabled in a gateway, if any.
+/// The bug that a test has injected into a node's SQL layer, if any.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PlantedSlot {
     #[cfg(feature = "planted-bugs")]
@@ -59,7 +60,7 @@ pub struct PlantedSlot {
 }
 
 impl PlantedSlot {
-    /// Enables `bug`.
+    /// Creates a value in which the injected bug `bug` is enabled.
     #[cfg(feature = "planted-bugs")]
     pub fn of(bug: Planted) -> Self {
         PlantedSlot { bug: Some(bug) }

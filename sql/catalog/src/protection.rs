@@ -14,7 +14,7 @@ pub type ProtectionKey = (u32, u32);
 /// The owner, ACL and policy records of the objects of all databases.
 pub type Protections = BTreeMap<ProtectionKey, Arc<Protection>>;
 
-/// The database id in the [`ProtectionKey`] of an object that is itself a database.
+/// The placeholder database id in the [`ProtectionKey`] of a database itself, which belongs to no database.
 pub const SHARED: u32 = u32::MAX;
 
 /// The owner, ACLs and row security policies of one object.
@@ -61,7 +61,7 @@ pub struct Policy {
     /// The policy's id; its oid follows from the id.
     #[prost(uint32, tag = "1")]
     pub id: u32,
-    /// The name, unique in the table.
+    /// The policy's name, which is unique within its table.
     #[prost(string, tag = "2")]
     pub name: String,
     /// The `polcmd` character; see [`pg::authority::Policy::command`].
@@ -94,13 +94,14 @@ impl Policy {
 /// ALTER DEFAULT PRIVILEGES: a row of `pg_default_acl`.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct DefaultAcl {
-    /// The oid of the role that creates the objects.
+    /// The oid of the role to whose new objects these default privileges apply.
     #[prost(uint32, tag = "1")]
     pub role: u32,
     /// `defaclobjtype`: `r` relations, `S` sequences, `f` functions, `T` types, `n` schemas.
     #[prost(string, tag = "2")]
     pub objects: String,
-    /// The privileges. A database-wide ACL replaces the built-in defaults; a schema's ACL adds to them.
+    /// The privileges that new objects get. If set for the whole database, they replace the built-in defaults. If set
+    /// for one schema, they are added to the defaults.
     #[prost(message, required, tag = "3")]
     pub acl: Acl,
 }

@@ -122,7 +122,8 @@ struct TableRecord {
     hash_shards: u32,
 }
 
-/// The fields that older FlareDB versions stored outside the [`RelationshipsRecord`].
+/// The fields of a stored table descriptor that older FlareDB versions wrote at its top level. Newer versions keep them
+/// in the [`RelationshipsRecord`].
 #[derive(Clone, PartialEq, Message)]
 struct OlderRecord {
     #[prost(uint32, repeated, tag = "14")]
@@ -223,7 +224,8 @@ impl TryFrom<ExpressionIndexRecord> for ExpressionIndex {
             Ok(IndexExpression { expr, column_type: ColumnType { pg_type, type_mod }, order })
         };
         let keys = keys.into_iter().map(key).collect::<SqlResult<_>>()?;
-        // Older records lack the `entries` field. A unique index always stores entries, so assume `Values` for it.
+        // Records written by older FlareDB versions lack the `entries` field. A unique index always stores entries, so
+        // assume the kind `Values` for it.
         let entries = if unique { Ok(IndexEntryKind::Values) } else { IndexEntryKind::try_from(entries) };
         let entries = entries.map_err(|_| corrupt(format!("index {name} has entries of no known kind")))?;
         Ok(ExpressionIndex {

@@ -1,8 +1,8 @@
 //! Roles and their credentials. Pure logic, without I/O.
 //!
 //! All roles are stored in one record: there are few, every login reads them, and their invariants span all of them
-//! (names are unique, and a superuser can still log in). Unlike views, roles are not stored as SQL statements that `pg`
-//! replays during name resolution, because such a statement would contain the password.
+//! (names are unique, and a superuser can still log in). Views are stored as their CREATE statements, but roles are
+//! not, because such a statement would contain the password.
 //!
 //! The record also holds memberships, login rules and the default settings of sessions. Privileges are stored with
 //! their objects ([`super::protection`]).
@@ -69,7 +69,7 @@ pub struct Membership {
     /// The grantor's oid.
     #[prost(uint32, tag = "3")]
     pub grantor: u32,
-    /// The member may grant the role to others.
+    /// Whether the member may grant the role to others (WITH ADMIN OPTION).
     #[prost(bool, tag = "4")]
     pub admin: bool,
 }
@@ -165,8 +165,8 @@ impl fmt::Debug for Role {
 pub struct Roles {
     /// The version of this record, incremented by each change. A new cluster starts at 0.
     pub version: u64,
-    /// A random secret shared by all nodes, from which mock password verifiers for unknown users are derived. Empty
-    /// until the first change of a role.
+    /// A random secret shared by all nodes. Mock password verifiers for unknown users are derived from it. Empty until
+    /// the first change of a role.
     pub secret: Bytes,
     /// The highest oid that has been assigned to a role.
     pub last_oid: u32,

@@ -5,8 +5,9 @@
 //!   value        last_value, is_called         stored under the descriptor's value id; changed by nextval and setval
 //! ```
 //!
-//! The value is never rolled back: it is updated in separate transactions ([`super::store`]), which can reserve many
-//! values at once. RESTART assigns a new value id, which makes it as transactional as other schema changes.
+//! A sequence's value is never rolled back: it is updated in separate transactions ([`super::store`]), which can
+//! reserve many values at once. ALTER SEQUENCE … RESTART can be rolled back, because it stores the new value under a
+//! new id.
 
 use std::sync::Arc;
 
@@ -45,7 +46,8 @@ pub struct SequenceDescriptor {
     pub first: i64,
     /// The owning column (OWNED BY), with which the sequence is dropped.
     pub owner: Option<Owner>,
-    /// The sequence is committed, and so visible to other transactions. Not stored: every loaded descriptor has it set.
+    /// Whether the sequence's CREATE has committed, so that other transactions see it. This flag is not stored: it is
+    /// true for every descriptor loaded from storage.
     pub published: bool,
 }
 
@@ -74,18 +76,18 @@ pub type Sequence = Arc<SequenceDescriptor>;
 pub struct Value {
     /// The last value returned, or the next value to return if `called` is false.
     pub last: i64,
-    /// `last` has already been returned (PostgreSQL's `is_called`).
+    /// Whether `nextval` has already returned `last` (PostgreSQL's `is_called`).
     pub called: bool,
 }
 
 /// A run of consecutive sequence values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Block {
-    /// The first value.
+    /// The first sequence value of this reserved block.
     pub first: i64,
-    /// The step between values.
+    /// The step between the sequence values of this block.
     pub increment: i64,
-    /// The number of values; at least 1.
+    /// The number of sequence values in this block; at least 1.
     pub count: u64,
 }
 

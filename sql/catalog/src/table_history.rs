@@ -7,20 +7,20 @@ use proto::Timestamp;
 
 use crate::descriptor::{Table, TableDescriptor};
 
-/// The timestamps at which a gateway learned of the changes to one table.
+/// The timestamps at which this SQL node learned of the schema changes of one table.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TableHistory {
-    /// When the table's storage, columns, indexes or inheritance last changed.
+    /// The timestamp at which the table's key range, columns, indexes or inheritance last changed.
     pub(crate) changed_at: Timestamp,
-    /// When the table's storage id or its key columns last changed.
+    /// The timestamp at which the table last got a new key range (storage id) or new primary key columns.
     pub(crate) replaced_at: Timestamp,
-    /// By index id: the first timestamp at which the index is known to be complete.
+    /// For each index id, the earliest timestamp at which the index is known to be fully built.
     pub(crate) indexed_at: BTreeMap<u32, Timestamp>,
 }
 
 impl TableHistory {
-    /// Records that the table descriptor `new` replaced `old` at `ts`: notes a changed storage or key, and the indexes
-    /// that became readable.
+    /// Records that the table descriptor `new` replaced `old` at `ts`. It notes whether the table's key range or
+    /// primary key changed, and which indexes became readable.
     pub(crate) fn record(&mut self, old: &TableDescriptor, new: &TableDescriptor, ts: Timestamp) {
         let key = |table: &TableDescriptor| Vec::from_iter(table.key.iter().map(|at| table.columns[*at].id));
         if old.storage_id != new.storage_id || key(old) != key(new) {

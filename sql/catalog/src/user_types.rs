@@ -38,8 +38,8 @@ pub fn learn(catalog: &CatalogSnapshot) {
 }
 
 impl DatabaseTypes {
-    /// Finds or builds the set of user-defined types that matches `catalog`, and records it as the database's most
-    /// recently loaded set. `own` is the session's uncommitted set, which is reused if it matches.
+    /// Returns the set of user-defined types for `catalog`, building it if necessary, and caches it as the database's
+    /// latest set. `own` is the set with the session's uncommitted types, which is reused if it matches.
     fn learn(&self, catalog: &CatalogSnapshot, own: Option<Arc<Version>>) -> Arc<Version> {
         let latest = self.latest.load_full();
         let mut candidates = [self.committed.load_full(), own, latest.clone()].into_iter().flatten();
@@ -92,7 +92,8 @@ impl Entry {
     fn new(object: &Object, set: &TypeSet) -> Self {
         let mut entry = Entry { rows: Vec::new(), is_domain: false };
         for (found, sql_name) in set.rows(object.id) {
-            // The crate `pg` models an extension's text-like type as a domain. Do not count that as a real domain.
+            // The PostgreSQL emulation (crate `pg`) models an extension's text-like type as a domain. Do not count that
+            // as a real domain.
             entry.is_domain |= found.kind == b'd' && object.extension.is_none();
             entry.rows.push(Box::leak(Box::new(TypeRow {
                 pg_type: PgType::Other(found.oid),

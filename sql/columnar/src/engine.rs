@@ -38,11 +38,13 @@ const MERGE_BYTES: usize = 10 << 20;
 /// The disk space and threads of an [`Engine`]. The memory limit is passed with each run.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// The maximum total size of all spill files, in bytes. A block that needs more falls back to its row plan.
+    /// The maximum total size of DataFusion's temporary files, in bytes. A query that needs more falls back to the row
+    /// executor.
     pub disk_bytes: u64,
     /// The directory for spill files; `None` for the system's temporary directory.
     pub folder: Option<PathBuf>,
-    /// The runtime on which the operators run; `None` for the runtime on which the engine is created.
+    /// The Tokio runtime on which queries run at normal priority; `None` for the runtime on which the engine is
+    /// created.
     pub foreground: Option<Handle>,
     /// Threads of low priority, for queries that scan large tables while other sessions are busy; `None` for no such threads.
     pub background: Option<Handle>,
@@ -98,8 +100,8 @@ impl ColumnarEngine for Engine {
     }
 }
 
-/// Turns a planning error or panic into `None`. `optimize_projections` of DataFusion 56 panics on an outer join below
-/// NOT EXISTS. Catching that is safe, because an unfinished plan shares no state.
+/// Turns an error or panic of DataFusion's planner into `None`, so that the row executor runs the query. (DataFusion 56
+/// panics on an outer join below NOT EXISTS.) Ignoring the panic is safe, because an unfinished plan shares no state.
 fn unless_declined<T, Panic>(outcome: Result<SqlResult<T>, Panic>) -> Option<T> {
     let outcome = outcome.unwrap_or_else(|_| Err(SqlError::internal("DataFusion's planner has panicked")));
     outcome.inspect_err(|error| tracing::debug!(%error, "the columnar engine declines a block")).ok()

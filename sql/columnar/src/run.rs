@@ -1,8 +1,8 @@
-//! One run of a physical plan.
+//! One execution of a DataFusion physical plan.
 //!
-//! The row plan can take over only before the engine has returned a row. So a plan that may hit a limit of the engine
-//! first runs to completion, into a spool that can spill to disk. That also frees its hash tables before a slow client
-//! reads. Other plans stream their result.
+//! The query can fall back to the row executor only while no row has been returned. So a plan that may hit a limit of
+//! the columnar engine first runs to completion, into a buffer (the spool) that can overflow to disk. That also frees
+//! its hash tables before a slow client reads. Other plans stream their result.
 
 use std::{collections::VecDeque, panic::AssertUnwindSafe, sync::Arc};
 
@@ -40,12 +40,14 @@ pub struct PlanRun {
     threads: Handle,
     has_started: bool,
     spool: Spool,
-    /// The remaining batches of a streaming plan, which follow those buffered in the spool.
+    /// The stream of the result batches that are not computed yet. They are returned after the batches buffered in
+    /// `spool`.
     stream: Option<SendableRecordBatchStream>,
 }
 
 impl PlanRun {
-    /// Creates a run. Its operators will execute on `threads`, one batch ahead of the reader.
+    /// Prepares one execution of the DataFusion plan `physical`. It will run on `threads`, one batch ahead of the
+    /// consumer.
     pub fn new(
         logical: Arc<OptimizedPlan>,
         physical: Arc<dyn ExecutionPlan>,

@@ -21,8 +21,8 @@ pub const TARGET_PARTITIONS: usize = 4;
 /// The number of rows in each Arrow batch that DataFusion's operators pass on.
 const BATCH_ROWS: usize = 4096;
 
-/// Optimizer rules that are disabled because they never apply to the binder's plans. Each would walk every plan, the
-/// logical ones up to three times.
+/// DataFusion's optimizer rules that are disabled because they never apply to FlareDB's plans. Leaving them out saves
+/// planning time.
 const IDLE_RULES: [&str; 10] = [
     // The binder never produces the expressions that these rules rewrite: set comparisons and struct field accesses.
     "rewrite_set_comparison",
@@ -41,10 +41,10 @@ const IDLE_RULES: [&str; 10] = [
 
 /// The DataFusion session states used for planning.
 pub struct PlannerStates {
-    /// The default state. It has no analyzer rules, because the binder has resolved all types.
+    /// The default DataFusion session state. It has no analyzer rules, because FlareDB has already resolved all types.
     pub state: SessionState,
-    /// The state for plans whose joins `join_order` has already ordered. Each join builds one hash table that all
-    /// partitions share, so its larger input need not be repartitioned.
+    /// The DataFusion session state for plans whose joins FlareDB has already ordered (`join_order`). In it, each join
+    /// builds one hash table that all partitions share, so its larger input need not be repartitioned.
     pub ordered: SessionState,
     series: Arc<TableFunction>,
 }
@@ -96,7 +96,8 @@ pub fn options() -> ConfigOptions {
     options.optimizer.enable_dynamic_filter_pushdown = false;
     // Scans are already partitioned by region, and repartitioning the rows of a point lookup costs more than it gains.
     options.optimizer.enable_round_robin_repartition = false;
-    // PostgreSQL types are stored in field metadata, which may differ between the logical and the physical plan.
+    // Skip this check of DataFusion's. It compares field metadata, where the PostgreSQL types are stored, and that may
+    // differ between the logical and the physical plan.
     options.execution.skip_physical_aggregate_schema_check = true;
     options
 }

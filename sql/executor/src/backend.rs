@@ -41,8 +41,8 @@ pub trait WriteBackend {
     fn next_row_id(&self) -> SqlResult<i64>;
     /// Runs a foreign key's referential action. Its trigger events are added to `queue` and do not fire yet.
     fn run_action(&self, statement: foreign::Statement, queue: &mut Option<Box<TriggerQueue>>) -> SqlResult<()>;
-    /// Begins a bulk load into `table`; `None` if the table or the statement does not allow one. The caller sets
-    /// `may_stage` if the transaction commits right after this statement.
+    /// Begins a bulk load into `table`; `None` if the table or the statement does not allow one. `may_stage` also
+    /// allows loading into an existing, empty table. Set it only if the transaction commits right after this statement.
     fn begin_load(&self, table: &Table, may_stage: bool) -> SqlResult<Option<BulkWriter>>;
     /// Finishes the load, and makes its rows part of the transaction.
     fn end_load(&self, writer: BulkWriter) -> SqlResult<()>;

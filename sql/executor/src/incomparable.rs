@@ -15,8 +15,8 @@ use planner::plan::SortKey;
 
 use crate::{execution::Execution, hash_table::KeySet};
 
-/// The maximum number of sort keys kept while all records have the same field types, which is the usual case. If a
-/// record with other field types appears, it is checked against the kept keys and all later ones.
+/// The maximum number of sort keys that are remembered while all their records have the same field types, which is the
+/// usual case. A record with other field types is checked against the remembered keys and all later ones.
 const MAX_SIMILAR_KEYS: usize = 1024;
 
 type Key<'a> = (&'a SortOrder, &'a Value);
@@ -27,14 +27,16 @@ type OwnedKey = Vec<(SortOrder, Value)>;
 pub(crate) struct IncomparableKeys(Option<Box<RowKeys>>);
 
 struct RowKeys {
-    /// For each key with a field whose type has no order: the key's encoding up to that field. A repeat is an error.
+    /// For each sort key with a field whose type has no order (such as `json`): the key's encoding up to that field. If
+    /// the same prefix occurs twice, PostgreSQL would have to compare that field, which is an error.
     unordered: KeySet,
     shapes: RowShapes,
-    /// The first keys seen, each with the id of its sort, as long as all records have the same field types. `None` once
-    /// the types have differed.
+    /// The first sort keys seen, each with the id of the sort that it belongs to. They are remembered while all records
+    /// have the same field types. `None` once a record with other field types has appeared.
     similar: Option<Vec<(usize, OwnedKey)>>,
-    /// Used once field types have differed. For each record field of each key, holds the key's encoding up to that
-    /// field, followed by the field's type OID.
+    /// A set for finding two keys that are equal up to a record field whose types differ. Each element is a key's
+    /// encoding up to a record field, followed by that field's type OID. Empty while all records have the same field
+    /// types.
     typed_prefixes: KeySet,
     field_types: BTreeSet<u32>,
 }

@@ -28,11 +28,11 @@ struct Entry {
     end: usize,
 }
 
-/// Takes records through [`Sorter::push`], then gives them in order through [`Sorter::next`].
+/// An external merge sort. Add records with [`Sorter::push`], then read them in key order with [`Sorter::next`].
 pub(crate) struct Sorter {
     space: SpillSpace,
     reservation: Reservation,
-    /// Records in the form of [`pack`].
+    /// The records in memory, one after another. Each is a key length, a key and a payload; see [`pack`].
     buffer: Vec<u8>,
     entries: Vec<Entry>,
     bound: Option<usize>,
@@ -83,8 +83,8 @@ impl Sorter {
         Ok(())
     }
 
-    /// Ends the input. A small in-memory sort without a `bound` then uses PostgreSQL's unstable quicksort, so that
-    /// equal keys come out in the same order as there.
+    /// Ends the input. If the sort is small, in memory and not a top-N sort, it then uses PostgreSQL's unstable
+    /// quicksort, so that rows with equal keys come out in the same order as in PostgreSQL.
     ///
     /// SQL leaves the order of equal keys open, but the tests of applications rely on it.
     pub fn order_ties_as_postgres(&mut self) {

@@ -34,10 +34,12 @@ pub struct TriggerQueue {
     pub(crate) events: EventQueue,
     /// The triggers that have queued events, indexed by [`TriggerEvent::slot`].
     slots: Vec<Slot>,
-    /// For looking up a trigger in `slots`: its index, keyed by trigger id, relation, operation and index in `rounds`.
+    /// The index of each trigger in `slots`. The key is the trigger's id, its relation, the operation, and the group of
+    /// writes (an index in `rounds`) that it fires for.
     slot_numbers: BTreeMap<(u32, u32, i16, Option<usize>), u32>,
     rounds: Vec<StatementTriggerScope>,
-    /// By relation and operation: the index in `rounds` of the group of writes whose transition tables still take rows.
+    /// For each relation and operation, the group of writes that is still in progress, as an index in `rounds`. New
+    /// rows are added to that group's transition tables.
     open_rounds: BTreeMap<(u32, i16), usize>,
 }
 
@@ -49,7 +51,7 @@ struct Slot {
     queued: u64,
 }
 
-/// A group of writes with one relation and operation, for which the statement triggers fire once.
+/// The writes of one operation (such as INSERT) on one relation that share one firing of the statement-level triggers.
 struct StatementTriggerScope {
     /// OLD TABLE and NEW TABLE, each present only if some trigger references it.
     tables: [Option<Arc<TransitionTable>>; 2],
@@ -61,8 +63,8 @@ impl TriggerQueue {
         TriggerQueue { events: EventQueue::new(spill), slots, slot_numbers, rounds, open_rounds }
     }
 
-    /// Registers the start of a write. Returns `true` if it opens a new `StatementTriggerScope`, and so must fire the
-    /// BEFORE STATEMENT triggers.
+    /// Registers the start of a write to a relation. Returns `true` if no write with the same operation is in progress
+    /// there, so that the caller must fire the BEFORE STATEMENT triggers.
     pub(crate) fn begin_write(&mut self, relation: u32, triggers: &StatementTriggers, spill: &SpillSpace) -> bool {
         let is_first = *self.open_rounds.entry((relation, triggers.operation as i16)).or_insert(self.rounds.len())
             == self.rounds.len();

@@ -29,8 +29,8 @@ pub(crate) const SQL: u32 = 14;
 /// `pg_rewrite.ev_type` of a view's ON SELECT rule.
 pub(crate) const VIEWS: u8 = b'1';
 
-/// The offset from the oid of a PostgreSQL function to that of FlareDB's replacement. It is above the oids of all
-/// user-defined objects.
+/// The number added to a built-in function's oid to get the oid of FlareDB's own version of that function. It is
+/// greater than the oids of all user-defined objects.
 pub(crate) const OWN_FUNCTIONS: u32 = 3_000_000_000;
 
 /// The first oid of the table with id 0. Each table has a range of [`TABLE_OIDS`] oids.
@@ -67,7 +67,7 @@ pub fn id_of(oid: u32) -> Option<u32> {
     table_of(oid).filter(|id| oid_of(*id) == oid)
 }
 
-/// The id of the table that an oid belongs to.
+/// Returns the id of the table whose reserved range of oids contains `oid`, or `None` if there is no such table.
 pub fn table_of(oid: u32) -> Option<u32> {
     let id = oid.checked_sub(FIRST_TABLE)? / TABLE_OIDS;
     (id < MAX_TABLES).then_some(id)
@@ -93,7 +93,8 @@ pub(crate) fn of_object(id: u32) -> Range<u32> {
     first..first + OBJECT_OIDS
 }
 
-/// The id of the object that an oid belongs to.
+/// Returns the id of the user-defined object (view, type, function …) whose reserved range of oids contains `oid`.
+/// Returns `None` for the oids of tables and of built-in objects.
 pub fn object_of(oid: u32) -> Option<u32> {
     let id = oid.checked_sub(FIRST_OBJECT)? / OBJECT_OIDS;
     (id < MAX_OBJECTS).then_some(id)
@@ -104,15 +105,17 @@ pub fn object_of(oid: u32) -> Option<u32> {
 const FIRST_SYSTEM: u32 = 3_100_000_000;
 const SYSTEM_OIDS: u32 = 4;
 
-/// Returns the internal oid of the system relation numbered `place`. A relation built into the rupg library is numbered
-/// by its `pg_class.oid`. FlareDB's own views come next, and from [`OWN`] on the relations that FlareDB redefines to
-/// match PostgreSQL 15.
+/// Returns the oid that analysed statements use for the system relation with the number `place`. The numbers are:
+///
+/// - the `pg_class.oid`, for a relation that is built into the rupg library;
+/// - above those, one for each of FlareDB's own views;
+/// - from [`OWN`] on, one for each relation that FlareDB redefines to match PostgreSQL 15.
 pub(crate) fn system(place: u32) -> u32 {
     FIRST_SYSTEM + place * SYSTEM_OIDS
 }
 
-/// The lowest `place` argument of `system` that denotes a system relation which FlareDB redefines to match PostgreSQL
-/// 15 (see [`crate::catalog::relations`]).
+/// The first of the numbers (see `system`) given to the system relations that FlareDB redefines to match PostgreSQL 15.
+/// These relations are listed in [`crate::catalog::relations`].
 pub(crate) const OWN: u32 = 2 * FIRST_NORMAL_OID;
 
 /// Returns the number of the system relation with this internal oid, or `None` for any other oid. This is the inverse

@@ -1,5 +1,6 @@
-//! The context in which expressions and the rupg library run: [`SessionSnapshot`], [`AnalyzerCatalog`] and a [`Host`],
-//! on the statement's thread.
+//! `Runtime`: the context for evaluating expressions and calling the rupg library on a statement's thread. It combines
+//! the session's settings ([`SessionSnapshot`]), the catalog ([`AnalyzerCatalog`]) and the session's services
+//! ([`Host`]).
 
 use std::{
     any::Any,
@@ -48,10 +49,11 @@ pub struct Runtime<'a> {
     pub(crate) functions: Option<&'static dyn Functions>,
     /// The cache of compiled user-defined functions. Only the [`Functions`] implementation knows its concrete type.
     pub(crate) routines: OnceCell<Rc<dyn Any>>,
-    /// A stack with the search path of each function with a SET clause that is running or being checked. Used only if
-    /// there is no session to hold the settings.
+    /// The search paths set by the SET clauses of the functions that are running or being validated, innermost last.
+    /// Used only if there is no session to hold the settings.
     paths: RefCell<Vec<Option<Vec<String>>>>,
-    /// The scope of a function's body. `None` outside of functions.
+    /// The context (snapshot, trigger depth, transition tables) of the function body that this runtime runs. `None`
+    /// outside of functions.
     scope: Option<&'a CallScope>,
     /// Set when analysis parses a literal whose value may depend on the clock, the time zone or `DateStyle`, such as
     /// `'now'::timestamp`.
@@ -103,7 +105,8 @@ fn may_contain_time(oid: u32) -> bool {
 
 /// The catalog that a runtime resolves names in.
 enum NameSource<'a> {
-    /// A catalog of user-defined types only, used to convert values outside a statement. `None` for built-in types.
+    /// A catalog with only user-defined types, for parsing and formatting values outside a statement. `None` if only
+    /// built-in types are needed.
     Types(Option<Arc<AnalyzerCatalog>>),
     Lent(&'a AnalyzerCatalog),
     /// A shared catalog, for running statements.
@@ -241,7 +244,8 @@ impl<'a> Runtime<'a> {
         String::from_utf8(text).map_err(|_| Error::internal("an output is not UTF-8"))
     }
 
-    /// Returns [`Runtime::facts`], updated with the session's current settings for formatting and parsing values.
+    /// Returns a copy of the session snapshot [`Runtime::facts`] with the current values of the settings that a
+    /// function may have changed, such as the time zone.
     pub(crate) fn current_facts(&self) -> SessionSnapshot {
         let mut facts = self.facts.clone();
         if let Some(now) = self.host.value_settings() {
@@ -300,7 +304,8 @@ impl rupg_func::Session for Runtime<'_> {
         self.call_scope().depth
     }
     fn statement_start(&self) -> i64 {
-        // A transaction starts during its first statement, and both must report the same timestamp.
+        // In a transaction's first statement, `statement_timestamp()` must equal `now()`, although the transaction
+        // starts slightly later than the statement. So use the later of the two times.
         self.facts.clock.as_ref().map_or(i64::MIN, |clock| clock.statement_start()).max(self.facts.transaction_start)
     }
     fn clock(&self) -> i64 {

@@ -252,8 +252,8 @@ pub(crate) fn has_subquery(expr: &Expr) -> bool {
     expr.find(0, &mut |expr, _| matches!(expr.kind, ExprKind::SubLink(_)).then_some(())).is_some()
 }
 
-/// Wraps `query` as the RETURNING clause of a dummy DELETE on `table` that never runs. This lets the query read rows
-/// that the caller supplies.
+/// Wraps `query` as the RETURNING clause of a dummy DELETE on `table`, which never runs. Like any RETURNING clause, the
+/// query then reads rows that the executor hands to it, instead of scanning the table.
 pub(crate) fn over_given(query: Query, table: u32) -> Query {
     let write = Write {
         kind: WriteKind::Delete,
@@ -302,8 +302,8 @@ impl SecurityGate {
     /// The name of the dummy relation. It contains a NUL, so no statement can refer to it.
     const NAME: &str = "\0policies";
 
-    /// If the FROM item is the dummy relation whose join condition holds a table's row security policies, returns its
-    /// index in `relations`.
+    /// If the FROM item is a `SecurityGate` (the dummy relation that marks row security conditions), returns its index
+    /// in `relations`.
     pub fn of(item: &FromItem, relations: &[Relation]) -> Option<(usize, SecurityGate)> {
         let FromItem::Relation(at) = item else { return None };
         (relations[*at].name == SecurityGate::NAME).then_some((*at, SecurityGate))

@@ -34,7 +34,7 @@ pub enum WindowFunction {
     CumeDist,
     /// A call of the window function `ntile(buckets)`.
     Ntile(Scalar),
-    /// `lead` and `lag`.
+    /// A call of the window function `lead` or `lag`.
     Shift {
         /// 1 for `lead`, −1 for `lag`.
         direction: i64,
@@ -49,7 +49,7 @@ pub enum WindowFunction {
     NthValue(Scalar, Option<Scalar>),
     /// A call of the window function `last_value(value)`.
     LastValue(Scalar),
-    /// An aggregate over the frame.
+    /// A call of an aggregate function over the window frame, such as `sum(x) OVER (…)`.
     Aggregate {
         /// The aggregate function to compute over the rows of the window frame.
         function: Box<AggregateFunction>,
@@ -96,7 +96,8 @@ fn compile(expr: &Expr, frame: &Frame, runtime: &Runtime<'_>) -> Result<WindowFu
             order: Vec::new(),
             distinct: Vec::new(),
         };
-        // Removing a row from a moving aggregate evaluates its arguments again, so they must not be volatile.
+        // A moving aggregate removes the rows that leave the frame, and evaluates their arguments a second time to do
+        // so. So it cannot be used with volatile arguments.
         let may_move = frame.start_bound() != FrameBound::UnboundedPreceding
             && tree::behaviour(expr).0 != Volatility::Volatile
             && expr.find(0, &mut |part, _| matches!(part.kind, ExprKind::SubColumn(_)).then_some(())).is_none();
@@ -155,7 +156,9 @@ pub struct RangeEdge {
 
 impl RangeEdge {
     /// Returns whether a row with the sort key `key` sorts before this edge of the window frame. `current` is the
-    /// current row's sort key. A frame's end edge lies just after its last row. Fails with 22013 for a negative offset.
+    /// current row's sort key. Fails with 22013 for a negative offset.
+    ///
+    /// The end edge lies just after the frame's last row, so the result is true for that row.
     pub fn follows(&self, key: &Value, current: &Value, runtime: &Runtime<'_>) -> Result<bool> {
         match (key.is_null(), current.is_null()) {
             (true, true) => Ok(self.is_end),

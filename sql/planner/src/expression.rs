@@ -18,7 +18,8 @@ const MAX_COPIED_NODES: usize = 500;
 /// A set of registers (the executor's value slots, one per column).
 pub(crate) type Columns = BTreeSet<ColumnId>;
 
-/// Computed columns: each is a register and the expression assigned to it. An expression may read earlier registers.
+/// Computed columns: each is a register (value slot) and the expression assigned to it. An expression may read earlier
+/// registers.
 pub(crate) type Assignments = Vec<(ColumnId, Expr)>;
 
 pub(crate) fn boolean(value: bool) -> Expr {
@@ -62,8 +63,8 @@ pub(crate) fn try_walk<E>(expr: &mut Expr, mut visit: impl FnMut(&mut Expr) -> R
     failure.map_or(Ok(()), Err)
 }
 
-/// Replaces each register of `assignments` in `expr` by its expression. Subplans are not rewritten, and still read the
-/// registers.
+/// Replaces each register (value slot) of `assignments` in `expr` by its expression. Subplans are not rewritten, and
+/// still read the registers.
 pub(crate) fn substitute(expr: &mut Expr, assignments: &[(ColumnId, Expr)]) {
     if assignments.is_empty() {
         return;
@@ -82,7 +83,7 @@ pub(crate) fn node_count(expr: &Expr) -> usize {
     1 + expr.children().into_iter().map(node_count).sum::<usize>()
 }
 
-/// Returns whether `expr` is small enough to be copied to each place that reads its register.
+/// Returns whether `expr` is small enough to be inlined at each place that reads its value.
 pub(crate) fn may_copy(expr: &Expr) -> bool {
     node_count(expr) <= MAX_COPIED_NODES
 }
@@ -110,7 +111,7 @@ fn is_strict(function: u32) -> bool {
     tree::function(function).is_some_and(|known| known.strict)
 }
 
-/// Returns whether `expr` is NULL whenever the registers that `is_null` accepts are NULL.
+/// Returns whether `expr` is certain to be NULL when all columns for which `is_null` returns true are NULL.
 pub(crate) fn propagates_null(expr: &Expr, is_null: &dyn Fn(ColumnId) -> bool) -> bool {
     let propagates = |operand: &Expr| propagates_null(operand, is_null);
     match &expr.kind {
@@ -123,7 +124,8 @@ pub(crate) fn propagates_null(expr: &Expr, is_null: &dyn Fn(ColumnId) -> bool) -
     }
 }
 
-/// Returns whether `condition` is false or NULL whenever the registers that `is_null` accepts are NULL.
+/// Returns whether `condition` is certain to be false or NULL when all columns for which `is_null` returns true are
+/// NULL.
 pub(crate) fn rejects_null(condition: &Expr, is_null: &dyn Fn(ColumnId) -> bool) -> bool {
     match &condition.kind {
         ExprKind::Bool(BoolOp::And, parts) => parts.iter().any(|part| rejects_null(part, is_null)),

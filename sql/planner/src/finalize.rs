@@ -1,4 +1,4 @@
-//! The planner's last pass: determines which registers each node outputs, and numbers the nodes.
+//! The planner's last pass: determines which columns each plan node outputs, and numbers the nodes.
 
 use pg::tree::Expr;
 
@@ -56,8 +56,8 @@ impl Numbering {
     }
 }
 
-/// Sets `output`, `outer_columns` and `is_repeatable` in a tree whose consumer reads `output`. Drops unread scan
-/// columns.
+/// Works out for each node of a plan which columns it must output, which outer columns it reads, and whether it is
+/// repeatable. `output` are the columns needed from `root`. Scans stop decoding columns that nothing reads.
 pub(crate) fn resolve_columns(state: &PlannerState, root: &mut Node, output: &[ColumnId]) {
     resolve(state, root, &output.iter().copied().collect());
 }
@@ -93,7 +93,8 @@ fn resolve(state: &PlannerState, node: &mut Node, needed: &Columns) {
     usage.read.extend(node.key_columns());
     usage.assigned.extend(node.assigned_columns());
     let mut wanted = needed | &usage.read;
-    // Visit the inputs in reverse, because the inner side of a nested loop reads registers of the outer side.
+    // Visit the inputs in reverse, because the inner side of a nested loop reads registers (value slots) of the outer
+    // side.
     for input in node.inputs_mut().into_iter().rev() {
         resolve(state, input, &wanted);
         wanted.extend(&input.outer_columns);

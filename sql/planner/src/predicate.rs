@@ -148,7 +148,7 @@ impl<'a> Predicate<'a> {
         first.map(|(subject, class)| Predicate { subject, class, test: Test::OneOf(values) })
     }
 
-    /// Returns whether the predicate's subject is `expr`, compared by the sort order of `expr`'s own type.
+    /// Returns whether the predicate tests `expr`, using the comparison operators of `expr`'s own type.
     pub fn is_about(&self, expr: &Expr) -> bool {
         is_same(self.subject, expr) && self.class == order_class(expr.ty)
     }

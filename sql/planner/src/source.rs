@@ -1,4 +1,5 @@
-//! The interface through which the `modify` module has the source rows and clauses of a write statement planned.
+//! The interface through which the planning of a write statement (`modify`) calls the query planner, to plan the
+//! statement's source rows and clauses.
 
 use std::collections::BTreeMap;
 
@@ -17,14 +18,15 @@ use crate::{
 pub(crate) trait QueryPlanner<'a> {
     fn state(&mut self) -> &mut PlannerState<'a>;
 
-    /// Plans a whole query, such as the rows of INSERT, with one register for each non-junk target.
+    /// Plans a whole query, such as the rows of INSERT, with one register (value slot) for each non-junk target.
     fn plan_rows(&mut self, query: &Query) -> SqlResult<Branch>;
 
     /// Plans the FROM and WHERE of an UPDATE, DELETE or MERGE. `target` is the index of the written table in `query`.
     fn plan_source(&mut self, query: &Query, target: usize) -> SqlResult<WriteSource>;
 
-    /// Binds a clause, such as RETURNING, that reads given rows. `rows` has the columns of each relation by attribute
-    /// number. Whole-row references are built from them, and any other missing column fails with 0A000.
+    /// Plans a clause, such as RETURNING, that reads rows supplied by the caller. `rows` has each relation's column
+    /// expressions by attribute number. A whole-row reference is built from them; any other column that they lack fails
+    /// with 0A000.
     fn plan_clause(&mut self, clause: &Query, rows: Vec<BTreeMap<i16, Expr>>) -> SqlResult<Clause>;
 }
 
@@ -32,11 +34,11 @@ pub(crate) trait QueryPlanner<'a> {
 pub(crate) struct WriteSource {
     /// The plan of FROM and WHERE. The expressions in `targets` are not part of it.
     pub node: Node,
-    /// The query's target expressions, which read the registers of `node`. The target that identifies the old row
-    /// yields that row's storage key.
+    /// The query's target expressions, which read the registers (value slots) of `node`. The target that identifies the
+    /// old row yields that row's storage key.
     pub targets: Vec<Expr>,
-    /// The written table. It has a register for each visible column, and for the row's `ctid`, `tableoid`, key and
-    /// value.
+    /// The written table. It has a register (value slot) for each visible column, and for the row's `ctid`, `tableoid`,
+    /// key and value.
     pub table: TableRelation,
     pub recheck: Vec<RecheckStep>,
 }

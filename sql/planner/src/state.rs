@@ -27,7 +27,7 @@ pub struct PlanRequest<'a> {
     pub read_ts: Option<proto::Timestamp>,
     /// Whether the snapshot may have several rows with the same unique key ([`table::dead_rows`]).
     pub has_dead_rows: bool,
-    /// The runtime that evaluates constants and reports cancellation.
+    /// The expression evaluator's context. The planner uses it to fold constants and to check for query cancellation.
     pub runtime: &'a Runtime<'a>,
     /// The parameters of a custom plan, which become constants. `None` for a generic plan.
     pub parameters: Option<&'a [Value]>,
@@ -45,7 +45,7 @@ pub struct PlanRequest<'a> {
 pub(crate) struct PlannerState<'a> {
     pub request: PlanRequest<'a>,
     pub estimator: Estimator,
-    /// The description of each register, indexed by [`ColumnId`].
+    /// The description of each register (value slot), indexed by [`ColumnId`].
     pub columns: Vec<PlanColumn>,
     /// The subqueries of expressions, by [`crate::plan::SubplanId`].
     pub sublinks: Vec<SubLink>,
@@ -79,18 +79,19 @@ impl<'a> PlannerState<'a> {
         Ok(self.request.runtime.host().interrupted()?)
     }
 
-    /// A new register for a computed value.
+    /// Allocates a register (a value slot of the executor) for a computed value.
     pub fn new_column(&mut self, type_oid: u32) -> ColumnId {
         self.named_column(type_oid, "", "")
     }
 
-    /// A new register for a column of a relation.
+    /// Allocates a register (a value slot of the executor) for a column of a relation.
     pub fn named_column(&mut self, type_oid: u32, relation: &str, name: &str) -> ColumnId {
         self.columns.push(PlanColumn { type_oid, relation: relation.to_owned(), name: name.to_owned() });
         ColumnId(self.columns.len() as u32 - 1)
     }
 
-    /// Returns a table alias that is unique for EXPLAIN (`t`, `t_1`, `t_2`), and labels the table's registers with it.
+    /// Returns a table alias that is unique for EXPLAIN (`t`, `t_1`, `t_2`), and labels the table's registers (value
+    /// slots) with it.
     pub fn unique_alias(&mut self, name: &str, columns: impl Iterator<Item = ColumnId>) -> String {
         let earlier = *self.aliases.entry(name.to_owned()).and_modify(|count| *count += 1).or_default();
         let alias = if earlier == 0 { name.to_owned() } else { format!("{name}_{earlier}") };
@@ -98,7 +99,7 @@ impl<'a> PlannerState<'a> {
         alias
     }
 
-    /// The expression that reads a register.
+    /// Returns an expression that reads `column` from its register (its value slot at run time).
     pub fn column_expr(&self, column: ColumnId) -> Expr {
         eval::column(column, self.columns[column.index()].type_oid, -1)
     }

@@ -110,7 +110,7 @@ struct Activity {
     application_name: String,
     transaction: Option<TransactionActivity>,
     progress: Option<Progress>,
-    /// A lock wait of the statement is logged when it lasts this long.
+    /// How long a lock wait must last to be logged (`deadlock_timeout`); `None` if `log_lock_waits` is off.
     log_lock_waits_after: Option<Duration>,
 }
 
@@ -136,7 +136,8 @@ pub(crate) enum XidSnapshot {
     Known(String),
     /// The running statement takes the transaction's snapshot, so the result can be computed now.
     FirstStatement,
-    /// An earlier statement took the snapshot without calling `pg_current_snapshot()`, so the result is unknown.
+    /// The result cannot be computed: an earlier statement took the transaction's snapshot and did not call
+    /// `pg_current_snapshot()`.
     Missed,
 }
 
@@ -188,8 +189,8 @@ impl Backends {
         self.all.lock().values().map(|backend| backend.status()).collect()
     }
 
-    /// Returns the sessions with `log_lock_waits` on whose statement began before `time_us`, each with its
-    /// `deadlock_timeout`.
+    /// Returns the sessions that have `log_lock_waits` enabled and whose running statement began by `time_us`. Each is
+    /// paired with its `deadlock_timeout`.
     pub(crate) fn logging_lock_waits(&self, time_us: u64) -> Vec<(SessionStatus, Duration)> {
         let timeout = |backend: &Backend| {
             let activity = backend.activity.lock();
@@ -387,7 +388,8 @@ impl Backend {
         self.activity.lock().transaction.iter_mut().for_each(|open| open.xid = xid);
     }
 
-    /// Returns the open transaction's cached `pg_current_snapshot()`, or else whether it can still be computed.
+    /// Returns the result of `pg_current_snapshot()` that the open transaction has cached. If there is none, the
+    /// returned variant says whether that result can still be computed.
     pub(crate) fn xid_snapshot(&self) -> XidSnapshot {
         let activity = self.activity.lock();
         let Some(open) = &activity.transaction else { return XidSnapshot::FirstStatement };

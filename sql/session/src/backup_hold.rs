@@ -20,7 +20,7 @@ use proto::{
     keyspace::{SQL_KEYSPACE, index_prefix, index_range},
 };
 
-/// A backup's hold on dropped tables may be removed if it is not renewed within this time. Long enough for several
+/// How long a backup protects dropped tables from deletion without renewing its record. Long enough for several
 /// failovers.
 pub const TERM: Duration = Duration::from_secs(120);
 

@@ -154,7 +154,7 @@ struct Shared {
     closing: AtomicBool,
     wake: Notify,
     memory: Account,
-    /// The statement's current [`AdmissionWait`], as its number.
+    /// The resource (CPU or memory) that the statement is waiting for, as the integer value of an [`AdmissionWait`].
     admission_wait: AtomicI32,
 }
 
@@ -163,7 +163,8 @@ impl CancelToken {
     pub(crate) fn memory(&self) -> &Account {
         &self.0.memory
     }
-    /// Returns the resource that the running statement is queued for, as the number of an [`AdmissionWait`].
+    /// Returns the resource (CPU or memory) that the statement is waiting for, as the integer value of an
+    /// [`AdmissionWait`].
     pub(crate) fn admission_wait(&self) -> i32 {
         self.0.admission_wait.load(Ordering::Relaxed)
     }

@@ -29,8 +29,9 @@ pub struct ExecutionState<'a> {
     /// Whether the transaction continues after this statement, so that constraint errors must be raised now rather than
     /// at commit.
     pub eager: bool,
-    /// Whether reads may use a possibly stale local replica ([`kv::Txn::get_speculative`]). The commit follows at once
-    /// and validates them; after an error the statement reruns without this flag.
+    /// Whether the statement may read the row to change from a local follower, which may be stale
+    /// ([`kv::Txn::get_speculative`]). The commit validates that read. After an error the statement is retried without
+    /// this flag.
     pub may_speculate: bool,
     /// How rows are locked before they are changed. `None` means no locks: the commit follows at once and detects
     /// conflicts.

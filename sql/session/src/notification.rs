@@ -1,7 +1,7 @@
 //! Keys and records of notifications, and a transaction's pending LISTEN and NOTIFY actions. Pure logic, without I/O.
 //!
 //! ```text
-//!   newest       := sequence u64 BE                                                of the last notification
+//!   counter      := number of the newest notification u64 BE
 //!   notification := version u8 (1) ‖ process id u32 BE ‖ channel length u8 ‖ channel ‖ payload
 //! ```
 
@@ -16,9 +16,10 @@ use proto::{
 
 /// The system table of notifications.
 const TABLE: u32 = 9;
-/// The index id of the row that holds the newest notification's number. Every transaction with a NOTIFY updates it.
+/// The index id (a part of the key prefix) of the counter row, which holds the newest notification's number. Every
+/// transaction with a NOTIFY updates that row.
 const NEWEST: u32 = 0;
-/// The index id of the notifications, keyed by their number.
+/// The index id (a part of the key prefix) under which notifications are stored, ordered by their number.
 const SENT: u32 = 1;
 const VERSION: u8 = 1;
 /// Maximum bytes of a channel's name, as for any identifier.

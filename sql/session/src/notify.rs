@@ -100,7 +100,8 @@ impl Channels {
         let mut state = self.state.lock();
         let listener = state.listeners.entry(backend.pid).or_insert_with(|| (Arc::clone(backend), BTreeSet::new()));
         listener.1.insert(channel);
-        // Start the delivery task while holding `state`, because the task also decides to stop under that lock.
+        // Start the delivery task if none is running. The `state` lock is still held, so a running task cannot decide
+        // to stop in the meantime.
         if self.seen.borrow().is_none() {
             self.seen.send_replace(Some(newest));
             let this = Arc::clone(self);

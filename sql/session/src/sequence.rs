@@ -46,18 +46,18 @@ const MAX_POOLS: NonZeroUsize = NonZeroUsize::new(10_000).expect("not zero");
 /// Maximum number of values in one reservation. They are held in memory.
 const MAX_RESERVED: u64 = 100_000;
 
-/// After `AHEAD.start` calls of `nextval`, a statement starts to reserve values in advance. It then reserves as many as
-/// it has used, at most `AHEAD.end`.
+/// The limits for prefetching sequence values. Once a statement has called `nextval` `AHEAD.start` times, it reserves
+/// values in batches. A batch has as many values as the statement has used so far, at most `AHEAD.end`.
 const AHEAD: std::ops::Range<u64> = 32..1024;
 
-/// The number of values that a busy sequence commits in advance, like PostgreSQL's `SEQ_LOG_VALS`. They are skipped
-/// when the region's leader changes.
+/// The number of extra values that are reserved with each write of a heavily used sequence, like PostgreSQL's
+/// `SEQ_LOG_VALS`. The Raft leader hands them out from memory, so a leader change leaves a gap.
 const SPARE_VALUES: u64 = 32;
-/// A sequence counts as busy, and commits values in advance, while this node's count of its recent reservations is at
-/// least this high. The count decays over time, like a leaky bucket.
+/// The number of recent reservations on this node from which a sequence counts as heavily used. Extra values are then
+/// reserved in advance. The count decays over time, like a leaky bucket.
 const BUSY_RESERVATIONS: u64 = 128;
-/// The decay rate of the count of a sequence's recent reservations: it drops by one for each full interval of this
-/// length that passes between two reservations.
+/// The decay interval of a sequence's count of recent reservations. The count drops by one for each such interval that
+/// passes without a reservation.
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A leaky bucket that measures how often this node reserves values of a sequence.
@@ -107,7 +107,8 @@ impl Pool {
 /// The sequence values that a node has reserved.
 pub struct Pools {
     client: kv::Client,
-    /// The reserved values by sequence (value id, version), so that ALTER SEQUENCE invalidates earlier reservations.
+    /// The pool of reserved values of each sequence. The key includes the sequence's version, so that values reserved
+    /// before an ALTER SEQUENCE are not used after it.
     pools: Mutex<LruCache<(u32, u64), Arc<Pool>>>,
 }
 
@@ -213,8 +214,8 @@ impl Sequences {
         *self.lock_timeout.lock() = timeout;
     }
 
-    /// Takes a non-DDL table lock on a sequence, and returns its definition under that lock. Fails with 40P01, 55P03,
-    /// or 42P01 if it was dropped.
+    /// Locks a sequence in `mode`, one of the modes of queries and DML, and returns its current definition. Fails with
+    /// 40P01 on a deadlock, 55P03 at the lock timeout, and 42P01 if the sequence was dropped.
     async fn lock(&self, sequence: &Sequence, mode: Mode) -> SqlResult<Sequence> {
         loop {
             let LockOwner { txn, fence, tables } = {
@@ -287,7 +288,8 @@ impl Sequences {
         self.draw(sequence, 1).await?.pop().ok_or_else(|| SqlError::internal("nothing was drawn"))
     }
 
-    /// Gives the values reserved but not used back to their sequences. If that fails or is cancelled, they are skipped.
+    /// Gives back the sequence values that the statement has reserved but not used. If that fails or is cancelled, the
+    /// sequence just has a gap.
     pub fn give_back(&self) -> impl Future<Output = ()> {
         let ahead = std::mem::take(&mut self.seen.lock().ahead);
         async move {

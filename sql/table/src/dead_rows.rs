@@ -1,9 +1,10 @@
 //! Dead rows: row versions that a transaction's snapshot must still see, but that a read by key no longer returns.
 //!
-//! A read returns only one value for a key. So it misses a row of the snapshot in two cases: another transaction freed
-//! the row's key or one of its unique values and this transaction reused it, or the table was copied without the row
-//! ([`crate::old_snapshot`]). Scans add such rows under keys with a marker prefix. Locking or writing such a row fails
-//! with 40001.
+//! This happens in two cases:
+//! - Another transaction deleted or changed the row, and this transaction then reused its key or a unique value.
+//! - The table was rewritten after the row was deleted ([`crate::old_snapshot`]).
+//!
+//! Scans return such rows in addition, under keys with a marker prefix. Locking or writing one fails with 40001.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -30,25 +31,28 @@ pub fn is_dead(key: &[u8]) -> bool {
 
 /// A row that scans must return in addition to the rows that they read.
 pub struct ExtraRow {
-    /// The row's real key, without the marker prefix that `dead_key` adds.
+    /// The key under which the row is stored. Unlike the result of `dead_key`, it has no marker prefix.
     pub key: Bytes,
     /// The row's stored value.
     pub value: Bytes,
-    /// True for a row that only the snapshot still sees. False for the transaction's own row that has reused its key.
+    /// True for a deleted row that only the transaction's snapshot still sees. False for a row that the transaction
+    /// itself has inserted under the same key.
     pub is_dead: bool,
 }
 
 /// The rows to add to and remove from the reads of one table, so that a statement sees its snapshot correctly.
 #[derive(Default)]
 pub struct RowCorrections {
-    /// The rows to add to a scan. A row of the snapshot precedes the transaction's own row with the same key.
+    /// The rows that a scan must return in addition to those that it reads. If two have the same key, the snapshot's
+    /// version comes before the version that the transaction wrote.
     pub extra: Vec<ExtraRow>,
     hidden: BTreeSet<Bytes>,
     substitute: Option<Arc<SubstituteSnapshot>>,
 }
 
 impl RowCorrections {
-    /// Determines which rows the scans of `table` through `reader` must add or skip in order to match the snapshot.
+    /// Determines which rows the scans of `table` through `reader` must add or skip, so that they return exactly what
+    /// the transaction's snapshot should see.
     pub async fn load(reader: &Reader, table: &Table) -> SqlResult<Self> {
         let (txn, mut this) = (reader.txn(table.storage_id), RowCorrections::default());
         if let Some(snapshot) = reader.old_snapshot(table.storage_id) {
@@ -81,7 +85,7 @@ impl RowCorrections {
         self.hidden.contains(key) || self.substitute.as_ref().is_some_and(|other| other.newer_keys().contains(key))
     }
 
-    /// Whether reads need no correction.
+    /// Returns true if the transaction's reads need no rows added or hidden.
     pub fn is_empty(&self) -> bool {
         self.extra.is_empty() && self.substitute.as_ref().is_none_or(|other| other.newer_keys().is_empty())
     }

@@ -14,10 +14,11 @@ use parking_lot::Mutex;
 const MAX_TABLES: NonZeroUsize = NonZeroUsize::new(1024).expect("not zero");
 
 struct Entry<T> {
-    /// Keeps the descriptor's address, which is the cache key, from being reused.
+    /// A weak reference to the table descriptor. It keeps the descriptor's address, which is the cache key, from being
+    /// reused.
     _descriptor: Weak<TableDescriptor>,
-    /// The [`pg::types::generation`] from just before `value` was compiled. It changes with the user-defined types,
-    /// which makes the entry stale.
+    /// The version counter of the user-defined types ([`pg::types::generation`]) from just before `value` was compiled.
+    /// The entry is stale once that counter has changed.
     generation: u64,
     value: Arc<T>,
 }

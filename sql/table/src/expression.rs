@@ -25,8 +25,8 @@ use pg::{
     tree::{self, Expr, ExprKind, Volatility},
 };
 
-/// The name of a dummy table. To get an expression with its assignment cast, an INSERT of the expression into this
-/// table is analysed.
+/// The name of a dummy table. To compile an expression together with its assignment cast, an INSERT of the expression
+/// into this table is analysed.
 const ASSIGNED: &str = "assigned to";
 
 /// The id of the dummy table `ASSIGNED`. No user table has this id.
@@ -41,15 +41,15 @@ static DEFAULT_FACTS: LazyLock<SessionSnapshot> = LazyLock::new(SessionSnapshot:
 
 /// Evaluates stored expressions, such as defaults and checks, whose values may depend on session state.
 pub trait Evaluator {
-    /// Evaluates an expression over the row in `registers`.
+    /// Evaluates an expression over a row. `registers` holds the row's values, indexed by column position.
     fn evaluate(&self, expression: &Expression, registers: &[Value]) -> SqlResult<Value>;
 }
 
 /// An evaluator that can be held across an `await`.
 pub type SharedEvaluator<'a> = &'a (dyn Evaluator + Sync);
 
-/// Evaluates expressions with only the user, the time and the formats in the settings. A function that needs a real
-/// session fails with 0A000.
+/// Evaluates expressions outside a session, knowing only the user, the time and the output formats. A function that
+/// needs a real session fails with 0A000.
 impl Evaluator for FormatSettings {
     fn evaluate(&self, expression: &Expression, registers: &[Value]) -> SqlResult<Value> {
         let mut facts = values::facts(self, self.now_us);
@@ -94,7 +94,8 @@ impl fmt::Debug for Expression {
     }
 }
 
-/// Analyses a statement that wraps a stored expression, whose names were resolved when it was defined.
+/// Analyses a statement that was built around a stored expression, such as a default or a check. The names in that
+/// expression were already resolved when it was defined.
 fn analysed(sql: &str, mut names: AnalyzerCatalog) -> SqlResult<Statement> {
     let parsed = pg::parse(sql)?.pop().ok_or_else(|| SqlError::syntax("syntax error at end of input"))?;
     names.add_aliases(sql)?;
@@ -292,8 +293,8 @@ fn only_value(statement: &Statement) -> SqlResult<Expr> {
     Ok(expr)
 }
 
-/// Replaces a column reference by its register and records it in `reads`. Returns false for any other node. Fails with
-/// 0A000 for subqueries, aggregates and window functions.
+/// If `expr` is a column reference, replaces it by a read from the row's array of values, and records the column in
+/// `reads`. Returns false for any other node. Fails with 0A000 for subqueries, aggregates and window functions.
 fn bind_column(
     expr: &mut Expr,
     table: Option<&TableDescriptor>,

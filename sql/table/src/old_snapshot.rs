@@ -10,9 +10,8 @@
 //!   a copy, as for ADD PRIMARY KEY   the snapshot's rows  now, corrected by a comparison with the old storage
 //! ```
 //!
-//! The comparison sums the row hashes of both storages into buckets, and then matches the rows of the buckets that
-//! differ. So its memory use grows only with the changes since the snapshot, and the two storages need no common key or
-//! order.
+//! The comparison first sums the row hashes of each storage into buckets. It then matches rows only in the buckets that
+//! differ, so its memory use grows only with the number of changes since the snapshot.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -107,13 +106,13 @@ async fn has_keys(txn: &Txn, range: KeyRange) -> Result<bool, kv::Error> {
 }
 
 /// A row's key and value, re-encoded for the table's current descriptor. The key is empty if it is a hidden row id,
-/// because copying a table does not preserve row ids.
+/// because rewriting a table does not preserve row ids.
 type Content = (Bytes, Bytes);
 
 /// A table before or after a rewrite, as one side of the comparison of its rows.
 struct Side<'a> {
     txn: &'a Txn,
-    /// The descriptor for decoding the stored rows. It has the storage id and key of this version of the table, and all
+    /// The descriptor for decoding this side's stored rows. It combines this side's key range and primary key with the
     /// columns of `table`.
     stored: &'a TableDescriptor,
     table: &'a TableDescriptor,

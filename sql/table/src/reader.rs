@@ -1,4 +1,4 @@
-//! The transactions through which a statement reads its tables.
+//! The KV transaction handles through which a SQL statement reads its tables.
 
 use std::sync::Arc;
 
@@ -10,11 +10,10 @@ use crate::{
 };
 
 /// The unpublished tables that running statements are writing or checking. A table is unpublished if this transaction
-/// has created or rebuilt it, so that no other transaction sees it yet. Each entry is a storage id and the separate KV
-/// transaction that holds the writes to it.
+/// has created or rebuilt it, so that no other transaction sees it yet.
 ///
-/// Such a KV transaction commits only when its statement ends, so the statement's triggers and functions must read and
-/// write through it.
+/// Each entry is a storage id, and the separate KV transaction that holds the statement's writes to that table.
+/// Triggers and functions must use the same KV transaction, because it commits only when the statement ends.
 #[derive(Clone, Default)]
 pub struct OpenFills(Vec<(u32, kv::Txn)>);
 
@@ -23,7 +22,8 @@ impl OpenFills {
     pub fn tables(&self) -> &[(u32, kv::Txn)] {
         &self.0
     }
-    /// Adds a table with its KV transaction from `reader`, if other transactions cannot see the table yet.
+    /// Adds the table with this storage id, if it is still invisible to other transactions. It will be read through the
+    /// KV transaction that `reader` uses for it.
     pub fn include(&mut self, storage_id: u32, reader: &Reader) {
         if reader.is_unpublished(storage_id) && self.txn(storage_id).is_none() {
             self.0.push((storage_id, reader.txn(storage_id).reading_newest()));
@@ -42,16 +42,16 @@ impl std::fmt::Debug for OpenFills {
 
 /// Selects the KV transaction through which a statement reads each table, by the table's storage id. Cheap to clone.
 ///
-/// A table that this transaction has created, truncated or rebuilt is unpublished: it is filled outside the
-/// transaction's write buffer, under a storage id that no other transaction knows yet. It is read at a later snapshot
-/// than all other tables.
+/// Most tables are read through the session's transaction. The exception is an unpublished table: one that this
+/// transaction has created, truncated or rebuilt, and that no other transaction knows yet. Its rows are written outside
+/// the transaction's write buffer, so it is read at a later snapshot.
 #[derive(Clone)]
 pub struct Reader {
     main: kv::Txn,
     unpublished: Option<(Arc<[u32]>, kv::Txn)>,
     enclosing: OpenFills,
-    /// The tables that were rewritten after the snapshot of `main`. Each entry has the storage id, the corrections for
-    /// reading it, and the transaction handle to read it through.
+    /// The tables that were rewritten after the transaction's snapshot. Each entry has the table's storage id, the rows
+    /// to add and hide when reading it, and the transaction handle to read it through.
     old_snapshots: Vec<(u32, Arc<OldSnapshot>, kv::Txn)>,
     counters: Arc<Counters>,
 }
@@ -78,8 +78,8 @@ impl Reader {
         self.unpublished = Some((storage_ids, txn));
         self
     }
-    /// Prepares the reader of a nested statement, such as one in a trigger. It reads the new tables that the enclosing
-    /// statements are filling through those statements' KV transactions.
+    /// Prepares the reader of a nested statement, such as one in a trigger. If an enclosing statement is still filling
+    /// a new table, the nested one must read that table through the same KV transaction.
     pub fn within(self, enclosing: &OpenFills) -> Self {
         Reader { enclosing: enclosing.clone(), ..self }
     }
@@ -100,15 +100,17 @@ impl Reader {
             ));
         }
     }
-    /// Returns the snapshot that [`Reader::add_old_snapshot`] has registered for a storage.
+    /// Returns how an old snapshot reads the table with this storage id, if [`Reader::add_old_snapshot`] has registered
+    /// that.
     pub fn old_snapshot(&self, storage_id: u32) -> Option<&OldSnapshot> {
         self.old_snapshots.iter().find(|(id, ..)| *id == storage_id).map(|(_, snapshot, _)| &**snapshot)
     }
-    /// Whether reads of some table may need corrections to match the snapshot (see `dead_rows`).
+    /// Whether reads of some table may have to add or hide rows in order to match the transaction's snapshot (see
+    /// `dead_rows`).
     pub fn needs_corrections(&self) -> bool {
         self.main.has_reinserted() || self.old_snapshots.iter().any(|(_, snapshot, _)| snapshot.differs())
     }
-    /// Whether the storage is unpublished, that is, known only to this transaction.
+    /// Whether the table's key range (storage) is unpublished: created by this transaction, and unknown to all others.
     pub fn is_unpublished(&self, storage_id: u32) -> bool {
         self.unpublished.as_ref().is_some_and(|(ids, _)| ids.contains(&storage_id))
     }

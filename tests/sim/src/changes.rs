@@ -31,20 +31,21 @@ use crate::{
 
 /// The maximum pause between two random region changes.
 const PAUSE_MAX: Duration = Duration::from_millis(800);
-/// How long the harness waits for a change. It may still take effect later.
+/// How long the harness waits for a requested region change. The change may still take effect later.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// After starting a leadership transfer, the old leader may be cut off from incoming messages within this time: about
-/// when the new leader requests votes.
+/// The maximum delay between starting a leadership transfer and cutting the old leader off from incoming messages. It
+/// is about the time until the new leader requests votes.
 const DEAF_WITHIN_MAX: Duration = Duration::from_millis(4);
 /// During a leadership transfer, the harness may drop all messages to the old leader for this long: about one leader
 /// lease.
 const DEAF_FOR: Duration = Duration::from_millis(300);
-/// No region is split once there are this many: enough for many boundaries, few enough for quick elections.
+/// The number of regions at which the harness stops splitting. It gives many region boundaries, but keeps elections
+/// quick.
 const REGIONS_AT_MOST: usize = 16;
 /// The first region or peer id that the test harness allocates for its splits and membership changes.
 const FIRST_ID: u64 = 10_000;
 
-/// Draws a random split key. The workload supplies it.
+/// A function, supplied by the workload, that draws a random key at which to split a region.
 pub type SplitKeyGenerator = Arc<dyn Fn(&mut ChaCha8Rng) -> Option<Bytes> + Send + Sync>;
 
 /// Direct access to a cluster's stores, for requesting region changes.
@@ -165,7 +166,8 @@ impl RegionChanger {
         self.note("splits", async move { store.split(&target, at).await.map(drop) }).await;
     }
 
-    /// Merges a region into a neighbour on the same stores. If their stores differ, moves its replicas instead.
+    /// Merges a region into a neighbour. That needs both to have replicas on the same stores; if they do not, moves the
+    /// region's replicas instead.
     async fn merge(&self, led: &[LedRegion], next_id: &mut u64, rng: &mut ChaCha8Rng) {
         let source = &led[rng.random_range(0..led.len())];
         let (range, merges_right) = (&source.region.range, rng.random_bool(0.5));
@@ -211,8 +213,8 @@ impl RegionChanger {
         self.note("memberships", async move { store.change_peers(&target, changes).await.map(drop) }).await;
     }
 
-    /// Returns a deliberately unsafe membership change, if one of the region's three voters is down: the demotion of a
-    /// live voter, which would cost the region its quorum.
+    /// Returns a deliberately unsafe membership change, or `None` unless one of the region's three voters is down. The
+    /// change demotes a live voter, which would cost the region its quorum.
     fn spite(&self, led: &LedRegion) -> Option<PeerChange> {
         let voters: Vec<_> = led.region.peers.iter().filter(|p| p.role == PeerRole::Voter).collect();
         let down = |p: &&&Peer| self.stores.store(node_of(p.store)).is_none();
@@ -328,7 +330,8 @@ impl RegionChanger {
     }
 }
 
-/// Returns the next peer changes that move `source` to the stores of `into`, as voters.
+/// Returns the next membership changes that move the replicas of the region `source` to the stores of the region
+/// `into`, so that the two can merge.
 fn come_together(source: &LedRegion, into: &Region, next_id: &mut u64) -> Vec<PeerChange> {
     let mut changes = Vec::new();
     for there in &into.peers {

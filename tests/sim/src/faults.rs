@@ -25,20 +25,20 @@ pub trait FaultTarget: Send + Sync + 'static {
     fn crash(&self, node: NodeIndex);
     /// Restarts a node from the contents of its disk.
     fn boot(&self, node: NodeIndex);
-    /// Returns whether the node leads any region. Faults prefer to hit leaders.
+    /// Returns whether the node is the Raft leader of any region. Faults prefer to hit leaders.
     fn leads(&self, node: NodeIndex) -> bool;
     /// Returns whether the node leads PD's region.
     fn leads_pd(&self, node: NodeIndex) -> bool;
     /// Returns the regions, with their Raft terms, that the node leads and in which another voter is ready to take
     /// over.
     fn leads_beside_heirs(&self, node: NodeIndex) -> BTreeSet<(RegionId, Term)>;
-    /// Returns a receiver for the store that wins the next election, in any region.
+    /// Returns a channel that receives the id of the next store to win a Raft election, in any region.
     fn next_election(&self) -> oneshot::Receiver<StoreId>;
     /// The node's disk.
     fn disk(&self, node: NodeIndex) -> &Disk;
-    /// Returns a receiver for the store that next starts to apply a snapshot.
+    /// Returns a channel that receives the id of the next store that starts to apply a Raft snapshot.
     fn next_snapshot(&self) -> oneshot::Receiver<StoreId>;
-    /// Returns a receiver for the store that next applies a region merge.
+    /// Returns a channel that receives the id of the next store to apply a region merge.
     fn next_merge(&self) -> oneshot::Receiver<StoreId>;
     /// Moves the node's wall clock.
     fn jump_clock(&self, node: NodeIndex, by_ms: i64);
@@ -74,27 +74,28 @@ pub enum Fault {
     SlowDisk,
     /// A node's disk completes no sync for a while.
     StalledDisk,
-    /// A disk fills up until its free space is below the store's reserve. The store must hand over its leaderships
-    /// without an election timeout.
+    /// A disk fills up until its free space is below the minimum that the store reserves. The store must then transfer
+    /// its Raft leaderships, without waiting for an election timeout.
     FullDisk,
     /// A log write fails, and the store crashes.
     FailedLog,
     /// A node's wall clock jumps forwards or backwards by up to five seconds.
     ClockJump,
-    /// All wall clocks go back by the fault's duration, so that PD's timestamps advance only in their logical part.
+    /// All wall clocks are set back by the fault's duration. Meanwhile the physical part of PD's timestamps stands
+    /// still, and only their logical counter advances.
     StandingClock,
     /// For longer than a gateway's catalog lease, a node is isolated, or can send but not receive, or is paused.
     Exile,
     /// Like `Exile` (a node is isolated or paused), but long enough for the other nodes to act on its expired leases.
     LongExile,
-    /// A node is paused or isolated for so long that schema changes stop waiting for its gateway, and complete before
-    /// it returns.
+    /// A node is paused or isolated for so long that its catalog lease expires. Schema changes stop waiting for it, and
+    /// complete before it returns.
     Absence,
     /// A node runs only a tenth of the time, in short bursts, as on an overloaded machine.
     Starvation,
 }
 
-/// The faults that every kind of cluster must tolerate.
+/// The standard set of faults, which every kind of simulated cluster must tolerate.
 pub const USUAL: &[Fault] = &[
     Fault::Crash,
     Fault::CrashAll,
@@ -111,7 +112,7 @@ pub const USUAL: &[Fault] = &[
     Fault::ClockJump,
 ];
 
-/// Faults that delay writes after their timestamps are chosen, plus a few that make leaders change.
+/// The faults that delay a write after it has got its timestamp, plus a few faults that cause Raft leader changes.
 pub const DELAYS: &[Fault] = &[
     Fault::SlowDisk,
     Fault::StalledDisk,
@@ -159,26 +160,28 @@ const LASTS_MAX: Duration = Duration::from_millis(3000);
 const EXILE_MIN: Duration = Duration::from_millis(8300);
 const EXILE_MAX: Duration = Duration::from_millis(9900);
 const LONG_EXILE_MAX: Duration = Duration::from_secs(14);
-/// The duration of `Fault::Absence`: long enough for a gateway to count as gone (10 s) and a schema change to complete,
-/// but short enough that the node's operations continue instead of timing out (15 s).
+/// The minimum duration of `Fault::Absence`. It is long enough for the node to count as dead (10 s), so that a schema
+/// change completes without it. It is short enough that the node's own operations do not time out (15 s).
 const ABSENCE_MIN: Duration = Duration::from_millis(12_000);
 const ABSENCE_MAX: Duration = Duration::from_millis(14_500);
-/// The range of a brief downtime, or of a disk stall before a crash: much shorter than an election.
+/// The minimum and maximum length of a brief node downtime, or of a disk stall before a crash. Both are much shorter
+/// than a Raft election.
 const BLINK_MIN: Duration = Duration::from_millis(10);
 const BLINK_MAX: Duration = Duration::from_millis(250);
-/// The maximum number of restarts of the middle node in `Fault::Bridge`.
+/// The maximum number of times that `Fault::Bridge` restarts the node which can still reach both separated nodes.
 const RESTARTS_MAX: u32 = 8;
 /// The minimum time for which `Fault::Relapse` isolates a node. That is long enough for the others to truncate the Raft
 /// log entries that it misses, so that it needs a snapshot.
 const AWAY_MIN: Duration = Duration::from_millis(1800);
 /// How long `Fault::Relapse` waits for a snapshot to start.
 const SNAPSHOT_WAIT: Duration = Duration::from_millis(2000);
-/// Roughly the time that applying a snapshot takes. The crash comes at a random point within it.
+/// The maximum delay between the start of applying a Raft snapshot and the injected crash. Applying one takes roughly
+/// this long.
 const SNAPSHOT_STEPS_MAX: Duration = Duration::from_millis(8);
 /// How long `Fault::HeirDies`, which crashes a node right after a region merge, waits for such a merge.
 const MERGE_WAIT: Duration = Duration::from_millis(4000);
-/// The maximum delay between a region merge and the crash: about one log write and sync. The merged-away region's Raft
-/// log may be deleted by then, while the state engine is not synced yet.
+/// The maximum delay between a region merge and the injected crash: about one log write and sync. The crash should come
+/// after the source region's Raft log is deleted, but before the merged state is synced.
 const HEIR_LIVES_MAX: Duration = Duration::from_millis(60);
 /// How long `Fault::Coup` waits for an election.
 const ELECTION_WAIT: Duration = Duration::from_millis(3000);
@@ -190,7 +193,8 @@ const FREE_BYTES: [u64; 2] = [300 << 20, 10 << 20];
 const HAND_OVER_MAX: Duration = Duration::from_secs(4);
 /// The delay before a second check, so that a leadership transfer in progress does not count as a failure.
 const LOOK_AGAIN: Duration = Duration::from_millis(1200);
-/// The maximum time between a node's election win and its injected crash: about one disk write for its first entry.
+/// The maximum time between a node's Raft election win and its injected crash. It is about as long as the disk write of
+/// the new leader's first log entry.
 const GRACE_MAX: Duration = Duration::from_millis(2);
 
 /// Injects faults of `kinds` until `until`, then heals everything and boots the nodes that are down.
@@ -268,7 +272,7 @@ impl Nemesis {
             Fault::Exile => self.exile(node, EXILE_MIN..EXILE_MAX).await,
             Fault::LongExile => self.exile(node, EXILE_MAX..LONG_EXILE_MAX).await,
             Fault::Absence => self.absence(node).await,
-            // These two faults return at once, and overlap with the following ones.
+            // These two disk faults are only started here, so they overlap with the faults that are injected next.
             Fault::SlowDisk => self.victim.disk(node).slow_down(lasts),
             Fault::StalledDisk => self.victim.disk(node).stall(lasts),
             Fault::FullDisk => self.fill_disk(node, lasts).await,
@@ -339,8 +343,8 @@ impl Nemesis {
         }
     }
 
-    /// Injects `Fault::Absence`: pauses or isolates a node until its SQL gateway counts as gone. PD's node is mostly
-    /// spared, because a newly elected PD takes longer to declare a gateway gone.
+    /// Injects `Fault::Absence`: pauses or isolates a node until PD declares its SQL layer dead. The PD leader's node
+    /// is mostly spared, because a newly elected PD takes longer to do that.
     async fn absence(&mut self, any: NodeIndex) {
         self.world.count("absences", 1);
         let lasts = self.rng.random_range(ABSENCE_MIN..ABSENCE_MAX);
@@ -379,8 +383,8 @@ impl Nemesis {
             let (up, down) =
                 (self.rng.random_range(BLINK_MIN..BLINK_MAX * 2), self.rng.random_range(BLINK_MIN..BLINK_MAX / 3));
             self.wait(up).await;
-            // The middle node is the only one that reaches both others. After its restart, briefly cut it off from one
-            // of them, so that the other one may reach it first.
+            // The restarted node is the only one that reaches both separated nodes. Briefly cut it off from one of
+            // them, so that the other one may reach it first.
             let mute = ends[self.rng.random_range(0..ends.len())];
             let muted = self.rng.random_range(BLINK_MIN..BLINK_MAX);
             self.network.cut(mute, middle);
@@ -437,7 +441,8 @@ impl Nemesis {
             _ => return self.network.heal(),
         };
         self.world.count("coups", 1);
-        // Crash before or after the voters have synced the winner's first entry.
+        // Choose a random delay, so that the newly elected leader crashes either before or after the voters have synced
+        // its first log entry.
         let grace = self.rng.random_range(Duration::ZERO..GRACE_MAX);
         self.wait(grace).await;
         others.iter().for_each(|&node| self.victim.crash(node));
@@ -446,7 +451,7 @@ impl Nemesis {
             let down = self.rng.random_range(BLINK_MIN..BLINK_MAX);
             self.wait(down).await;
             self.victim.boot(node);
-            // Leave time for the old leader and the restarted voters to hold another election.
+            // Leave time for the old Raft leader and the restarted voters to hold another election.
             let alone = self.rng.random_range(BLINK_MIN..ELECTION_WAIT / 2);
             self.wait(alone).await;
         }

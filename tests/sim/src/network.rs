@@ -169,7 +169,8 @@ impl Network {
         }
     }
 
-    /// Returns whether the next chunk of a bulk transfer is corrupted. The probability equals the loss rate.
+    /// Randomly decides whether the next chunk of a bulk transfer is corrupted. The probability equals the message loss
+    /// rate.
     pub fn bends(&self) -> bool {
         let mut links = self.links.lock();
         let lost = links.quality.lost_per_mille;

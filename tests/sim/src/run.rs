@@ -53,8 +53,8 @@ const MOVING_NODES: usize = 5;
 const SESSIONS: usize = 3;
 /// The duration of a run's fault injection phase: enough for about ten faults.
 const TORMENT: Duration = Duration::from_secs(25);
-/// The duration of the fault injection phase in runs that let the catalog leases of SQL gateways expire. It is longer
-/// because one such fault takes about half of [`TORMENT`].
+/// The duration of the fault injection phase in runs that let the catalog leases of SQL nodes expire. It is longer than
+/// the usual [`TORMENT`], because one such fault takes about half of that time.
 #[cfg(feature = "sql")]
 const LONG_TORMENT: Duration = Duration::from_secs(40);
 /// The time limit for the cluster to settle (elections, expired locks), before the first fault and after the last.
@@ -73,27 +73,27 @@ pub enum Kind {
     Register,
     /// Transfers between accounts, whose sum must stay constant.
     Bank,
-    /// `Bank` on more nodes than a region has replicas. PD splits and moves regions, and replaces the replicas of a
-    /// silent store.
+    /// The bank workload (`Bank`) on more nodes than a region has replicas. PD splits and moves regions, and replaces
+    /// the replicas of an unresponsive store.
     Rebalance,
-    /// [`Kind::Register`] through SQL.
+    /// The register workload ([`Kind::Register`]), run through SQL.
     #[cfg(feature = "sql")]
     SqlRegister,
-    /// [`Kind::Bank`] through SQL.
+    /// The bank workload ([`Kind::Bank`]), run through SQL.
     #[cfg(feature = "sql")]
     SqlBank,
     /// SQL tables that are truncated and recreated while other sessions insert into them.
     #[cfg(feature = "sql")]
     Schema,
-    /// [`Kind::Register`] through the public KV service.
+    /// The register workload ([`Kind::Register`]), run through the public KV service.
     PublicKv,
     /// Transactions that exclude each other with row locks.
     RowLock,
     /// Transactions that read and append to lists at SERIALIZABLE, checked for dependency cycles.
     Append,
-    /// `Append` at REPEATABLE READ.
+    /// The list-append workload (`Append`) at REPEATABLE READ.
     AppendSnapshot,
-    /// `Append` at READ COMMITTED.
+    /// The list-append workload (`Append`) at READ COMMITTED.
     AppendCommitted,
     /// SQL foreign keys: parent rows are deleted while child rows are inserted.
     #[cfg(feature = "sql")]
@@ -106,12 +106,14 @@ pub enum Kind {
     Advisory,
     /// Bank transfers, with concurrent reads of past timestamps from any replica.
     FollowerRead,
-    /// [`Kind::Bank`] with transactions that flush their write buffer to the stores after every step, as large ones do.
+    /// The bank workload ([`Kind::Bank`]), with transactions that flush their write buffer to the stores after every
+    /// step, as large transactions do.
     LargeTxn,
     /// A SQL index is rebuilt while nodes are paused or isolated for longer than their catalog leases.
     #[cfg(feature = "sql")]
     IndexBuild,
-    /// [`Kind::Append`] without think time, mixed with single-key reads of the newest version.
+    /// The list-append workload ([`Kind::Append`]) without think time, mixed with single-key reads of the newest
+    /// version.
     AppendContended,
     /// Scans through the stores' columnar cache (column blocks), concurrent with writes and bulk loads.
     ColumnBlocks,
@@ -121,10 +123,11 @@ pub enum Kind {
     /// Statements that exercise the SQL executor: joins, triggers, spills to disk, and row rechecks after lock waits.
     #[cfg(feature = "sql")]
     Warehouse,
-    /// Gateways in three zones, with PD following placement policies that keep changing.
+    /// The placement workload: the nodes are in three zones, and PD has to follow placement policies that keep
+    /// changing.
     #[cfg(feature = "sql")]
     Placement,
-    /// [`Kind::SqlRegister`] on nodes that are short of CPU.
+    /// The SQL register workload ([`Kind::SqlRegister`]) on nodes that are short of CPU.
     #[cfg(feature = "sql")]
     Starved,
 }
@@ -169,7 +172,7 @@ pub const KINDS: &[Kind] = &[
 ];
 
 impl Kind {
-    /// Returns the faults to inject, and for how long.
+    /// Returns the kinds of faults to inject, and the length of the fault injection phase.
     fn torment(self) -> (Vec<Fault>, Duration) {
         match self {
             Kind::Stores => ([faults::USUAL, &[Fault::HeirDies]].concat(), TORMENT),

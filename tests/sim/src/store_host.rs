@@ -39,7 +39,7 @@ const WAKE_UP_MAX: Duration = Duration::from_micros(40);
 /// The number of election timeouts after which every leader knows that a store is dead: two, plus one for clock drift
 /// and network delay.
 const SILENT_ELECTIONS: u32 = 3;
-/// The maximum time that one apply round takes.
+/// The maximum simulated time for applying one batch of committed Raft entries.
 const APPLY_MAX: Duration = Duration::from_micros(300);
 /// The maximum time that creating a snapshot takes.
 const MAKE_MAX: Duration = Duration::from_millis(30);
@@ -236,8 +236,7 @@ impl StoreHost {
         }
     }
 
-    /// Sets a timer to wake the store when the Raft appends that it is delaying are due, which may be before its next
-    /// tick.
+    /// Sets a timer that wakes the store when its delayed Raft appends are due. That may be before its next tick.
     fn set_alarm(self: &Arc<Self>) {
         let due = {
             let mut busy = self.busy.lock();
@@ -309,7 +308,7 @@ impl StoreHost {
         });
     }
 
-    /// Begins the next task of one of the snapshot driver's threads.
+    /// Begins the next queued task of one of the store's simulated Raft snapshot threads.
     fn next_snapshot(self: &Arc<Self>, thread: usize) {
         let (task, after) = {
             let mut busy = self.busy.lock();
@@ -363,7 +362,8 @@ impl StoreHost {
                 world.fail(format!("{region}: {} begins a log anew that exists", self.handle.store()));
             }
             for entry in change.entries.iter().filter(|entry| !entry.context.is_empty()) {
-                // Skip entries whose context is not a membership, such as those of merges.
+                // Skip Raft log entries whose context does not decode as a region membership, such as those of region
+                // merges.
                 let Ok(wanted) = wire::Membership::decode(&*entry.context) else { continue };
                 let peers: Vec<_> = wanted.peers.into_iter().filter_map(|p| Peer::try_from(p).ok()).collect();
                 if peers.iter().any(|p| matches!(p.role, PeerRole::IncomingVoter | PeerRole::DemotingVoter)) {
@@ -396,7 +396,7 @@ impl StoreHost {
     }
 }
 
-/// Returns whether the applied entries include a completed region merge.
+/// Returns whether the applied Raft entries include a completed region merge.
 fn merges(applied: &ApplyResult) -> bool {
     let ApplyResult::Entries { outcomes, .. } = applied else { return false };
     let absorbs =
@@ -409,7 +409,8 @@ pub fn leads(handle: &StoreHandle) -> bool {
     handle.statuses().iter().any(|status| status.view.role == Role::Leader)
 }
 
-/// Returns the regions that a store leads although another voter is active and caught up, with their terms.
+/// Returns the regions that a store still leads although it could hand them to another voter that is active and caught
+/// up. Each comes with its Raft term.
 pub fn leads_beside_heirs(handle: &StoreHandle) -> BTreeSet<(RegionId, Term)> {
     let has_heir = |status: &ReplicaStatus| {
         let voters =

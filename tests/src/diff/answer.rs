@@ -26,7 +26,7 @@ pub enum Class {
     /// FlareDB fails where PostgreSQL succeeds, for a reason other than a missing feature. Holds FlareDB's SQLSTATE and
     /// message.
     Broken(String),
-    /// FlareDB succeeds where PostgreSQL fails: PostgreSQL's SQLSTATE and message.
+    /// FlareDB succeeds where PostgreSQL fails. Holds PostgreSQL's SQLSTATE and message.
     Taken(String),
     /// The servers return the same rows, but with different column names or types.
     Header,
@@ -47,8 +47,8 @@ const MISSING: [&str; 3] = ["0A000", "42883", "42704"];
 const CLOSE: f64 = 1e-6;
 
 impl Class {
-    /// Returns whether this class of difference includes an error message. The message identifies the cause, so one
-    /// example statement is enough for the report.
+    /// Returns whether this class of mismatch includes an error message. If so, the message identifies the cause, and
+    /// the report needs only one example statement.
     pub fn has_message(&self) -> bool {
         matches!(self, Class::Broken(_) | Class::Taken(_) | Class::Missing(_))
     }

@@ -30,8 +30,8 @@ pub struct StatementGenerator<'a> {
     pub rng: ChaCha8Rng,
     /// The tables that the generated statements use.
     pub schema: &'a Schema,
-    /// The number of relation aliases assigned. Aliases are unique in a statement, so that shrinking can move its
-    /// parts.
+    /// The number of relation aliases assigned so far. Aliases are unique in a statement, so that shrinking can move
+    /// its parts without name clashes.
     pub relations: usize,
 }
 

@@ -8,20 +8,24 @@ use super::kind::{KINDS, Kind};
 /// A placeholder in a rule's template, by the kind of text that fills it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hole {
-    /// An expression of this type.
+    /// A placeholder for an expression of this SQL type.
     Kind(Kind),
-    /// An expression of the rule's type variable `any`, for which a random SQL type is chosen each time the rule is
-    /// used.
+    /// A placeholder for an expression of the type `any`. Each use of the grammar rule picks a random SQL type for
+    /// `any`.
     Any,
-    /// An expression of the rule's second type variable, `other`, whose SQL type is chosen separately from `any`.
+    /// A placeholder for an expression of the type `other`. Each use of the grammar rule picks a random SQL type for
+    /// `other`, independently of `any`.
     Other,
-    /// An expression of a number type.
+    /// A placeholder for an expression of a number type.
     Number,
-    /// A column of the type chosen for the rule's type variable `any`. It is the same column throughout the rule.
+    /// A column reference. Its type is the one that the generator chose for this rule's placeholder type `any`. All
+    /// such references in one rule are to the same column.
     Column,
-    /// A literal of the type chosen for the rule's type variable `any`.
+    /// A placeholder for a literal of the type `any`, a SQL type that is picked at random for each use of the grammar
+    /// rule.
     Literal,
-    /// A comma-separated list of expressions, of the type chosen for the rule's type variable `any`.
+    /// A placeholder for a comma-separated list of expressions of the type `any`, a SQL type that is picked at random
+    /// for each use of the grammar rule.
     List,
     /// A comparison operator, such as `=` or `<`.
     Operator,
@@ -29,22 +33,25 @@ pub enum Hole {
     Pattern,
     /// A literal regular expression.
     Regex,
-    /// One of the integer literals 1, 2 and 3.
+    /// A placeholder that is replaced by one of the integer literals 1, 2 and 3.
     Small,
-    /// A subquery with one column, of the type chosen for the rule's type variable `any`.
+    /// A placeholder for a subquery with one column of the type `any`, a SQL type that is picked at random for each use
+    /// of the grammar rule.
     Query,
-    /// A subquery with two columns, of the types chosen for the rule's type variables `any` and `other`.
+    /// A placeholder for a subquery with two columns, of the types `any` and `other`. These SQL types are picked at
+    /// random for each use of the grammar rule.
     Pair,
-    /// A scalar subquery (one column, at most one row), of the type chosen for the rule's type variable `any`.
+    /// A placeholder for a scalar subquery (one column, at most one row) of the type `any`, a SQL type that is picked
+    /// at random for each use of the grammar rule.
     Scalar,
-    /// A subquery with arbitrary columns.
+    /// A placeholder for a subquery with arbitrary columns.
     Rows,
 }
 
 /// One line of a grammar file: a SQL template from which random expressions are generated.
 #[derive(Debug)]
 pub struct Rule {
-    /// The result type. `None` means that the rule can produce any type.
+    /// The type of the expressions that this grammar rule generates. `None` means that it can generate any type.
     pub gives: Option<Kind>,
     /// The relative frequency with which the rule is chosen.
     pub weight: u32,

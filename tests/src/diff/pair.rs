@@ -93,7 +93,7 @@ impl ServerPair {
         Judgement { class: compare(&lines, &postgres, &flaredb), lines, postgres, flaredb }
     }
 
-    /// Returns a case's lines with a unique SQL comment, so that they match no cached plan.
+    /// Returns the SQL statements of a test case. They carry a unique SQL comment, so that they match no cached plan.
     pub fn lines(&mut self, case: &Case, schema: &Schema) -> Vec<Line> {
         self.cases += 1;
         case.lines(schema, &format!(" /* {} */", self.cases))

@@ -21,7 +21,7 @@ struct Relation {
 struct Source {
     tree: Tree,
     relations: Vec<Relation>,
-    /// For each unqualified column name: the number of columns it could refer to, and their type.
+    /// For each unqualified column name: the number of columns in scope that it could refer to, and their type.
     bare: BTreeMap<String, (usize, Kind)>,
 }
 
@@ -357,7 +357,8 @@ impl Source {
         for (column, &(_, kind)) in self.bare.iter().filter(|(_, (count, _))| *count == 1) {
             scope.push(name(column.clone(), kind));
         }
-        // Skip unqualified outer columns and outer aggregates: both would bind to the inner query.
+        // Do not let the subquery use unqualified outer columns or outer aggregates: both would bind to the subquery
+        // itself.
         let outside = |name: &&Name| !name.aggregate && name.tree.sql(0).contains('.');
         scope.extend(outer.iter().filter(outside).cloned());
         scope

@@ -4,16 +4,16 @@ use std::{collections::BTreeMap, fmt::Write};
 
 use super::{answer::Class, kind::OWN_TYPES, pair::Judgement, schema::Schema};
 
-/// The differences that a run has found. Two are of the same kind if they have the same `Class`, and their shrunk
-/// statements have the same shape (outline).
+/// The mismatches between the two servers that a run has found. Two count as the same kind if they have the same
+/// `Class`, and their shrunk statements have the same shape.
 #[derive(Default)]
 pub struct Report {
     /// The number of statements that were compared.
     pub statements: u64,
     /// The number of compared statements that failed on PostgreSQL.
     pub refused: u64,
-    /// The test cases whose answer depends on the plan: PostgreSQL agreed with FlareDB only when forced to use another
-    /// plan.
+    /// The test cases whose answer depends on the query plan: PostgreSQL agreed with FlareDB only when it was forced to
+    /// use another plan.
     pub open: Vec<Origin>,
     found: BTreeMap<(Class, String), Entry>,
 }
@@ -44,8 +44,8 @@ impl Report {
         self.found.keys().filter(|(known, _)| known == class).count()
     }
 
-    /// Counts one occurrence of the difference identified by `class` and `outline`. `text` becomes its report if it is
-    /// new. Returns the stored report.
+    /// Counts one occurrence of a mismatch between the servers, identified by its `class` and its statement's
+    /// `outline`. If it is the first, `text` is stored as its report. Returns the stored report.
     pub fn add(&mut self, class: Class, outline: String, text: String) -> &str {
         let entry = self.found.entry((class, outline)).or_insert(Entry { count: 0, text });
         entry.count += 1;

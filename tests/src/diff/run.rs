@@ -37,7 +37,7 @@ pub struct Settings {
     pub position: Option<u64>,
 }
 
-/// The state that the workers share.
+/// The state shared by the worker tasks of a differential test run.
 pub struct Work<'a> {
     settings: &'a Settings,
     next: AtomicU64,
@@ -56,7 +56,8 @@ impl<'a> Work<'a> {
         self.report.into_inner()
     }
 
-    /// Runs rounds until the seeds run out or enough statements have been compared.
+    /// Runs test rounds (a random schema and statements on it) until the seeds run out or enough statements have been
+    /// compared.
     pub async fn take_part(&self, pair: &mut ServerPair) -> Result<()> {
         loop {
             let seed = self.next.fetch_add(1, Ordering::Relaxed);
@@ -74,7 +75,7 @@ impl<'a> Work<'a> {
     async fn round(&self, pair: &mut ServerPair, seed: u64) -> Result<()> {
         let schema = Schema::random(&mut ChaCha8Rng::seed_from_u64(seed));
         if let Err(error) = pair.create(&schema).await {
-            // PostgreSQL accepts every generated schema, so the error is FlareDB's.
+            // PostgreSQL accepts every generated schema, so this error must come from FlareDB.
             let class = Class::Broken(error.chain().map(ToString::to_string).last().unwrap_or_default());
             let text = format!("-- a schema {class}\n{}-- ./dev compat diff --seed {seed}\n", schema.script());
             let mut report = self.report.lock();
@@ -131,8 +132,8 @@ impl<'a> Work<'a> {
     }
 }
 
-/// Returns the shape (outline) of a statement: its WHERE condition, with columns replaced by their types. Differences
-/// with the same outline usually have the same cause, even across SELECT, DELETE and UPDATE.
+/// Returns a statement's outline: its WHERE condition, with columns replaced by their types. Mismatches between the two
+/// servers that share an outline usually have one cause, whether in SELECT, DELETE or UPDATE.
 fn outline(case: &Case, schema: &Schema) -> String {
     let columns = schema.tables.iter().flat_map(|table| &table.columns);
     let kinds: HashMap<&str, &str> = columns.map(|column| (column.name, column.kind.name())).collect();

@@ -19,7 +19,7 @@ use super::{
     tree::Parameter,
 };
 
-/// One message to a server.
+/// One request of a test script: SQL text, and the values of its parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Line {
     /// The SQL text: one statement, or several if there are no parameters.

@@ -22,8 +22,8 @@ impl ServerPair {
         let refused = postgres.iter().any(|answer| matches!(answer, Answer::Refused(..)));
         let excluded = match class {
             Class::Taken(_) | Class::State(..) => !refused,
-            // FlareDB's error can count as `Broken` whether PostgreSQL succeeds or fails, so FlareDB always has to be
-            // run.
+            // FlareDB can fail unexpectedly (`Broken`) whether PostgreSQL succeeds or fails. So PostgreSQL's answer
+            // alone cannot rule this class out, and FlareDB always has to be run.
             Class::Broken(_) => false,
             _ => refused,
         };
@@ -38,12 +38,13 @@ impl ServerPair {
     pub async fn shrink(&mut self, case: Case, schema: &Schema, class: &Class) -> Case {
         let case = self.simplify(case, schema, class).await;
         let case = self.shrink_tree(case, schema, class).await;
-        // Simplify again: the shrunk statement may no longer need the repeated runs, the protocol or the transaction
-        // block.
+        // Try again to simplify how the case is run. The shrunk statement may no longer need the repeated executions,
+        // the extended protocol or the transaction block.
         self.simplify(case, schema, class).await
     }
 
-    /// Tries fewer runs, a simpler protocol, and a smaller transaction block or none.
+    /// Tries to reproduce the mismatch with fewer executions, a simpler wire protocol, and a smaller transaction block
+    /// or none.
     async fn simplify(&mut self, mut case: Case, schema: &Schema, class: &Class) -> Case {
         for runs in [vec![0], vec![1], vec![0, 1], vec![1, 0]] {
             if runs.len() < case.runs.len() {
@@ -106,7 +107,8 @@ impl ServerPair {
         let named = |name: &str| sql.split(|letter: char| !letter.is_ascii_alphanumeric()).any(|word| word == name);
         let mut smallest = schema.clone();
         smallest.tables.retain(|table| named(table.name));
-        // Most differences need no index and no column that the statement does not name.
+        // Try without indexes and without the columns that the statement does not name. Most mismatches do not need
+        // them.
         let bare = |table: &mut Table| {
             table.indexed.clear();
             for at in (1..table.columns.len()).rev() {

@@ -28,13 +28,13 @@ pub enum Protocol {
 /// Whether a test statement runs in autocommit mode or inside a transaction block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// Outside a transaction block. The changed table is restored afterwards.
+    /// The statement runs in autocommit mode. The table that it changes is restored afterwards.
     Autocommit,
-    /// In a transaction block that first runs these statements, and is rolled back afterwards.
+    /// The statement runs in a transaction block, after these other statements. The block is rolled back afterwards.
     Block(Vec<String>),
 }
 
-/// A statement with everything that determines its answers, except the tables.
+/// A test case: a statement, with everything except the tables that determines its results.
 #[derive(Clone, Debug)]
 pub struct Case {
     /// The statement under test, as a tree that can be shrunk.
@@ -45,8 +45,8 @@ pub struct Case {
     pub protocol: Protocol,
     /// Whether the statement runs in a transaction block.
     pub place: Place,
-    /// One entry per execution of the statement: 0 uses the first value of each literal, and 1 the second. Later
-    /// executions reuse the plan of the first.
+    /// Which literal values each execution of the statement uses. Every literal has two alternative values: 0 selects
+    /// the first, and 1 the second. Later executions reuse the first execution's plan.
     pub runs: Vec<usize>,
     /// For COPY … FROM: the COPY … TO that supplies its data.
     pub source: Option<String>,

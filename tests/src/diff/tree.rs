@@ -25,7 +25,7 @@ pub enum Sort {
 pub enum LiteralStyle {
     /// An unquoted literal, such as `1`, `2.5` or `true`.
     Plain,
-    /// `'abc'`, whose type depends on the context. As a parameter it is bound without a type.
+    /// A quoted literal such as `'abc'`, whose type depends on the context. As a parameter it is bound without a type.
     Quoted,
     /// A quoted literal with an explicit cast, such as `'2020-01-01'::date`.
     Cast,
@@ -158,8 +158,8 @@ impl Tree {
         sql
     }
 
-    /// Returns the SQL text with `$1`, `$2`, … for the literals, and their values. Untyped parameters are numbered
-    /// last, since a driver can declare types only for the leading ones.
+    /// Returns the SQL text with its literals replaced by `$1`, `$2`, …, and the values of those parameters. Untyped
+    /// parameters are numbered last, because a driver can declare types only for the leading ones.
     pub fn with_parameters(&self, values: usize) -> (String, Vec<Parameter>) {
         let mut literals = Vec::new();
         self.literals(&mut literals);
@@ -237,11 +237,12 @@ impl Literal {
 /// One way to make a tree smaller.
 #[derive(Clone, Debug)]
 pub enum ShrinkStep {
-    /// Replaces the tree at the first path with its descendant at the second, relative path.
+    /// A shrinking step that replaces a subtree with one of its own descendants. Holds the subtree's path, and the
+    /// descendant's path relative to it.
     Hoist(Vec<usize>, Vec<usize>),
-    /// Removes items `from..to` of the list at a path.
+    /// A shrinking step that removes the items `from..to` of the list at this path.
     Drop(Vec<usize>, usize, usize),
-    /// Replaces the tree at a path with a fixed text.
+    /// A shrinking step that replaces the subtree at this path with a fixed text.
     Leaf(Vec<usize>, &'static str),
 }
 
@@ -250,7 +251,7 @@ pub enum ShrinkStep {
 const LEAVES: [&str; 3] = ["true", "1", "NULL"];
 
 impl Tree {
-    /// Returns every possible shrinking step, those that remove most first.
+    /// Returns every possible step for shrinking this tree. The steps that remove the most come first.
     pub fn cuts(&self) -> Vec<ShrinkStep> {
         let mut found = Vec::new();
         self.collect_cuts(&mut Vec::new(), &mut found);
@@ -289,8 +290,8 @@ impl Tree {
         }
     }
 
-    /// Calls `found` with the path and the subtree of each descendant of category `sort`, without descending into
-    /// those.
+    /// Calls `found` with the path and the subtree of each descendant in the syntactic category `sort`. Does not search
+    /// inside a subtree that has matched.
     fn inner(&self, sort: Sort, way: &mut Vec<usize>, found: &mut dyn FnMut(&[usize], &Tree)) {
         for (at, child) in self.children().iter().enumerate() {
             way.push(at);
@@ -307,7 +308,7 @@ impl Tree {
         path.iter().fold(self, |tree, &child| &mut tree.children_mut()[child])
     }
 
-    /// Returns the tree after applying one of [`Tree::cuts`].
+    /// Returns the tree after applying one of the shrinking steps that [`Tree::cuts`] lists.
     pub fn cut(&self, cut: &ShrinkStep) -> Tree {
         let mut smaller = self.clone();
         match cut {

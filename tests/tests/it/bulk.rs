@@ -1,4 +1,4 @@
-//! Bulk loading (file ingestion) and column blocks on real processes.
+//! Bulk loading (file ingestion) and the stores' columnar cache, on real processes.
 
 use std::time::Duration;
 
@@ -153,8 +153,8 @@ async fn analyze_builds_blocks_of_the_narrow_columns() {
     assert!((1e6..4e6).contains(&built), "{built}");
     assert_eq!(rows(&client, "SELECT count(*), sum(n) FROM t").await, "50000|150003.0");
     assert_eq!(block_bytes().await, built);
-    // Arrow's decimals have no NaN. A query that does not read that column must still work, although the cached column
-    // block includes it.
+    // Arrow's decimals cannot hold NaN. A query that does not read the column with the NaN must still work, although
+    // the columnar cache stores it together with the other columns.
     rows(&client, "UPDATE t SET n = 'NaN' WHERE id <= 100").await;
     assert_eq!(rows(&client, "SELECT max(id), count(s) FROM t").await, "50000|50000");
 }

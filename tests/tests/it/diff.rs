@@ -63,7 +63,7 @@ async fn recorded_programs_agree() {
     assert!(differ.is_empty(), "{}", differ.join("\n"));
 }
 
-/// These programs differ on purpose, because their data depends on the server's name.
+/// These test programs give different results on the two servers on purpose: their data depends on the server's name.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn programs_show_differences_in_answers_contents_and_waits() {
     let table = "a> CREATE TABLE t AS SELECT (version() LIKE '%FlareDB%')::int AS n";

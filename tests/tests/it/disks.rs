@@ -18,8 +18,8 @@ use tests::{
     wait::{self, Pacer, Stopwatch},
 };
 
-/// The longest allowed write pause: a leader transfer or an election on a busy two-core machine. `./dev faults`
-/// measures it on an idle one.
+/// The longest allowed gap between two successful writes. It allows for a leader transfer or an election on a busy
+/// two-core machine. `./dev faults` measures the gap on an idle machine.
 const PAUSE_LIMIT: Duration = Duration::from_secs(15);
 /// The time limit for PD to notice the fault and for all leaderships to move.
 const SETTLED_LIMIT: Duration = Duration::from_secs(60);

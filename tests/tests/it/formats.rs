@@ -22,7 +22,7 @@ use tests::cluster::{Cluster, Node, output, rows};
 
 const FAMILIES: [(&str, Cf); 3] = [("data", Cf::Data), ("lock", Cf::Lock), ("meta", Cf::Meta)];
 
-/// The recorded cluster has no region with a higher id.
+/// An upper bound for the region ids of the cluster whose files were saved for this test.
 const MAX_REGION_ID: u64 = 1_000;
 
 /// Sends each paragraph of a SQL file as one query string. Returns the results as text, one paragraph per query string.
@@ -115,8 +115,8 @@ fn load(text: &str, directory: &Path) {
     }
 }
 
-/// Records a release's formats: the state engine after `state.sql` and the Raft log after `log.sql`, as a crash would
-/// leave them, plus a backup.
+/// Saves samples of a release's on-disk formats, for compatibility tests. They are the state engine after `state.sql`,
+/// the Raft log after `log.sql` (both as a crash would leave them), and a backup.
 async fn record(release: &Path) {
     let mut cluster = Cluster::launch(1);
     let (data_dir, place) = (cluster.nodes()[0].data_dir().to_owned(), cluster.dir().join("backup"));

@@ -46,7 +46,7 @@ async fn many_rows_change_in_one_transaction() {
         format!("INSERT INTO t SELECT i, 0, 'some text that is here to take room' FROM generate_series(1, {ROWS}) i");
     client.batch_execute(&fill).await.unwrap();
     client.batch_execute("BEGIN; UPDATE t SET n = n + 1; SAVEPOINT a; UPDATE t SET n = n + 100").await.unwrap();
-    // Readers do not wait for the open transaction.
+    // Readers must not be blocked by the large open transaction.
     assert_eq!(number(&other, "SELECT sum(n) FROM t").await, 0);
     assert_eq!(number(&client, "SELECT sum(n) FROM t").await, 101 * ROWS);
     client.batch_execute("ROLLBACK TO a; DELETE FROM t WHERE id % 2 = 0").await.unwrap();

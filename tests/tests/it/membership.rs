@@ -1,5 +1,5 @@
-//! Cluster membership on real processes, checked with `ctl`: founding nodes, nodes that join later, and wiped or
-//! misconfigured founders.
+//! Cluster membership on real processes, checked with `ctl`: the nodes that initially form a cluster, nodes that join
+//! later, and initial nodes that were wiped or misconfigured.
 
 use std::{
     collections::BTreeMap,

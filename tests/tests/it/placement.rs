@@ -18,7 +18,7 @@ use tests::{
 
 /// The time limit for one change. It takes a Raft round or two, but the machine may be busy.
 const CHANGE_LIMIT: Duration = Duration::from_secs(60);
-/// The time limit for moving replicas. Every region needs a snapshot and four operator steps.
+/// The time limit for moving replicas. Every region needs a Raft snapshot, and four scheduling steps of PD.
 const MOVE_LIMIT: Duration = Duration::from_secs(120);
 /// The shortest allowed `--down-after`.
 const DOWN_AFTER: &[&str] = &["--down-after", "10"];
@@ -191,7 +191,7 @@ async fn regions_are_merged_by_hand_under_load_and_over_a_kill() {
     let writer = Writer::start(&cluster.nodes()[1]).await;
     let id = largest_region(node).await.to_string();
     let before = regions(node).expect("a list").len();
-    // Merge in both directions.
+    // Test region merges in both directions: into the left neighbour, and into the right one.
     let (left, right) = halves(node, &id).await;
     let shown = node.ctl(&["region", "merge", &right, &left]).expect("merges");
     assert_eq!(shown["id"].to_string(), left);

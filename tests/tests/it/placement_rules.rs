@@ -128,7 +128,8 @@ async fn rules_follow_their_tables() {
     impossible_rules_are_refused(&client).await;
 }
 
-/// Expects stores in the zones a, a, b and c, and a table `p` constrained to a and c with a partition `low`.
+/// Checks that placement rules which the cluster cannot satisfy are refused. Expects four stores in the zones a, a, b
+/// and c, and a table `p` that is constrained to zones a and c and has a partition `low`.
 async fn impossible_rules_are_refused(client: &Client) {
     rows(client, "ALTER TABLE low SET (leader_preference = 'zone=c')").await;
     for (sql, expected) in [

@@ -1,4 +1,4 @@
-//! Unsafe recovery on real processes: two of three nodes are lost for good, and the operator revives the third.
+//! Unsafe recovery on real processes: two of three nodes are lost for good, and an administrator revives the third.
 
 use std::{fs, path::Path, time::Duration};
 
@@ -22,7 +22,8 @@ fn text(path: &Path) -> &str {
     path.to_str().expect("UTF-8")
 }
 
-/// Runs survey, plan and apply on node 0, whose peers are lost. Also checks that invalid commands are refused.
+/// Runs the steps of `ctl unsafe-recover` (survey, plan, apply) on node 0, whose peers are lost. Also checks that
+/// invalid commands are refused.
 fn recover(cluster: &mut Cluster, lost: &str, one_of_them: &str) {
     let dir = cluster.dir().to_owned();
     let (survey, plan) = (dir.join("survey"), dir.join("plan"));
@@ -63,8 +64,8 @@ async fn a_cluster_that_lost_its_quorum_goes_on_with_one_store() {
     let node = &cluster.nodes()[0];
     node.ctl(&["region", "split", "2", "--at-half"]).expect("splits");
     let ids = [1, 2].map(|n| store_of(node, &cluster.nodes()[n]).expect("it is there"));
-    // Recovery may lose writes that only the other nodes had. These rows are read through the survivor, so they must
-    // remain.
+    // Unsafe recovery may lose writes that the surviving node never received. Reading these rows through that node
+    // shows that it has them, so they must remain.
     assert_eq!(rows(node).await.expect("reads"), 2_000);
     cluster.kill_all(&[1, 2]);
     for n in [1, 2] {

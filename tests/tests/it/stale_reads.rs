@@ -16,7 +16,8 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// The time limit for a stale read, which needs no election. The metrics prove that no leader was asked.
 const ANSWER_LIMIT: Duration = Duration::from_secs(3);
 
-/// Returns the number of stale reads that a node's replicas served, and the number that were left to leaders.
+/// Returns the number of stale reads that a node's replicas served themselves, and the number that they left to Raft
+/// leaders.
 async fn past_reads(node: &Node) -> Result<(f64, f64)> {
     let samples = scrape(node).await?;
     let of = |outcome: &str| sum(&samples, &format!("flaredb_past_reads_total{{outcome=\"{outcome}\""));
@@ -33,8 +34,8 @@ fn pd_leader(cluster: &Cluster) -> Result<usize> {
     cluster.nodes().iter().position(|n| n.address() == address).context("PD's leader is a node")
 }
 
-/// Moves the leadership of all regions except PD's to one node that does not lead PD. Returns the index of that node,
-/// and of the remaining node, which then leads nothing.
+/// Moves the Raft leadership of all regions, except PD's, to one node that is not the PD leader. Returns the index of
+/// that node, and the index of the third node, which then leads nothing.
 async fn lead_elsewhere(cluster: &Cluster) -> Result<(usize, usize)> {
     let pd = pd_leader(cluster)?;
     let (leader, reader) = ((pd + 1) % 3, (pd + 2) % 3);

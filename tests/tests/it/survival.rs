@@ -23,7 +23,7 @@ const FAIL_OVER_LIMIT: Duration = Duration::from_secs(20);
 /// The time within which a cluster must answer again after its killed processes are restarted. The target on an idle
 /// machine is 10 s.
 const RESTART_LIMIT: Duration = Duration::from_secs(60);
-/// Writers on each node that takes part in the load.
+/// The number of writing sessions on each node that takes part in the load.
 const WRITERS: usize = 2;
 
 /// The writers' shared state, including the ids of acknowledged writes.
@@ -191,7 +191,7 @@ async fn a_paused_leader_reads_fresh_when_it_goes_on() {
     let read = paused.prepare("SELECT count(*) FROM survival").await.expect("a statement");
     paused.query_one(&read, &[]).await.expect("a read before the pause");
     cluster.pause(victim);
-    // The write needs a new leader, whose election takes longer than the paused leader's lease.
+    // This write needs a new Raft leader. Electing one takes so long that the paused leader's lease expires meanwhile.
     wait::until("a write through the others", FAIL_OVER_LIMIT, || async {
         let client = cluster.nodes()[other].connect().await?;
         client.execute("INSERT INTO survival VALUES (1)", &[]).await.map(|_| ()).or_else(|e| {

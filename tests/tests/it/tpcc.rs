@@ -66,15 +66,15 @@ impl Drop for BackgroundRun {
     }
 }
 
-/// Returns a progress count (orders plus payments) of the warehouse that has the lowest.
+/// Returns the progress of the slowest warehouse, measured as its number of orders plus payments.
 async fn least_progress(client: &Client) -> anyhow::Result<i64> {
     let query = "SELECT min(n) FROM (SELECT (SELECT sum(d_next_o_id) FROM tpcc_district WHERE d_w_id = w_id) \
         + (SELECT count(*) FROM tpcc_history WHERE h_w_id = w_id) AS n FROM tpcc_warehouse) w";
     Ok(client.query_one(query, &[]).await?.try_get(0)?)
 }
 
-/// Waits for five more writes in every warehouse. One would prove nothing, since a transaction in flight may commit
-/// after its node has died.
+/// Waits for five more writes in every warehouse. A single write would not prove progress, since a transaction in
+/// flight may commit after its node has died.
 async fn all_terminals_progress(what: &str, client: &Client) {
     let before = wait::until(what, PROGRESS_LIMIT, || least_progress(client)).await;
     wait::until(what, PROGRESS_LIMIT, || async {
@@ -109,7 +109,7 @@ fn postgresql_runs_all_transactions_at_each_level() {
     let dsn = server.impatient();
     output(tpcc("init", &dsn).args(SMALL).args(["--warehouses", "2", "--split"])).expect("init");
     let mut kinds = std::collections::BTreeSet::new();
-    // A busy machine completes few transactions in a run, and may need more runs to draw each kind.
+    // Repeat until every TPC-C transaction type has occurred. On a busy machine, one run completes only a few.
     for (seed, level) in ["read-committed", "repeatable-read", "serializable"].into_iter().cycle().take(30).enumerate()
     {
         let flags = [

@@ -8,11 +8,13 @@ use std::{fmt, io};
 /// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CertificateRole {
-    /// May use the public KV service. This is the role of any certificate that names no other.
+    /// Of the gRPC services, the certificate may use only the public KV service. This is the default, for a certificate
+    /// that names no role.
     Client,
-    /// May use `ctl`, backup and restore, and the HTTP pages, in addition to the public KV service.
+    /// The certificate may use `ctl`, backup and restore, and the HTTP pages, in addition to the public KV service.
     Admin,
-    /// May use everything, including the internal services: Raft, PD, the stores' KV service and cluster bootstrap.
+    /// The certificate may use everything, including the internal services: Raft, PD, the stores' KV service and
+    /// cluster bootstrap.
     Node,
 }
 

@@ -33,7 +33,7 @@ enum Workload {
 /// The flags of `flaredb demo` that describe the workload.
 #[derive(Args, Debug)]
 pub(super) struct LoadOptions {
-    /// Loads data, and runs transactions on it until the demo ends.
+    /// The workload to run: the demo loads its data, and runs its transactions until the demo ends.
     #[arg(long)]
     workload: Option<Workload>,
     /// The number of TPC-C warehouses to load, of about 10 MB each.

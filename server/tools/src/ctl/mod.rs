@@ -74,7 +74,8 @@ enum CtlCommand {
     /// Sets the first SQL password, or restores access after a lock-out.
     #[command(subcommand)]
     Login(login::LoginCommand),
-    /// Restarts regions that have permanently lost their quorum from a surviving replica. Offline; can lose data.
+    /// Recovers regions that have permanently lost their quorum, using a surviving replica. Works on stopped nodes, and
+    /// can lose data.
     #[command(subcommand)]
     UnsafeRecover(unsafe_recover::UnsafeRecoverCommand),
 }
@@ -123,8 +124,8 @@ pub async fn answer(options: &CtlOptions) -> anyhow::Result<String> {
     }
 }
 
-/// Waits until the operators have finished, and fails if one did not succeed. Returns `None` if the PD leader has
-/// changed, because the new leader does not know the operators.
+/// Waits until these operators (PD's region changes) have finished, and fails if one did not succeed. Returns `None` if
+/// the PD leader has changed, because the new leader does not know them.
 async fn ended(client: &mut Client, ids: &[u64], patience: WaitOptions) -> anyhow::Result<Option<Vec<OperatorStatus>>> {
     let started = SystemClock.now();
     let mut done = Vec::new();
@@ -160,7 +161,8 @@ async fn one_ended(
                 let why = if status.outcome.is_empty() { String::new() } else { format!(" ({})", status.outcome) };
                 format!("it is at: {next}{why}")
             }
-            // Operators exist only in the memory of the PD leader that created them.
+            // PD does not know this scheduling operator. Operators exist only in the memory of the PD leader that
+            // created them.
             Ok(None) => return Ok(None),
             Err(status) => said(status).to_string(),
         };

@@ -12,21 +12,21 @@ use crate::output::{Output, Table};
 pub(super) enum OperatorCommand {
     /// Lists the running operators, the changes that PD is making to regions.
     List {
-        /// Also lists recently finished operators, the latest first.
+        /// Also lists recently finished operators (PD's scheduling actions, such as replica moves), the latest first.
         #[arg(long)]
         all: bool,
-        /// Lists only the operators of this region.
+        /// Lists only the operators (PD's scheduling actions) of this region.
         #[arg(long, value_name = "ID")]
         region: Option<u64>,
     },
-    /// Shows one operator, running or finished.
+    /// Shows one operator (a region change that PD has scheduled), running or finished.
     Show {
-        /// The operator's id.
+        /// The id of the operator (the region change), as `operator list` shows it.
         id: u64,
     },
     /// Cancels an operator (a region change in progress). Its completed steps are not undone.
     Cancel {
-        /// The operator's id.
+        /// The id of the operator (the region change), as `operator list` shows it.
         id: u64,
     },
 }
@@ -37,12 +37,12 @@ pub(super) enum SchedulerCommand {
     List,
     /// Enables a scheduler.
     Enable {
-        /// The scheduler's name.
+        /// The scheduler's name, as `scheduler list` shows it.
         name: String,
     },
     /// Disables a scheduler. The setting survives a change of the PD leader.
     Disable {
-        /// The scheduler's name.
+        /// The scheduler's name, as `scheduler list` shows it.
         name: String,
     },
 }
@@ -72,7 +72,7 @@ async fn find(client: &mut Client, id: u64) -> anyhow::Result<OperatorStatus> {
     found.into_iter().next().with_context(|| format!("no operator {id}"))
 }
 
-/// Fetches the operators with these ids and renders them as a table.
+/// Fetches PD's operators (scheduled region changes) with these ids, and renders them as a table.
 pub(super) async fn show_ids(client: &mut Client, ids: &[u64], output: Output) -> anyhow::Result<String> {
     let mut found = Vec::new();
     for id in ids {

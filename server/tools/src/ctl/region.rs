@@ -25,7 +25,7 @@ const REGIONS_PAGE: u32 = 1000;
 pub(super) enum RegionCommand {
     /// Lists regions in key order.
     List(Filter),
-    /// Shows one region: its replicas, their progress, its load, and its running operator.
+    /// Shows one region: its replicas, their progress, its load, and the change that PD is making to it, if any.
     Show {
         /// The region's id.
         id: Option<u64>,
@@ -168,7 +168,8 @@ async fn carried_out(
     mut epoch: Option<RegionEpoch>,
     patience: WaitOptions,
 ) -> anyhow::Result<Vec<OperatorStatus>> {
-    // Not safe to repeat: a split in half would split again, and a merge's source region may be gone.
+    // Two requests must not be retried: a split without a key would halve the region again, and after a merge the
+    // source region may be gone.
     let once = match &kind {
         Kind::Split(split) => split.keys.is_empty(),
         Kind::Merge(_) => true,

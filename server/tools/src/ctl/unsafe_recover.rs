@@ -1,5 +1,5 @@
-//! `ctl unsafe-recover`: restarts regions that have permanently lost their quorum from a surviving replica. It works on
-//! the data directories of stopped nodes and calls no node.
+//! `ctl unsafe-recover`: recovers regions that have permanently lost their quorum, using a surviving replica. It works
+//! on the data directories of stopped nodes, and contacts no running node.
 
 use std::{
     fs::{self, OpenOptions},
@@ -55,7 +55,7 @@ pub(super) enum UnsafeRecoverCommand {
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
     },
-    /// Makes a plan from the surveys of all surviving stores, and shows it. Changes nothing.
+    /// Makes a recovery plan from the files that `survey` wrote on all surviving stores, and shows it. Changes nothing.
     Plan {
         /// The stores that are permanently lost.
         #[arg(long, value_name = "ID,ID", value_delimiter = ',', required = true)]
@@ -75,7 +75,7 @@ pub(super) enum UnsafeRecoverCommand {
         /// The stopped node's data directory.
         #[arg(long, value_name = "DIR")]
         data_dir: PathBuf,
-        /// The plan file.
+        /// The file with the recovery plan.
         #[arg(long, value_name = "FILE")]
         plan: PathBuf,
         /// Confirms that data held only by the lost stores is given up.

@@ -27,7 +27,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 pub(super) struct LoadOptions {
     pub(super) sessions: u64,
     pub(super) seconds: u64,
-    /// Transactions per second; 0 means no limit.
+    /// The target rate of the run, in transactions per second; 0 means no limit.
     pub(super) rate: u64,
     pub(super) seed: u64,
 }
@@ -43,9 +43,9 @@ pub(super) struct Driver {
 
 /// The outcome of one transaction, and the state of its connection afterwards.
 enum StepOutcome {
-    /// The connection can be used again.
+    /// The transaction ended with this outcome, and the connection can be used again.
     Answered(Outcome),
-    /// The connection is unusable.
+    /// The transaction ended with this outcome, and left the connection unusable.
     Broken(Outcome),
 }
 

@@ -52,10 +52,10 @@ enum WorkloadName {
     Register,
     /// Reads of and appends to lists: there must be no forbidden dependency cycles between transactions.
     Append,
-    /// Like append, but half of the transactions are single autocommit SELECTs by key. These reads must be serializable
-    /// too.
+    /// Like the append workload, but half of the transactions are single autocommit SELECTs by key. These reads must be
+    /// serializable too.
     Glance,
-    /// Pairs in which one member must stay on call: requires SERIALIZABLE.
+    /// Tests for write skew: of each pair of people, one must stay on call. Requires SERIALIZABLE.
     WriteSkew,
     /// Concurrent inserts of the same values into a unique column: no value may be inserted twice.
     Unique,

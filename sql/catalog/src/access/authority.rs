@@ -76,7 +76,7 @@ impl Authority for CatalogSnapshot {
 
     fn check_relation(&self, used: &RelationUse<'_>) -> pg::Result<()> {
         let role = self.reader(used.through);
-        // Superusers may read any relation. The views of the schema `flaredb`, which arrive here with oid 0, require
+        // Superusers may read any relation. The views of the schema `flaredb` (identified here by oid 0) require
         // `pg_read_all_stats`, because they show keys and statements of all databases.
         if self.roles().is_superuser(role) || (used.relation == 0 && self.acts_as(role, READ_ALL_STATS)) {
             return Ok(());
@@ -107,8 +107,8 @@ impl Authority for CatalogSnapshot {
         if self.is_superuser() {
             return Ok(());
         }
-        // Check EXECUTE only on real function objects. A range constructor belongs to its type, and a DO block has no
-        // catalog object, so neither needs the privilege.
+        // Check EXECUTE only for functions that have their own catalog object. A range constructor belongs to its type,
+        // and a DO block has no object, so neither needs the privilege.
         let known = self.securable(function).filter(|known| super::all_privileges(known.class) == acl::EXECUTE);
         known.map_or(Ok(()), |function| self.check(&function, acl::EXECUTE).map_err(outside))
     }

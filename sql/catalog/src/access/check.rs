@@ -19,7 +19,8 @@ pub fn denied(message: impl Into<String>) -> SqlError {
 /// The sequence function that is being called, which determines the required privilege.
 #[derive(Clone, Copy, Debug)]
 pub enum SequenceUse<'a> {
-    /// `nextval`, in a statement that writes the tables with these ids. Their identity columns need no privilege.
+    /// A call of `nextval`. Holds the ids of the tables that the statement writes, because the sequences of their
+    /// identity columns need no privilege.
     Next(&'a [u32]),
     /// A call of `currval`, which reads the session's last value of the sequence.
     Current,
@@ -45,8 +46,8 @@ impl CatalogSnapshot {
         self.roles().is_superuser(self.user())
     }
 
-    /// Returns `role` and the roles that it is a direct or indirect member of. With `inheriting`, returns only those
-    /// whose privileges it has without SET ROLE.
+    /// Returns `role` and the roles that it is a direct or indirect member of. With `inheriting`, returns only the
+    /// roles whose privileges `role` has without SET ROLE.
     pub fn roles_of(&self, role: u32, inheriting: bool) -> Vec<u32> {
         let database = self.protections().get(&(SHARED, oids::database(self.searched().database)));
         let owner = database.map_or(POSTGRES_OID, |database| database.owner);

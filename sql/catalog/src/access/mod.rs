@@ -12,7 +12,7 @@
 //! execution. GRANT, REVOKE and policy changes raise the catalog version, which every node adopts before the statement
 //! returns.
 //!
-//! FlareDB does not use the privilege checks of rupg (its SQL parser and analyser library), because they lack database
+//! The third-party SQL analyser library (rupg) has privilege checks too. They are not used, because they lack database
 //! owners, USAGE on schemas and row security.
 
 mod authority;

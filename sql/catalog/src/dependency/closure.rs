@@ -19,10 +19,11 @@ const MAX_LISTED: usize = 100;
 /// Flags that record how the DROP's dependency search reached an entity, combined over all paths to it.
 #[derive(Clone, Copy, Default)]
 struct DependencyFlags {
-    /// The entity is named in the DROP or is dropped even without CASCADE, so messages do not list it.
+    /// True if the messages of the DROP do not list this entity, because the statement names it or drops it even
+    /// without CASCADE.
     is_silent: bool,
-    /// The entity was reached through a partition dependency: from its partition, or from the parent's index,
-    /// constraint or trigger.
+    /// True if the entity was reached through a partition dependency. That is, it was reached from its partition, or
+    /// from the parent table's index, constraint or trigger of which it is a copy.
     with_partition: bool,
 }
 

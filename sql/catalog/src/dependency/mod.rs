@@ -78,7 +78,7 @@ fn add_sequence(rows: &mut Rows, catalog: &CatalogSnapshot, sequence: &Sequence)
 /// A partial dependency graph, which loads the dependencies of a descriptor on demand.
 struct Graph<'a> {
     catalog: &'a CatalogSnapshot,
-    /// The ids of the descriptors whose dependencies are loaded.
+    /// The ids of the catalog descriptors whose dependencies have already been loaded into this graph.
     read: BTreeSet<u32>,
     /// The ids of the descriptors whose possible dependents have all been loaded into the graph.
     searched: BTreeSet<u32>,

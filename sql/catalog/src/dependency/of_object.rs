@@ -1,5 +1,5 @@
-//! The dependencies of views, types, functions, operators, triggers and extensions. The crate `pg` finds them when it
-//! builds an object from its stored statements. Pure logic, without I/O.
+//! Finds the dependencies of views, types, functions, operators, triggers and extensions. The SQL analyser reports them
+//! when it rebuilds an object from its stored statements. Pure logic, without I/O.
 
 use pg::{
     AnalyzerCatalog, Dependency,
@@ -46,8 +46,8 @@ fn add_broken(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object) {
     rows.add(Address::relation(oids::view(object.id)), Normal, tables.chain([schema_address(catalog, &object.schema)]));
 }
 
-/// Returns the dependencies that the SQL analyser (rupg) records for an object, plus those that it misses: on written
-/// tables and columns, on operators, and on row types.
+/// Returns an object's dependencies. Most are recorded by the SQL analyser. This function adds those that the analyser
+/// misses: on written tables and columns, on operators, and on row types.
 fn recorded_and_named(object: &Object, names: &AnalyzerCatalog) -> Vec<Dependency> {
     let mut rows = names.dependencies(object.id);
     let is_recorded =
@@ -75,8 +75,8 @@ fn add_made(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object, names: 
     let rule = Address::new(PG_REWRITE, oids::rule(object.id));
     for Dependency { dependent, referenced, kind } in recorded_and_named(object, names) {
         let (is_query, is_inner) = (dependent.class == PG_REWRITE, object_of(referenced.oid) == Some(object.id));
-        // The query of a materialized view and the condition of a policy are stored as hidden views. Of such a view,
-        // keep only the dependencies of its query.
+        // The query of a materialized view and the condition of a policy are stored as hidden views. For such a view,
+        // record only what its query depends on.
         let dependent = match object.kind {
             ObjectKind::View if is_query => rule,
             ObjectKind::View if dependent.column != 0 => continue,
@@ -100,8 +100,8 @@ fn add_made(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object, names: 
     }
 }
 
-/// Converts the address (class, oid, column) of a referenced object, as the SQL analyser reports it, to this catalog's
-/// addresses. The two differ in schema oids, column numbers and operators.
+/// Converts the SQL analyser's address (class, oid, column) of a referenced object to addresses in FlareDB's catalog.
+/// The analyser identifies schemas, columns and operators differently.
 fn meant(catalog: &CatalogSnapshot, user: &Object, names: &AnalyzerCatalog, referenced: Address) -> Vec<Address> {
     let table = id_of(referenced.oid).and_then(|id| catalog.by_id(id)).filter(|_| referenced.class == PG_CLASS);
     let column =
@@ -109,7 +109,8 @@ fn meant(catalog: &CatalogSnapshot, user: &Object, names: &AnalyzerCatalog, refe
     match (referenced.class, column, object_of(referenced.oid).and_then(|id| catalog.object(id))) {
         (PG_NAMESPACE, ..) => vec![schema_address(catalog, &user.schema)],
         (_, Some((table, at)), _) => vec![table.column_address(at)],
-        // Where an object uses an operator, the analyser reports the operator's function. Map it back to the operator.
+        // The SQL analyser reports the use of an operator as a dependency on the operator's function. Map it back to
+        // the operator.
         (PG_PROC, _, Some(function)) if user.kind != ObjectKind::Operator => {
             let named = pg::aliases::ids(&user.statements.join("\n"));
             let operators = named.iter().flat_map(|id| names.addresses(*id));

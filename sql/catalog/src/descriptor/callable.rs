@@ -1,7 +1,8 @@
 //! The user-defined functions and operators that a table's DEFAULT, CHECK, GENERATED and index expressions may call.
 //! Pure logic, without I/O.
 //!
-//! They are not stored in the table's record. The catalog snapshot derives them from its own objects.
+//! This list is not stored with the table. It is computed from the function and operator definitions in a catalog
+//! snapshot.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +22,7 @@ pub struct ReferencedRoutines {
     pub(crate) sequences: Vec<Sequence>,
     /// The oid, schema and name of each table or view in a `regclass` constant.
     pub(crate) relations: Vec<(u32, String, String)>,
-    /// Some expression of the table [can be evaluated only in a session](Self::needs_session).
+    /// Whether some expression of the table [can be evaluated only in a session](Self::needs_session).
     pub(crate) has_session_expression: bool,
 }
 
@@ -59,9 +60,8 @@ impl ReferencedRoutines {
         self.named.is_empty()
     }
 
-    /// Returns the search path for resolving names in function bodies that are given as strings. This is the path that
-    /// was in effect when the functions were created, because index values must not depend on the writing session's
-    /// path.
+    /// Returns the search path for resolving names inside the string bodies of these functions. It is the path from
+    /// when the functions were created, because index values must not depend on the writing session's path.
     pub fn body_path(&self) -> Vec<String> {
         let named = self.objects.iter().filter(|object| self.named.contains(&object.id));
         let schemas = named.flat_map(|object| object.path.iter().chain([&object.schema])).cloned();
@@ -80,8 +80,8 @@ impl ReferencedRoutines {
             match names.add_object(object.id, &object.statements, object.statement_path()) {
                 Ok(()) => {}
                 Err(error) if self.named.contains(&object.id) => return Err(error.into()),
-                // Ignore the error, because the expressions do not call this function directly. Its name may merely
-                // occur in the body of another function.
+                // Ignore the error, because the table's expressions do not call this function directly. Its name may
+                // merely occur in the body of another function.
                 Err(_) => {}
             }
         }

@@ -45,7 +45,7 @@ pub struct ColumnDescriptor {
     pub name: String,
     /// The column's data type with its modifier, such as `varchar(10)`.
     pub column_type: ColumnType,
-    /// NULL is allowed.
+    /// Whether the column allows NULL.
     pub nullable: bool,
     /// DEFAULT: an SQL expression, as text.
     pub default: Option<String>,
@@ -169,7 +169,8 @@ pub struct IndexDescriptor {
     pub nulls_distinct: bool,
     /// The index belongs to a UNIQUE or PRIMARY KEY constraint.
     pub constraint: bool,
-    /// The index belongs to a deferrable primary key. The table is then keyed by row id, to allow temporary duplicates.
+    /// Whether the index belongs to a deferrable primary key. The table's rows are then keyed by a hidden row id, to
+    /// allow temporary duplicates.
     pub primary: bool,
     /// When the constraint is checked. A deferrable index encodes its entries like a non-unique index.
     pub deferral: Deferral,
@@ -220,7 +221,7 @@ impl IndexDescriptor {
 pub enum IndexEntryKind {
     /// No entries: the index exists only in the catalog.
     None = 0,
-    /// One entry for each row, with the values of the keys.
+    /// The index has one entry for each row, which holds the values of the key expressions.
     Values = 1,
     /// An inverted index: one entry for each search term extracted from each key ([`pg::terms`]).
     Terms = 2,
@@ -249,7 +250,7 @@ pub struct ExpressionIndex {
     pub definition: String,
     /// The kind of entries that the index stores.
     pub entries: IndexEntryKind,
-    /// The index is fully built; see [`IndexDescriptor::public`].
+    /// Whether the index is fully built, so that queries may use it; see [`IndexDescriptor::public`].
     pub public: bool,
     /// The index is in the first phase of its build, in which writers remove entries but add none; see
     /// [`IndexDescriptor::only_pruned`].
@@ -292,7 +293,7 @@ pub struct IndexExpression {
     pub order: KeyOrder,
 }
 
-/// The sort order of one key of a `ExpressionIndex`. Indexes created by older FlareDB versions use the default order,
+/// The sort order of one key of an `ExpressionIndex`. Indexes created by older FlareDB versions use the default order,
 /// regardless of their definition.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct KeyOrder {
@@ -302,12 +303,13 @@ pub struct KeyOrder {
     /// Whether NULLs sort before all other values (NULLS FIRST).
     #[prost(bool, tag = "2")]
     pub nulls_first: bool,
-    /// Whether a value of a type without its own `Datum` variant is stored as its order-preserving
-    /// [`pg::eval::stored_sort_key`], if the type has one.
+    /// Whether keys store this column's values as an order-preserving [`pg::eval::stored_sort_key`], if the type has
+    /// one. Applies only to types without their own `Datum` variant.
     #[prost(bool, tag = "3")]
     pub by_sort_key: bool,
-    /// Whether values that have neither their own `Datum` variant nor a sort key are stored behind an order-preserving
-    /// [`pg::eval::key_prefix`]. False for the older format; see [`ColumnDescriptor::has_legacy_keys`].
+    /// Whether keys put an order-preserving [`pg::eval::key_prefix`] in front of this column's values. Applies only to
+    /// types that have neither their own `Datum` variant nor a sort key. False for the older key format
+    /// ([`ColumnDescriptor::has_legacy_keys`]).
     #[prost(bool, tag = "4")]
     pub has_key_prefix: bool,
 }
@@ -443,7 +445,7 @@ impl TableDescriptor {
         self.public_indexes().find(|index| index.is_strict() && index.is_over(columns)).map(|index| index.id)
     }
 
-    /// The ids of its secondary indexes, checks and foreign keys.
+    /// Returns the ids of the table's secondary indexes, checks and foreign keys.
     pub fn member_ids(&self) -> impl Iterator<Item = u32> {
         let indexes =
             self.indexes.iter().map(|index| index.id).chain(self.expression_indexes.iter().map(|index| index.id));

@@ -26,7 +26,8 @@ pub struct TableRelationships {
     pub parents: Vec<u32>,
     /// The ids of this table's partitions or inheritance children.
     pub children: Vec<u32>,
-    /// The id of the child that DETACH PARTITION CONCURRENTLY has begun to detach. Statements on this table skip it.
+    /// The id of the partition that DETACH PARTITION CONCURRENTLY has begun to detach. Statements on this table skip
+    /// that partition.
     pub detach_pending: Option<u32>,
     /// The text after PARTITION BY. A partitioned table stores no rows itself.
     pub partitioned_by: Option<String>,
@@ -43,10 +44,11 @@ pub struct TableRelationships {
     /// Table properties that do not affect the stored rows, such as the replica identity or a column's statistics
     /// target.
     pub annotations: Annotations,
-    /// The functions and operators that the table's expressions may call. Computed by the catalog snapshot, not stored.
+    /// The functions and operators that the table's expressions may call. The list is not stored, but computed when the
+    /// table is added to a catalog snapshot.
     pub callable: ReferencedRoutines,
-    /// The table's expressions were stored by an older FlareDB version, and their names are not yet
-    /// [bound](pg::binding) (pinned to the objects that they resolve to).
+    /// True if the table's expressions were stored by an older FlareDB version, so that the names in them are not yet
+    /// [bound](pg::binding) (pinned to specific objects).
     pub is_unbound: bool,
 }
 
@@ -71,9 +73,9 @@ pub struct Partition {
 }
 
 impl TableRelationships {
-    /// Returns true if the table's existing rows are stored in the same partitions and children in the later version
-    /// `other`. A new partition or inheritance child does not count as a difference. Neither does a finished DETACH
-    /// PARTITION CONCURRENTLY, because it has waited for all transactions that used the partition.
+    /// Returns true if `other`, a later version of these relationships, keeps the table's existing rows in the same
+    /// partitions and children. Adding a partition or child is no difference. Nor is a finished DETACH PARTITION
+    /// CONCURRENTLY, which has waited for all users of the partition.
     pub fn has_same_rows(&self, other: &TableRelationships) -> bool {
         let stays = |child: &u32| Some(*child) == self.detach_pending || other.children.contains(child);
         (&self.parents, &self.partitioned_by, &self.partition)

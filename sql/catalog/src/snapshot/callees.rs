@@ -31,8 +31,8 @@ impl ReferencedRoutines {
             table.columns.iter().any(|column| column.sequence.is_some() && column.default.as_deref() == Some(text))
         };
         let bound = table.family.partition.as_ref().map(|partition| partition.constraint.as_str());
-        // Skip the partition constraint unless the table references user-defined objects. Otherwise the constraint is
-        // immutable and needs no session, and checking it for each of many partitions would be slow.
+        // If the table references no user-defined objects, its partition constraint is immutable and needs no session.
+        // Skip it then, because examining it for each of many partitions would be slow.
         let is_plain_bound = |text: &str| Some(text) == bound && callable.is_empty();
         callable.has_session_expression =
             table.expressions().any(|text| !is_serial(text) && !is_plain_bound(text) && callable.needs_session(text));
@@ -62,7 +62,8 @@ impl ReferencedRoutines {
 pub(crate) fn with_callees<'a>(objects: impl Iterator<Item = &'a Object>, catalog: &CatalogSnapshot) -> Vec<Object> {
     let mut found = CalleeCollector { catalog, seen: Vec::new(), ordered: Vec::new() };
     objects.filter(|object| is_called(object)).for_each(|object| found.object(object));
-    // A function body given as a string is parsed only when it runs, so its callees may be listed after the function.
+    // Also collect the functions that the bodies may call. They may be listed after their caller, because a body given
+    // as a string is parsed only when it runs.
     let mut next = 0;
     while let Some(caller) = found.ordered.get(next).cloned() {
         caller.statements.iter().for_each(|text| found.text(text));

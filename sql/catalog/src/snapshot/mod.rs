@@ -65,7 +65,7 @@ pub struct SessionRoles {
     pub session_user: u32,
     /// The setting `row_security`. When it is off, a policy that would apply is an error.
     pub row_security: bool,
-    /// `session_replication_role` is `replica`: rules, ordinary triggers and foreign keys are off.
+    /// True if `session_replication_role` is `replica`, which turns off rules, ordinary triggers and foreign keys.
     pub replica: bool,
 }
 
@@ -88,7 +88,7 @@ pub struct SearchPathAndRole {
     pub temporary_at: usize,
     /// How many schemas of the path come before `pg_catalog`: 0 unless the path names it explicitly.
     pub builtins_at: usize,
-    /// The path names `pg_catalog` first, which makes it the current schema.
+    /// Whether the search path starts with `pg_catalog`, which is then the current schema.
     pub begins_with_builtins: bool,
     /// The session's current user and session user, and the settings that affect their access.
     pub actor: SessionRoles,
@@ -123,8 +123,8 @@ impl SearchPathAndRole {
         let (before, behind) = self.path.split_at(self.temporary_at);
         before.iter().map(String::as_str).chain(temporary).chain(behind.iter().map(String::as_str))
     }
-    /// Inserts `pg_catalog` into `schemas`, which is a subset of the search path, at the place that it has in the path.
-    /// If that place is the front, `schemas` is returned unchanged, because `pg_catalog` is searched first implicitly.
+    /// Inserts `pg_catalog` into `schemas`, a subset of the search path, at its position in that path. If it comes
+    /// first, nothing is inserted, because `pg_catalog` is searched first by default.
     pub fn with_builtins(&self, mut schemas: Vec<String>) -> Vec<String> {
         let before = &self.path[..self.builtins_at];
         if let Some(last) = schemas.iter().rposition(|schema| before.contains(schema)) {
@@ -146,7 +146,7 @@ pub struct CatalogSnapshot {
     sequences: SharedMap<u32, Sequence>,
     objects: SharedMap<u32, Object>,
     directory: Directory,
-    /// The highest descriptor id that this gateway has seen since it last loaded the whole catalog.
+    /// The highest descriptor id that this SQL node has seen since it last loaded the whole catalog.
     highest_id: u32,
     roles: Arc<Roles>,
     role_names: RoleNames,
@@ -155,7 +155,8 @@ pub struct CatalogSnapshot {
     searched: SearchPathAndRole,
     /// The timestamp from which this gateway has observed every catalog change.
     known_from: Timestamp,
-    /// For each table that was created or had a partition attached or detached: when this gateway learned of it.
+    /// For each table that was created, or had a partition attached or detached: the timestamp at which this SQL node
+    /// learned of that.
     made_by: SharedMap<u32, Timestamp>,
     /// The change history of each table that changed while this gateway was running.
     histories: SharedMap<u32, TableHistory>,
@@ -170,7 +171,7 @@ impl CatalogSnapshot {
         }
         snapshot
     }
-    /// Copies the cluster-wide parts, such as the version, roles and protections, from the catalog of all databases.
+    /// Copies the cluster-wide parts, such as the version, roles and privileges, from the catalog of all databases.
     pub(crate) fn share_with(&mut self, all: &CatalogSnapshot) {
         let CatalogSnapshot { tables, by_id, sequences, objects, directory, searched, .. } = std::mem::take(self);
         *self = CatalogSnapshot { tables, by_id, sequences, objects, directory, searched, ..all.clone() };
@@ -222,8 +223,8 @@ impl CatalogSnapshot {
         self.directory.add(id, headings);
     }
 
-    /// Returns the version under which plans are cached. A catalog with uncommitted changes has the same `version` as
-    /// the committed one, so it returns `u64::MAX`, which keeps its plans from being reused after the transaction.
+    /// Returns the version under which plans are cached: normally the catalog version. With uncommitted DDL it is
+    /// `u64::MAX`, so that the transaction's plans are not mistaken for plans of the committed catalog.
     pub fn plan_version(&self) -> u64 {
         if self.private { u64::MAX } else { self.version }
     }
@@ -289,7 +290,7 @@ impl CatalogSnapshot {
     pub fn by_id(&self, id: u32) -> Option<&Table> {
         self.by_id.get(&id)
     }
-    /// The table that an oid belongs to: as the table's own oid, or as that of an index or a constraint.
+    /// Returns the table that has this oid, or whose index or constraint has it.
     pub fn table_with(&self, oid: u32) -> Option<&Table> {
         let id = pg::oids::table_of(oid)?;
         self.by_id(id).or_else(|| self.by_id(self.directory.under(DirectoryKey::Member(id)).next()?))
@@ -311,7 +312,8 @@ impl CatalogSnapshot {
         self.tables.insert(Arc::new((table.schema.clone(), table.name.clone())), Arc::clone(&table));
         self.refresh_tables_naming(table.id);
     }
-    /// Recomputes the list of referenced functions (`callable`) of each table whose expressions reference object `id`.
+    /// Finds the tables whose expressions reference object `id`, and recomputes their lists of referenced functions
+    /// (`callable`).
     fn refresh_tables_naming(&mut self, id: u32) {
         let naming = self.directory.under(DirectoryKey::MadeOf(id)).filter_map(|id| self.by_id(id));
         let stale = naming.filter(|table| table.family.callable != ReferencedRoutines::of_table(table, self));
@@ -326,7 +328,7 @@ impl CatalogSnapshot {
         self.role_names = RoleNames::new(roles.all.iter().map(|role| (role.oid, role.name.as_str())));
         self.roles = roles;
     }
-    /// The names of the roles, for the crate `pg`.
+    /// Returns the role names, in the form that the SQL analyser and evaluator (crate `pg`) use.
     pub fn names_of_roles(&self) -> &RoleNames {
         &self.role_names
     }
@@ -424,14 +426,15 @@ impl CatalogSnapshot {
     pub fn callable<'a>(&self, expressions: impl Iterator<Item = &'a str>) -> ReferencedRoutines {
         ReferencedRoutines::of(expressions, self)
     }
-    /// Returns a copy of `table` against which the new SQL `expression` can be compiled: its list of referenced
-    /// functions (`callable`) also includes those that `expression` calls.
+    /// Returns a copy of `table` against which the new SQL `expression` can be compiled. The functions that
+    /// `expression` calls are added to the copy's list of referenced functions (`callable`).
     pub fn saying(&self, table: &TableDescriptor, expression: &str) -> TableDescriptor {
         let mut saying = table.clone();
         saying.family.callable = self.callable(table.expressions().chain([expression]));
         saying
     }
-    /// Recomputes the list of referenced functions (`callable`) of each table whose expressions may call `changed`.
+    /// Finds the tables whose expressions may call the function `changed`, and recomputes their lists of referenced
+    /// functions (`callable`).
     fn call_anew(&mut self, changed: &Object) {
         self.refresh_tables_naming(changed.id);
         if !is_called(changed) {
@@ -446,7 +449,8 @@ impl CatalogSnapshot {
         let speaking: Vec<Table> = self.tables.values().filter(speaking).cloned().collect();
         speaking.into_iter().for_each(|table| self.put(table));
     }
-    /// Returns true if a schema before `pg_catalog` has an operator or one of `functions`, which may shadow a built-in.
+    /// Returns true if a built-in may be shadowed: some schema that precedes `pg_catalog` on the search path defines an
+    /// operator, or a function named in `functions`.
     pub fn hides_builtins(&self, functions: &[&str]) -> bool {
         self.searched.path[..self.searched.builtins_at].iter().any(|schema| {
             functions.iter().any(|name| self.named(ObjectKind::Function, schema, name).is_some())
@@ -517,8 +521,9 @@ impl CatalogSnapshot {
                 .iter()
                 .any(|column| column.generated.is_some() || self.has_domain(column.column_type.pg_type.oid()))
     }
-    /// Returns true if updating or deleting the table's rows needs the general executor instead of the fast path.
-    /// Applies `computes_rows` to the table, and to all tables that its foreign key actions modify.
+    /// Returns true if updating or deleting the table's rows needs the general executor instead of the fast path for
+    /// statements by key. That is so if `computes_rows` holds for the table, or for any table that its foreign key
+    /// actions modify.
     pub fn computes_changes(&self, table: u32) -> bool {
         let (mut next, mut seen) = (vec![table], BTreeSet::new());
         while let Some(id) = next.pop() {
@@ -586,11 +591,11 @@ impl CatalogSnapshot {
         }
         Some(table)
     }
-    /// Takes over the table change history from `older`, the previous catalog version, and records this version's
-    /// changes at `ts`. Returns the changed and dropped tables. Only the tables in `touched` may differ.
+    /// Carries over the tables' change history from `older`, the previous catalog version, and adds this version's
+    /// changes at `ts`. Only the tables in `touched` may differ. Returns the changed and dropped tables.
     ///
-    /// A rewritten table or a new index can be read only at `ts` or later. The history does not cover changes from
-    /// before this node first loaded the catalog.
+    /// The history tells from which timestamp on a rewritten table or a new index can be read. It starts when this node
+    /// first loads the catalog.
     pub(crate) fn succeed(&mut self, older: &CatalogSnapshot, touched: Vec<u32>, ts: Timestamp) -> Vec<(u32, Change)> {
         self.known_from = if older.known_from == Timestamp::ZERO { ts } else { older.known_from };
         (self.made_by, self.histories) = (older.made_by.clone(), older.histories.clone());
@@ -645,11 +650,13 @@ impl CatalogSnapshot {
     pub fn is_replaced_since(&self, table: u32, ts: Timestamp) -> bool {
         self.histories.get(&table).is_some_and(|history| history.replaced_at > ts)
     }
-    /// Returns true if the index may lack entries at `read_ts`. `None` means that the snapshot has not been taken yet.
+    /// Returns true if the index may lack entries at `read_ts`, because its build finished later. `read_ts` is `None`
+    /// if the transaction has not taken its snapshot yet.
     pub fn is_index_newer(&self, (table, index): (u32, u32), read_ts: Option<Timestamp>) -> bool {
         self.histories.get(&table).zip(read_ts).is_some_and(|(history, ts)| history.is_index_newer(index, ts))
     }
-    /// Returns the descriptor for planning a read at `read_ts`, in which indexes completed later are not public.
+    /// Returns the table descriptor with which to plan a read at `read_ts`. Indexes whose build finished after that
+    /// timestamp are marked as unreadable in it.
     pub fn readable_at<'a>(&self, table: &'a Table, read_ts: Option<Timestamp>) -> Cow<'a, Table> {
         match self.histories.get(&table.id).zip(read_ts) {
             Some((history, ts)) => history.readable_at(table, ts),
@@ -666,12 +673,14 @@ impl CatalogSnapshot {
 /// How a change of a table's descriptor affects the transactions that still use the old descriptor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Change {
-    /// No transaction is affected. For example, an index that writers already maintained became readable, or a
-    /// constraint was validated.
+    /// The schema change affects no running transaction. For example, an index that writers already maintained became
+    /// readable, or a constraint was validated.
     Nothing,
-    /// Only writers are affected: the new descriptor has indexes or constraints that they do not maintain or check.
+    /// The schema change affects only writers: it adds indexes or constraints, which a writer with the old descriptor
+    /// would not maintain or check.
     Writes,
-    /// Readers and writers are affected: the storage, columns or key changed, or a readable index was dropped.
+    /// The schema change affects both readers and writers: the table's key range, columns or primary key changed, or a
+    /// readable index was dropped.
     Rows,
 }
 
@@ -682,8 +691,8 @@ impl Change {
         if !same_rows || old.has_index_beyond(new) {
             return Change::Rows;
         }
-        // Compare only readable indexes. An index that is dropped or still being built needs no check here, because its
-        // DDL waits for older transactions before it deletes the entries or makes the index readable.
+        // Compare only the readable indexes. Indexes that are being dropped or built need no check, because their DDL
+        // waits for older transactions to end.
         let indexes_kept =
             new.stored_indexes().all(|(id, public)| !public || old.stored_indexes().any(|(known, _)| known == id));
         let keys = |table: &TableDescriptor| {
@@ -696,7 +705,8 @@ impl Change {
         if kept && keys(old) == keys(new) { Change::Nothing } else { Change::Writes }
     }
 
-    /// Returns true if a transaction that uses the table in the lock modes `used` cannot continue after this change.
+    /// Returns true if this schema change makes it impossible to continue a transaction that uses the table in the lock
+    /// modes `used`.
     pub fn breaks(self, used: Modes) -> bool {
         match self {
             Change::Nothing => false,
@@ -733,7 +743,8 @@ mod tests {
     fn a_table_is_the_same_since_this_gateway_heard_of_its_form() {
         let table = |id: u32, version: u64| {
             Arc::new(TableDescriptor {
-                // Each version gets a new storage id, which counts as `Change::Rows`.
+                // Give each table version a new storage id, so that the change affects both readers and writers
+                // (`Change::Rows`).
                 storage_id: 10 * id + version as u32,
                 version,
                 ..TableDescriptor::new(id, format!("t{id}"), Vec::new(), Vec::new())

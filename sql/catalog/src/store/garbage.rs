@@ -1,9 +1,11 @@
 //! Garbage notes: persistent records of table data and index entries that are to be deleted.
 //!
-//! A schema change writes the notes for the data that it drops as part of its own transaction. A bulk load or index
-//! build, which writes outside a transaction, writes a note first, in case its table or index never enters the catalog.
-//! It removes the note once that has happened. Each note names the gateway (SQL node) that wrote it, and that gateway
-//! performs the deletion. `take_over` handles the notes of dead gateways.
+//! A DDL transaction that drops data also writes the notes for that data.
+//!
+//! A bulk load or index build writes outside a transaction. So it writes a note first, in case it fails, and removes
+//! the note once its table or index is in the catalog.
+//!
+//! The SQL node that wrote a note performs the deletion. `take_over` handles the notes of dead nodes.
 
 use std::collections::BTreeSet;
 
@@ -24,14 +26,14 @@ use crate::{
 /// A range of keys that is no longer used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Garbage {
-    /// All rows and entries under a storage id.
+    /// All rows and index entries of a dropped table, by its storage id (key prefix).
     Storage(u32),
     /// The entries of a dropped index of a table that still exists: storage id, index id.
     Index(u32, u32),
 }
 
 impl Garbage {
-    /// The keys that are deleted.
+    /// Returns the key range that is to be deleted.
     pub fn keys(self) -> KeyRange {
         match self {
             Garbage::Storage(storage_id) => table_range(SQL_KEYSPACE, storage_id),
@@ -63,9 +65,10 @@ impl Garbage {
     }
 }
 
-/// Returns the sentinel key of a storage id: the first key of its range. The sentinel is written when the old data of a
-/// rewritten table is retained for older snapshots. Data is deleted in ascending key order, so a reader that still
-/// finds the sentinel after its read has missed no rows.
+/// Returns the first key of a table's key range, which serves as a sentinel.
+///
+/// A rewritten table's old data is kept for a while for older snapshots, with the sentinel in it. Deletion proceeds in
+/// ascending key order, so a reader that still finds the sentinel after its read has missed no rows.
 pub fn sentinel_key(storage_id: u32) -> Bytes {
     Garbage::Storage(storage_id).keys().start
 }
@@ -73,9 +76,9 @@ pub fn sentinel_key(storage_id: u32) -> Bytes {
 /// A garbage note: a stored reminder that some table or index data has to be deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GarbageRecord {
-    /// The data to delete.
+    /// The dropped table or index whose data is to be deleted.
     pub garbage: Garbage,
-    /// The id of the gateway that wrote the note.
+    /// The id of the SQL node that recorded this pending deletion, and that will perform it.
     pub owner: u64,
 }
 
@@ -88,8 +91,8 @@ fn left_by(changes: &CatalogChanges) -> impl Iterator<Item = Garbage> {
     storage.chain(changes.dropped_indexes.iter().map(|(storage_id, index)| Garbage::Index(*storage_id, *index)))
 }
 
-/// Returns the keys of the garbage notes (records of pending deletions) that [`put`] writes. The caller must lock these
-/// keys first, because [`note`] or [`forget`] may have written them since the caller's snapshot.
+/// Returns the keys of the records of pending deletions (garbage notes) that [`put`] writes. The caller must lock these
+/// keys first, because another transaction may have written them since its snapshot ([`note`], [`forget`]).
 pub fn note_keys(changes: &CatalogChanges) -> impl Iterator<Item = Bytes> {
     left_by(changes).map(Garbage::note)
 }
@@ -99,8 +102,8 @@ pub fn put(txn: &Txn, owner: u64, changes: &CatalogChanges) -> SqlResult<()> {
     left_by(changes).try_for_each(|garbage| put_note(txn, owner, garbage))
 }
 
-/// Writes a garbage note for a table or index that is about to be filled outside a transaction, so that its data is
-/// deleted if it never enters the catalog. Once it has, the caller removes the note with [`forget`].
+/// Records a pending deletion (garbage note) for a table or index that is about to be filled outside a transaction. Its
+/// data is then deleted if the build fails. After success, the caller removes the note with [`forget`].
 pub async fn note(client: &Client, owner: u64, filled: Garbage) -> SqlResult<()> {
     let txn = client.begin().await?;
     put_note(&txn, owner, filled)?;
@@ -108,7 +111,8 @@ pub async fn note(client: &Client, owner: u64, filled: Garbage) -> SqlResult<()>
     Ok(())
 }
 
-/// Removes the garbage notes of tables and indexes that have entered the catalog, so that their data is kept.
+/// Cancels the pending deletions (garbage notes) of newly built tables and indexes. Called once they are in the
+/// catalog, so that their data is kept.
 pub async fn forget(client: &Client, published: &[Garbage]) -> SqlResult<()> {
     let txn = client.begin().await?;
     published.iter().try_for_each(|published| txn.delete(published.note()))?;
@@ -144,9 +148,9 @@ fn decode(table: u32, ids: &[u8], value: &[u8]) -> SqlResult<GarbageRecord> {
 /// Deletes the data of dropped tables and indexes that no node uses any more, and then the records of these pending
 /// deletions. Retries until it succeeds.
 ///
-/// Deleting a key range also deletes the transaction commit records in it, which others may still need. So this first
-/// waits until `kv::COMMIT_MEMORY` has passed since the last commit in the ranges. It also resolves the prewrite locks
-/// outside the ranges whose primary key lies inside them.
+/// A key range may contain Percolator commit records that other transactions still need. So this function first waits
+/// until the last commit in the ranges is `kv::COMMIT_MEMORY` old. It also resolves all locks outside the ranges whose
+/// primary lock lies inside them.
 pub async fn delete(client: &Client, batch: &[Garbage]) {
     let job = delete_keys(client, batch).await;
     while let Err(error) = job.batch(async { delete_notes(&client.begin().await?, batch).await }).await {
@@ -168,7 +172,7 @@ async fn delete_keys(client: &Client, batch: &[Garbage]) -> Job {
     job
 }
 
-/// Deletes the garbage notes and the table statistics that belong to `batch`, and commits `txn`.
+/// Deletes the records of the pending deletions in `batch`, and the statistics of their tables. Then commits `txn`.
 async fn delete_notes(txn: &Txn, batch: &[Garbage]) -> SqlResult<()> {
     for garbage in batch {
         txn.delete(garbage.note())?;
@@ -190,7 +194,7 @@ pub async fn take_over(client: &Client, gone: &BTreeSet<u64>) -> SqlResult<()> {
     for note in notes(&seen).await?.into_iter().filter(|note| gone.contains(&note.owner)) {
         let txn = client.begin().await?;
         let key = note.garbage.note();
-        // Lock the garbage note, and skip it if another gateway is already deleting its data.
+        // Lock the record of this pending deletion, and skip it if another SQL node is already deleting the data.
         let lock = RowLock {
             mode: RowLockMode::Update,
             on_locked: OnLocked::Skip,

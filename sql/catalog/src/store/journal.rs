@@ -24,7 +24,8 @@ use crate::{
 
 /// The number of recent catalog versions that the journal, a ring buffer, retains.
 const SLOTS: u64 = 128;
-/// The maximum size of a journal entry. For a larger catalog change, gateways reload the whole catalog.
+/// The maximum size of one entry in the journal of catalog changes, in bytes. After a larger change, SQL nodes reload
+/// the whole catalog.
 const MAX_ENTRY_BYTES: usize = 256 << 10;
 
 /// The key of a record, and its new bytes. `None`: the record is deleted.
@@ -64,7 +65,7 @@ impl RecordWrite {
     }
 }
 
-/// Returns the key of the journal entry for a catalog version.
+/// Returns the key under which the journal of catalog changes stores the entry for a catalog version.
 pub(crate) fn slot(version: u64) -> Bytes {
     id_key(JOURNAL, (version % SLOTS) as u32)
 }
@@ -72,7 +73,7 @@ pub(crate) fn slot(version: u64) -> Bytes {
 /// A new catalog version, to be announced to all gateways.
 #[derive(Clone, Debug)]
 pub struct Version {
-    /// The value of the version counter.
+    /// The catalog version number.
     pub number: u64,
     /// The encoded journal entry. Empty if the change is too large, or if another transaction created the version.
     pub entry: Bytes,
@@ -106,7 +107,7 @@ pub(crate) struct Update {
     pub version: u64,
     /// The records, in the order in which they were written.
     pub records: Vec<Record>,
-    /// `records` is the complete catalog rather than a delta.
+    /// True if `records` is the complete catalog, false if it holds only the changes.
     pub is_whole: bool,
 }
 

@@ -68,18 +68,18 @@ pub(crate) const JOURNAL: u32 = 16;
 /// The system tables that a backup includes. The others are specific to one cluster or can be rebuilt.
 pub const BACKED_UP: [u32; 8] = [DESCRIPTORS, NAMES, COUNTERS, SEQUENCES, SEQUENCE_VALUES, OBJECTS, ROLES, PROTECTIONS];
 
-/// The counter that holds the catalog version.
+/// The id of the stored counter that holds the catalog version.
 pub const CATALOG_VERSION: u32 = 0;
-/// The counter that holds the first unallocated id.
+/// The id of the stored counter that holds the first unallocated descriptor id.
 pub const NEXT_ID: u32 = 1;
-/// The counter that holds the timestamp of the backup from which the cluster was restored.
+/// The id of the stored counter that holds the timestamp of the backup from which the cluster was restored.
 pub const RESTORED: u32 = 2;
-/// The counter that holds the highest allocated role oid.
+/// The id of the stored counter that holds the highest allocated role oid.
 const LAST_ROLE_OID: u32 = 3;
 /// The sentinel value of the [`NEXT_ID`] counter while a backup is being restored.
 pub const RESTORING: u64 = u64::MAX;
 
-/// The id of the only row in [`ROLES`].
+/// The key of the only row of the internal table [`ROLES`]. That row holds all roles.
 const ALL_ROLES: u32 = 0;
 
 /// The maximum number of attempts to update a counter. Each conflict means that another transaction succeeded.
@@ -125,7 +125,8 @@ pub fn set_counter(txn: &Txn, id: u32, value: u64) -> SqlResult<()> {
     Ok(txn.put(id_key(COUNTERS, id), value.to_be_bytes().to_vec())?)
 }
 
-/// Commits an internal transaction, which belongs to no session and is not bounded by the catalog lease.
+/// Commits an internal transaction. It belongs to no SQL session, so the expiry of the node's catalog lease does not
+/// limit its commit.
 pub async fn commit(txn: &Txn) -> Result<Timestamp, kv::Error> {
     txn.commit(CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None }).await
 }
@@ -150,8 +151,8 @@ pub async fn bootstrap(client: &Client) -> SqlResult<()> {
     Err(SqlError::unavailable("the system catalog could not be made: every attempt met another one"))
 }
 
-/// Allocates `count` consecutive table ids and returns the first. Ids are handed out densely, because the cluster's
-/// initial regions are split at the first table ids.
+/// Allocates `count` consecutive table ids and returns the first. Ids should have few gaps, because a new cluster's
+/// regions are pre-split at the first table ids.
 pub(crate) async fn allocate_ids(client: &Client, count: u32) -> SqlResult<u32> {
     for _ in 0..COUNTER_ATTEMPTS {
         let txn = client.begin().await?;
@@ -195,7 +196,7 @@ pub async fn next_id(txn: &Txn) -> SqlResult<u32> {
 }
 
 /// Fails with 55000 while a backup is being restored, because the restore would overwrite the caller's catalog change.
-/// Only changes that allocate no id need this call, since allocating an id makes the same check.
+/// DDL that allocates an id need not call this: the allocation makes the same check.
 pub async fn check_no_restore(client: &Client) -> SqlResult<()> {
     next_id(&client.begin().await?).await.map(drop)
 }
@@ -231,12 +232,14 @@ pub(crate) fn version_of(stored: Option<Bytes>) -> SqlResult<u64> {
     Ok(u64::from_be_bytes(number(&stored.ok_or_else(|| corrupt("no version"))?, "a counter")?))
 }
 
-/// Writes `changes` in `txn` and returns the catalog version that they will have. Other catalog changes wait until
+/// Writes `changes` in `txn`, and returns the catalog version that they will have. Other catalog changes wait until
 /// `txn` ends.
 ///
-/// `known` is a recent catalog of all databases. `owner` is the id of the SQL node that will delete the dropped data.
-/// `locks` names a session and the tables whose locks the commit releases for it. Fails with 40001 if another
-/// transaction has changed the same objects, and with 42P07 if a name is taken.
+/// - `known` is a recent catalog of all databases.
+/// - `owner` is the id of the SQL node that will delete the dropped data.
+/// - `locks` holds a session, and the tables on which the commit releases that session's locks.
+///
+/// Fails with 40001 if another transaction has changed the same objects, and with 42P07 if a name is taken.
 pub async fn write(
     (client, txn): (&Client, &Txn),
     owner: u64,
@@ -318,8 +321,8 @@ async fn newest(txn: &Txn, known: &Sequence) -> SqlResult<Sequence> {
     }
 }
 
-/// Returns the stored state of a sequence, which counts values that are reserved but not yet handed out.
-/// [`current_value`] excludes those.
+/// Returns the stored state of a sequence. It treats values that are reserved but not yet handed out as used, whereas
+/// [`current_value`] does not.
 pub async fn sequence_value(txn: &Txn, sequence: &Sequence) -> SqlResult<Value> {
     let Some(bytes) = txn.get(&id_key(SEQUENCE_VALUES, sequence.value_id)).await? else {
         return Ok(sequence.beginning());
@@ -347,11 +350,11 @@ pub async fn withdraw_tickets(client: &Client, sequence: &Sequence) -> SqlResult
     sequence_value(&client.begin().await?, sequence).await
 }
 
-/// Takes up to `count` tickets: reserved sequence values that the region leader hands out from memory. Tickets are
-/// valid only for the sequence definition that reserved them.
+/// Takes up to `count` tickets. A ticket is a reserved sequence value that the Raft leader of the sequence's region
+/// hands out from memory. It is valid only for the sequence definition that reserved it.
 async fn take_tickets(client: &Client, sequence: &Sequence, count: u64) -> SqlResult<kv::Tickets> {
-    // The tag identifies the sequence's definition. It includes the increment, because a version number can repeat
-    // after a rollback.
+    // The tag identifies the sequence's definition, so that values reserved under an older one are not used. It
+    // includes the increment, because a version number can repeat after a rollback.
     let tag = sequence.version.rotate_left(32) ^ sequence.options.increment.cast_unsigned();
     Ok(client.take_tickets(id_key(SEQUENCE_VALUES, sequence.value_id), tag, count).await?)
 }
@@ -379,8 +382,8 @@ pub async fn reserve(client: &Client, sequence: &Sequence, wanted: u64) -> SqlRe
     reserve_with_spare(client, sequence, wanted, 0).await
 }
 
-/// Like `reserve`. If it has to update the stored sequence, it reserves `spare` extra values, which the region leader
-/// then hands out from memory to callers on any node.
+/// Reserves values of a sequence, like `reserve`. If that has to update the stored sequence, it also reserves `spare`
+/// extra values. The Raft leader of the sequence's region hands those out from memory to callers on any node.
 pub async fn reserve_with_spare(client: &Client, known: &Sequence, wanted: u64, spare: u64) -> SqlResult<Block> {
     let wanted = wanted.max(1);
     for _ in 0..COUNTER_ATTEMPTS {
@@ -441,7 +444,7 @@ pub fn rows_of(storage_id: u32) -> KeyRange {
 
 /// The index id, within the table [`STATISTICS`], under which tables' summary statistics are stored.
 pub const SUMMARIES: u32 = 0;
-/// The index id, within the table [`STATISTICS`], under which tables' row samples are stored.
+/// The index id under which the sampled rows of user tables are stored in the internal table [`STATISTICS`].
 pub const SAMPLES: u32 = 1;
 
 /// Returns the key of a table's stored statistics. `index` is `SUMMARIES` for the summary, or `SAMPLES` for the row

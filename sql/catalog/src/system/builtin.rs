@@ -1,4 +1,5 @@
-//! The system tables whose rows come from the crate `pg`, and the empty ones for features that FlareDB lacks.
+//! Provides the system tables whose rows come from the PostgreSQL emulation (crate `pg`), and the empty system tables
+//! of features that FlareDB lacks.
 
 use std::sync::Arc;
 
@@ -7,7 +8,8 @@ use pg::{ObjectKind, Value};
 use super::{functions::expression_of, table::SystemTable};
 use crate::{CatalogSnapshot, analyzer_catalog, analyzer_catalog::Group, error::SqlResult, name::PG_CATALOG};
 
-/// The tables whose rows come from `pg`: PostgreSQL's built-in rows, plus rows for user-defined objects.
+/// The system tables whose rows the PostgreSQL emulation (crate `pg`) supplies, both for built-in and for user-defined
+/// objects.
 const KNOWN: [&str; 17] = [
     "pg_aggregate",
     "pg_am",

@@ -18,7 +18,7 @@ struct CachedSystemTables {
     tables: BTreeMap<String, Arc<SystemTable>>,
 }
 
-/// The cached system tables of each catalog snapshot. The snapshot that most recently had a table added comes last.
+/// The cached system tables of each catalog snapshot, ordered by when a table was last added (most recent last).
 static KEPT: Mutex<Vec<CachedSystemTables>> = Mutex::new(Vec::new());
 
 /// Returns the cached system table `name`, calling `make` on a miss.

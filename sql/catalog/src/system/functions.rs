@@ -158,7 +158,7 @@ const FUNCTIONS: &[(&str, Body)] = &[
     }),
 ];
 
-/// Calls the catalog function `name`. Returns `None` if there is no such function.
+/// Calls the system information function `name`, which reads the catalog. Returns `None` if there is no such function.
 pub fn call(name: &str, snapshot: &Arc<CatalogSnapshot>, arguments: &[Datum]) -> Option<SqlResult<Datum>> {
     let names = FunctionCatalog(Arc::clone(snapshot));
     if name == "format_type" {
@@ -277,7 +277,7 @@ impl FunctionCatalog {
         let said = said.or_else(|| user_objects::builtin_description(object?, class, column));
         Ok(said.map_or(Datum::Null, Datum::text))
     }
-    /// Wraps a catalog snapshot.
+    /// Creates the context in which the catalog functions read `snapshot`.
     pub fn of(snapshot: &Arc<CatalogSnapshot>) -> Self {
         FunctionCatalog(Arc::clone(snapshot))
     }
@@ -406,8 +406,8 @@ impl FunctionCatalog {
         }
     }
 
-    /// Calls the built-in function with the oid `function` in the crate `pg`. The function sees a catalog that contains
-    /// the object with the oid `subject`.
+    /// Calls the built-in function with the oid `function`, which the PostgreSQL emulation (crate `pg`) implements.
+    /// `subject` is the oid of the object that the function inspects; it is loaded into the catalog for the call.
     fn inquire(&self, function: u32, subject: &Datum, arguments: &[Datum]) -> SqlResult<Datum> {
         let value = |datum: &Datum| values::value(datum, datum.pg_type().plain());
         let arguments = arguments.iter().map(value).collect::<SqlResult<Vec<_>>>()?;

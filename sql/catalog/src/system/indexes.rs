@@ -32,7 +32,7 @@ pub struct Index<'a> {
 /// A column of an index.
 pub struct Column {
     pub name: String,
-    /// `attnum` in the table; 0 for an expression.
+    /// The column's `attnum` in its table, or 0 for an expression.
     pub number: u32,
     pub column_type: ColumnType,
     /// The operator class and sort order of a key column. `None` for an INCLUDE column.
@@ -120,7 +120,8 @@ fn on_expressions<'a>(table: &TableDescriptor, index: &'a ExpressionIndex) -> In
 pub fn shown(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &ExpressionIndex) -> ShownIndex {
     let schemas = Vec::from_iter(snapshot.searched().schemas().map(ToOwned::to_owned));
     let (definition, names) = (index.statement(table), analyzer_catalog::of_table(table, snapshot).ok());
-    // The crate `pg` deparses only btree and hash indexes. For other methods, deparse the expressions one by one below.
+    // The SQL deparser (crate `pg`) handles only btree and hash indexes. For other methods, the code below deparses the
+    // expressions one by one.
     if let Some(shown) = names.as_ref().and_then(|names| names.shown_index(&index.name, &definition, &schemas).ok()) {
         return shown;
     }

@@ -37,7 +37,8 @@ fn default(method: u32, pg_type: PgType) -> Option<u32> {
         .map(|own| own.oid)
 }
 
-/// Returns true for a built-in btree `*_pattern_ops` class. Text is always sorted bytewise, so it changes no order.
+/// Returns true for a built-in btree operator class `*_pattern_ops`. Such a class has no effect, because FlareDB always
+/// sorts text bytewise.
 pub fn is_optional(name: &str) -> bool {
     name.ends_with("_pattern_ops") && BUILTIN.iter().any(|own| own.method == oids::BTREE && own.name == name)
 }

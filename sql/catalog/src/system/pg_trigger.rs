@@ -10,7 +10,8 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let groups = analyzer_catalog::groups(snapshot.of_kind(ObjectKind::Trigger).map(|trigger| trigger.id), snapshot)?;
     rows.extend(builtin::rows_of(&groups, &rows, "pg_trigger")?);
     let (Some(relation), Some(columns)) = (rows.place("tgrelid"), rows.place("tgattr")) else { return Ok(rows) };
-    // The crate `pg` numbers only the visible columns. Convert to `attnum`, which has gaps for dropped columns.
+    // The PostgreSQL emulation (crate `pg`) numbers only the visible columns. Convert those numbers to `attnum`, which
+    // has gaps for dropped columns.
     for row in rows.rows_mut() {
         let table = row[relation].as_oid().and_then(pg::oids::id_of).and_then(|id| snapshot.by_id(id));
         let (Some(table), Value::Array(places)) = (table, &mut row[columns]) else { continue };

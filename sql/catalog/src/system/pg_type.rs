@@ -7,8 +7,8 @@ use pg::{ObjectKind, Value, relations::SystemRelation};
 use super::{builtin, table::SystemTable};
 use crate::{CatalogSnapshot, analyzer_catalog, error::SqlResult, name::PG_CATALOG, oids};
 
-/// The base for synthetic row type oids: a system relation that has no row type in the crate `pg` uses this number plus
-/// its own oid.
+/// The offset for made-up row type oids. If the PostgreSQL emulation (crate `pg`) defines no row type for a system
+/// relation, that row type's oid is this number plus the relation's oid.
 const FIRST_ROW_TYPE: u32 = 900_000;
 /// The oid of the row type `pg_class`.
 const CLASS_ROW: u32 = 83;
@@ -17,7 +17,7 @@ const CLASS_ROWS: u32 = 273;
 /// `pg_type.oid` of `pg_statistic[]`, the type of `pg_statistic_ext_data.stxdexpr`.
 const STATISTIC_ROWS: u32 = 10_028;
 
-/// `pg_class.reltype` of one of PostgreSQL's own relations.
+/// Returns `pg_class.reltype`, the oid of the row type, for one of PostgreSQL's system relations.
 pub fn row_type(relation: &SystemRelation) -> u32 {
     pg::types::row_type_of(relation.oid, relation.name).unwrap_or(FIRST_ROW_TYPE + relation.oid)
 }
@@ -34,8 +34,8 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     Ok(rows)
 }
 
-/// Returns the `pg_type` rows of the built-in types. The SQL analyser (the crate `pg`) follows a later PostgreSQL
-/// version, so the row types of system relations are adjusted to those of version 15.
+/// Returns the `pg_type` rows of the built-in types. They come from the SQL analyser library, which follows a later
+/// PostgreSQL version, so the row types of system relations are adjusted to version 15.
 fn own_rows(table: &SystemTable) -> SqlResult<pg::Rows> {
     let [name, namespace, relation, element, array] =
         ["typname", "typnamespace", "typrelid", "typelem", "typarray"].map(|column| table.place(column).unwrap_or(0));

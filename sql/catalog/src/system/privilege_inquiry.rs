@@ -87,7 +87,7 @@ fn has_role(catalog: &CatalogSnapshot, arguments: &[Datum]) -> SqlResult<bool> {
 fn has_privilege(catalog: &CatalogSnapshot, word: &str, arguments: &[Datum]) -> SqlResult<Option<bool>> {
     let (role, rest) = arguments.split_at(arguments.len() - if word == "column" { 3 } else { 2 });
     let role = role_of(catalog, role.first())?;
-    // Nothing can be granted on tablespaces, parameters and foreign servers.
+    // FlareDB has no grants on tablespaces, parameters and foreign servers.
     let Some(&(_, class)) = CLASSES.iter().find(|(known, _)| *known == word) else {
         return Ok(Some(catalog.roles().is_superuser(role)));
     };

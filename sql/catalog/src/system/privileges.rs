@@ -61,7 +61,7 @@ pub fn fill(snapshot: &CatalogSnapshot, name: &str, table: &mut SystemTable) -> 
         };
         let Some(object) = object else {
             // A materialized view or policy is backed by a hidden view. For the row type of such a view, the owner
-            // column holds the view's oid, which is not a role. Report the bootstrap superuser instead.
+            // column holds the view's oid instead of a role's. Report the bootstrap superuser instead.
             if row[owner].as_oid().and_then(pg::oids::object_of).is_some() {
                 row[owner] = Value::Oid(pg::oids::OWNER);
             }
@@ -69,7 +69,7 @@ pub fn fill(snapshot: &CatalogSnapshot, name: &str, table: &mut SystemTable) -> 
         };
         let protection = snapshot.protection(&object);
         row[owner] = Value::Oid(protection.owner);
-        // An index, a row type or an array type shares the owner of its object, but not the ACL.
+        // An index, a row type or an array type has the owner of the table or type that it belongs to, but not its ACL.
         let is_itself = match element {
             Some(element) => object.class == Class::Type && row[element] == Value::Oid(0),
             None => object.class != Class::Type && object.oid == oid,

@@ -131,7 +131,8 @@ impl SystemTable {
     }
 }
 
-/// Converts a datum to a value of the type `oid`. Values of types that only system tables use are given as text.
+/// Converts a datum to a value of the type with this `oid`. For types that only system tables use, the datum holds the
+/// value's text.
 fn value(datum: &Datum, oid: u32) -> SqlResult<Value> {
     let own = PgType::from_oid(oid).map(PgType::plain);
     match datum {

@@ -70,7 +70,7 @@ pub struct View<'a> {
     pub columns: Vec<ColumnDescriptor>,
     /// `reloptions`, such as `check_option=local`.
     pub options: Vec<String>,
-    /// The defaults of its columns, by `attnum`.
+    /// The defaults of the view's columns, by `attnum`.
     pub defaults: Vec<(i16, pg::ShownExpression)>,
 }
 
@@ -200,7 +200,7 @@ pub fn read_note(catalog: &CatalogSnapshot, note: &Object) -> Option<Description
             let subject = Address { class: class.parse().ok()?, oid: oid.parse().ok()?, column: column.parse().ok()? };
             Some(Description { subject, text: text.clone() })
         }
-        // Older FlareDB versions stored the COMMENT statement itself.
+        // Older FlareDB versions stored the whole COMMENT statement instead of its text, so parse that statement.
         _ => {
             let (commented, text) = pg::parse(note.statements.last()?).ok()?.pop()?.comment()?;
             let id = *note.tables.first()?;

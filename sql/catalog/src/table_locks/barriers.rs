@@ -1,4 +1,5 @@
-//! Barriers: a gateway's local copy of the strong table locks. Statements that need a conflicting lock mode wait.
+//! A SQL node's local copy of the cluster's strong table locks (SHARE UPDATE EXCLUSIVE and above), called barriers. A
+//! statement waits at a barrier if it needs a conflicting lock mode.
 
 use std::{
     collections::BTreeMap,
@@ -14,8 +15,9 @@ use super::{
     record::{Holder, SessionId},
 };
 
-/// A gateway's local copy of the stored strong table locks. Each entry, a barrier, blocks conflicting uses of a table.
-/// A stale barrier only causes waiting, but a missing one would violate a lock.
+/// A SQL node's local copy of the cluster's strong table locks (SHARE UPDATE EXCLUSIVE and above). Each entry, a
+/// barrier, blocks conflicting uses of a table. An outdated entry only causes waiting, but a missing one would break
+/// the lock.
 #[derive(Debug, Default)]
 pub struct Barriers {
     /// The number of tables with a strong lock (barrier). It is usually 0, which lets statements skip the mutex.
@@ -28,8 +30,8 @@ pub struct Barriers {
 }
 
 impl Barriers {
-    /// Records the lock modes that a session holds on `table`; an empty set releases its lock. An update with a lower
-    /// sequence number (`turn`) than the known one is ignored.
+    /// Records the lock modes that a session holds on `table`; an empty set releases its lock. An outdated update, one
+    /// whose sequence number (`turn`) is lower than the recorded one, is ignored.
     pub fn set(&self, table: u32, holder: Holder) {
         let mut tables = self.tables.lock();
         let holders = tables.entry(table).or_default();
@@ -52,23 +54,23 @@ impl Barriers {
         self.lowered.notify_waiters();
     }
 
-    /// Removes the cached locks of the holders in `gone`. These are holders that [`Barriers::on`] returned, but that
-    /// the table's stored lock record no longer lists.
+    /// Removes the table locks of the holders in `gone` from this node's local copy. The caller got these holders from
+    /// [`Barriers::on`], and has found that the table's stored lock record no longer lists them.
     pub fn lower(&self, table: u32, gone: &[Holder]) {
         for holder in gone {
             self.set(table, Holder { modes: Modes::default(), ..*holder });
         }
     }
 
-    /// Adds the table locks from the stored `records`, after updates may have been missed. Known locks that are not in
-    /// `records` are kept, because they may have been taken after the records were read.
+    /// Adds the table locks from the stored `records` to this node's local copy, which may have missed updates. Locks
+    /// that are only in the local copy are kept, because they may have been taken after the records were read.
     pub fn merge(&self, records: BTreeMap<u32, Vec<Holder>>) {
         for (table, holders) in records {
             holders.into_iter().for_each(|holder| self.set(table, holder));
         }
     }
 
-    /// Returns the sessions that are known to hold a strong lock on `table`.
+    /// Returns the sessions that this node knows to hold a strong lock (SHARE UPDATE EXCLUSIVE or above) on `table`.
     pub fn on(&self, table: u32) -> Vec<Holder> {
         self.tables.lock().get(&table).cloned().unwrap_or_default()
     }
@@ -78,9 +80,10 @@ impl Barriers {
         self.count.load(Ordering::SeqCst) == 0
     }
 
-    /// Returns true if `session` must wait for another session's lock before it uses the table in `mode`. `held` is the
-    /// set of modes that `session` already holds on the table. A lock that conflicts with `held` is ignored: it is
-    /// itself waiting for `session`, so waiting for it would deadlock.
+    /// Returns true if `session` must wait for another session's lock before it uses the table in `mode`.
+    ///
+    /// `held` is the set of modes that `session` already holds on the table. Locks that conflict with `held` are
+    /// ignored: they are themselves waiting for `session`, so waiting for them would deadlock.
     pub fn stop(&self, table: u32, mode: Mode, held: Modes, session: SessionId) -> bool {
         if self.are_none() {
             return false;
@@ -95,8 +98,8 @@ impl Barriers {
         self.lowered.notified()
     }
 
-    /// Rate-limits the polling of a table's stored lock record to one waiting session per `interval`. Returns the
-    /// number of the poll, from 1, if the caller may poll now.
+    /// Decides whether a session that waits for a table lock may re-read the lock's stored record. Only one session per
+    /// table may do so in each `interval`. If the caller may, returns the number of this poll, counted from 1.
     pub fn claim_look(&self, table: u32, now: kv::Instant, interval: Duration) -> Option<u32> {
         let tables = self.tables.lock();
         tables.get(&table)?;
@@ -149,8 +152,8 @@ mod tests {
         assert!(stop(Mode::RowExclusive, &[]) && stop(Mode::RowExclusive, &[Mode::AccessShare]));
         assert!(!stop(Mode::AccessShare, &[]));
         barriers.set(100, holder(1, 6, &[Mode::AccessExclusive]));
-        // The strong lock is itself waiting for this reader, so the reader may go on to write; blocking it would
-        // deadlock.
+        // The exclusive table lock is itself waiting for this reading session. So the session may also write: blocking
+        // it would deadlock.
         assert!(!stop(Mode::RowExclusive, &[Mode::AccessShare]));
         assert!(!barriers.stop(100, Mode::AccessShare, Modes::default(), SessionId { gateway: 1, pid: 1 }));
     }

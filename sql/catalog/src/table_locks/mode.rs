@@ -40,7 +40,8 @@ impl Mode {
         AccessExclusive,
     ];
 
-    /// Returns true for a mode that a gateway cannot grant locally, because it conflicts with DML or with itself.
+    /// Returns true for a strong lock mode: one that conflicts with DML or with itself. A SQL node cannot grant such a
+    /// lock without involving the rest of the cluster.
     pub fn is_strong(self) -> bool {
         self >= ShareUpdateExclusive
     }
@@ -124,7 +125,8 @@ impl Modes {
         others.iter().any(|mode| self.exclude(mode))
     }
 
-    /// Returns true if some mode in this set conflicts with everything that `mode` conflicts with.
+    /// Returns true if some lock mode in this set is at least as strong as `mode`: it conflicts with everything that
+    /// `mode` conflicts with.
     pub fn cover(self, mode: Mode) -> bool {
         self.iter().any(|held| mode.excludes().0 & !held.excludes().0 == 0)
     }

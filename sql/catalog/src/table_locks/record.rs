@@ -19,7 +19,8 @@ use super::mode::Modes;
 pub const TABLE: u32 = 10;
 /// The index id, within the internal lock table, of the records that list each lock's holders.
 const HOLDERS: u32 = 0;
-/// The index id of the keys whose row locks serve as wait queues for table locks. These keys are never written.
+/// The index id of the keys on which sessions queue for table locks, by taking row locks on them. These keys are never
+/// written.
 const QUEUES: u32 = 1;
 
 const VERSION: u8 = 1;
@@ -28,7 +29,7 @@ const HOLDER_LEN: usize = 21;
 /// The cluster-wide identity of a session that holds table locks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId {
-    /// The id of the session's gateway. A node gets a new one at each start.
+    /// The id of the SQL node that runs the session. A node gets a new id at each start.
     pub gateway: u64,
     /// The session's process id.
     pub pid: u32,

@@ -19,7 +19,8 @@ pub(crate) struct Version {
     pub set: Arc<TypeSet>,
 }
 
-/// The type rows of one descriptor: a type and its array type, plus the multirange types of a range.
+/// The `pg_type` properties of the types that one CREATE TYPE defines: the type, its array type, and for a range also
+/// the multirange types.
 pub(crate) struct Entry {
     pub rows: Vec<&'static TypeRow>,
     pub is_domain: bool,
@@ -49,7 +50,7 @@ pub(crate) fn of_database(id: u32) -> Arc<DatabaseTypes> {
     Arc::clone(DATABASES.write().entry(id).or_default())
 }
 
-/// Runs the future `session` with the types of `database` in its task-local scope.
+/// Runs the future `session` so that it sees the user-defined types of `database`, through a task-local variable.
 pub fn in_session<F: Future>(database: u32, session: F) -> impl Future<Output = F::Output> {
     SESSION
         .scope(Arc::new(SessionTypes { database: of_database(database), uncommitted: ArcSwapOption::empty() }), session)

@@ -58,33 +58,33 @@ pub enum Datum {
     /// NULL of any type.
     #[default]
     Null,
-    /// boolean
+    /// A value of the SQL type `boolean`.
     Bool(bool),
-    /// smallint
+    /// A value of the SQL type `smallint`.
     Int2(i16),
-    /// integer
+    /// A value of the SQL type `integer`.
     Int4(i32),
-    /// bigint
+    /// A value of the SQL type `bigint`.
     Int8(i64),
-    /// real
+    /// A value of the SQL type `real`.
     Float4(f32),
-    /// double precision
+    /// A value of the SQL type `double precision`.
     Float8(f64),
-    /// numeric
+    /// A value of the SQL type `numeric`.
     Numeric(Decimal),
-    /// text, varchar, char, name, "char", and literals of unknown type
+    /// A value of type `text`, `varchar`, `char`, `name` or `"char"`, or a literal of unknown type.
     Text(Text),
-    /// bytea
+    /// A value of the SQL type `bytea`.
     Bytea(Bytes),
-    /// date: days since 1970-01-01; `i32::MIN` and `i32::MAX` are −infinity and infinity
+    /// A `date`, in days since 1970-01-01. `i32::MIN` and `i32::MAX` are −infinity and infinity.
     Date(i32),
-    /// timestamp: microseconds since 1970-01-01 00:00; `i64::MIN` and `i64::MAX` are −infinity and infinity
+    /// A `timestamp`, in microseconds since 1970-01-01 00:00. `i64::MIN` and `i64::MAX` are −infinity and infinity.
     Timestamp(i64),
-    /// timestamptz: like `Timestamp`, in UTC
+    /// A `timestamptz`, in microseconds since 1970-01-01 00:00 UTC, with the same infinities as `Timestamp`.
     TimestampTz(i64),
-    /// uuid
+    /// A value of the SQL type `uuid`.
     Uuid([u8; 16]),
-    /// oid, regclass, regtype
+    /// A value of type `oid`, `regclass` or `regtype`.
     Oid(u32),
     /// A value of an [opaque](super::opaque) type (one without its own variant), in PostgreSQL's binary format.
     Other(Bytes),
@@ -114,8 +114,8 @@ impl Datum {
         let Datum::Other(bytes) = self else { return None };
         let (length, rest) = bytes.split_first_chunk()?;
         let (binary, text) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
-        // A record in ordinary binary format can look like a packed datum. Tell it apart by the NUL bytes that it has
-        // where the text would be.
+        // A composite value in ordinary binary format can look like a datum that packs a binary and a text form. The
+        // difference is that it has NUL bytes where the text would be.
         let text = std::str::from_utf8(text).ok().filter(|text| !text.is_empty() && !text.contains('\0'))?;
         Some((binary, text))
     }

@@ -65,93 +65,93 @@ impl Format {
 /// A type, without its modifier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum PgType {
-    /// boolean
+    /// The SQL type `boolean`.
     Bool,
-    /// smallint
+    /// The SQL type `smallint`.
     Int2,
-    /// integer
+    /// The SQL type `integer`.
     Int4,
-    /// bigint
+    /// The SQL type `bigint`.
     Int8,
-    /// real
+    /// The SQL type `real`.
     Float4,
-    /// double precision
+    /// The SQL type `double precision`.
     Float8,
-    /// numeric; at most 38 digits
+    /// The SQL type `numeric`, with at most 38 digits.
     Numeric,
-    /// text
+    /// The SQL type `text`.
     Text,
-    /// character varying
+    /// The SQL type `character varying`.
     Varchar,
-    /// character, blank-padded
+    /// The SQL type `character`, which is padded with blanks.
     Bpchar,
-    /// name: an identifier, at most 63 bytes
+    /// The SQL type `name`: an identifier of at most 63 bytes.
     Name,
-    /// "char": one byte
+    /// PostgreSQL's internal type `"char"`, which holds one byte.
     Char,
-    /// bytea
+    /// The SQL type `bytea`.
     Bytea,
-    /// date
+    /// The SQL type `date`.
     Date,
-    /// timestamp without time zone
+    /// The SQL type `timestamp without time zone`.
     Timestamp,
-    /// timestamp with time zone
+    /// The SQL type `timestamp with time zone`.
     TimestampTz,
-    /// uuid
+    /// The SQL type `uuid`.
     Uuid,
-    /// oid
+    /// The SQL type `oid`.
     Oid,
-    /// regclass: an oid that is shown as a relation's name
+    /// The SQL type `regclass`: an oid that is shown as a relation's name.
     Regclass,
-    /// regtype: an oid that is shown as a type's name
+    /// The SQL type `regtype`: an oid that is shown as a type's name.
     Regtype,
-    /// unknown: a literal or parameter whose type is not resolved yet
+    /// The pseudo-type `unknown`, of a literal or parameter whose type is not resolved yet.
     Unknown,
-    /// void: the result of a function that returns nothing
+    /// The SQL type `void`: the result of a function that returns nothing.
     Void,
-    /// json
+    /// The SQL type `json`.
     Json,
-    /// boolean[]
+    /// The SQL array type `boolean[]`.
     BoolArray,
-    /// smallint[]
+    /// The SQL array type `smallint[]`.
     Int2Array,
-    /// integer[]
+    /// The SQL array type `integer[]`.
     Int4Array,
-    /// bigint[]
+    /// The SQL array type `bigint[]`.
     Int8Array,
-    /// real[]
+    /// The SQL array type `real[]`.
     Float4Array,
-    /// double precision[]
+    /// The SQL array type `double precision[]`.
     Float8Array,
-    /// numeric[]
+    /// The SQL array type `numeric[]`.
     NumericArray,
-    /// text[]
+    /// The SQL array type `text[]`.
     TextArray,
-    /// character varying[]
+    /// The SQL array type `character varying[]`.
     VarcharArray,
-    /// character[]
+    /// The SQL array type `character[]`.
     BpcharArray,
-    /// name[]
+    /// The SQL array type `name[]`.
     NameArray,
-    /// "char"[]
+    /// The SQL array type `"char"[]`.
     CharArray,
-    /// bytea[]
+    /// The SQL array type `bytea[]`.
     ByteaArray,
-    /// date[]
+    /// The SQL array type `date[]`.
     DateArray,
-    /// timestamp without time zone[]
+    /// The SQL array type `timestamp without time zone[]`.
     TimestampArray,
-    /// timestamp with time zone[]
+    /// The SQL array type `timestamp with time zone[]`.
     TimestampTzArray,
-    /// uuid[]
+    /// The SQL array type `uuid[]`.
     UuidArray,
-    /// oid[]
+    /// The SQL array type `oid[]`.
     OidArray,
-    /// regclass[]
+    /// The SQL array type `regclass[]`.
     RegclassArray,
-    /// regtype[]
+    /// The SQL array type `regtype[]`.
     RegtypeArray,
-    /// json[]
+    /// The SQL array type `json[]`.
     JsonArray,
     /// Any other PostgreSQL type, by oid; see [`opaque`].
     Other(u32),
@@ -160,7 +160,7 @@ pub enum PgType {
 /// The properties of a type, from PostgreSQL's `pg_type`.
 #[derive(Clone, Copy, Debug)]
 pub struct TypeRow {
-    /// The type that this row describes.
+    /// The type that these `pg_type` properties describe.
     pub pg_type: PgType,
     /// `pg_type.oid`.
     pub oid: u32,
@@ -192,7 +192,8 @@ const fn array_row(pg_type: PgType, oid: u32, name: &'static str, sql_name: &'st
     row(pg_type, oid, 0, name, sql_name, -1, 'A')
 }
 
-/// The other types of PostgreSQL 15, from the crate `pg`.
+/// The properties of the PostgreSQL 15 types that have no `PgType` variant of their own, by oid. They come from the
+/// crate `pg`.
 static OTHERS: LazyLock<BTreeMap<u32, TypeRow>> = LazyLock::new(|| {
     let other = |row: &&pg::types::TypeRow| TYPES.iter().all(|known| known.oid != row.oid);
     let row = |row: &'static pg::types::TypeRow| TypeRow {
@@ -206,7 +207,7 @@ static OTHERS: LazyLock<BTreeMap<u32, TypeRow>> = LazyLock::new(|| {
     };
     pg::types::all().filter(other).map(|found| (found.oid, row(found))).collect()
 });
-/// The placeholder row for an oid that matches no type.
+/// The placeholder `pg_type` properties of an oid that matches no type.
 const UNDEFINED: TypeRow = row(PgType::Unknown, 0, 0, "-", "-", -1, 'X');
 
 /// The types that have their own [`PgType`] variant, with PostgreSQL's oids, in the order of the variants.
@@ -412,8 +413,8 @@ impl ColumnType {
             type_mod: ((precision as i32) << 16 | (scale as i32 & 0x7ff)) + TYPE_MOD_HEADER,
         })
     }
-    /// Returns true if DataFusion and the fast path for statements by key can compute with this type and enforce its
-    /// modifier.
+    /// Returns true if the fast execution paths (DataFusion, and statements that access rows by key) support this type
+    /// and can enforce its type modifier.
     pub fn is_known(&self) -> bool {
         let has_modifier = self.type_mod != NO_TYPE_MOD;
         match self.pg_type {
@@ -426,7 +427,8 @@ impl ColumnType {
     pub fn is_opaque(&self) -> bool {
         match self.pg_type {
             PgType::Other(_) | PgType::Json | PgType::Char => true,
-            // Without a supported precision, values vary in scale and may have more digits than `Decimal` holds.
+            // Without a declared precision that FlareDB's `Decimal` supports, numeric values vary in scale and may have
+            // too many digits for it.
             PgType::Numeric => self.precision_scale().is_none(),
             other => other.is_array(),
         }
@@ -449,7 +451,7 @@ impl ColumnType {
             (packed >> 16, packed & 0x7ff)
         });
         let (precision, scale) = packed?;
-        // `Decimal` supports neither more digits nor a negative scale.
+        // FlareDB's `Decimal` supports neither a precision above `MAX_PRECISION` nor a negative scale.
         (precision <= i32::from(numeric::MAX_PRECISION) && scale <= precision).then_some((precision as u8, scale as u8))
     }
     /// Returns the type's name with its modifier, as `format_type` shows it, such as `numeric(8,2)`.
@@ -525,8 +527,8 @@ pub struct FormatSettings {
     pub text_search: &'static str,
     /// The extension settings that the session has set, by name.
     pub extensions: Arc<BTreeMap<String, String>>,
-    /// The session's role names, for `current_user` and the like in defaults and checks. They cannot be used to check
-    /// privileges.
+    /// The session's role names, with which column defaults and CHECK constraints evaluate `current_user` and the like.
+    /// This value cannot be used to check privileges.
     pub user: pg::User,
     /// The schemas that the session searches, for checks and defaults. `None` outside of a session.
     pub search_path: Option<Arc<[String]>>,

@@ -11,7 +11,8 @@ use pg::Value;
 use super::{ColumnType, Datum, FormatSettings, PgType, Text, values};
 use crate::error::{SqlError, SqlResult};
 
-/// Converts a session's format settings to the `SessionSnapshot` that the crate `pg` needs.
+/// Converts a session's format settings to the form (`SessionSnapshot`) that the type input and output functions of the
+/// crate `pg` take.
 pub fn facts(settings: &FormatSettings) -> pg::SessionSnapshot {
     let now = values::to_epoch(settings.now_us);
     let mut facts = pg::SessionSnapshot {

@@ -140,7 +140,7 @@ fn format_long(datum: &Datum, column_type: ColumnType, settings: &FormatSettings
         shown if column_type.pg_type.is_shown() && shown.as_shown().is_some() => {
             out.push_str(shown.as_shown().map_or("", |(_, text)| text));
         }
-        // A datum from an Arrow column is `Bytea` even for an opaque type.
+        // A value read from an Arrow column arrives as `Datum::Bytea` even if its SQL type is not `bytea`.
         Datum::Bytea(v) | Datum::Other(v) if column_type.is_opaque() => {
             opaque::format(v, column_type.pg_type, settings, out);
         }

@@ -111,8 +111,8 @@ pub fn datum(value: Value, column_type: ColumnType) -> SqlResult<Datum> {
     })
 }
 
-/// Like `datum`, but a `numeric` without a declared precision also becomes a [`Decimal`] if it fits. The key encoding
-/// of `numeric(p, s)` columns needs that form.
+/// Like `datum`, but also converts a `numeric` without a declared precision to a [`Decimal`] if it fits. Encoding the
+/// value as a key of a `numeric(p, s)` column needs that form.
 pub fn narrow_datum(value: Value, column_type: ColumnType) -> SqlResult<Datum> {
     match &value {
         Value::Numeric(v) => numeric(v).or_else(|_| datum(value, column_type)),
@@ -125,18 +125,20 @@ fn numeric(value: &Numeric) -> SqlResult<Datum> {
     if let Some(decimal) = u8::try_from(value.dscale()).ok().and_then(decimal) {
         return Ok(Datum::Numeric(decimal));
     }
-    // This path yields NaN, or the error for a value with too many digits.
+    // The value is NaN or has too many digits. A round trip through the binary format gives the NaN or the error.
     let bytes = pg::io::send(pg::oid::NUMERIC, &Value::Numeric(value.clone()))?;
     binary::receive(&Bytes::from(bytes), PgType::Numeric.plain())
 }
 
-/// Returns the `SessionSnapshot` for executing a statement whose transaction started at `now_us`.
+/// Converts format settings to the session state (`SessionSnapshot`) that expression evaluation needs. `now_us` is the
+/// transaction's start time.
 pub fn facts(settings: &FormatSettings, now_us: i64) -> pg::SessionSnapshot {
     let now = to_epoch(now_us);
     pg::SessionSnapshot { transaction_start: now, ..opaque::facts(settings) }
 }
 
-/// Returns the settings for parsing literals in the session that `facts` describes.
+/// Returns the settings, such as the time zone, with which a session parses literals. `facts` is a snapshot of that
+/// session's state.
 pub fn input_settings(facts: &pg::SessionSnapshot) -> FormatSettings {
     FormatSettings {
         time_zone: facts.zone.clone(),

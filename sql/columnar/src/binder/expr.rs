@@ -1,5 +1,5 @@
-//! Binds expressions. Arrow computes those for which it gives PostgreSQL's result. Any other subtree becomes one
-//! function that `pg` interprets over the columns it reads.
+//! Translates expressions for DataFusion. An expression runs on Arrow kernels if they give PostgreSQL's result. Any
+//! other subtree becomes a single function, which FlareDB's expression interpreter evaluates row by row.
 
 use arrow::datatypes::DataType;
 use catalog::{
@@ -89,7 +89,8 @@ impl Binder<'_> {
             ExprKind::Var(var) => Some(self.column(*var)?),
             ExprKind::SubColumn(at) => Some(self.sub.get(*at).cloned().ok_or_else(|| refused("this column"))?),
             ExprKind::CaseTest => Some(self.cases.last().cloned().ok_or_else(|| refused("this value"))?),
-            // An `integer` and an `oid` have different Arrow types, so a relabeling between them is not handled here.
+            // Handle a binary-compatible cast, unless it is between `integer` and a type such as `oid`, whose Arrow
+            // types differ.
             ExprKind::Relabel(inner, _)
                 if (tree::base_type(inner.ty) == pg::oid::INT4) == (tree::base_type(expr.ty) == pg::oid::INT4) =>
             {
@@ -227,8 +228,8 @@ impl Binder<'_> {
         let mut list = Vec::with_capacity(items.len());
         for item in &items {
             let Some((left, right)) = compare::equality_pair(&value, item) else { return Ok(None) };
-            // The left operand is converted to suit each item. DataFusion's IN list works only if all conversions
-            // agree.
+            // Each list item may need the tested value cast to a different type. DataFusion's IN list has only one
+            // tested expression, so give up unless all items need the same cast.
             if side.get_or_insert_with(|| left.clone()) != &left {
                 return Ok(None);
             }
@@ -373,7 +374,8 @@ fn arithmetic(
                 fixed((p - s).max(q - t) + s.max(t) + 1, s.max(t))
             }
             Operator::Multiply if s + t <= MAX_PRECISION => fixed(p.saturating_add(q).min(MAX_PRECISION), s + t),
-            // PostgreSQL chooses the scale of a quotient for each value, so no fixed scale fits.
+            // Leave numeric division to the interpreter. PostgreSQL chooses each quotient's scale separately, so no
+            // fixed scale fits.
             _ => return Ok(None),
         }
     };

@@ -180,8 +180,8 @@ fn scan(name: &'static str, rows: Arc<dyn TableProvider>) -> SqlResult<LogicalPl
     LogicalPlanBuilder::scan(TableReference::bare(name), provider_as_source(rows), None).map_err(from_datafusion)
 }
 
-/// Keeps outer filters from being pushed into `plan`, by a LIMIT that no table reaches: DataFusion pushes no filter
-/// below a limit.
+/// Stops DataFusion from pushing outer filters into `plan`. It does so by adding a huge LIMIT, because DataFusion never
+/// pushes a filter below a limit.
 fn barrier(plan: LogicalPlanBuilder) -> SqlResult<LogicalPlanBuilder> {
     plan.limit(0, Some(1 << 60)).map_err(from_datafusion)
 }

@@ -40,7 +40,8 @@ use crate::kernel::{Percentile, Summand};
 
 /// The `pg_proc.oid` of `numeric_div`, PostgreSQL's division of numerics.
 const DIVISION: u32 = 1727;
-/// A precision that holds every bigint. DataFusion sums it with 10 more digits, enough for 10^9 rows.
+/// The decimal precision to which bigints are cast for summing. DataFusion adds 10 digits for the sum, which is enough
+/// for 10^9 rows.
 const BIGINT_SUM_DIGITS: u8 = 28;
 /// The decimal precision that holds any count (a bigint).
 const COUNT_DIGITS: u8 = 19;
@@ -92,8 +93,8 @@ impl Binder<'_> {
                     let made = self.aggregate(aggregate, expr.ty)?.ok_or_else(|| refused("this aggregate"))?;
                     self.value_of(made, &mut calls)?
                 }
-                // A column outside GROUP BY. It depends on a primary key that is grouped by, so any row's value will
-                // do.
+                // This column is not in GROUP BY, but its table's primary key is. So it has the same value in all rows
+                // of a group, and any row's value will do.
                 _ => {
                     let value = self.scalar(expr)?;
                     let name = self.name_for(&value.expr);
@@ -191,8 +192,9 @@ impl Binder<'_> {
 
 /// Returns the expression to use as a group key for `value` over `input`.
 ///
-/// DataFusion wrongly assumes that a unique column of one join side determines all keys, and then drops keys of sorts
-/// and groupings above. An identity function hides the column (`findings/datafusion_group_order.sh`).
+/// If `input` has unique columns, `value` is wrapped in an identity function, to work around a DataFusion bug.
+/// DataFusion assumes that a unique column of one join side determines all other columns, and so drops sort and group
+/// keys (`findings/datafusion_group_order.sh`).
 pub(super) fn group_key(value: &ArrowEncoding, input: &LogicalPlanBuilder) -> Df {
     match input.schema().functional_dependencies().is_empty() {
         true => value.expr.clone(),

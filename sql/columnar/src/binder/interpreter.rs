@@ -94,7 +94,8 @@ impl Binder<'_> {
         self.interpret_over(tree, arguments)
     }
 
-    /// Like `interpret`, for a tree whose inputs are already registers that stand for `arguments`.
+    /// Like `interpret`, for an expression whose inputs have already been replaced by numbered references to
+    /// `arguments`.
     pub(super) fn interpret_over(&mut self, tree: Expr, arguments: Vec<ArrowEncoding>) -> SqlResult<ArrowEncoding> {
         self.activate_names();
         let (volatility, asks) = tree::behaviour(&tree);
@@ -114,8 +115,8 @@ impl Binder<'_> {
         })
     }
 
-    /// Replaces the inputs of `expr` (columns, subqueries, aggregates) with numbered registers. Returns the bound
-    /// inputs in that order, to become the arguments of the interpreted function.
+    /// Replaces the inputs of `expr` (columns, subqueries, aggregates) with numbered placeholders. Returns those inputs
+    /// as DataFusion expressions in the same order; they become the arguments of the function that interprets `expr`.
     fn take_leaves(&mut self, expr: &mut Expr) -> SqlResult<Vec<ArrowEncoding>> {
         // A `CaseTest` node is a placeholder for the operand of an enclosing `CASE x`, array cast or field assignment.
         // If that construct is inside `expr`, the interpreter fills the placeholder, so it is not an input.
@@ -181,7 +182,8 @@ fn is_column_or_its_field(expr: &Expr) -> bool {
         || jsonb_field(expr).is_some_and(|(_, document, _)| is_column_or_its_field(document))
 }
 
-/// Returns a key by which the results of `expr` can be memoized, if any. `expr` reads one register, of type `form`.
+/// Returns the key by which the results of `expr` can be cached across rows, if any. `expr` has one input column, of
+/// type `form`.
 fn memo_key(expr: &Expr, form: ColumnType) -> Option<MemoKey> {
     if is_enum(form) {
         return Some(MemoKey::Bytes);

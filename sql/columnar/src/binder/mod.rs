@@ -103,7 +103,7 @@ struct Level {
     relations: Vec<Vec<ArrowEncoding>>,
     /// Expressions that plan nodes below have already computed: group keys, aggregates, window functions.
     done: Vec<(Expr, ArrowEncoding)>,
-    /// Whether the rows are already aggregated, so that only the expressions in `done` can be read.
+    /// Whether GROUP BY has been applied. Expressions can then read only the group keys and aggregates in `done`.
     grouped: bool,
     /// Whether this query is a subquery in FROM.
     in_from: bool,

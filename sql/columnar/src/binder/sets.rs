@@ -29,8 +29,8 @@ use super::{
 };
 
 impl Binder<'_> {
-    /// Binds a set operation. The analysed target list refers to the result as if it were the leftmost input, so the
-    /// result is put in scope in place of that input.
+    /// Binds a UNION, INTERSECT or EXCEPT. As in PostgreSQL, the analysed target list refers to the columns of the
+    /// leftmost input. So the operation's result is put in scope in place of that input.
     pub(super) fn set_operation(&mut self, query: &Query, op: &SetOp) -> SqlResult<LogicalPlanBuilder> {
         let BoundQuery { plan, columns } = self.set(query, op)?;
         let mut relations = vec![Vec::new(); query.relations.len()];
@@ -86,8 +86,8 @@ impl Binder<'_> {
             (_, true) => return Err(refused("INTERSECT ALL and EXCEPT ALL")),
             (kind, false) => {
                 let (first, last) = (self.name("side"), self.name("side"));
-                // The side column is false for left rows and true for right rows. So its `min` and `max` in a group
-                // show which inputs contain the row.
+                // Each row is tagged with a boolean `side`: false if it comes from the left input, true from the right.
+                // So the `min` and `max` of `side` over equal rows tell which inputs contain that row.
                 let calls = vec![min(side.clone()).alias(&first), max(side).alias(&last)];
                 let (rows, columns) = self.distinct_with(rows, columns, |_| true, calls)?;
                 let condition = match kind {
@@ -132,7 +132,8 @@ impl Binder<'_> {
             (query.distinct.iter().map(|key| columns[key.target].clone()).collect(), self.name("first"));
         let (plan, keys) = self.distinct_with(plan, keys, |_| true, vec![min(row).alias(&first)])?;
         let unpack = |(at, own): (usize, &ArrowEncoding)| match query.distinct.iter().position(|key| key.target == at) {
-            // Use the group key itself, so that a filter on this column can be pushed below the aggregation.
+            // Output the group key itself instead of unpacking the column from the kept row. DataFusion can then push a
+            // filter on this column below the aggregation.
             Some(key) if own.is_its_group_key() => keys[key].clone(),
             _ => ArrowEncoding {
                 expr: function::call(

@@ -99,7 +99,8 @@ impl Binder<'_> {
                 let source = self.query(&link.query)?;
                 let [value] = &source.columns[..] else { return Err(refused("a subquery of several columns")) };
                 let form = value.form;
-                // The subquery may become a join and its value a group key, so apply the workaround of `group_key`.
+                // DataFusion may turn the subquery into a join and group by its value. That can trigger a DataFusion
+                // bug that drops sort and group keys, so apply the workaround in `group_key`.
                 let value = ArrowEncoding { expr: Df::ScalarSubquery(subquery(source.plan.clone())), form };
                 Ok(ArrowEncoding { expr: group_key(&value, &source.plan.into()), form })
             }

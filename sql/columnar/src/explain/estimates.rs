@@ -13,8 +13,8 @@ use crate::{
     scan::{RegionTable, exec::RegionScan, key_filters},
 };
 
-/// The kinds of plan nodes that have their own estimates. A physical node has the kind that occurs in its name, as
-/// "Join" does in `HashJoinExec`.
+/// The kinds of plan nodes for which EXPLAIN shows row estimates. A physical node's kind is found by searching its name
+/// for these words: `HashJoinExec` is a "Join".
 const KINDS: [&str; 4] = ["Scan", "Filter", "Join", "Aggregate"];
 
 /// The ids of the tables below a node, ascending.

@@ -20,7 +20,8 @@ const DAY_SECONDS: i64 = 86_400;
 /// The part of an argument that determines a function's result, and so serves as the memoization key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemoKey {
-    /// The result depends on the whole value, such as an enum label, so its stored bytes are the key.
+    /// The result depends on the whole argument (an enum label, for example), so the cache key is the argument's stored
+    /// bytes.
     Bytes,
     /// The result is constant within each period of this many seconds of local time, at a given UTC offset.
     Seconds(i64),

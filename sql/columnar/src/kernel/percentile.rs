@@ -1,4 +1,5 @@
-//! `percentile_cont` and `percentile_disc` with a constant fraction (manual, 9.21), by selection instead of a sort.
+//! `percentile_cont` and `percentile_disc` with a constant fraction (PostgreSQL manual, 9.21), by selection instead of
+//! a sort.
 
 use std::sync::Arc;
 

@@ -15,17 +15,18 @@ use datafusion::{
 
 use crate::failure::external;
 
-/// The magnitude from which a value is refused. PostgreSQL's `avg` also sums squares, which below this limit do not
-/// overflow for 10^9 rows.
+/// Float inputs of this magnitude or more are refused, because PostgreSQL might report an overflow for them: its `avg`
+/// also sums the squares. Below this limit, the squares of 10^9 rows do not overflow.
 const LIMIT: f64 = 1e144;
 
-/// A guard that returns its argument unchanged. It fails with 0A000 for a finite value of magnitude 1e144 or more, and
-/// for −0, which DataFusion's sums turn into 0.
+/// A function that checks a float before DataFusion sums it, and returns it unchanged. It fails with 0A000 where the
+/// sum might differ from PostgreSQL's: for a finite magnitude of 1e144 or more, and for −0, which DataFusion turns into
+/// 0.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub struct Summand(Signature);
 
 impl Summand {
-    /// Returns the guard as a DataFusion function.
+    /// Returns the check of float summands as a DataFusion scalar function.
     pub fn function() -> ScalarUDF {
         ScalarUDF::new_from_impl(Summand(Signature::exact(vec![DataType::Float64], Volatility::Immutable)))
     }

@@ -119,7 +119,8 @@ impl Graph {
         plan.inputs().into_iter().for_each(|input| self.add(input));
     }
 
-    /// Orients an equality as a join key of `left` and `right`; `None` if it does not connect the two.
+    /// Returns the two operands of an equality as a join key: first the one that reads `left`, then the one that reads
+    /// `right`. Returns `None` if the equality does not compare the two inputs.
     fn key((one, other): &(Expr, Expr), left: &LogicalPlan, right: &LogicalPlan) -> Option<(Expr, Expr)> {
         let fits = |(ours, theirs): &(&Expr, &Expr)| {
             reads_only(ours, &[left.schema()]) && reads_only(theirs, &[right.schema()])

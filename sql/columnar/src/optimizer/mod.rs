@@ -25,7 +25,8 @@ const PASSES: usize = 3;
 pub struct OptimizedPlan {
     /// The root node of the plan.
     pub plan: LogicalPlan,
-    /// Whether `join_order` has put the smaller input of each join on the left.
+    /// Whether the joins have been reordered by estimated size (`join_order`), with the smaller input of each on the
+    /// left.
     has_join_order: bool,
 }
 
@@ -55,8 +56,8 @@ impl OptimizedPlan {
         self.plan.exists(|node| Ok(estimate::scans_much(node))).unwrap_or(false)
     }
 
-    /// Returns whether no data can make a run fall back to the row plan: no operator buffers rows, no expression can
-    /// fail, and no column is an Arrow decimal, which cannot represent NaN.
+    /// Returns whether this plan can never need the fallback to the row executor, whatever the data. That requires that
+    /// no operator buffers rows, no expression can fail, and no column is an Arrow decimal (which cannot hold NaN).
     pub fn is_infallible(&self) -> bool {
         let is_subquery = |expr: &Expr| Ok(matches!(expr, Expr::ScalarSubquery(_)));
         let is_fallible = |node: &LogicalPlan| {
@@ -69,8 +70,8 @@ impl OptimizedPlan {
     }
 }
 
-/// Returns whether another optimizer pass may improve this node. After one pass, most plans have only equi-joins, and
-/// filters directly above the scans.
+/// Returns whether running DataFusion's optimizer again may improve this node. Inner equi-joins and filters directly
+/// above scans cannot improve, and after one pass most plans have no other joins or filters.
 fn may_improve(node: &LogicalPlan) -> bool {
     match node {
         LogicalPlan::TableScan(_) | LogicalPlan::Projection(_) | LogicalPlan::Aggregate(_) | LogicalPlan::Sort(_) => {

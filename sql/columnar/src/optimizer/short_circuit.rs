@@ -28,8 +28,8 @@ use datafusion::{
 
 use crate::binder::may_fail;
 
-/// The maximum number of nodes in both operands for the rewrite to apply; larger ones are evaluated eagerly. The CASE
-/// contains the right operand twice, so nested operands would grow exponentially.
+/// The size limit, in expression nodes, for rewriting an AND or OR as a short-circuiting CASE. Larger ones evaluate
+/// both operands. The CASE contains the right operand twice, so nested rewrites would grow exponentially.
 const MOST_NODES: usize = 4096;
 
 /// Rewrites `plan` so that AND and OR short-circuit where an operand may fail; `None` if it needs no change.

@@ -56,7 +56,7 @@ pub struct Bound<E> {
 pub struct KeyBounds<E> {
     /// The allowed values, one or several, of each leading key column.
     pub fixed: Vec<Vec<E>>,
-    /// The lower bound of the first key column that is not fixed.
+    /// The lower bound of the first key column that has no equality or IN condition (those are in `fixed`).
     pub lower: Option<Bound<E>>,
     /// The upper bound of the first key column that is not fixed.
     pub upper: Option<Bound<E>>,

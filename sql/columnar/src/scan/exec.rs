@@ -44,14 +44,14 @@ use crate::{failure::external, state::TARGET_PARTITIONS};
 
 /// The number of keys fetched per request. Each request yields one batch.
 const POINTS_PER_BATCH: usize = 256;
-/// The minimum table size for pushing operators down to the stores. A smaller table fits in one scan response, which
-/// takes about as long to send as the pushdown takes to plan.
+/// The minimum number of table rows for pushing filters, sorts or aggregates down to the stores. A smaller table fits
+/// in one scan response, so the pushdown would save no more time than it takes to plan.
 const FRAGMENT_FROM_ROWS: u64 = 4000;
 
 /// Information that makes a scan faster but never changes the query's result.
 #[derive(Clone)]
 pub struct Hints {
-    /// The conditions by which stores skip column blocks.
+    /// The scan's conditions in the form that stores test against min/max statistics, to skip cached blocks of rows.
     pub conditions: Conditions,
     /// Statistics for splitting the scan into equal parts and estimating group counts. Without them it splits by
     /// region.
@@ -123,8 +123,8 @@ impl RegionScan {
         self.fragment.as_ref().is_some_and(|fragment| fragment.aggregates())
     }
 
-    /// Returns whether pushing operators (a fragment) down to the stores is possible and worthwhile. It never is for
-    /// point lookups.
+    /// Returns whether it is possible and worthwhile to push filters, sorts or aggregates down to the stores that this
+    /// scan reads. It never is for point lookups.
     pub(super) fn takes_fragment(&self) -> bool {
         let is_points = self.properties.partitioning.partition_count() == 1;
         let is_small = self.hints.statistics.as_ref().is_some_and(|known| known.summary.rows < FRAGMENT_FROM_ROWS);
@@ -290,7 +290,8 @@ impl ScanPartition {
                 let spans = match self.scan.bounds.spans()? {
                     Spans::Ranges(ranges) if self.partitions() > 1 => {
                         let ranges = cut_at_regions(self.txn.client(), ranges).await?;
-                        // With a LIMIT, the first range usually has enough rows, so further splitting is useless.
+                        // Split the key ranges into equal parts for parallel reads. Not with a LIMIT: the first range
+                        // usually has enough rows.
                         let known = self.scan.hints.statistics.as_ref().filter(|_| self.scan.limit.is_none());
                         let borders = known.map_or(&[][..], |known| &known.borders);
                         Spans::Ranges(ranges.into_iter().flat_map(|range| range.cut_at(borders)).collect())
@@ -379,8 +380,9 @@ async fn cut_at_regions(client: &kv::Client, ranges: Vec<KeyRange>) -> Result<Ve
     Ok(pieces)
 }
 
-/// Returns the contiguous share of `ranges` for partition `at` of `of`, so that each partition's rows are in key order.
-/// Adjacent ranges are merged again, because splitting a column block costs a copy.
+/// Returns the ranges that scan partition number `at` (of `of` partitions) reads. Each gets a contiguous run of
+/// `ranges`, so its rows are in key order. Adjacent ranges are joined, because a boundary inside a cached block costs a
+/// copy.
 fn own_share(ranges: &[KeyRange], at: usize, of: usize) -> Vec<KeyRange> {
     let border = |at: usize| ranges.len() * at / of;
     let touching = ranges[border(at)..border(at + 1)].chunk_by(|a, b| a.end == b.start);

@@ -69,11 +69,11 @@ struct Condition {
     stored: DataType,
     /// The values that the column is compared with. The interval runs from their least to their greatest.
     values: Vec<Arc<dyn PhysicalExpr>>,
-    /// Added to the least of `values` to give the inclusive lower bound: 1 for `>`, else 0. `None` without a lower
-    /// bound.
+    /// The offset that turns the least of `values` into an inclusive lower bound: 1 for `>`, otherwise 0. `None` if the
+    /// condition has no lower bound.
     below: Option<i128>,
-    /// Added to the greatest of `values` to give the inclusive upper bound: −1 for `<`, else 0. `None` without an upper
-    /// bound.
+    /// The offset that turns the greatest of `values` into an inclusive upper bound: −1 for `<`, otherwise 0. `None` if
+    /// the condition has no upper bound.
     above: Option<i128>,
 }
 

@@ -43,7 +43,7 @@ use table::{read::rows::schema_of, statistics::TableStatistics};
 #[derive(Debug)]
 pub struct RegionTable {
     table: Table,
-    /// A copy of `table` with the column names that the plan uses.
+    /// A copy of `table` whose columns are renamed to their unique names in the DataFusion plan.
     named: Table,
     schema: SchemaRef,
     constraints: Constraints,
@@ -51,8 +51,8 @@ pub struct RegionTable {
 }
 
 impl RegionTable {
-    /// Creates a provider of all the table's columns, including hidden ones, named by `names`. Renaming them in a
-    /// projection instead would slow down every planning step.
+    /// Creates a DataFusion table provider for all columns of `table`, including hidden ones. The columns are renamed
+    /// to `names` here, because an extra projection for that would slow down planning.
     pub fn new(table: Table, names: &[String], statistics: Option<Arc<TableStatistics>>) -> Self {
         let mut named = Arc::clone(&table);
         for (at, name) in names.iter().enumerate().filter(|(at, name)| table.columns[*at].name != **name) {

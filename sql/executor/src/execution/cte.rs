@@ -24,7 +24,7 @@ impl Execution<'_> {
         result
     }
 
-    /// Starts a reader of a WITH query. The query restarts if the outer registers that it reads have changed.
+    /// Starts a scan of a WITH query. The query is run again if the outer columns that it reads have changed.
     pub fn open_cte(&mut self, cte: usize, demand: Demand) {
         let plan = &self.plan.ctes[cte];
         self.with_cte(cte, |execution, state| {
@@ -35,7 +35,8 @@ impl Execution<'_> {
         });
     }
 
-    /// Loads the WITH query's row at a reader's `position` into the registers `columns`. Returns `false` at the end.
+    /// Loads the WITH query's row at a reader's `position` into the registers (value slots) `columns`. Returns `false`
+    /// at the end.
     pub fn read_cte(&mut self, cte: usize, position: &mut RecordCursor, columns: &[ColumnId]) -> SqlResult<bool> {
         let plan = &self.plan.ctes[cte];
         // Since this scan's last read, another scan may have rerun the WITH query with other outer values.

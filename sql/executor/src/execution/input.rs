@@ -66,11 +66,13 @@ pub(crate) trait Operator: Default + Send + 'static {
     /// Starts a run, right before its first `next`. An earlier run may have been left unfinished.
     fn rescan(&mut self, node: NodeRef<Self::Node>, execution: &mut Execution, demand: Demand) -> SqlResult<()>;
 
-    /// Writes the next row into the output registers. Returns `false` at the end, and is not called again after that.
+    /// Writes the next row into the output registers (value slots). Returns `false` at the end, and is not called again
+    /// after that.
     fn next(&mut self, node: NodeRef<Self::Node>, execution: &mut Execution) -> SqlResult<bool>;
 
-    /// Announces a future rescan with the current outer registers, so that one storage request can read for many
-    /// rescans. They follow in the order announced, but any may be skipped. Must cause no error and no side effect.
+    /// Announces that this operator will be rescanned with the current values of the outer columns. It can then read
+    /// the data for many rescans in one storage request. The rescans come in the order announced, but any may be
+    /// skipped. This call must have no side effects and raise no error.
     fn prefetch(&mut self, _node: NodeRef<Self::Node>, _execution: &mut Execution, _demand: Demand) {}
 }
 
@@ -102,7 +104,8 @@ impl Input {
         self.phase = Phase::Start(demand);
     }
 
-    /// Loads the input's next row into the registers, like [`Operator::next`]. Keeps returning `false` after the end.
+    /// Loads the input's next row into the registers (value slots), like [`Operator::next`]. Keeps returning `false`
+    /// after the end.
     #[inline]
     pub fn next(&mut self, node: &Node, execution: &mut Execution) -> SqlResult<bool> {
         execution.tick()?;

@@ -28,7 +28,7 @@ pub(crate) use write::{LockingRead, WriteSession};
 
 use crate::backend::Backend;
 
-/// The number of steps between two checks for cancellation. A step takes from tens of nanoseconds to some microseconds.
+/// The number of execution steps (small units of work, such as one row) between two checks for query cancellation.
 const INTERRUPT_INTERVAL: u32 = 256;
 
 /// The state of an execution that persists between calls into the executor.
@@ -43,7 +43,8 @@ pub struct ExecutionState {
     pub(crate) spill: SpillSpace,
     /// EXPLAIN ANALYZE metrics by [`Node::id`]. Collected only if the caller resizes this to [`Plan::node_count`].
     pub instrumentation: Vec<Instrumentation>,
-    /// The work table of each running recursive query (the rows of its last iteration), keyed by its register.
+    /// The work table of each running recursive query (the rows of its last iteration), keyed by the pseudo-column that
+    /// identifies it.
     pub(crate) work_tables: Vec<(ColumnId, RecordStore)>,
     /// The statement's written row count, and its unique checks and triggers that are still pending.
     pub writes: WriteState,
@@ -110,12 +111,12 @@ impl Execution<'_> {
         self.state.registers[column.index()] = value;
     }
 
-    /// Returns the current values of the registers `columns`.
+    /// Returns the current values of the registers (value slots) `columns`.
     pub fn values<'b>(&'b self, columns: &'b [ColumnId]) -> impl Iterator<Item = &'b Value> {
         columns.iter().map(|column| self.get(*column))
     }
 
-    /// Assigns `values` to the registers `columns`. Consumes no more values than there are columns.
+    /// Assigns `values` to the registers (value slots) `columns`. Consumes no more values than there are columns.
     pub fn assign(&mut self, columns: &[ColumnId], values: impl IntoIterator<Item = Value>) {
         columns.iter().zip(values).for_each(|(column, value)| self.set(*column, value));
     }
@@ -124,19 +125,20 @@ impl Execution<'_> {
         columns.iter().for_each(|column| self.set(*column, Value::Null));
     }
 
-    /// Copies the current row of an Append or set operation input to the parent node's registers `columns`.
+    /// Copies the current row of an Append or set operation input to the parent node's registers (value slots)
+    /// `columns`.
     pub fn copy_from(&mut self, branch: &Branch, columns: impl IntoIterator<Item = ColumnId>) {
         for (from, to) in branch.columns.iter().zip(columns).filter(|(from, to)| *from != to) {
             self.set(to, self.get(*from).clone());
         }
     }
 
-    /// Appends a lossless encoding of the registers `columns` to `bytes`.
+    /// Appends a lossless encoding of the registers (value slots) `columns` to `bytes`.
     pub fn serialize(&self, columns: &[ColumnId], bytes: &mut Vec<u8>) {
         self.values(columns).for_each(|value| eval::serialize(value, bytes));
     }
 
-    /// Assigns registers from the bytes of [`Execution::serialize`].
+    /// Loads the registers (value slots) `columns` from bytes that [`Execution::serialize`] wrote.
     pub fn deserialize(&mut self, columns: &[ColumnId], bytes: &[u8]) -> SqlResult<()> {
         deserialize_into(&mut self.state.registers, columns, bytes)
     }
@@ -186,7 +188,8 @@ impl Execution<'_> {
         self.state.subplan_error.take().unwrap_or_else(|| error.into())
     }
 
-    /// Returns the saved error of a failed subplan if there is one, because that caused `error`. Else returns `error`.
+    /// Returns the error to report for a failed expression. If a subquery in it failed, that is the subquery's saved
+    /// error, which has more details. Otherwise it is `error`.
     #[cold]
     pub fn whole_error(&mut self, error: SqlError) -> SqlError {
         self.state.subplan_error.take().unwrap_or(error)
@@ -213,7 +216,8 @@ impl Execution<'_> {
     }
 }
 
-/// Like [`Execution::deserialize`], but borrows only the registers, so that `bytes` may belong to the execution.
+/// Like [`Execution::deserialize`], but borrows only the registers (value slots), so that `bytes` may belong to the
+/// execution.
 pub(crate) fn deserialize_into(registers: &mut [Value], columns: &[ColumnId], mut bytes: &[u8]) -> SqlResult<()> {
     for column in columns {
         registers[column.index()] = eval::deserialize(&mut bytes)?;

@@ -1,17 +1,18 @@
-//! Decides when a cached result must be recomputed (PostgreSQL's `chgParam`).
+//! Decides when a cached result of a subquery or join input must be recomputed (PostgreSQL's `chgParam`).
 //!
-//! A result without volatile functions stays valid while its outer registers keep their values. A volatile result is
-//! valid for one outer row only, even if the next row has equal values. So subplans and nested loops number the outer
-//! rows for which they run a volatile plan.
+//! Without volatile functions, a result stays valid while the outer columns that it reads keep their values. A volatile
+//! result is valid for one outer row only, even if the next row has equal values. So subplans and nested loops number
+//! the outer rows for which they run a volatile plan.
 
 use planner::plan::{ColumnId, Node};
 
 use super::Execution;
 
-/// The outer rows of the volatile plans that are currently running.
+/// Tracks the outer row for which each volatile subquery or join input is currently running.
 #[derive(Default)]
 pub(super) struct OuterRows {
-    /// Each outer register with the number of the row that it holds; those of the innermost plan come last.
+    /// The outer columns that these plans read, each with the serial number of the outer row that its value comes from.
+    /// The columns of the innermost plan come last.
     registers: Vec<(ColumnId, u64)>,
     last_number: u64,
 }
@@ -24,7 +25,8 @@ impl Execution<'_> {
         self.state.outer_rows.last_number
     }
 
-    /// Runs `work` with the registers `columns` marked as holding the outer row number `row`.
+    /// Runs `work` while recording that the outer columns `columns` come from the outer row with the serial number
+    /// `row`.
     #[inline]
     pub fn for_outer_row<T>(&mut self, row: u64, columns: &[ColumnId], work: impl FnOnce(&mut Self) -> T) -> T {
         let depth = self.state.outer_rows.registers.len();
@@ -35,7 +37,7 @@ impl Execution<'_> {
     }
 }
 
-/// The values of the outer registers for which a cached result was computed.
+/// The values of the outer query's columns for which a cached result was computed. Used to detect when they change.
 #[derive(Default)]
 pub(crate) struct OuterValues {
     last: Option<Vec<u8>>,
@@ -43,8 +45,8 @@ pub(crate) struct OuterValues {
 }
 
 impl OuterValues {
-    /// Records the outer registers that the result of `root` depends on. Returns `true` on the first call, and whenever
-    /// they have changed.
+    /// Records the current values of the outer columns that the result of `root` depends on. Returns `true` if the
+    /// result must be recomputed: on the first call, and whenever they have changed.
     pub fn update(&mut self, root: &Node, columns: &[ColumnId], execution: &Execution) -> bool {
         self.current.clear();
         execution.serialize(columns, &mut self.current);

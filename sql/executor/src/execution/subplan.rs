@@ -1,4 +1,5 @@
-//! Subqueries in expressions (PostgreSQL manual, 9.23). A result is kept while the subquery's outer registers stay the same.
+//! Subqueries in expressions (PostgreSQL manual, 9.23). A subquery's result is reused while the outer columns that it
+//! reads keep their values.
 
 use catalog::error::{SqlError, SqlResult, SqlState};
 use pg::{Value, eval};
@@ -98,7 +99,8 @@ impl SubplanState {
         if self.input.next(&plan.root, execution)? { Err(more_than_one_row()) } else { Ok(value) }
     }
 
-    /// Loads the row at `position` into the registers, running the subquery further if that row is not stored yet.
+    /// Loads the row at `position` into the registers (value slots), running the subquery further if that row is not
+    /// stored yet.
     fn stored_row(
         &mut self,
         plan: &Subplan,

@@ -65,7 +65,8 @@ impl CarriedKeys {
     /// a thousand small rows.
     const MAX_BYTES: usize = 128 << 10;
 
-    /// Takes over the unverified keys of a finished statement. Verifies all keys once `MAX_BYTES` have been written.
+    /// Takes over the unique keys that a finished statement has not yet checked for duplicates. Checks all collected
+    /// keys once the statements have written `MAX_BYTES`.
     pub fn take_from(&mut self, statement: &mut WriteState, backend: &dyn Backend) -> SqlResult<()> {
         let Some(session) = statement.session.take().filter(|_| !statement.pending.is_empty()) else { return Ok(()) };
         for (storage_id, (target, keys)) in std::mem::take(&mut statement.pending) {
@@ -120,7 +121,8 @@ impl Execution<'_> {
         self.state.writes.session.clone().map_or_else(|| self.lock_tables(&[]), Ok)
     }
 
-    /// Takes table locks and returns a new write session, because the catalog may have changed during a lock wait.
+    /// Takes table locks, and returns a fresh context for writing rows. The old one is replaced because the catalog may
+    /// have changed while this call waited for a lock.
     pub fn lock_tables(&mut self, tables: &[(u32, Mode)]) -> SqlResult<Arc<WriteSession>> {
         let session =
             WriteSession { reader: self.state.reader.reading_newest(), constraints: self.backend.lock_tables(tables)? };
@@ -166,7 +168,8 @@ impl Execution<'_> {
     }
 }
 
-/// Converts an error from spilling the transaction's write buffer to the stores. A duplicate key becomes 23505.
+/// Converts an error from flushing the transaction's write buffer to the stores. A duplicate key becomes SQLSTATE
+/// 23505.
 fn spill_error(state: &ConstraintState, error: kv::Error) -> SqlError {
     if let kv::Error::AlreadyExists { key } = &error
         && let Some((_, storage_id, ..)) = proto::keyspace::split_prefix(key)

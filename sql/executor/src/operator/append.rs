@@ -8,7 +8,7 @@ use planner::plan::Append;
 
 use crate::execution::{Demand, Execution, Input, NodeRef, Operator};
 
-/// The first unread row of a branch.
+/// The next row of one input of a merging Append, with its sort key.
 #[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
 struct BranchHead {
     key: Vec<u8>,
@@ -19,7 +19,7 @@ struct BranchHead {
 #[derive(Default)]
 pub(super) struct AppendState {
     inputs: Vec<Input>,
-    /// A stack of the branches to read from next.
+    /// The indexes of the inputs (branches) to read from next, as a stack.
     pending: Vec<usize>,
     heads: BinaryHeap<Reverse<BranchHead>>,
 }

@@ -16,7 +16,7 @@ const CHUNK_ROWS: usize = 512;
 
 #[derive(Default)]
 pub(crate) struct ColumnarState {
-    /// The columnar run; `None` while the row plan runs instead.
+    /// The query's execution on the columnar engine; `None` while the row-at-a-time fallback plan runs instead.
     run: Option<Box<dyn ColumnarRun>>,
     row_plan: Input,
     has_given_up: bool,
@@ -27,8 +27,8 @@ pub(crate) struct ColumnarState {
     chunk_rows: usize,
 }
 
-/// Opens a columnar run for the current arguments; `None` if the row plan must run instead. That includes an argument
-/// that fails to evaluate, which the row plan may never need.
+/// Starts the query on the columnar engine, with the current arguments. Returns `None` if the row-at-a-time fallback
+/// plan must run instead. That is also the case if an argument fails to evaluate, as the fallback may never need it.
 pub(crate) fn open(scan: &ColumnarScan, execution: &mut Execution) -> SqlResult<Option<Box<dyn ColumnarRun>>> {
     if execution.state.reader.needs_corrections() {
         return Ok(None);

@@ -71,8 +71,8 @@ impl RunningCalls {
         Ok(())
     }
 
-    /// Loads the next row of each call into that call's `registers`, or NULLs if the call has ended. Returns `false`
-    /// once all calls have ended.
+    /// Loads the next row of each call into that call's output columns (`registers`), or NULLs if the call has ended.
+    /// Returns `false` once all calls have ended.
     pub fn next<'a>(
         &mut self,
         registers: impl Iterator<Item = &'a [ColumnId]>,

@@ -25,7 +25,8 @@ enum Phase {
     /// Fetch the next outer row.
     #[default]
     Outer,
-    /// Test this inner row, which has the outer row's key; `None` when no such row is left.
+    /// Test the join conditions on the inner row with this index, whose key equals the current outer row's. `None` when
+    /// no such inner row is left.
     Probe(Option<usize>),
     /// Emit the unmatched inner rows, starting at this index.
     UnmatchedInner(usize),
@@ -36,12 +37,15 @@ pub(super) struct HashJoinState {
     outer: Input,
     inner: Input,
     table: JoinTable,
-    /// The outer register values for which `table` was built, if it holds the whole inner side.
+    /// The values of the outer query's columns for which the hash table was built. A rescan with the same values can
+    /// reuse the table, if it holds the whole inner side.
     built_for: OuterValues,
-    /// The unfinished partitions, the current one last; `None` for a join in memory.
+    /// The partitions on disk that are still to be joined, with the current one last. `None` if the join fits in
+    /// memory.
     partitions: Option<Vec<Partition>>,
     phase: Phase,
-    /// Whether the outer registers hold a row that was fetched before the build and has not probed the table yet.
+    /// Whether the outer registers (value slots) hold a row that was fetched before the build and has not probed the
+    /// table yet.
     has_first_row: bool,
     has_match: bool,
     key: Vec<u8>,
@@ -178,7 +182,8 @@ impl HashJoinState {
         self.load_chunk(node, execution).map(drop)
     }
 
-    /// Fills the table with the next inner rows from disk. `false` when the join has ended.
+    /// Refills the hash table with the next chunk of the inner rows that were spilled to disk. Returns `false` if none
+    /// is left.
     fn load_chunk(&mut self, node: &HashJoin, execution: &mut Execution) -> SqlResult<bool> {
         let Some(partitions) = &mut self.partitions else { return Ok(false) };
         self.table = JoinTable::default();
@@ -262,7 +267,7 @@ struct JoinTable {
     /// For each distinct key, the indexes in `rows` of its first and last row. `InnerRow::next` links the rest.
     chains: Vec<(usize, usize)>,
     rows: Vec<InnerRow>,
-    /// The columns of all rows, one row after another.
+    /// The column values of all inner rows in the table, flattened into one vector.
     values: Vec<Value>,
     row_bytes: usize,
     reservation: Option<Reservation>,
@@ -313,7 +318,8 @@ impl Partition {
         Partition { inner, inner_position, is_last_chunk: false, outer, outer_position, outer_row: 0, outer_matches }
     }
 
-    /// Records whether the current outer row has matched, and moves on. Returns `true` if this is the last chunk.
+    /// Records whether the current outer row has matched, and advances to the next. Returns `true` if the hash table
+    /// holds the last chunk of the inner rows, so that no later chunk can still match the row.
     fn end_outer_row(&mut self, has_match: bool) -> bool {
         self.outer_row += 1;
         if has_match && !self.is_last_chunk {

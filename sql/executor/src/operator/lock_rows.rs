@@ -28,8 +28,8 @@ pub(super) struct LockRowsState {
     wanted: u64,
     /// The maximum number of rows in the next lock request. It shrinks after a request that met a conflicting lock.
     window: usize,
-    /// Whether a FOR KEY SHARE lock has had to wait. Only a lock of FOR UPDATE strength blocks it, and an update made
-    /// under such a lock counts as changing the key, so the newer row version must then be read.
+    /// Whether a FOR KEY SHARE lock request has had to wait. If so, it waited for a FOR UPDATE lock, whose holder may
+    /// have changed the key, and the newest version of the row must be read.
     has_waited: bool,
 }
 

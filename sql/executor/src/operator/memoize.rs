@@ -1,4 +1,5 @@
-//! Caches the inner rows of a nested loop for each value of the outer registers. A full cache is emptied.
+//! The Memoize operator: caches a nested loop's inner rows for each value of the outer columns. When the cache is full,
+//! it is emptied.
 
 use std::ops::Range;
 
@@ -17,7 +18,7 @@ struct Cache {
     keys: KeyTable,
     /// The range of row indexes cached for each key, indexed by the key's number.
     entries: Vec<Range<usize>>,
-    /// All rows, one after another.
+    /// The column values of all cached rows, flattened into one vector.
     values: Vec<Value>,
     row_count: usize,
     value_bytes: usize,
@@ -89,8 +90,8 @@ impl Operator for MemoizeState {
 }
 
 impl MemoizeState {
-    /// Looks up the cached rows for the current outer registers. A row limit is part of the key, because a limited run
-    /// caches only its first rows.
+    /// Looks up the cached rows for the current values of the outer columns. The consumer's row limit is part of the
+    /// cache key, because a run under a limit caches only its first rows.
     fn look_up(&mut self, node: &Memoize, execution: &Execution, demand: Demand) -> Option<Range<usize>> {
         self.key.clear();
         execution.serialize(&node.input.outer_columns, &mut self.key);

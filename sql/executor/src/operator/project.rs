@@ -1,4 +1,4 @@
-//! Computes expressions for each row.
+//! The Project operator, which computes expressions for each input row.
 
 use catalog::error::SqlResult;
 use planner::plan::Project;

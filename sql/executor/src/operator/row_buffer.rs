@@ -30,7 +30,7 @@ pub(super) struct RowBuffer {
     rows: VecDeque<Vec<Value>>,
     /// The error that stopped the read-ahead. It is returned after the buffered rows have been processed.
     error: Option<SqlError>,
-    /// The input's latest row, saved while the registers hold another row.
+    /// The input's latest row, saved while the registers (value slots) hold another row.
     last: Option<Vec<Value>>,
 }
 
@@ -67,12 +67,12 @@ impl RowBuffer {
         input.output.iter().position(|known| *known == column).map_or(&Value::Null, |at| &self.rows[row][at])
     }
 
-    /// Loads a buffered row into the registers without removing it from the buffer.
+    /// Loads a buffered row into the registers (value slots) without removing it from the buffer.
     pub fn peek(&self, input: &Node, row: usize, execution: &mut Execution) {
         execution.assign(&input.output, self.rows[row].iter().cloned());
     }
 
-    /// Loads the next row into the registers. Returns `false` at the end.
+    /// Loads the next row into the registers (value slots). Returns `false` at the end.
     pub fn next(&mut self, input: &Node, execution: &mut Execution) -> SqlResult<bool> {
         let Some(row) = self.rows.pop_front() else {
             return self.error.take().map_or_else(|| self.read(input, execution), Err);
@@ -88,8 +88,9 @@ impl RowBuffer {
         self.input.next(input, execution)
     }
 
-    /// Replaces one table's columns in the current row with a newer row version: `key` and `value` of the table or
-    /// partition `member`. Fails with 40001 if the statement reads `ctid` and both versions hash to the same one.
+    /// Replaces one table's columns in the current joined row with a newer version of that table's row. `key` and
+    /// `value` are the version as stored in the table or partition `member`. Fails with 40001 if the statement reads
+    /// `ctid` and the row has changed without getting a new `ctid` (a hash collision).
     pub fn replace(
         &mut self,
         input: &Node,
@@ -139,8 +140,8 @@ pub(super) fn recheck(steps: &[RecheckStep], input: &Node, execution: &mut Execu
     Ok(true)
 }
 
-/// Decodes the values of a [`RowIdentity`]'s registers into the row's table OID and storage key. Returns `None` if they
-/// are NULL because an outer join found no row.
+/// Decodes the values of a [`RowIdentity`]'s registers (value slots) into the row's table OID and storage key. Returns
+/// `None` if they are NULL because an outer join found no row.
 pub(super) fn row_address(table_oid: &Value, key: &Value) -> Option<(u32, Bytes)> {
     let Value::Bytea(key) = key else { return None };
     Some((table_oid.as_oid()?, Bytes::copy_from_slice(key)))

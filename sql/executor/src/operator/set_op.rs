@@ -1,6 +1,7 @@
 //! INTERSECT and EXCEPT (PostgreSQL manual, 7.4).
 //!
-//! Both inputs go into one sort, with the right rows of a key before its left rows. Each right row then pairs off with a left row.
+//! Both inputs are sorted together. Among equal rows, those of the right input come first and are counted. Each of them
+//! then matches one row of the left input.
 
 use catalog::error::SqlResult;
 use planner::plan::SetOp;

@@ -112,12 +112,14 @@ pub(super) struct PlanHistory {
     /// shared.
     lacks_generic: bool,
     has_run: bool,
-    /// The net votes for the generic plan so far. It replaces the custom plans at [`VOTES_FOR_GENERIC`].
+    /// A score that rises with each custom plan that was no better than the generic plan. The generic plan is used once
+    /// it reaches [`VOTES_FOR_GENERIC`].
     votes: u32,
 }
 
 impl CachedQuery {
-    /// Returns the generic or a custom plan for one execution. Passes on the planner's errors.
+    /// Returns the plan for one execution: the cached generic plan, or a custom plan for these parameters. Fails if
+    /// planning does.
     pub fn plan(
         &self,
         parameters: &[Value],
@@ -150,8 +152,8 @@ impl CachedQuery {
         }
         let custom = maker.make_plan(Some(parameters))?;
         let mut history = self.plans.lock();
-        // A function call whose arguments are parameters is folded once in a custom plan, but a generic plan may run it
-        // for each row.
+        // Do not count the generic plan as equally good if it would call a user-defined function for each row. A custom
+        // plan knows the parameters, and so may have evaluated that call only once.
         let repeats_calls = |generic: &CachedPlan| custom.is_private && calls_users_for_each_row(&generic.plan);
         let generic = history.generic.as_deref().filter(|generic| !repeats_calls(generic));
         let is_as_good = generic.is_some_and(|generic| is_generic_as_good(&generic.plan, &custom.plan));

@@ -32,7 +32,7 @@ pub struct CachedQuery {
     statement: Statement,
     text: Arc<str>,
     catalog: Arc<CatalogSnapshot>,
-    /// The ids of the tables and views that the statement names, with their lock modes (manual, 13.3.1).
+    /// The ids of the tables and views that the statement names, with their lock modes (PostgreSQL manual, 13.3.1).
     pub locks: Vec<(u32, Mode)>,
     /// Like `locks`, but also with all partitions and inheritance children, sorted by id. An execution locks only those
     /// of them that its plan scans.

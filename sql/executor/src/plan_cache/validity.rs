@@ -16,7 +16,8 @@ use super::CachedQuery;
 pub struct ValidCatalog(Mutex<Weak<CatalogSnapshot>>);
 
 impl ValidCatalog {
-    /// Returns the result of `test`, or `true` without running it if `catalog` was the last to pass.
+    /// Runs the validity test `test` for `catalog`, and returns its result. Skips it and returns `true` if the same
+    /// catalog snapshot was the last one to pass.
     pub fn check(&self, catalog: &Arc<CatalogSnapshot>, test: impl FnOnce() -> bool) -> bool {
         if self.0.lock().as_ptr() == Arc::as_ptr(catalog) {
             return true;

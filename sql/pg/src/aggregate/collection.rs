@@ -12,7 +12,7 @@ use crate::{
 #[derive(Clone)]
 pub(super) struct Collection {
     items: Items,
-    /// `pg_type.oid` of the result.
+    /// The oid of the aggregate's result type.
     result: u32,
     is_empty: bool,
     /// The approximate memory use of the inputs, in bytes.
@@ -26,7 +26,8 @@ enum Items {
     Elements(Vec<Option<Value>>),
     Arrays(Array<Value>),
     Ranges(Vec<Range>),
-    /// `breaks_lines` is set if the elements are arrays or rows, each of which `json_agg` starts on a new line.
+    /// The state of `json_agg` and `jsonb_agg`: the JSON text built so far, and the oid of the input type.
+    /// `breaks_lines` is set if the inputs are arrays or rows, each of which `json_agg` starts on a new line.
     JsonArray {
         text: String,
         element: u32,
@@ -44,8 +45,9 @@ fn append_json(of: u32, value: &Value, is_key: bool, runtime: &Runtime<'_>, text
 }
 
 impl Collection {
-    /// Creates the state for the aggregate with this final function, argument types and result type; `None` if it is
-    /// not a collection.
+    /// Creates the empty state for the aggregate whose final function is named `function`, such as `array_agg_finalfn`.
+    /// `types` and `result` are the oids of its argument and result types. Returns `None` if this module does not
+    /// implement the aggregate.
     pub fn new(function: &str, types: &[u32], result: u32) -> Option<Self> {
         let text = String::new();
         let items = match (function.strip_suffix("_finalfn")?, types) {

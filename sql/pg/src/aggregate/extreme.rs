@@ -6,13 +6,14 @@ use rupg_types::Value;
 
 use crate::eval::{fast_path, value_bytes};
 
-/// The memory limit of the queue. Further candidates are dropped, and the frame is rescanned when the queue runs empty.
+/// The memory limit of the queue of `min` or `max` candidates. Beyond it, new candidates are dropped, and the window
+/// frame must be rescanned once the queue runs empty.
 const MAX_BYTES: usize = 4 << 20;
 
 #[derive(Clone)]
 pub(super) struct MovingExtreme {
-    /// `Less` for `min`, `Greater` for `max`. An input remains a candidate only while it is less (or greater) than all
-    /// later inputs.
+    /// The direction of the aggregate: `Less` for `min`, `Greater` for `max`. For `min`, an input stays in the queue of
+    /// candidates only while it is less than all later inputs.
     keeps: Ordering,
     /// The candidates, each with its input sequence number. The first is the current result.
     candidates: VecDeque<(u64, Value)>,
@@ -38,8 +39,8 @@ impl MovingExtreme {
         while let Some((_, beaten)) =
             self.candidates.pop_back_if(|(_, last)| fast_path::compare(last, value) != Some(self.keeps))
         {
-            // The new value is also better than all candidates dropped for lack of memory, so the queue is complete
-            // again.
+            // The new value beats a queued candidate, so it also beats the later ones that were dropped for lack of
+            // memory. Those no longer matter, and the queue counts as complete again.
             (self.bytes, self.is_truncated) = (self.bytes - bytes_of(&beaten), false);
         }
         if !self.is_truncated {

@@ -138,8 +138,8 @@ impl AggregateFunction {
         Ok(())
     }
 
-    /// Returns the argument values of `input`, or `None` if FILTER rejected its row. `registers` must still hold that
-    /// row.
+    /// Returns the argument values of `input`, or `None` if FILTER rejected the row that `input` came from. `registers`
+    /// must hold the columns of that row, because a plain column argument is read from there.
     #[inline]
     pub fn values<'a>(&self, input: &'a AggregateInput, registers: &'a [Value]) -> Option<&'a [Value]> {
         match self.column {
@@ -155,7 +155,8 @@ impl AggregateFunction {
         self.values(input, registers).into_iter().flatten().for_each(|value| eval::serialize(value, bytes));
     }
 
-    /// Tells an ordered-set aggregate how many sorted inputs follow. The registers must hold the group's first row.
+    /// Tells an ordered-set aggregate how many sorted inputs follow, and evaluates its direct arguments. The current
+    /// row of `environment` must be the group's first row.
     pub fn begin_sorted(
         &self,
         accumulator: &mut Accumulator,

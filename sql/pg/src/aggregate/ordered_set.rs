@@ -37,7 +37,8 @@ pub(super) struct OrderedSet {
 }
 
 impl OrderedSet {
-    /// Creates the state for the aggregate with this final function; `None` if it is not supported.
+    /// Creates the state for the ordered-set aggregate whose final function is named `function`, such as `mode_final`.
+    /// Returns `None` if that aggregate is not supported.
     pub fn new(function: &str, keys: &[(usize, SortOrder)]) -> Option<Self> {
         let method = match function.strip_suffix("_final")?.trim_end_matches("_multi") {
             "percentile_disc" => Method::PercentileDisc,
@@ -149,7 +150,8 @@ impl OrderedSet {
         })
     }
 
-    /// Replaces a fraction, or each fraction of an array, by its percentile.
+    /// Replaces `value`, a fraction such as the 0.5 of `percentile_cont(0.5)`, with that percentile of the inputs. In
+    /// an array, each fraction is replaced.
     fn replace_fractions(&self, value: &mut Value) -> Result<()> {
         let place = match value {
             Value::Float8(fraction) => self.place(*fraction),

@@ -10,8 +10,8 @@ use crate::eval::decimal::Decimal;
 pub(super) struct ExactSum {
     count: i64,
     small: Decimal,
-    /// The number of inputs that have the same scale (decimal places) as the partial sum `small`. Once all of them are
-    /// removed, the scale of the remaining sum is unknown.
+    /// The number of inputs with as many decimal places as `small`, the running sum. If a moving window frame removes
+    /// all of these inputs, the number of decimal places of the remaining sum is unknown.
     at_scale: i64,
     /// The sum of the inputs that did not fit into `small`, NaN and infinities included.
     large: Option<Numeric>,
@@ -85,7 +85,7 @@ impl Statistic {
     }
 }
 
-/// The sums for a variance of integers or numerics.
+/// The state of a variance of integers or numerics: the exact sum of the inputs, and that of their squares.
 #[derive(Clone, Default)]
 pub(super) struct ExactVariance {
     values: ExactSum,

@@ -36,7 +36,7 @@ fn said(parsed: &ParsedStatement, names: Arc<AnalyzerCatalog>) -> Result<(Cow<'_
     Ok((Cow::Owned(node), names))
 }
 
-/// Returns true if `names` has a rule on INSERT, UPDATE or DELETE.
+/// Returns true if the catalog `names` contains a rewrite rule ON INSERT, UPDATE or DELETE.
 fn has_rules(names: &AnalyzerCatalog) -> bool {
     names.catalog().rules().any(|rule| rule.event != VIEWS)
 }
@@ -66,8 +66,8 @@ fn check_view_upsert(query: &Query, names: &AnalyzerCatalog) -> Result<()> {
     Ok(())
 }
 
-/// Rewrites the whole-row reference that `error` points at to `ROW(name.*)`, the only form in which the analyser can
-/// cast a subquery's row to a row type. Returns `false` if `error` is not about such a cast.
+/// If `error` says that a whole-row reference `name` cannot be cast to a row type, rewrites the reference to
+/// `ROW(name.*)`, which the analyser can cast. Returns `false` for any other error.
 fn spell_out_row(statement: &mut Node, error: &Error) -> bool {
     let is_refused = error.message().starts_with("cannot cast type record to") && error.detail().is_none();
     let (Some(place), mut found) = (error.position().filter(|_| is_refused), false) else { return false };
@@ -159,8 +159,11 @@ fn calls_over_subqueries(statement: &Node) -> Vec<Node> {
     queries
 }
 
-/// The result of rule rewriting: the statements (each flagged if it sets the command tag), the parameter types, and the
-/// error to raise if the statement is used in COPY.
+/// The result of applying rewrite rules to a statement:
+///
+/// - the statements to run, each with a flag that is true if it sets the command tag;
+/// - the oids of the parameter types;
+/// - the error to raise if the original statement is the query of a COPY.
 type RewrittenStatement = (Vec<(Statement, bool)>, Vec<u32>, Option<Error>);
 
 impl Statement {
@@ -268,8 +271,8 @@ impl Statement {
     ) -> Result<Self> {
         let runtime = Runtime::naming(facts, names);
         let query = analyse(&runtime).map_err(pg15::worded)?;
-        // The rupg library's system views may call functions newer than PostgreSQL 15, so reject only those in the
-        // user's text.
+        // Reject calls of functions that PostgreSQL 15 lacks. A `pg_…` function is rejected only if the user's text
+        // names it, because the system views of the rupg library call such functions too.
         let is_said = |oid: u32| {
             let name = builtin::proc_by_oid(oid).map_or("", |row| row.name);
             !name.starts_with("pg_") || parsed.text().to_ascii_lowercase().contains(name)

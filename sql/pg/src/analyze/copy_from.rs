@@ -23,10 +23,11 @@ impl CallScope {
 }
 
 impl Statement {
-    /// Turns `INSERT … SELECT * FROM (SELECT $1, $2, …) alias` into an INSERT that reads the copied rows instead of the
-    /// parameters.
+    /// Turns `INSERT … SELECT * FROM (SELECT $1, $2, …) alias` into an INSERT that reads the rows of a COPY FROM
+    /// instead of the parameters.
     ///
-    /// `filter` is COPY's WHERE condition, as `SELECT * FROM table WHERE …`. It sees each new row with its defaults.
+    /// `filter` is COPY's WHERE condition, given as the statement `SELECT * FROM table WHERE …`. The condition is
+    /// tested after the column defaults have been filled in.
     pub fn into_copy(mut self, alias: &str, filter: Option<Statement>) -> Self {
         let insert = &mut self.query;
         insert.params.clear();

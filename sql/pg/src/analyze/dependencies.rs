@@ -47,7 +47,7 @@ impl Address {
         Address { column: 0, ..self }
     }
 
-    /// Returns true if this address is `other`, or the relation of the column `other`.
+    /// Returns true if `other` is this same address, or is a column of the relation at this address.
     pub fn covers(self, other: Address) -> bool {
         self == other || self == other.whole()
     }
@@ -149,8 +149,8 @@ impl AnalyzerCatalog {
 
     /// Resolves the objects that a DROP names, and returns them with the IF EXISTS notices. Errors match PostgreSQL's.
     ///
-    /// The rupg library exports no such lookup. So each name is dropped from a copy of the catalog, and of the objects
-    /// that disappear, the one with the most dependents is the named one.
+    /// The rupg library has no function for this lookup, so each name is dropped with CASCADE from a copy of the
+    /// catalog. Among the objects that disappear, the one with the most dependents is taken to be the named object.
     pub fn dropped_by(&self, parsed: &ParsedStatement, facts: &SessionSnapshot) -> Result<(Vec<Address>, Vec<Error>)> {
         let Node::DropStmt(drop) = &parsed.node else { return Err(Error::internal("no DROP")) };
         let (before, mut named, mut notices) = (addresses(self.catalog(), |_| true), Vec::new(), Vec::new());

@@ -58,8 +58,8 @@ pub enum ObjectKind {
     OperatorClass,
     /// An extension. Its members are separate objects.
     Extension,
-    /// A COMMENT ON something that has no entry in this enum, such as a table or a column. The comment is stored as an
-    /// object of its own.
+    /// A comment (COMMENT ON) whose target is none of these kinds, such as a table or a column. FlareDB stores such a
+    /// comment as a separate object.
     Note,
 }
 
@@ -74,7 +74,7 @@ pub struct Object {
     pub name: String,
     /// The names of objects created along with this one, such as a range's multirange or an operator's commutator.
     pub others: Vec<String>,
-    /// The id of the table that a rule or trigger belongs to; `None` if it belongs to a view.
+    /// For a rule or a trigger on a table, the id of that table. `None` for one on a view.
     pub rule_of: Option<u32>,
     /// The ids of the tables that the object depends on.
     pub tables: Vec<u32>,
@@ -87,7 +87,7 @@ pub struct Object {
 pub struct DefinitionOutcome {
     /// The notices and warnings to send to the client.
     pub notices: Vec<Error>,
-    /// The object that the statement created, under the id passed to `define`.
+    /// The object that the statement created, if any. It has the id that was passed to `AnalyzerCatalog::define`.
     pub made: Option<Object>,
     /// The ids of the altered objects.
     pub changed: Vec<u32>,
@@ -110,8 +110,8 @@ enum Entry {
     Other(String),
 }
 
-/// Returns the catalog rows of all objects and tables, for detecting what a DDL statement changed. The key is a flag
-/// that is true for a table, and the table's or object's id.
+/// Returns the catalog rows of all tables and other objects, grouped by `(is_table, id)`. Comparing two such maps shows
+/// what a DDL statement has changed.
 fn entries(catalog: &Catalog) -> BTreeMap<(bool, u32), Vec<Entry>> {
     let mut found: BTreeMap<(bool, u32), Vec<Entry>> = BTreeMap::new();
     let mut add = |oid: u32, entry: Entry| {
@@ -157,8 +157,8 @@ fn is_multirange(row: &Type) -> bool {
     matches!(row.range, Some(RangePart::Multirange(_)))
 }
 
-/// The families of polymorphic types, narrowest first. A polymorphic result type belongs to the first family that lists
-/// it, and the function must have an argument type from that family.
+/// The groups of polymorphic types, for checking a function's signature. A function with a polymorphic result needs an
+/// argument type from the first group that contains its result type.
 const POLYMORPHIC: [&[u32]; 4] = [
     &[oid::ANYRANGE, oid::ANYMULTIRANGE],
     &[oid::ANYCOMPATIBLERANGE, oid::ANYCOMPATIBLEMULTIRANGE],
@@ -335,8 +335,9 @@ pub fn view_of_temporary(text: &str, schema: &str) -> Result<Option<(String, Str
 }
 
 impl AnalyzerCatalog {
-    /// Adds object `id` to this catalog by replaying its stored statements. Their names are normally
-    /// [schema-qualified](crate::analyze::binding), so only extension scripts need a search `path`.
+    /// Adds object `id` to this catalog by replaying its stored DDL statements under the search path `path`. The path
+    /// matters only for extension scripts, because other stored statements are
+    /// [schema-qualified](crate::analyze::binding).
     pub fn add_object(&mut self, id: u32, statements: &[String], path: &[String]) -> Result<()> {
         let parsed = statements.iter().map(|text| parse(text)).collect::<Result<Vec<_>>>()?;
         // A schema that the object was moved out of may have been dropped. Recreate it while the statements are
@@ -348,17 +349,17 @@ impl AnalyzerCatalog {
         let gone = BTreeSet::from_iter(former.into_iter().flatten().filter(is_gone));
         gone.iter().try_for_each(|schema| self.add_schema(schema))?;
         self.add_parsed(id, parsed.into_iter().flatten(), path)?;
-        // Drop the schemas that were recreated only for the replay. If one of them holds the object, its DROP fails and
-        // the schema stays, as it should.
+        // Drop the schemas that were recreated only to replay the statements. Errors are ignored: if the object ended
+        // up in one of these schemas, that DROP fails and the schema must stay.
         gone.iter().for_each(|schema| _ = self.make(&format!("DROP SCHEMA {}", crate::parse::parsed::quoted(schema))));
         Ok(())
     }
 
-    /// Adds an object like [`AnalyzerCatalog::add_object`], while hiding the views and functions whose ids are not in
-    /// `parts`.
+    /// A faster [`AnalyzerCatalog::add_object`], which hides unrelated views and functions from the analyser meanwhile.
+    /// `parts` holds the ids of the objects to keep visible.
     ///
     /// The analyser re-registers all visible types and functions after each change. Without hiding, adding n objects
-    /// would take n³ steps.
+    /// would take O(n³) time.
     pub fn add_object_of(
         &mut self,
         id: u32,
@@ -402,8 +403,8 @@ impl AnalyzerCatalog {
             self.run(&parsed, &facts.clone().with_markers(parsed.text()))?;
             check_confined(id, &before, self.catalog())?;
         }
-        // Record the view as its own owner. The analyser reports the owner in `check_as` for each table that the view
-        // reads, so `check_as` then identifies the view.
+        // Store the view's own oid as its owner's oid. For each table that a view reads, the analyser reports the
+        // view's owner (in `check_as`), so this tells the privilege checks which view reads the table.
         let oid = oids::oid_of_relation(id);
         if self.catalog().relation(oid).is_some_and(|relation| relation.kind == RelKind::View) {
             self.catalog_mut().set_relation_owner(oid, oid, "", "")?;
@@ -573,8 +574,9 @@ impl AnalyzerCatalog {
         }
         let (again, mut checked) = (Node::CreateFunctionStmt(Box::new(again)), Catalog::clone(made.catalog()));
         let result = rupg_analyze::define(&again, parsed.text(), &runtime, &mut checked, OWNER).result;
-        // Ignore two errors that may disappear when the function is called. A column used by ORDER BY can then be cast
-        // in an outer query, and the unique index for ON CONFLICT may exist by then.
+        // Ignore two errors in the function's body that need not occur when it is called:
+        // - a sorted result column cannot be cast (at the call, an outer query does the cast);
+        // - no unique index matches ON CONFLICT (the index may have been created by then).
         let waits_for_call =
             |error: &Error| is_sorted_cast(error) || error.message().ends_with("ON CONFLICT specification");
         result.err().filter(|error| !waits_for_call(error)).map_or(Ok(()), |error| Err(pg15::worded(error)))?;

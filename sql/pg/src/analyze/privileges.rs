@@ -1,7 +1,7 @@
 //! Checks the privileges that an analysed statement needs (manual, 5.7).
 //!
-//! For a relation that is read through a view, the analyser reports the view's owner in `check_as`. In
-//! [`AnalyzerCatalog`] each view is recorded as its own owner, so `check_as` is the view's oid.
+//! A relation that is read through a view needs the privileges of the view's owner, which the analyser reports in
+//! `PermInfo::check_as`. [`AnalyzerCatalog`] stores a view's own oid as its owner, so `check_as` holds the view's oid.
 
 use std::ops::Range;
 
@@ -29,13 +29,13 @@ pub(crate) enum Authorship {
     StandardBody,
     /// The statement is the result of rule rewriting.
     Rules {
-        /// The oid of the table or view whose rule produced this statement, followed by those of the rules that fired
-        /// that rule.
+        /// The oids of the tables or views in the chain of rules that produced this statement. The relation of the rule
+        /// that fired last comes first.
         rule_relations: Vec<u32>,
         /// Source locations at or above this offset belong to rule texts.
         offset: usize,
-        /// For each rule on the statement's target relation: the relation's oid, and the range of source locations of
-        /// the rule's text. The statement evaluates the conditions of these rules.
+        /// The rules on the statement's target relation, whose WHERE conditions the statement evaluates. Each entry
+        /// holds the relation's oid, and the source locations that the rule's text occupies.
         conditions: Vec<(u32, Range<usize>)>,
     },
 }
@@ -118,8 +118,8 @@ fn check_calls(query: &Query, end: usize, of_views: &[&Expr], authority: &dyn Au
         next.extend(expr.children());
     }
     for relation in query.relations.iter().filter(|relation| relation.oid == 0) {
-        // To compute generated columns, the analyser moves a write's rows into a subquery with the table's name. That
-        // subquery is still part of the write, so the same view expressions are exempt.
+        // To compute generated columns, the analyser moves the written rows into a subquery named after the table. The
+        // expressions copied from views (`of_views`) are exempt from the USAGE check in that subquery too.
         let is_same_write = relation.alias.is_none()
             && relation.cte.is_none()
             && query.write.as_ref().is_some_and(|write| write.name == relation.name);

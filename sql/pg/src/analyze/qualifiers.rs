@@ -33,12 +33,14 @@ fn words(text: &str) -> Result<Vec<Word>> {
     Ok(found)
 }
 
-/// Returns the word of token `place`. Empty for a string, or if `place` is out of range.
+/// Returns the normalized text of the token at index `place`. Returns an empty string for a string literal, or if
+/// `place` is out of range.
 fn at(words: &[Word], place: usize) -> &str {
     words.get(place).filter(|word| !word.is_string).map_or("", |word| &word.text)
 }
 
-/// Returns `text` with each token replaced for which `new` returns a replacement.
+/// Returns `text` with some of its tokens replaced. `new` is called with each token's index, and returns the
+/// replacement or `None` to keep the token.
 fn replaced(text: &str, words: &[Word], new: impl Fn(usize) -> Option<String>) -> String {
     let (mut out, mut copied) = (String::new(), 0);
     for (word, new) in words.iter().enumerate().filter_map(|(place, word)| Some((word, new(place)?))) {
@@ -63,8 +65,8 @@ pub fn without_database(text: &str, database: &str, is_schema: impl Fn(&str) -> 
     Ok(replaced(text, &words, |place| (begins(place) || begins(place.wrapping_sub(1))).then(|| blanks(place))))
 }
 
-/// Applies `change` to the string literals that name an object: those with an [object id
-/// marker](crate::catalog::aliases), or with a cast to a type such as `regtype`.
+/// Returns `text` with `change` applied to each string literal that names an object. Such a literal is followed by a
+/// cast to a type like `regtype`, or by a [`pg_object_<id>` comment](crate::catalog::aliases).
 fn with_named(text: &str, change: impl Fn(&str) -> Option<String>) -> Result<String> {
     let words = words(text)?;
     let names_object = |place: usize| {
@@ -78,7 +80,7 @@ fn with_named(text: &str, change: impl Fn(&str) -> Option<String>) -> Result<Str
 
 /// Returns `text` with the schema `old` renamed to `new`. `members` holds the names of the objects in that schema.
 ///
-/// If a table or an alias is also called `old`, only the qualifiers of those members are changed.
+/// If `text` also has a table or an alias called `old`, then `old.x` is changed only where `x` is in `members`.
 pub fn with_renamed(text: &str, (old, new): (&str, &str), members: &BTreeSet<&str>) -> Result<String> {
     let words = words(text)?;
     let is_schema = |place: usize| at(&words, place.wrapping_sub(1)) == "schema";

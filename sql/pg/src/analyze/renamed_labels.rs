@@ -14,8 +14,8 @@ use crate::{
 };
 
 impl Statement {
-    /// Returns `text`, the source of the statements `all`, with its enum literals updated to the labels in `now`.
-    /// `None` if no literal changes.
+    /// Rewrites the enum literals in `text` after ALTER TYPE … RENAME VALUE, to the labels in the catalog `now`. `all`
+    /// holds the statements that were analysed from `text` before the rename. Returns `None` if no literal changes.
     pub fn with_renamed_labels(
         all: &[&Statement],
         text: &str,

@@ -4,11 +4,11 @@
 //!   FROM t     →     FROM t JOIN gate ON policies
 //! ```
 //!
-//! The [`SecurityGate`] is a dummy relation that only marks the policy conditions. The planner turns them into scan
-//! conditions at the lowest security level, so a condition that is not leakproof never sees a hidden row.
+//! The `gate` ([`SecurityGate`]) is a dummy relation that only marks the policy conditions. The planner evaluates them
+//! before any condition that is not leakproof, so such a condition never sees a hidden row.
 //!
-//! The checks on written rows are attached to the write as unreferenced WITH queries, named by [`RowCheck`], so that
-//! every pass over the statement also visits their tables.
+//! The policy checks on written rows ([`RowCheck`]) are attached to the statement as unreferenced WITH queries. That
+//! way, every pass over the statement also visits the tables that these checks read.
 
 use std::ops::Range;
 
@@ -55,7 +55,7 @@ enum Clause {
 /// Conditions that must all be true. The condition of a restrictive policy comes with the policy's name.
 type Conditions = Vec<(Option<String>, Expr)>;
 
-/// The role of a query's relations in the statement, which decides the policies that apply to them.
+/// Where a query's rows come from, which decides the row security policies that apply to its relations.
 #[derive(Clone, Copy)]
 enum Source<'a> {
     /// The query only reads its relations.
@@ -65,7 +65,8 @@ enum Source<'a> {
     /// The query is a clause such as RETURNING. Its rows come from the write, not from a scan, so no policy filters
     /// them.
     Given,
-    /// The query is the statement that fired a rule. Relation 0 is the target table of an UPDATE or DELETE.
+    /// The query supplies OLD and NEW to a rule's action: it is the statement that fired the rule. If that is an UPDATE
+    /// or DELETE, the query's first relation is its target table.
     RuleRows,
 }
 
@@ -105,17 +106,17 @@ struct Rewrite<'a> {
     /// The stack of tables whose policy conditions are being expanded. A table that occurs twice has a recursive
     /// policy.
     expanding: Vec<u32>,
-    /// For a statement produced by rules: the rules' relations, outermost first, which are consumed as the walk
-    /// descends. The policies of each relation's owner apply within that rule's action.
+    /// For a statement produced by rewrite rules: the oids of the rules' tables or views, outermost rule first. Within
+    /// a rule's action, the policies for the owner of that rule's relation apply.
     rules: std::slice::Iter<'a, u32>,
-    /// The source location ranges of the rules on the target relation, from [`Authorship::Rules`]. Empty while visiting
-    /// a view, whose locations refer to the view's own text.
+    /// For each rule on the statement's target relation: the relation's oid, and the source locations that the rule's
+    /// text occupies (see [`Authorship::Rules`]). Empty inside a view, whose locations refer to the view's own text.
     rule_conditions: &'a [(u32, Range<usize>)],
 }
 
 impl Rewrite<'_> {
-    /// Adds the row security policies to a query or a write. The policies are those for the owner of the relation
-    /// `through`, or for the current user if it is `None`.
+    /// Adds the row security policies to a query or a data-modifying statement. `through` selects the role whose
+    /// policies apply: the owner of the relation with that oid, or the current user if it is `None`.
     fn statement(&mut self, query: &mut Query, through: Option<u32>) -> Result<()> {
         let Some(mut write) = query.write.take() else { return self.query(query, through, Source::Read) };
         let source = if write.kind == WriteKind::Insert { Source::Read } else { Source::Target(&write) };
@@ -179,15 +180,15 @@ impl Rewrite<'_> {
         result
     }
 
-    /// Decides whose policies apply to the tables that `view` reads. Returns the view's oid, which stands for its
-    /// owner, or `None` (the current user) for a `security_invoker` or system view.
+    /// Decides whose policies apply to the tables that `view` reads. Returns `Some(view)` for the view's owner. Returns
+    /// `None` for the current user, which is the case for a `security_invoker` view or a system view.
     fn reader_in(&self, view: u32) -> Option<u32> {
         object_of(view).filter(|_| !self.names.view_has_option(view, "security_invoker")).map(|_| view)
     }
 
     fn of_read(&mut self, table: u32, through: Option<u32>, locked: bool) -> Result<Conditions> {
-        // Find the reading roles in the privilege entries. A write through a view inlines the view's subqueries, so the
-        // query tree no longer shows that the view's owner reads their tables.
+        // Use the statement's privilege entries to find the roles as which `table` is read. The query tree is not
+        // enough: a write through a view inlines the view's subqueries, which must still run as the view's owner.
         let readers: Vec<_> = self.perms.iter().filter(|perm| perm.relid == table).map(privileges::through).collect();
         let readers = if readers.is_empty() || readers.contains(&through) { vec![through] } else { readers };
         let wanted: &[_] =
@@ -195,8 +196,8 @@ impl Rewrite<'_> {
         self.conditions(table, &readers, wanted)
     }
 
-    /// Returns the roles whose policies apply to a write's target table, and whether the write also reads the table's
-    /// columns. A role is given as the oid of a view that it owns, or as `None` for the current user.
+    /// Returns the roles whose policies apply to the target table of `write`. `Some(oid)` means the owner of that view,
+    /// and `None` the current user. Also returns whether the statement reads the table's columns.
     fn writers(&self, write: &Write, through: Option<u32>) -> (Vec<Option<u32>>, bool) {
         let bits = match write.kind {
             WriteKind::Insert => INSERT.1,
@@ -268,8 +269,8 @@ impl Rewrite<'_> {
         Ok(ctes)
     }
 
-    /// Builds the WITH query that checks a write's rows of `table` against its policies. Each target is one condition,
-    /// and the target's name is the error message for a violation.
+    /// Builds the WITH query that checks the rows written to `table` against its policies. `targets` are its output
+    /// columns: one per condition, each named with the error message for a violation.
     fn check(&self, check: RowCheck, table: u32, targets: Vec<Target>) -> Cte {
         let columns = self.names.catalog().relation(table).into_iter().flat_map(|relation| &relation.columns);
         let columns = columns.map(|known| Column {
@@ -288,8 +289,10 @@ impl Rewrite<'_> {
     }
 
     /// Returns the policy conditions that the rows of `table` must satisfy, for each role in `readers` and each command
-    /// in `wanted`. Permissive policies are joined by OR, and each restrictive policy is a separate condition. The
-    /// conditions refer to the table as relation 0.
+    /// in `wanted`.
+    ///
+    /// Permissive policies are joined by OR, and each restrictive policy is a separate condition. The conditions refer
+    /// to the table as the first relation of their query.
     fn conditions(&mut self, table: u32, readers: &[Option<u32>], wanted: &[(Command, Clause)]) -> Result<Conditions> {
         let mut all = Conditions::new();
         for through in readers {

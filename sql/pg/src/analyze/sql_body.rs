@@ -57,7 +57,8 @@ impl SqlBody {
     }
 }
 
-/// Splits a call's argument types into the declared ones and the "C" collation flag; see [`c_collation::of_routine`].
+/// Returns a call's argument types without the extra argument that FlareDB adds to pass the collation, and whether that
+/// collation is "C". See [`c_collation::of_routine`].
 fn declared_types<'a>(function: u32, types: &'a [u32], runtime: &Runtime<'_>) -> Result<(&'a [u32], bool)> {
     let known = runtime.shared_names()?.catalog().function(function);
     Ok(known.map_or((types, false), |known| c_collation::of_routine(known.argtypes.len(), types)))
@@ -74,19 +75,21 @@ impl Statement {
     }
 }
 
-/// Returns the statements of an SQL function. `RETURN x` becomes `SELECT x`, because the rupg library lists the
-/// required privileges only for statements.
+/// Returns the statements in the body of an SQL function. A body `RETURN x` is turned into `SELECT x`, because the rupg
+/// library reports the required privileges for statements but not for bare expressions.
 fn script(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
     let known = runtime.shared_names()?.catalog().function(function).filter(|known| !known.src.is_empty());
     let source = known.and_then(|known| source::sql_body(known, runtime));
-    // A string body must resolve names with the caller's search path, whereas the rupg library would use the creator's.
+    // A function body given as a string must resolve its names with the caller's search path. The rupg library would
+    // use the search path from when the function was created.
     let mut path = Vec::from_iter(
         runtime.search_path().into_iter().filter(|schema| *schema != crate::functions::overrides::NAMESPACE),
     );
     if !path.contains(&PG_CATALOG) {
         path.insert(0, PG_CATALOG);
     }
-    // An index expression is evaluated without a session, so there is no caller's search path to use.
+    // Switch to the caller's search path only if there is one. An index expression, for example, is evaluated without a
+    // session, and keeps the path from the function's creation.
     let has_other_path = (runtime.facts.user.has_search_path || runtime.host().authority().is_some())
         && known.and_then(|known| known.body.as_ref()).is_some_and(|body| body.path != path);
     if source.is_none()

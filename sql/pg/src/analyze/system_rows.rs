@@ -14,9 +14,10 @@ use crate::{
     runtime::Runtime,
 };
 
-/// Returns the rows of a system table, including the objects of `names`, projected to `columns`. `None` if the rupg
-/// library has no such table. With `of_users`, returns only the rows whose first column is the oid of a user-defined
-/// object.
+/// Returns the given `columns` of the system table `table`, as the rupg library computes its rows for the catalog
+/// `names`. Returns `None` if rupg has no such table.
+///
+/// If `of_users` is set, only the rows whose first column is the oid of a user-defined object are returned.
 pub fn of(names: &Arc<AnalyzerCatalog>, table: &str, columns: &[(&str, u32)], of_users: bool) -> Result<Option<Rows>> {
     let Some(known) = rupg_pgcatalog::catalog(table) else { return Ok(None) };
     let column = |(name, oid): &(&str, u32)| match known.column(name) {

@@ -117,11 +117,11 @@ impl AnalyzerCatalog {
         Ok(())
     }
 
-    /// Adds a key or a default to a table in place. The general path, `make`, copies the catalog, so n tables would
-    /// take n² steps.
+    /// Applies the DDL `text`, which adds a key or a default to a table. Where possible it changes the catalog in
+    /// place: the general method `make` copies the catalog, so loading n tables would take O(n²) time.
     fn extend(&mut self, text: &str) -> Result<()> {
-        // Skip the fast path if the text refers to objects by id (`pg_object_<id>`). The fast path resolves names in
-        // `before_tables`, which may lack a table that the text refers to.
+        // The in-place change resolves names in `before_tables`, a copy of the catalog without the newly added tables.
+        // So it is skipped if the text refers to an object by id (`pg_object_<id>`), which may be one of those tables.
         if let ([parsed], true) = (&mut parse(text)?[..], aliases::ids(text).is_empty()) {
             c_collation::mark_definition(&mut parsed.node);
             let (before, facts) = (self.before_tables(), SessionSnapshot::without_path());
@@ -176,7 +176,8 @@ impl AnalyzerCatalog {
         self.make("DROP SCHEMA public")
     }
 
-    /// Returns the CREATE TABLE statement for a table that has generated columns or is partitioned.
+    /// Builds a CREATE TABLE statement with these columns, including their GENERATED expressions. `by` is the text
+    /// after PARTITION BY, if the table is partitioned.
     fn definition(&self, (schema, name): (&str, &str), columns: &[NewColumn], by: Option<&str>) -> String {
         let facts = SessionSnapshot::without_path();
         let runtime = Runtime::naming(&facts, self);

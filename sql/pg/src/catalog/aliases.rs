@@ -1,5 +1,5 @@
-//! Alias schemas: synthetic schemas with which a stored definition pins one function or operator among all overloads.
-//! Pure logic, without I/O.
+//! Alias schemas: synthetic schemas named `pg_object_<id>`. Stored SQL uses them to refer to exactly one function or
+//! operator, whatever overloads are created later. Pure logic, without I/O.
 //!
 //! ```text
 //!   pg_object_17.valid(v)            the function of object 17
@@ -7,9 +7,11 @@
 //!   'app.s' /*pg_object_19*/         a marker: the constant names relation 19
 //! ```
 //!
-//! The real schema plus casts would not be enough: a later `f(int)` is preferred to `f(anyelement)`, and IN, NULLIF and
-//! USING cannot qualify their operator. An alias schema exists only in the analyser's catalog. It contains the
-//! functions and operators of one object, with their real oids.
+//! Naming the real schema and casting the arguments would not be enough. A later `f(int)` would be preferred to
+//! `f(anyelement)`, and IN, NULLIF and USING have no syntax for qualifying their operator.
+//!
+//! An alias schema exists only in the analyser's catalog. It contains the functions and operators of one object, with
+//! their real oids.
 
 use std::{collections::BTreeSet, ops::Range};
 

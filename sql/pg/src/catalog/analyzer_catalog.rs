@@ -31,8 +31,8 @@ pub struct AnalyzerCatalog {
     relations: BTreeMap<u32, (String, String)>,
     /// The catalog's types and functions, computed on first use.
     types: OnceLock<TypeList>,
-    /// A copy of this catalog from before the current batch of tables was added. Their keys and defaults are analysed
-    /// against this small copy, which avoids cloning the full catalog for each one.
+    /// A copy of this catalog that lacks the most recently added tables. The keys and defaults of those tables are
+    /// analysed against this small copy, which avoids cloning the full catalog for each one.
     before_tables: Option<Arc<AnalyzerCatalog>>,
     /// The columns with the collation "C" or "POSIX": the table's oid, and the position from 0.
     c_columns: BTreeSet<(u32, usize)>,
@@ -129,8 +129,9 @@ impl AnalyzerCatalog {
         Ok(())
     }
 
-    /// Returns a copy with each function and operator moved into its alias schema, `pg_object_<id>`, so that the
-    /// deparser names it by id. The object `except` stays in its real schema.
+    /// Returns a copy of this catalog in which each user-defined function and operator is in the synthetic schema
+    /// `pg_object_<id>`. Text deparsed with the copy then refers to them by object id. The object with the id `except`
+    /// stays in its real schema.
     pub fn deparsing_aliases(&self, except: Option<u32>) -> Result<AnalyzerCatalog> {
         let mut names = self.clone();
         let alias = |oid: u32| {
@@ -150,7 +151,8 @@ impl AnalyzerCatalog {
     pub(crate) fn catalog(&self) -> &Arc<Catalog> {
         &self.catalog
     }
-    /// Returns the catalog for modification. Does not refresh the cached types and functions.
+    /// Returns the underlying catalog for modification. The cached list of its types and functions (`types`) is not
+    /// updated.
     pub(crate) fn catalog_mut(&mut self) -> &mut Catalog {
         Arc::make_mut(&mut self.catalog)
     }
@@ -159,8 +161,8 @@ impl AnalyzerCatalog {
         self.types.take();
     }
 
-    /// Returns a copy of this catalog from before the current batch of tables was added. The first call of a batch
-    /// makes the copy.
+    /// Returns a snapshot of this catalog, taken before a series of tables is added, for analysing their keys and
+    /// defaults. The first call takes the snapshot, and adding further tables does not update it.
     pub(crate) fn before_tables(&mut self) -> Arc<AnalyzerCatalog> {
         let known = self.before_tables.clone().unwrap_or_else(|| Arc::new(self.clone()));
         Arc::clone(self.before_tables.insert(known))
@@ -215,7 +217,8 @@ impl AnalyzerCatalog {
         self.relations.insert(oid, (schema.to_owned(), name.to_owned()));
     }
 
-    /// Returns the schema and name recorded for a relation's oid.
+    /// Returns the schema name and the name of the relation with this oid, or `None` if it was not added to this
+    /// catalog.
     pub fn relation(&self, oid: u32) -> Option<(&str, &str)> {
         self.relations.get(&oid).map(|(schema, name)| (schema.as_str(), name.as_str()))
     }

@@ -39,7 +39,8 @@ pub struct RelationUse<'a> {
     pub relation: u32,
     /// The relation's name.
     pub name: &'a str,
-    /// The view, or the relation of a rule, whose owner needs the privileges. `None`: the current user needs them.
+    /// Which role needs the privileges. `Some(oid)` means the owner of that relation: the view, or the rule's table,
+    /// through which the access happens. `None` means the current user.
     pub through: Option<u32>,
     /// The required privileges, as a bit mask: INSERT 1, SELECT 2, UPDATE 4, DELETE 8.
     pub required: u32,

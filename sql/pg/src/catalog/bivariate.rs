@@ -53,7 +53,8 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Resul
     if FINALS.contains(&function) {
         return Ok(result(function, state).map_or(Value::Null, Value::Float8));
     }
-    // Pad the state to the rupg library's eight numbers. NaN in the last two means that the inputs were not all equal.
+    // PostgreSQL 15's aggregate state has six numbers, but the rupg library's functions expect eight. Append two NaNs,
+    // which tell rupg that the inputs were not all equal.
     let widened = |argument: &Value| match argument {
         Value::Array(_) => Ok(array(numbers(argument)?.into_iter().chain([f64::NAN; 2]))),
         number => Ok(number.clone()),

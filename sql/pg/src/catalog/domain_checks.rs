@@ -10,7 +10,8 @@ use rupg_pgcatalog::builtin::SessionType;
 /// before the first statement is analysed, and so before any domain exists.
 pub(crate) static REPLACE_CALLS: OnceLock<fn(&mut Expr)> = OnceLock::new();
 
-/// Rewrites a domain's checks to call FlareDB's replacement functions.
+/// If `known` is a domain, rewrites its CHECK constraints to call FlareDB's versions of built-in functions instead of
+/// the rupg library's.
 pub(crate) fn use_overrides(known: &mut SessionType) {
     let (SessionType::Domain(domain), Some(replace_calls)) = (known, REPLACE_CALLS.get()) else { return };
     for (_, stored) in &mut domain.checks {

@@ -40,8 +40,8 @@ fn read(line: &'static str) -> Option<SystemRelation> {
     let (schema, name) = name.split_once('.').unwrap_or((PG_CATALOG, name));
     let column = |column: &'static str| {
         let (name, oid) = column.rsplit_once(' ')?;
-        // The rupg library cannot print `anyarray`, so views use `text[]`, which prints the arrays of `pg_stats` the
-        // same way.
+        // Declare the `anyarray` columns of views, such as those of `pg_stats`, as `text[]`. The rupg library cannot
+        // print `anyarray`, and `text[]` prints the same.
         let oid = oid.parse().ok()?;
         Some((name, if is_view && oid == rupg_types::oid::ANYARRAY { rupg_types::oid::TEXT_ARRAY } else { oid }))
     };
@@ -69,12 +69,12 @@ pub fn is_known(name: &str) -> bool {
     rupg_pgcatalog::catalog(name).is_some()
 }
 
-/// The internal schema for the system tables that the rupg library defines with other columns. Statements cannot name
-/// it.
+/// The name of an internal schema that holds the PostgreSQL 15 definitions of those system tables that the rupg library
+/// defines with different columns. Users' statements cannot refer to this schema.
 pub(crate) const INSIDE: &str = "pg_catalog 15";
 
-/// Returns the position in `all()` of the `pg_catalog` table with this name, if the rupg library has its own definition
-/// of that table. Statements must then be redirected to the PostgreSQL 15 definition.
+/// Looks up a `pg_catalog` table that the rupg library defines too, so that statements must be redirected to FlareDB's
+/// PostgreSQL 15 definition. Returns its position in `all()`, or `None` for any other name.
 pub(crate) fn place_inside(schema: Option<&str>, name: &str) -> Option<usize> {
     let is_there = schema.is_none_or(|schema| schema == PG_CATALOG) && is_known(name);
     place(PG_CATALOG, name).filter(|_| is_there)

@@ -84,7 +84,8 @@ impl Default for SessionSnapshot {
     }
 }
 
-/// The settings that control the input and output of values. A function may change them during a statement.
+/// The session settings that control how values are parsed and formatted. A function may change them during a
+/// statement.
 #[derive(Clone, Debug)]
 pub struct ValueSettings {
     /// The setting `TimeZone`.

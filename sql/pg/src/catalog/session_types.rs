@@ -9,8 +9,10 @@ use crate::{
     oids::{C, SQL, object_of},
 };
 
-/// Converts a catalog's user-defined types, functions and operators to the rupg library's `SessionType` entries. SQL
-/// and C functions are presented as PL/pgSQL, so that rupg calls back into FlareDB to run them, unless `shown` is set.
+/// Converts a catalog's user-defined types, functions and operators to the rupg library's `SessionType` entries.
+///
+/// If `shown` is false, SQL and C functions are declared as PL/pgSQL, so that rupg calls back into FlareDB to run them.
+/// If it is true, they keep their real languages.
 pub(crate) fn of(catalog: &Catalog, shown: bool) -> Vec<SessionType> {
     let user = |oid: u32| oid >= FIRST_NORMAL_OID;
     let mut all: Vec<SessionType> =
@@ -44,16 +46,16 @@ pub(crate) fn of(catalog: &Catalog, shown: bool) -> Vec<SessionType> {
     all
 }
 
-/// Adds a copy of each function and operator entry in its [synthetic schema](aliases) `pg_object_<id>`, through which
-/// stored SQL refers to it. A lookup by oid still finds the entry in the real schema.
+/// Adds a second entry for each function and operator, in the [synthetic schema](aliases) `pg_object_<id>` through
+/// which stored SQL refers to it. A lookup by oid still finds the first entry, in the real schema.
 fn add_aliases(all: &mut Vec<SessionType>, catalog: &Catalog, shown: bool) {
     let alias = |oid: u32, real: u32| {
         Some(catalog.schema(aliases::namespace(object_of(oid)?))?.oid).filter(|alias| *alias != real)
     };
     let operators = Vec::from_iter(all.iter().filter_map(|known| {
         let SessionType::Operator(row) = known else { return None };
-        // The comparison operators of a type like `citext` have built-in oids, and so no object id. Put them into the
-        // `pg_object_<id>` schema of the type instead.
+        // The comparison operators of a type like `citext` reuse built-in oids, so they have no object id and no
+        // `pg_object_<id>` schema of their own. Use the schema of their operand type.
         let namespace = alias(if row.oid < FIRST_NORMAL_OID { row.left } else { row.oid }, row.namespace)?;
         Some(SessionType::Operator(builtin::SessionOperator { namespace, ..row.clone() }))
     }));

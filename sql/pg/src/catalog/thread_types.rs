@@ -1,8 +1,8 @@
 //! Manages the rupg library's thread-local list of user-defined types and functions.
 //!
-//! Replacing that list takes time proportional to its length. But a running statement may need several lists for each
-//! row: its own, those of its functions and stored expressions, and the one for encoding values. So while a statement
-//! runs, lists that do not conflict are merged instead of replaced.
+//! Replacing that list takes time proportional to its length. A running statement may switch between several lists for
+//! every row, because its functions, its stored expressions and value encoding each have their own. So while a
+//! statement runs, lists that do not conflict are merged instead of replaced.
 
 use std::{
     cell::{Cell, RefCell},
@@ -51,7 +51,7 @@ fn address(list: &TypeList) -> usize {
     list.as_ptr().addr()
 }
 
-/// Returns true if the rupg library on this thread currently knows the types and functions of `list`.
+/// Returns true if `list` is currently registered in the rupg library's thread-local list of types and functions.
 pub(crate) fn has(list: &TypeList) -> bool {
     INSTALLED.with_borrow(|lists| lists.iter().any(|known| Arc::ptr_eq(known, list)))
 }
@@ -102,7 +102,8 @@ fn merge(lists: &[TypeList]) -> Option<Vec<SessionType>> {
     Some(merged)
 }
 
-/// Returns an entry's identity: its kind, its oid, and the schema and operand type that distinguish its aliases.
+/// Returns the key that identifies an entry when type lists are merged: its kind, oid, schema and left operand type.
+/// The last two are needed because a function or operator may be listed several times under one oid.
 fn key(entry: &SessionType) -> (u8, u32, u32, u32) {
     match entry {
         SessionType::Domain(domain) => (0, domain.rows.oid, 0, 0),

@@ -29,13 +29,13 @@ pub use rupg_pgcatalog::builtin::TypeRow;
 
 /// The user-defined types in one version of one database's catalog.
 pub struct TypeSet {
-    /// The set's unique id. Callers use either this id or the counter `GENERATION` as a cache key, so ids are even and
-    /// the counter is odd.
+    /// The set's unique id, which is always even. The counter `GENERATION` is always odd, so callers can use either as
+    /// a cache key without collisions.
     id: u64,
     database: u32,
     names: Arc<AnalyzerCatalog>,
-    /// The set's types, without functions and operators. The order matters: an extension's type has two entries with
-    /// the same oid, and the first shadows the second.
+    /// The user-defined types, without functions and operators. Their order matters: a type added by an extension has
+    /// two entries with the same oid, and lookups must find the first.
     types: TypeList,
     oids: BTreeSet<u32>,
 }
@@ -43,7 +43,7 @@ pub struct TypeSet {
 /// The process-wide registry of user-defined types. It is needed because values may also be decoded outside a session,
 /// or after their type was dropped.
 struct Registry {
-    /// The database of each type, and its most recently registered definition.
+    /// Each registered type: the id of its database, and the type's most recently registered definition.
     types: Vec<(u32, SessionType)>,
     /// The type sets that are still in use, in order of registration.
     sets: Vec<Weak<TypeSet>>,
@@ -56,12 +56,13 @@ pub type SessionLookup = fn() -> Option<Arc<TypeSet>>;
 
 static SESSION_LOOKUP: OnceLock<SessionLookup> = OnceLock::new();
 
-/// A counter that increases with each new `TypeSet` and each change of the registry. It is always odd and set ids are
-/// even, so the two never collide as cache keys.
+/// The version counter of the process-wide type registry. It grows by 2 with each change and each new `TypeSet`, and so
+/// stays odd. `TypeSet` ids are even, so the two never collide as cache keys.
 static GENERATION: AtomicU64 = AtomicU64::new(1);
 
 thread_local! {
-    /// The cached result of [`all_learned`], keyed by the registry's generation and the id of the session's set.
+    /// The cached result of [`all_learned`]. It is valid for one value of `GENERATION` and one id of the session's
+    /// `TypeSet`, which are stored with it.
     static ALL_LEARNED: RefCell<Option<((u64, u64), TypeList)>> = const { RefCell::new(None) };
 }
 
@@ -95,7 +96,7 @@ fn identity(known: &SessionType) -> Option<(u32, &str)> {
 }
 
 impl TypeSet {
-    /// Creates the set of the types in `names`, which belong to the database with this id.
+    /// Collects the user-defined types of the catalog `names` into a new set. `database` is the id of their database.
     pub fn new(database: u32, names: AnalyzerCatalog) -> Self {
         let is_type = |known: &&SessionType| identity(known).is_some_and(|(oid, _)| object_of(oid).is_some());
         let types = TypeList::from_iter(names.types().iter().filter(is_type).cloned());
@@ -117,14 +118,15 @@ impl TypeSet {
     }
 }
 
-/// Adds a set of user-defined types to the process-wide registry. Within a session, the set that `lookup` returns takes
-/// precedence.
+/// Adds a set of user-defined types to the process-wide registry. `lookup` is the callback that returns the current
+/// session's own set, which is searched before the registry.
 pub fn learn(set: &Arc<TypeSet>, lookup: SessionLookup) {
     SESSION_LOOKUP.get_or_init(|| lookup);
     let mut registry = REGISTRY.write().unwrap_or_else(PoisonError::into_inner);
     let mut live = Vec::from_iter(registry.sets.iter().filter_map(Weak::upgrade).filter(|other| other.id != set.id));
     live.push(Arc::clone(set));
-    // Forget a dropped type once its name is reused, unless a type set that is still in use has it.
+    // Remove a dropped type from the registry once a new type in its database has the same name. Keep it while any
+    // `TypeSet` that is still in use contains it.
     let taken = BTreeSet::from_iter(set.types.iter().filter_map(identity).map(|(_, name)| name));
     registry.types.retain(|(database, known)| {
         let is_replaced = *database == set.database && identity(known).is_some_and(|(_, name)| taken.contains(name));
@@ -139,7 +141,8 @@ fn session_set() -> Option<Arc<TypeSet>> {
     SESSION_LOOKUP.get().and_then(|lookup| lookup())
 }
 
-/// Returns the session's type set if `fits` accepts it, or else the most recently registered set that it accepts.
+/// Returns a set of user-defined types for which `fits` is true. Tries the current session's set first, and then the
+/// registered sets from newest to oldest.
 fn find_set(fits: impl Fn(&TypeSet) -> bool) -> Option<Arc<TypeSet>> {
     session_set().filter(|set| fits(set)).or_else(|| {
         let registry = REGISTRY.read().unwrap_or_else(PoisonError::into_inner);
@@ -147,7 +150,8 @@ fn find_set(fits: impl Fn(&TypeSet) -> bool) -> Option<Arc<TypeSet>> {
     })
 }
 
-/// Returns an analyser catalog that contains this type. For a built-in type, any registered catalog will do.
+/// Returns a registered analyser catalog that contains the type with this oid. Every catalog contains the built-in
+/// types.
 pub(crate) fn names_of(oid: u32) -> Option<Arc<AnalyzerCatalog>> {
     let set = find_set(|set| object_of(oid).is_none() || set.names.catalog().type_by_oid(oid).is_some());
     set.map(|set| Arc::clone(&set.names))
@@ -158,7 +162,8 @@ pub fn generation() -> u64 {
     session_set().map_or_else(|| GENERATION.load(Ordering::Acquire), |set| set.id)
 }
 
-/// Returns the user-defined types of the session's `set`, followed by all other types in the process-wide registry.
+/// Returns all known user-defined types: first those of `set`, which belongs to the current session, and then the other
+/// types in the process-wide registry.
 fn all_learned(set: Option<&TypeSet>) -> TypeList {
     let wanted = (GENERATION.load(Ordering::Acquire), set.map_or(0, |set| set.id));
     let collect = || {
@@ -196,8 +201,8 @@ pub fn row_type_of(relation: u32, name: &str) -> Option<u32> {
     builtin::type_by_oid(oid).filter(|row| row.relid == relation).map(|row| row.oid)
 }
 
-/// Registers with rupg, on this thread, all user-defined types that a value of type `of` can contain or name. The types
-/// and functions of a running statement stay registered.
+/// Prepares the rupg library for handling values of the type `of` on this thread, by registering the user-defined types
+/// that such a value may involve. The types and functions of a running statement stay registered.
 pub(crate) fn use_learned_for(of: u32) {
     use rupg_types::oid::{RECORD, RECORD_ARRAY, REGTYPE, REGTYPE_ARRAY};
     if of < rupg_catalog::FIRST_NORMAL_OID && !matches!(of, RECORD | RECORD_ARRAY | REGTYPE | REGTYPE_ARRAY) {
@@ -216,8 +221,8 @@ pub(crate) fn use_learned_for(of: u32) {
 /// Returns the `pg_type` row of a built-in or user-defined type.
 pub fn row(oid: u32) -> Option<&'static TypeRow> {
     use_learned_for(oid);
-    // Exclude the row types of tables. They are registered on this thread only while some statement uses them, so the
-    // result would be unpredictable.
+    // Never return the row type of a table. The rupg library knows such a type only while some statement on this thread
+    // uses it, so the lookup would succeed only some of the time.
     let is_learned = oid < rupg_catalog::FIRST_NORMAL_OID || object_of(oid).is_some();
     builtin::type_by_oid(oid).filter(|row| is_learned && !pg15::later_type(row.oid))
 }

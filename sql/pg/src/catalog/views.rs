@@ -37,7 +37,8 @@ const DOMAINS: [(&str, &str); 5] = [
     ("time_stamp", "timestamptz(2)"),
 ];
 
-/// Calls of helper functions that read a table or take whole rows, and the inline expressions that replace them.
+/// Text substitutions for the queries of `information_schema`'s views. Each replaces a call of a helper function that
+/// reads a table or takes whole rows with an equivalent inline expression.
 const CALLS: [(&str, &str); 3] = [
     ("_pg_truetypid(a, t)", "CASE WHEN t.typtype = 'd' THEN t.typbasetype ELSE a.atttypid END"),
     ("_pg_truetypmod(a, t)", "CASE WHEN t.typtype = 'd' THEN t.typtypmod ELSE a.atttypmod END"),
@@ -47,7 +48,8 @@ const CALLS: [(&str, &str); 3] = [
     ),
 ];
 
-/// The view and name of a column that later PostgreSQL versions removed. It is always NULL in version 15.
+/// The view name and column name of a system view column that PostgreSQL 15 has but later versions removed. Its value
+/// is always NULL.
 const GONE: (&str, &str) = ("element_types", "domain_default");
 
 /// The view definitions, each built when a statement first references it.
@@ -98,7 +100,7 @@ fn view(relation: &SystemRelation) -> Option<View> {
     if gives.as_ref().is_some_and(|gives| gives.iter().map(String::as_str).eq(wanted.clone())) {
         return Some(View { text: format!("CREATE VIEW {name} AS {query}"), names });
     }
-    // Project the query to the columns of version 15, because later versions have more.
+    // The view's query comes from a later PostgreSQL version, so wrap it in a SELECT of only the columns of version 15.
     let column = |column: &str| match (name, column) == GONE {
         true => Some(format!("NULL::varchar AS {column}")),
         false if gives.as_ref().is_some_and(|gives| !gives.iter().any(|given| given == column)) => None,

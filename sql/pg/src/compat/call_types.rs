@@ -1,8 +1,10 @@
 //! Resolves the argument and result types of one call of a user-defined function (manual, 38.2.5 and 38.5).
 //!
-//! The rupg library leaves the default of a polymorphic parameter untyped, and confuses the two polymorphic families in
-//! OUT parameters. It also returns rows without field names and type modifiers, and does not check rows of type
-//! `record`.
+//! This works around these faults of the rupg library:
+//!
+//! - the default of a polymorphic parameter gets no type;
+//! - `anyelement` and `anycompatible` types are confused in OUT parameters;
+//! - returned rows lack field names and type modifiers, and those of type `record` are not checked.
 
 use std::sync::Arc;
 
@@ -15,8 +17,8 @@ use rupg_types::{Record, Value, oid};
 use super::column_definitions::{self, Field};
 use crate::oids::SQL;
 
-/// Resolves the argument types of a call of a polymorphic function with defaults, and casts the values to them. Returns
-/// `None` if the arguments need no change.
+/// For a call of a polymorphic function that has parameter defaults, returns the actual argument types and the `values`
+/// cast to those types. Returns `None` for any other function.
 pub(crate) fn arguments(
     function: &Function,
     given: &[u32],
@@ -76,10 +78,10 @@ fn declared_fields(function: &Function, (inputs, result): (&[u32], u32), env: &d
     Ok((fields.len() > 1).then_some(fields))
 }
 
-/// Coerces the values that a call returned to its result type, or to its column definition `list`.
+/// Coerces the values that a function returned to its result type, or to the call's column definition `list`.
 ///
-/// An SQL function's columns get assignment casts (42P13 if there is none). PL/pgSQL must return the exact types
-/// (42804).
+/// The columns of an SQL function get assignment casts, and a missing cast fails with 42P13. A PL/pgSQL function must
+/// return exactly the expected types, or this fails with 42804.
 pub(crate) fn coerce_results(
     values: &mut [Value],
     function: &Function,
@@ -87,7 +89,8 @@ pub(crate) fn coerce_results(
     list: Option<Vec<Field>>,
     session: &(impl Env + Session),
 ) -> Result<()> {
-    // For a non-set function with a one-column list, the rupg library expects the bare column value instead of a row.
+    // If the function is not set-returning and its column definition list has only one column, the rupg library expects
+    // that column's value instead of a row.
     let is_bare = !function.retset && list.as_ref().is_some_and(|list| list.len() == 1);
     if function.lang != SQL && values.iter().any(Value::is_null) && types::base(call.1) != call.1 {
         rupg_exec::check_input(call.1, &Value::Null, session)?;

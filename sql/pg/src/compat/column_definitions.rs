@@ -66,7 +66,8 @@ pub(crate) fn mismatch(returned: &[u32], expected: &[Field]) -> Option<usize> {
     returned.iter().zip(expected).position(|(of, field)| *of != field.oid && plain(*of) != plain(field.oid))
 }
 
-/// Fails with 42804 unless a row with the field types `returned` matches the column definition list.
+/// Checks a row that a function returned against the call's column definition `list`. `returned` holds the row's field
+/// types. Fails with 42804 on a mismatch.
 pub(crate) fn check(returned: &[u32], list: &[Field]) -> Result<()> {
     let fits = |(of, field): (&u32, &Field)| rupg_analyze::is_binary_coercible(*of, field.oid);
     let detail = if returned.len() != list.len() {

@@ -31,8 +31,8 @@ pub(crate) fn correct(reference: &mut ColumnRef, scope: &Scope<'_>, tokens: &Tok
     }
 }
 
-/// Fails with 0A000 for a reference to a scalar function's alias that `correct` could not rewrite, because the
-/// function's type was unknown before analysis.
+/// Fails with 0A000 if the query still uses the alias of a scalar function in FROM as a value. `correct` normally
+/// rewrites such uses, but cannot if the function's result type is unknown before analysis.
 pub(crate) fn check(query: &Query) -> Result<()> {
     for (at, relation) in query.relations.iter().enumerate().filter(|(_, relation)| is_scalar(relation)) {
         let mut whole_row = |expr: &Expr, levels_up| {

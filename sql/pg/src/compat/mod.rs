@@ -1,7 +1,8 @@
-//! Workarounds ("corrections") for the differences between the rupg library and PostgreSQL 15, one per file.
+//! Workarounds for the differences between PostgreSQL 15 and rupg, the library that parses and analyses SQL for
+//! FlareDB. Each file has one workaround.
 //!
-//! rupg parses views, rules and function bodies itself. So a correction that must precede analysis edits the SQL text,
-//! through [`source`]. The other corrections change the analysed tree, or the values of a call.
+//! rupg parses views, rules and function bodies internally. So a workaround that must act before analysis edits the SQL
+//! text, through [`source`]. The other workarounds change the analysed tree, or the values of a call.
 
 pub(crate) mod call_types;
 pub(crate) mod column_definitions;

@@ -50,8 +50,8 @@ pub fn later_function(oid: u32) -> bool {
 /// Changes a run-time error to match PostgreSQL 15, like [`worded`]. `functions` are the oids of the functions that the
 /// statement calls, on which the SQLSTATE may depend.
 pub(crate) fn raised(error: Error, functions: &[u32]) -> Error {
-    /// The oids of `json_object` and `jsonb_object`. For a NULL key, PostgreSQL 15 raises 22023 in all JSON builders
-    /// except these, for which the rupg library's SQLSTATE is already right.
+    /// The oids of `json_object` and `jsonb_object`. Their "NULL key" error keeps the rupg library's SQLSTATE. In all
+    /// other functions that build JSON, PostgreSQL 15 uses 22023 for that error.
     const FROM_ARRAYS: [u32; 4] = [3202, 3203, 3263, 3264];
     if error.message() == "null value not allowed for object key"
         && !FROM_ARRAYS.iter().any(|oid| functions.contains(oid))
@@ -281,8 +281,8 @@ pub(crate) fn interval_field(arguments: &[Value], exact: bool) -> Result<Option<
     }
 }
 
-/// The limits of the `places` argument of `round` and `trunc`: the rupg library's maximum absolute value, and
-/// PostgreSQL's range.
+/// The limits of the `places` argument of `round` and `trunc`. The rupg library supports up to `THEIR_PLACES` in either
+/// direction, and PostgreSQL the range `PLACES`.
 const THEIR_PLACES: i32 = 2000;
 const PLACES: (i32, i32) = (-131_072, 16_383);
 

@@ -7,7 +7,8 @@ use rupg_common::Result;
 /// The dependencies of rules and functions, which are removed from the catalog during a rename and restored afterwards.
 pub(crate) struct DetachedDependencies(Vec<(ObjRef, Vec<ObjRef>)>);
 
-/// Removes the dependencies of rules and functions from the catalog, and returns them.
+/// Temporarily removes the dependencies of rules and functions from the catalog, so that the rupg library allows a
+/// rename. Returns them, to be restored afterwards.
 pub(crate) fn detach(catalog: &mut Catalog) -> DetachedDependencies {
     let rules = catalog.rules().filter(|rule| catalog.view_of_rule(rule.oid).is_none());
     let calls = catalog.depends().iter().filter(|row| row.object.class == PG_PROC && row.referenced.class == PG_PROC);

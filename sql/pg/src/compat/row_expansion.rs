@@ -71,8 +71,8 @@ fn expand(star: Range<usize>, columns: &Columns, tokens: &Tokens<'_>, edits: &mu
     edits.replace(tokens.span(star), text);
 }
 
-/// Returns the token positions of the keyword and the items of a VALUES list, if `is_wanted` accepts one of its items.
-/// The parse tree has no location for either.
+/// Finds the VALUES list `rows` in the source text, because the parse tree has no location for it. Returns the token
+/// index of the keyword VALUES, and the token range of each item. Returns `None` if `is_wanted` accepts no item.
 pub(super) fn locate(
     rows: &mut [List],
     is_wanted: impl Fn(&mut Node) -> bool,

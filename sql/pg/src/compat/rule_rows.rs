@@ -18,8 +18,8 @@ pub(crate) fn is_rule_rows(relation: &Relation) -> bool {
 pub(crate) fn compute_where_read(action: &mut Query) {
     visit_mut(action, &mut |query| {
         let Some(at) = query.relations.iter().position(is_rule_rows) else { return };
-        // If an INSERT fired the rule, the analyser may have nested its rows one level deeper to compute generated
-        // columns. Inline that level too. UPDATE and DELETE read their table directly, so they have no such level.
+        // If an INSERT fired the rule, the analyser may have wrapped the new rows in one more subquery, to compute
+        // generated columns. Inline that subquery's columns too. UPDATE and DELETE have no such subquery.
         let of_insert = |query: &mut Query| {
             if let Some(rows) = query.relations[at].subquery.as_deref_mut()
                 && rows.relations.first().is_some_and(|first| first.oid == 0)
@@ -33,8 +33,8 @@ pub(crate) fn compute_where_read(action: &mut Query) {
     });
 }
 
-/// Inlines the row-independent columns of subquery `at`, such as defaults, at their references. Unreferenced columns
-/// become NULL.
+/// For the subquery at FROM position `at`, copies each output expression that reads no input column, such as a default,
+/// to the places that refer to it. Output columns that are then unused become NULL.
 fn pull_up(query: &mut Query, at: usize) {
     let Some(mut rows) = query.relations[at].subquery.take() else { return };
     let is_movable = |value: &Expr| {

@@ -60,8 +60,8 @@ fn deparse(definitions: &[&str], text: &str) -> String {
     with(definitions, |runtime| rupg_func::view_statement(&analyze(text, runtime)?, "v", &[], runtime)).unwrap()
 }
 
-/// Runs a PL/pgSQL block, and returns the utility statements and constant first columns that it executed, joined by
-/// `|`, or the SQLSTATE of its error.
+/// Runs a PL/pgSQL block, and returns a log of what it executed, joined by `|`. The log has the text of each utility
+/// statement, and the first output column of each query if that is a constant. On an error, returns the SQLSTATE.
 fn interpret(definitions: &[&str], block: &str) -> String {
     or_state(with(definitions, |runtime| {
         let recorder = Recorder { runtime, cache: Cache::default(), log: RefCell::default() };
@@ -292,14 +292,15 @@ fn text_search() {
     assert_eq!(answer(&[], "SELECT to_tsvector('simple', '«ÉTÉ»')"), "'«ÉtÉ»':1");
 }
 
-/// If the rupg library adds parameters to `Spi::utility`, [`Recorder`] stops compiling: the workaround is then
-/// obsolete.
+/// The rupg library passes a utility statement to FlareDB without the values of its variables. If `Spi::utility` ever
+/// gets them, [`Recorder`] stops compiling, and the workaround `utility_parameters` can be removed.
 #[test]
 fn utility_parameters() {
     assert_eq!(interpret(&[], "DECLARE n int; BEGIN CREATE TABLE t AS SELECT n; END"), "CREATE TABLE t AS SELECT n");
 }
 
-/// The rupg library's folding replaces a window's sort key with NULL if the outer query does not read that column.
+/// The rupg library's constant folding wrongly replaces a window's sort key with NULL if the outer query does not read
+/// that column. The module `plpgsql_query` works around this.
 #[test]
 fn plpgsql_query() {
     let text = "SELECT n FROM (SELECT b, rank() OVER (ORDER BY b) AS n FROM t) AS ranked";

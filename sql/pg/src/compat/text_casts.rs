@@ -15,8 +15,8 @@ use crate::{
     },
 };
 
-/// Routes the `text` casts of literals and parenthesized expressions through `citext`, so that the rupg library does
-/// not drop them. Does nothing if `citext` is not installed.
+/// Appends `::citext::text` to each cast to `text` of a literal or a parenthesized expression, so that the rupg library
+/// does not drop the cast. Does nothing if `citext` is not installed.
 pub(crate) fn mark(text: &str, env: &dyn Env, edits: &mut Edits) {
     let Some(catalog) = env.catalog() else { return };
     let is_citext = |of: u32| base_type::exactly(of).is_some_and(|base| base.is_text);

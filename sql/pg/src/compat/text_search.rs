@@ -12,8 +12,8 @@ use rupg_types::{Record, Value, oid, unicode::zero_width};
 
 /// A character that separates words and has no meaning in a query, a URL or JSON.
 const SEPARATOR: char = '\x7f';
-/// The number of neighbouring pieces (runs of letters or separators) on each side that are compared to locate a piece
-/// of a `ts_headline` result in its document.
+/// The amount of context used to locate a word of a `ts_headline` result in the original document: the number of
+/// neighbouring runs of letters or separators that are compared on each side.
 const CONTEXT_PIECES: usize = 8;
 /// The maximum number of document positions that are tried when locating one piece of a `ts_headline` result.
 const MAX_CANDIDATES: usize = 256;
@@ -29,7 +29,8 @@ pub(crate) enum Input {
     Word,
 }
 
-/// Returns the input kind of the function with this oid, or `None` if it uses neither the parser nor a dictionary.
+/// Returns the kind of text that the text search function with this oid takes. Returns `None` for a function that uses
+/// neither the text search parser nor a dictionary.
 pub(crate) fn input_of(function: u32) -> Option<Input> {
     match function {
         // The oids of `to_tsvector`, `to_tsquery` and their variants, and of `@@` with a text operand.
@@ -47,7 +48,8 @@ pub(crate) fn lower(letter: char) -> char {
 }
 
 fn fold(sign: char, input: Input) -> char {
-    // The C library counts the digits of other scripts as letters, but not fractions, superscripts and circled numbers.
+    // Match the C library's `iswalpha`: it treats the digits of non-Latin scripts as letters, but not fractions,
+    // superscripts or circled numbers.
     let is_digit = || sign.is_numeric() && !matches!(sign, '\0'..='\u{ff}' | '\u{2000}'..='\u{33ff}');
     match sign {
         _ if sign.is_ascii() => sign,
@@ -58,8 +60,9 @@ fn fold(sign: char, input: Input) -> char {
     }
 }
 
-/// Runs a text search function that [`input_of`] knows, after lower-casing the non-ASCII letters of its arguments and
-/// replacing non-ASCII punctuation with a separator.
+/// Runs a text search function such as `to_tsvector` (see [`input_of`]) in the rupg library, which treats all non-ASCII
+/// characters as caseless letters. So the arguments are first lower-cased, and their non-ASCII punctuation is replaced
+/// with a separator character.
 pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let known = rupg_func::kernel(function).zip(input_of(function));
     let (kernel, input) = known.ok_or_else(|| Error::internal(format!("function {function} has no body")))?;
@@ -86,8 +89,8 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Resul
     }
 }
 
-/// Runs `ts_parse` with non-ASCII punctuation replaced by a separator, and returns its rows. Each separator ends up in
-/// exactly one token, so the original characters can be put back in order. Letters keep their case.
+/// Runs `ts_parse` and returns its rows. Non-ASCII punctuation is replaced with a separator character for the rupg
+/// library's parser, and restored in the resulting tokens. Letters keep their case.
 pub(crate) fn tokens(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Value>> {
     let (Some(kernel), [parser @ (Value::Oid(_) | Value::Text(_)), Value::Text(text)]) =
         (rupg_func::set_kernel(function), arguments)

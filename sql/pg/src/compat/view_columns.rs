@@ -11,9 +11,10 @@ use crate::parse::{
     tokens::{Edits, Tokens},
 };
 
-/// Returns the oid of the view whose columns `statement` has just named, and a definition whose query uses those names.
+/// If `statement` has just given a view new column names, by `CREATE VIEW v (a, …)` or RENAME COLUMN, returns the
+/// view's oid and a new definition whose query uses those names as its output aliases.
 ///
-/// `None` for another statement, and for a view that is not automatically updatable.
+/// Returns `None` for any other statement, and for a view that is not automatically updatable.
 pub(crate) fn corrected<E: Env>(statement: &Node, env: impl FnOnce() -> E) -> Option<(u32, ViewInfo)> {
     let name = match statement {
         Node::ViewStmt(view) if !view.aliases.is_empty() => view.view.as_deref()?,

@@ -1,7 +1,8 @@
-//! NOWAIT and SKIP LOCKED, which the rupg library's analyser drops: its `RowMark` has a strength and no wait policy.
+//! Supports NOWAIT and SKIP LOCKED (the "wait policy" of a locking clause), which the rupg library's analyser drops.
+//! Its `RowMark` records only the lock strength.
 //!
-//! After analysis, each row mark is matched to its FROM item in the parse tree of the statement or of the enclosing
-//! view. The policy is stored in the upper bits of the mark's strength, so that it survives all rewrites.
+//! After analysis, the policy of each row mark is looked up in the parse tree of the statement or of the enclosing
+//! view. It is stored in the upper bits of the mark's strength, so that it survives all later rewrites.
 
 use rupg_analyze::{ExprKind, Query};
 use rupg_catalog::Catalog;
@@ -16,8 +17,8 @@ use crate::parse::{
 /// The number of low bits of a `LockClauseStrength` that hold the lock strength. The wait policy is stored above them.
 const STRENGTH_BITS: i32 = 4;
 
-/// What a locking clause does when another transaction holds the row lock. If several clauses cover a table, the
-/// variant listed last wins.
+/// What a locking clause does when another transaction holds the row lock. If several clauses cover a table, NOWAIT
+/// takes precedence over SKIP LOCKED, and both over waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WaitPolicy {
     /// Wait for the lock.
@@ -41,8 +42,10 @@ fn policy_of(parsed: LockWaitPolicy) -> WaitPolicy {
     }
 }
 
-/// Copies NOWAIT and SKIP LOCKED from the parse tree `source` to the row marks of its analysed `query`. Fails with
-/// 0A000 if two subqueries that cannot be told apart lock the same table name with different policies.
+/// Copies NOWAIT and SKIP LOCKED from the parse tree `source` to the row marks of its analysed `query`.
+///
+/// Row marks are matched by table name. Fails with 0A000 if that is ambiguous: two similar subqueries lock the same
+/// name with different wait policies.
 pub(crate) fn restore(mut query: Query, source: &Node, catalog: &Catalog) -> Result<Query> {
     if has_marks(&query) {
         assign(&mut query, &from_items(source.clone()), None, catalog)?;
@@ -139,7 +142,8 @@ fn assign_block(query: &mut Query, items: &[FromItem], outer: Option<WaitPolicy>
         if let Some(mark) = query.row_marks.iter_mut().find(|mark| mark.relation == at) {
             policy = find_policy(items, &relation.name, shape, outer)?.or(outer);
             if policy.is_none() {
-                // A write to a view embeds the subqueries of the view's conditions, so search the view definitions too.
+                // The locking clause may be in a view's definition instead: a write to a view copies in the subqueries
+                // of that view's WHERE condition.
                 let of_views = Vec::from_iter(catalog.relations().flat_map(items_of_view));
                 policy = find_policy(&of_views, &relation.name, shape, None)?;
             }
@@ -163,8 +167,8 @@ fn assign_block(query: &mut Query, items: &[FromItem], outer: Option<WaitPolicy>
     result
 }
 
-/// Returns the wait policy of the locked FROM item with this name, or `None` if there is no such item. `shape` decides
-/// between several items of that name.
+/// Returns the wait policy (such as NOWAIT) of the locked FROM item with this name, or `None` if there is no such item.
+/// If several have that name, picks the one whose SELECT has the clauses (LIMIT, WHERE, …) given by `shape`.
 fn find_policy(items: &[FromItem], name: &str, shape: Shape, outer: Option<WaitPolicy>) -> Result<Option<WaitPolicy>> {
     for compared in 0..=shape.len() {
         let candidates = items.iter().filter(|item| item.name == name && item.shape[..compared] == shape[..compared]);

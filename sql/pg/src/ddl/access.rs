@@ -147,7 +147,7 @@ pub enum AccessChange {
         /// The new owner.
         to: RoleName,
     },
-    /// REASSIGN OWNED BY these roles TO that role.
+    /// REASSIGN OWNED, with the old owners and the new owner.
     Reassign(Vec<RoleName>, RoleName),
     /// The part of DROP OWNED that revokes all privileges from these roles.
     RevokeAll(Vec<RoleName>),

@@ -60,7 +60,7 @@ pub enum CommitAction {
 pub struct LikeClause {
     /// The relation whose columns are copied.
     pub table: RelationName,
-    /// The number of column definitions before the clause.
+    /// Where the copied columns are inserted: the number of column definitions before this LIKE clause.
     pub position: usize,
     /// INCLUDING DEFAULTS: copy the column defaults.
     pub defaults: bool,

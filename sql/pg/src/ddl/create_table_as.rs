@@ -19,7 +19,7 @@ use crate::{
 /// A statement that creates a relation with the columns of a query.
 #[derive(Clone, Debug)]
 pub struct CreateTableAs {
-    /// The new relation, without columns.
+    /// The definition of the new relation. It lists no columns, because those come from the query.
     pub table: CreateTable,
     /// The explicit column names, which may cover only the first columns.
     pub columns: Vec<String>,

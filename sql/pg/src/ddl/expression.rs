@@ -1,4 +1,4 @@
-//! An expression within DDL: a default, a check, an index key or predicate, USING.
+//! Expressions inside DDL statements: defaults, CHECK conditions, index keys and predicates, and USING clauses.
 
 use rupg_common::Result;
 use rupg_sql::nodes::{FuncCall, Node};

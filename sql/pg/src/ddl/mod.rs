@@ -47,7 +47,7 @@ use source::Source;
 /// A DDL, LOCK or SET CONSTRAINTS statement.
 #[derive(Clone, Debug)]
 pub enum Utility {
-    /// One change of tables, indexes or sequences.
+    /// A DDL statement about a table, an index or a sequence, such as CREATE TABLE or TRUNCATE.
     Ddl(Box<Ddl>),
     /// CREATE TABLE AS and SELECT INTO.
     CreateTableAs(Box<CreateTableAs>),
@@ -59,11 +59,12 @@ pub enum Utility {
     Lock(Lock),
     /// A SET CONSTRAINTS statement.
     SetConstraints(SetConstraints),
-    /// A DROP, or other DDL that [`crate::AnalyzerCatalog::define`] runs from the parse tree. Holds the command tag.
+    /// A DDL statement that has no typed form here, such as DROP TABLE or CREATE VIEW. Holds only the command tag,
+    /// because [`crate::AnalyzerCatalog::define`] runs the statement from its parse tree.
     Define(&'static str),
 }
 
-/// One change of tables, indexes or sequences.
+/// A DDL statement that creates or changes tables, indexes or sequences, or drops a collation.
 #[derive(Clone, Debug)]
 pub enum Ddl {
     /// A CREATE TABLE statement.
@@ -99,7 +100,7 @@ pub struct TableTarget {
 /// A TRUNCATE statement.
 #[derive(Clone, Debug)]
 pub struct Truncate {
-    /// The tables, in the order of the text.
+    /// The tables to truncate, in the order written.
     pub tables: Vec<TableTarget>,
     /// True if RESTART IDENTITY was given.
     pub restart_identity: bool,
@@ -110,7 +111,7 @@ pub struct Truncate {
 /// A LOCK TABLE statement.
 #[derive(Clone, Debug)]
 pub struct Lock {
-    /// The tables, in the order of the text.
+    /// The tables to lock, in the order written.
     pub tables: Vec<TableTarget>,
     /// The lock mode, from 0 for ACCESS SHARE to 7 for ACCESS EXCLUSIVE.
     pub mode: usize,

@@ -31,7 +31,7 @@ impl RelationName {
         self.schema.as_ref().map_or_else(|| self.name.clone(), |schema| format!("{schema}.{}", self.name))
     }
 
-    /// The schema and the name.
+    /// Returns this name as a pair of the optional schema and the unqualified name.
     pub fn pair(&self) -> TableName {
         (self.schema.clone(), self.name.clone())
     }
@@ -49,7 +49,7 @@ impl fmt::Display for RelationName {
 pub enum TypeName {
     /// A type given by name. The grammar turns `integer` into `pg_catalog.int4`.
     Named {
-        /// The type, or the type of the array's elements.
+        /// The type's name. For an array type, the name of its element type.
         name: RelationName,
         /// The type modifiers as SQL constants, such as the 10 and 2 of `numeric(10, 2)`.
         modifiers: Vec<String>,

@@ -136,14 +136,14 @@ pub enum RoleStatement {
     LoginRules(Option<String>),
     /// ALTER SYSTEM SET of a setting other than hba.
     SystemSetting {
-        /// The setting, in lower case.
+        /// The name of the setting, in lower case.
         name: String,
         /// The value; `None` for RESET.
         value: Option<String>,
     },
     /// A DROP ROLE statement.
     Drop {
-        /// The roles, in the order of the text.
+        /// The roles to drop, in the order written.
         roles: Vec<String>,
         /// True if IF EXISTS was given.
         if_exists: bool,
@@ -156,7 +156,7 @@ pub enum RoleStatement {
         select: bool,
         /// True if the statement grants or revokes UPDATE.
         update: bool,
-        /// The namespaces' names.
+        /// The names of the key-value namespaces on which the privileges are granted or revoked.
         namespaces: Vec<String>,
         /// The grantees; the name `public` stands for all roles.
         roles: Vec<RoleName>,

@@ -237,7 +237,8 @@ impl AnalyzerCatalog {
         }
     }
 
-    /// Returns the CREATE OPERATOR statements for the current operators of an object. Empty if all were dropped.
+    /// Returns a CREATE OPERATOR statement for each operator that belongs to object `id`. The list is empty if all of
+    /// them were dropped.
     pub fn operators_of(&self, id: u32) -> Result<Vec<String>> {
         let (room, facts) =
             (oids::of_object(id), SessionSnapshot { schemas: Vec::new(), ..SessionSnapshot::default() });

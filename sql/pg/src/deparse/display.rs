@@ -26,11 +26,13 @@ pub(crate) struct Display<'a> {
     names: &'a AnalyzerCatalog,
     /// The search path.
     schemas: &'a [String],
-    /// The names of the stand-in operators, in the order of their oids.
+    /// The names of the placeholder operators created so far, each spelled `OPERATOR(schema.name)`, in the order of
+    /// their oids.
     operators: Vec<String>,
 }
 
-/// Returns the oid of a stand-in operator, from the range of an object id that is never allocated.
+/// Returns the oid of the placeholder operator with the index `place`. These oids come from a reserved range that no
+/// real object uses.
 fn stand_in(place: usize) -> u32 {
     oids::of_object(MAX_OBJECTS - 3).start + place as u32
 }
@@ -107,8 +109,8 @@ impl<'a> Display<'a> {
                 ExprKind::ScalarArrayOp { func, any, args } => {
                     let behind = if *any { " ANY" } else { " ALL" };
                     if let Some(operator) = of_base_type(*func, args).and_then(|own| self.qualified(own, behind)) {
-                        // Wrap the array in COALESCE, only to make the deparser put parentheses around it. `tidied`
-                        // removes the keyword from the output.
+                        // Wrap the array of ANY or ALL in COALESCE, only to make the deparser put parentheses around
+                        // it. The function `tidied` later removes the word COALESCE from the deparsed text.
                         let (mut args, form) = (std::mem::take(args), FuncForm::Operator(operator));
                         args[1].kind = ExprKind::Coalesce(vec![args[1].clone()]);
                         expr.kind = ExprKind::Func(Func { oid: *func, args, form, variadic: false, retset: false });

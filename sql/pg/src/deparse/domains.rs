@@ -18,7 +18,7 @@ use crate::{
 /// The action of an ALTER DOMAIN.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DomainChange {
-    /// SET DEFAULT with its expression, or DROP DEFAULT.
+    /// SET DEFAULT with the text of its expression, or DROP DEFAULT if `None`.
     Default(Option<String>),
     /// SET NOT NULL (true) or DROP NOT NULL (false).
     NotNull(bool),

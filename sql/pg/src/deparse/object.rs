@@ -16,9 +16,10 @@ use crate::{
 };
 
 impl AnalyzerCatalog {
-    /// Regenerates the statements that define object `id`, with fully qualified names from the catalog `now`. `self` is
-    /// the older catalog, in which the object was built from the statements `stored`. Fails with 0A000 for an aggregate
-    /// or a rule.
+    /// Regenerates the DDL statements that define object `id` after a schema change, with fully qualified names.
+    ///
+    /// `self` is the catalog before the change and `now` the one after it. `stored` holds the object's previous
+    /// statements. Fails with 0A000 for an aggregate or a rule.
     pub fn restated(&self, id: u32, stored: &[String], now: &AnalyzerCatalog) -> Result<Vec<String>> {
         let found = self.object(id).ok_or_else(|| Error::internal(format!("object {id} has gone")))?;
         let aliased = now.deparsing_aliases(Some(id))?;
@@ -26,7 +27,8 @@ impl AnalyzerCatalog {
             (ObjectKind::View, Some(oid)) => self.view_statements(oid, &aliased)?,
             (ObjectKind::Trigger, Some(oid)) => aliased.trigger_statements(oid)?,
             (ObjectKind::Function, Some(oid)) if now.catalog().function(oid).is_some_and(|own| own.kind != b'a') => {
-                // This may fail: a standard SQL body is analysed again, and its old names may no longer resolve.
+                // Deparsing may fail, because a RETURN or BEGIN ATOMIC body is analysed again, and the names in it may
+                // no longer resolve after the schema change.
                 aliased.shown(DefinitionFunction::Function, oid, (&[], false)).ok().flatten().map(|text| vec![text])
             }
             (ObjectKind::Operator, _) => Some(now.operators_of(id)?),

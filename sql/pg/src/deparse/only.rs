@@ -1,5 +1,5 @@
-//! Preserves ONLY, which the rupg library's deparser omits. Such a table is deparsed as a WITH query with a placeholder
-//! name, which is then replaced in the text.
+//! Preserves the keyword ONLY in `FROM ONLY t`, which the rupg library's deparser omits. The table reference is swapped
+//! for a placeholder name before deparsing, and the placeholder for `ONLY t` in the resulting text.
 
 use rupg_analyze::{CteRef, Query};
 use rupg_common::Result;
@@ -10,8 +10,8 @@ use crate::{
     runtime::Runtime,
 };
 
-/// The tables that a query reads with ONLY, indexed by placeholder number. Each entry holds the name that replaces the
-/// placeholder, and any alias that the deparser adds needlessly.
+/// The tables that a query reads with ONLY, which are replaced by numbered placeholders during deparsing. Each entry
+/// holds the table's name and, if the query gave it no alias, the unwanted alias that the deparser will add.
 pub(crate) struct OnlyTables(Vec<(String, Option<String>)>);
 
 /// Returns a placeholder name. It contains a NUL, so that it cannot occur in a statement.
@@ -19,8 +19,8 @@ fn stand_in(number: usize) -> String {
     format!("\0{number}")
 }
 
-/// Replaces each `ONLY table` in a query with a placeholder that survives deparsing. If it replaces any, it also drops
-/// the expanded queries of referenced views, which are not deparsed.
+/// Replaces each `ONLY table` in a query with a placeholder that survives deparsing, and returns the replaced tables.
+/// If there are any, the expanded subqueries of views are also removed, because the deparser does not need them.
 pub(crate) fn mark(query: &mut Query, runtime: &Runtime<'_>) -> Result<OnlyTables> {
     let mut marked = Vec::new();
     let mut copy = query.clone();

@@ -18,7 +18,7 @@ use crate::{
 pub struct ExprPrinter<'a> {
     /// The runtime, for formatting constants and types.
     pub runtime: &'a Runtime<'a>,
-    /// Returns the text for a register or subplan reference.
+    /// A callback that returns the text for a reference to a column of the executor's current row, or to a subplan.
     pub reference: &'a dyn Fn(&Expr) -> String,
 }
 

@@ -78,8 +78,8 @@ fn append(text: &mut String, expression: &str) {
 }
 
 impl RuleDeparser<'_> {
-    /// Returns the rule's CREATE RULE statement. Fails with 0A000 where the rupg library would omit a clause or an
-    /// operator's schema.
+    /// Returns the rule's CREATE RULE statement. Fails with 0A000 if the rupg library's deparser would produce a wrong
+    /// text, for example by omitting RETURNING or an operator's schema.
     pub fn definition(&self) -> Result<String> {
         let tokens = Tokens::new(&self.rule.text);
         let locks = |at: usize| tokens.is(at, &["for"]) && tokens.is(at + 1, &["update", "share", "no", "key"]);
@@ -117,8 +117,8 @@ impl RuleDeparser<'_> {
         }
     }
 
-    /// Deparses a variant of this rule: a copy whose CREATE RULE text is `text`. This lets the rupg library deparse one
-    /// part of the rule at a time.
+    /// Deparses the CREATE RULE statement `text` as if it were this rule's definition. Callers pass a statement that
+    /// holds only one part of the real rule, so that the rupg library deparses one part at a time.
     fn variant(&self, text: String) -> Result<String> {
         let Rule { oid, name, relation, event, instead, qualified, path, .. } = self.rule.clone();
         let mut names = self.names.clone();
@@ -211,7 +211,7 @@ impl Action<'_> {
         Ok(expression.strip_prefix(' ').unwrap_or(expression).to_owned())
     }
 
-    /// Deparses a subquery of the action. The result begins with a blank.
+    /// Deparses the subquery in the token `range` of a rule's action. The result begins with a space.
     fn subquery(&self, range: Range<usize>) -> Result<String> {
         let shown = self.select(&format!("EXISTS ({})", source(self.tokens, range)), "")?;
         let tokens = Tokens::new(&shown);
@@ -271,7 +271,8 @@ impl Action<'_> {
         Ok(width)
     }
 
-    /// Appends the query of an INSERT, keeping its literals untyped. Returns the number of columns.
+    /// Deparses the query of an INSERT … SELECT into `text`, without the `::text` casts that the deparser adds to
+    /// untyped literals. Returns the number of columns.
     fn inserted_query(&self, range: Range<usize>, text: &mut String) -> Result<usize> {
         let select_list = |tokens: &Tokens<'_>, start: usize| {
             let start = (start..tokens.all.len()).find(|at| tokens.word(*at) != "(").unwrap_or(start);

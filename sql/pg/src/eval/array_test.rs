@@ -22,13 +22,15 @@ use super::{
 };
 use crate::Runtime;
 
-/// An array is sorted for binary search once both its length and the number of searches in it exceed this limit.
+/// The threshold for switching from linear to binary search. An array is sorted once it has more elements than this,
+/// and has been searched more often than this.
 const LINEAR_SEARCH_LIMIT: u32 = 8;
 
 struct ArrayTest {
     operator: Function,
     is_any: bool,
-    /// The test is `= ANY` or `<> ALL` with the equality of [`compare`], so binary search applies.
+    /// True if the test is `= ANY` or `<> ALL` with an equality that [`compare`] implements. The array can then be
+    /// sorted and binary-searched.
     is_membership: bool,
 }
 

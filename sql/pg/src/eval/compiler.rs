@@ -1,4 +1,5 @@
-//! Compiles an expression to a [`Node`]: the dispatch on its kind, function calls, and memoized subexpressions.
+//! Compiles an analysed expression to a [`Node`], and arranges caching for subexpressions that are the same for all
+//! rows.
 
 use rupg_analyze::{Expr, ExprKind, Func, FuncForm, JsonCtorKind, SqlValue};
 use rupg_catalog::FIRST_NORMAL_OID;
@@ -20,7 +21,8 @@ use crate::{Runtime, functions::overrides, parse::parsed::not_yet, tree::Volatil
 #[derive(Clone, Copy)]
 pub(super) struct Compiler<'a> {
     pub runtime: &'a Runtime<'a>,
-    /// Row-independent subexpressions may be cached. False inside an expression that is already cached as a whole.
+    /// Whether to cache the results of subexpressions that are the same for all rows. False inside an expression that
+    /// is already cached as a whole.
     memoizes: bool,
 }
 
@@ -155,8 +157,9 @@ fn is_cheap(expr: &Expr) -> bool {
     matches!(expr.ty, oid::INT2 | oid::INT4 | oid::INT8) && expr.children().into_iter().all(is_cheap)
 }
 
-/// Classifies an expression within one execution: immutable if its value is fixed, stable if only settings can change
-/// it, and volatile otherwise. User-defined functions count as volatile, because their calls are observable.
+/// Returns how an expression's value can change during one execution of a statement. `Immutable` means not at all,
+/// `Stable` only if a setting changes, and `Volatile` from row to row. User-defined functions count as `Volatile`,
+/// because skipping a call could be noticed.
 fn variability(expr: &Expr, depth: usize) -> Volatility {
     /// The maximum depth to examine. The compiler calls `variability` at each level of an expression, so without a
     /// limit the total cost would be quadratic.

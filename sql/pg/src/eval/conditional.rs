@@ -11,7 +11,8 @@ use super::{
     node::{Node, Scope, inspect_pair, malformed},
 };
 
-/// Computes the three-valued OR of `results` if `decisive` is true, else their AND. Stops at the first decisive result.
+/// Combines `results` with SQL's three-valued OR if `decisive` is true, or with AND if it is false. `None` is NULL.
+/// Stops at the first result that equals `decisive`.
 #[inline]
 pub(super) fn combine(decisive: bool, results: impl Iterator<Item = Result<Option<bool>>>) -> Result<Option<bool>> {
     let mut outcome = Some(!decisive);

@@ -17,7 +17,7 @@ pub(super) fn as_element(value: Value) -> Option<Value> {
     Some(value).filter(|value| !value.is_null())
 }
 
-/// An anonymous row, with `pg_type.oid` for each field.
+/// Builds a value of type `record` from the type oids and the values of its fields.
 pub fn record_of(types: Vec<u32>, values: Vec<Value>) -> Value {
     Value::Record(Box::new(Record::new(types, values)))
 }
@@ -104,7 +104,8 @@ impl Compiler<'_> {
         }))
     }
 
-    /// Compiles `SET row.field = …`. The new value's expression reads the old value as `CaseTest`.
+    /// Compiles an assignment to fields of a composite value, as in `SET row.field = …`. The assigned expression can
+    /// read the field's old value through the placeholder node `CaseTest`.
     pub fn field_store(self, store: &FieldStore) -> Result<Node> {
         let (row, types) = (self.compile(&store.arg)?, store.types.clone());
         let positions = Vec::from_iter(store.fields.iter().map(|(at, _)| *at));

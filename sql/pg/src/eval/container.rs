@@ -1,6 +1,7 @@
 //! Comparisons of rows and arrays that contain values which the rupg library cannot compare (manual, 9.19 and 9.24.6).
 //!
-//! rupg compares `jsonb` elements as text. It refuses `jsonb` fields, and fields of a row type that are NULL.
+//! rupg wrongly compares the `jsonb` elements of arrays as text. In rows, it cannot compare a `jsonb` field, or a NULL
+//! field of a composite type.
 
 use rupg_analyze::types::element;
 use rupg_common::Result;
@@ -27,8 +28,8 @@ fn has_such_parts(type_oid: u32) -> bool {
     of == oid::JSONB || is_row_type(of) || (element(of) != 0 && has_such_parts(element(of)))
 }
 
-/// Replaces the `jsonb` values nested in `value` with their sort keys, which the rupg library can compare. Returns the
-/// type that the value must be given if it is a field of a row.
+/// Replaces the `jsonb` values nested in `value` with `bytea` sort keys, which the rupg library can compare. Returns
+/// the type to declare for the changed value in an enclosing row: `bytea` for `jsonb`, `record` for a row type.
 pub(super) fn substitute(type_oid: u32, value: &mut Value) -> Result<u32> {
     let of = base_type(type_oid);
     match value {

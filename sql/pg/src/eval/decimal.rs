@@ -3,7 +3,7 @@
 
 use rupg_types::{Numeric, NumericSign, Value};
 
-/// 10⁰ to 10³⁸.
+/// The powers of ten from 10⁰ to 10³⁸, indexed by exponent.
 static POWERS_OF_TEN: [i128; 39] = {
     let (mut powers, mut at) = ([1; 39], 1);
     while at < powers.len() {
@@ -68,8 +68,8 @@ impl Decimal {
         Some(Decimal { units: self.units.checked_mul(other.units)?, scale })
     }
 
-    /// Returns the nearest `f64`, if one division suffices: it rounds correctly when both operands are exact (Clinger,
-    /// PLDI 1990).
+    /// Converts to the nearest `f64` by dividing `units` by 10^`scale`. The quotient is correctly rounded if both
+    /// numbers are exact as floats, and `None` is returned if they may not be (Clinger, PLDI 1990).
     pub fn to_f64(self) -> Option<f64> {
         let is_exact = self.units.unsigned_abs() < 1 << f64::MANTISSA_DIGITS && self.scale <= 18;
         is_exact.then(|| self.units as i64 as f64 / POWERS_OF_TEN[usize::from(self.scale)] as i64 as f64)

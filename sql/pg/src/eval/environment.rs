@@ -107,7 +107,8 @@ impl Memo {
     /// The maximum number of cached subexpression results. It is small, because lookups are linear.
     const MAX_ENTRIES: usize = 64;
 
-    /// Drops the results that depend on settings such as the time zone, after code has run that may have changed them.
+    /// Drops the cached results that depend on session settings such as the time zone. Call it after running code that
+    /// may have changed those settings.
     #[inline]
     pub fn forget_settings(&mut self) {
         self.entries.retain(|(key, _)| !key.reads_settings);

@@ -28,7 +28,8 @@ const UNORDERED_TYPES: [u32; 14] = [
     oid::REFCURSOR,
 ];
 
-/// Returns the type of a row's first field that has no order, and the part of the row before that field.
+/// Finds the first field of a row whose type has no ordering, such as `json`. Returns that type's oid, and a row with
+/// the fields up to that one, which is set to NULL.
 pub fn incomparable_field(value: &Value) -> Option<(u32, Value)> {
     let Value::Record(row) = value else { return None };
     row.types.iter().zip(&row.values).enumerate().find_map(|(at, (of, field))| {
@@ -65,10 +66,11 @@ pub(super) fn is_anonymous(type_oid: u32) -> bool {
 pub struct RowShapes(Vec<(u64, Vec<u32>)>);
 
 impl RowShapes {
-    /// Returns true if all anonymous rows in `value` have the same field types as the rows seen earlier for the same
-    /// key. `place` identifies the key.
+    /// Returns true if each anonymous row (`record`) in `value` has the same field types as the first row seen in the
+    /// same sort or grouping key. `place` is a number that identifies that key.
     pub fn agrees(&mut self, place: u64, value: &Value) -> bool {
-        /// A multiplier that gives each nested field its own `place`. It exceeds the maximum number of fields in a row.
+        /// The multiplier for deriving a unique number for a nested row from its parent's `place` and its field number.
+        /// It exceeds the maximum number of fields in a row.
         const PLACES: u64 = 2048;
         match value {
             Value::Array(array) => array.values.iter().flatten().all(|element| self.agrees(place, element)),
@@ -91,8 +93,8 @@ impl RowShapes {
 /// A field of an anonymous row, or the end of such a row.
 #[derive(Clone, Copy, Debug)]
 pub struct RowField {
-    /// The field's byte offset in the row's encoding. A comparison reaches the field only if all earlier bytes are
-    /// equal.
+    /// The byte offset at which this field starts in the row's encoding. Comparing two rows reaches this field only if
+    /// their encodings are equal up to that offset.
     pub offset: usize,
     /// The field's 1-based number in its row.
     pub column: usize,
@@ -100,8 +102,8 @@ pub struct RowField {
     pub type_oid: u32,
 }
 
-/// Appends an encoding of a `record` or `record[]` value that only equal values share, and lists its fields in
-/// comparison order.
+/// Appends an encoding of a `record` or `record[]` value to `bytes`. Two values have the same encoding only if they are
+/// equal. Also appends the type and offset of each field to `fields`, in comparison order.
 pub fn row_fields(value: &Value, bytes: &mut Vec<u8>, fields: &mut Vec<RowField>) -> Result<()> {
     const END: u8 = 0;
     bytes.push(1 + u8::from(value.is_null()));
@@ -126,7 +128,8 @@ pub fn row_fields(value: &Value, bytes: &mut Vec<u8>, fields: &mut Vec<RowField>
     Ok(())
 }
 
-/// Builds the error (42804) for a comparison that has reached `field`, where the other row has the type `other`.
+/// Builds the error 42804 for comparing two rows whose field types differ. `field` is the first such field in one row,
+/// and `other` is the oid of its type in the other row (0 if that row has ended).
 pub fn dissimilar_fields(other: u32, field: RowField) -> Error {
     let message = match (other, field.type_oid) {
         (0, _) | (_, 0) => "cannot compare record types with different numbers of columns".to_owned(),

@@ -1,6 +1,7 @@
-//! Operations on `jsonb` without parsing. A `jsonb` value is its normalised text: `{"a": 1, "b": [2, 3]}`.
+//! Operations on `jsonb` without parsing. A `jsonb` value is held as its normalised text: `{"a": 1, "b": [2, 3]}`.
 //!
-//! The operators are fast paths: `None` leaves the case to the rupg library's general implementation.
+//! The operators here are fast paths. They return `None` for any case that they leave to the general implementation in
+//! the rupg library.
 
 use rupg_common::Result;
 use rupg_func::{Call, Session};
@@ -34,7 +35,8 @@ fn write_value(of: u32, value: &Value, session: &dyn Session, out: &mut String) 
             }
             out.push('}');
         }
-        // The `json` text of these values may not be normalised, so pass it through `jsonb_in`.
+        // Converting these values to JSON may give text that is not in `jsonb`'s normalised form, so normalise it with
+        // `jsonb_in`.
         (_, Value::Text(_) | Value::Float4(_) | Value::Float8(_) | Value::Array(_) | Value::Record(_)) => {
             let mut json = String::new();
             rupg_func::json_value(of, value, false, session, &mut json)?;

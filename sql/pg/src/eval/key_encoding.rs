@@ -18,13 +18,14 @@ use crate::{
     values::{io, keys},
 };
 
-/// The marker bytes in a list. Their order puts a shorter list first, and NULL after all values.
+/// The marker bytes in the sort key of an array or a row: end of list, non-NULL item, NULL item. Their order makes a
+/// shorter list sort first, and NULL after all values.
 const END: u8 = 0;
 const ITEM: u8 = 1;
 const NULL: u8 = 2;
 
-/// How to encode a value as a sort key, where the [`Value`] variant alone does not determine the order. An array or
-/// range uses the encoding of its elements.
+/// Selects how a value is encoded as a sort key. It is needed because several SQL types with different orders share one
+/// [`Value`] variant. An array or a range uses the encoding of its elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum KeyEncoding {
     Plain,
@@ -64,10 +65,11 @@ pub fn has_binary_order(type_oid: u32) -> bool {
     )
 }
 
-/// Returns the sort key that precedes a value's binary format in a stored key.
+/// Returns the order-preserving prefix of a stored key. Such a key consists of this prefix, followed by the value's
+/// binary format `binary`.
 ///
-/// It is empty for a type that [`has_binary_order`], for invalid bytes, and for a value with a part whose order may
-/// change, such as an enum.
+/// The prefix is empty if the binary format already sorts correctly ([`has_binary_order`]). It is also empty for
+/// invalid bytes, and for a value that contains an enum or another type whose order may change.
 pub fn key_prefix(type_oid: u32, binary: &[u8]) -> Vec<u8> {
     thread_local!(static FACTS: SessionSnapshot = SessionSnapshot::default());
     use_learned_for(type_oid);
@@ -97,8 +99,8 @@ fn has_stable_fields(value: &Value) -> bool {
     }
 }
 
-/// Returns true if keys with a [`key_prefix`] sort correctly for all values of this type. Not so for `tsquery`, whose
-/// equal values may have different keys.
+/// Returns true if stored keys that begin with a [`key_prefix`] sort in SQL order for all values of this type. That is
+/// false for `tsquery`, for example, because equal values may have different keys.
 pub fn has_prefix_order(type_oid: u32, runtime: &Runtime<'_>) -> bool {
     let of = rupg_func::base_type(type_oid);
     let is_usable = KeyEncoding::of(type_oid).is_stable() && of != oid::TSQUERY;
@@ -118,8 +120,8 @@ pub fn enum_labels(type_oid: u32) -> Option<&'static [(u32, String)]> {
 }
 
 impl KeyEncoding {
-    /// Returns true if keys in this encoding may be stored on disk. Not so for enums, where a new label shifts the
-    /// later ones, nor for an extension's type, whose encoding may change.
+    /// Returns true if sort keys in this encoding may be stored on disk. Those of enums may not, because adding a label
+    /// shifts the later ones. Neither may those of an extension's type, whose encoding may change.
     fn is_stable(self) -> bool {
         !matches!(self, KeyEncoding::Enum | KeyEncoding::Extension(_))
     }
@@ -199,7 +201,8 @@ impl KeyEncoding {
         Ok(())
     }
 
-    /// Appends the bytes of an element or a field, which may be NULL.
+    /// Appends the sort key of an array element or a row field: a byte that tells whether it is NULL, and then the
+    /// value.
     pub fn item(self, value: &Value, out: &mut Vec<u8>) -> Result<()> {
         out.push(if value.is_null() { NULL } else { ITEM });
         self.write(value, out)

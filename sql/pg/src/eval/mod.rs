@@ -1,10 +1,11 @@
 //! Evaluation of the expressions of a plan (PostgreSQL manual, 4.2).
 //!
 //! An expression is compiled once into a tree of closures, with its functions and domains looked up. Operands that are
-//! registers, parameters or constants are borrowed. Common operators have fast paths, and leave every error and rare
-//! case to the rupg library's kernels.
+//! columns, parameters or constants are borrowed, not copied. Common operators have fast paths, which leave errors and
+//! rare cases to the general implementations ("kernels") in the rupg library.
 //!
-//! In a plan's expression, `Var` is a register and `SubColumn` is a subplan.
+//! In a plan's expression, a `Var` node reads a register (one column of the executor's current row), and a `SubColumn`
+//! node reads the result of a planned subquery.
 
 mod array_test;
 mod coercion;

@@ -1,22 +1,24 @@
 //! A fast path for the operators `~` and `~*` using the crate `regex`, for patterns that a thread matches often.
 //!
-//! Whether a pattern matches does not depend on which match an engine prefers. So the common part of PostgreSQL's
-//! syntax (manual, 9.7.3) is translated, for ASCII patterns and subjects. Everything else, and every invalid pattern,
-//! is left to the rupg library's implementation.
+//! Regex engines differ in which match they prefer, but these operators only ask whether there is one. So a pattern is
+//! translated to that crate's syntax if it uses only common features (manual, 9.7.3), and both it and the searched
+//! string are ASCII. Everything else, including invalid patterns, is left to the rupg library's regex engine.
 
 use std::{cell::RefCell, collections::VecDeque, fmt::Write};
 
 use regex::bytes::{Regex, RegexBuilder};
 
-/// A pattern is compiled after this many uses. That many matches in the rupg library cost about as much as compiling.
+/// The number of uses after which a pattern is compiled with the crate `regex`. Compiling costs about as much as this
+/// many matches with the rupg library's slower engine.
 const USES_BEFORE_COMPILING: u32 = 32;
 /// The number of patterns cached per thread.
 const CACHED_PATTERNS: usize = 8;
-/// Longer patterns are left to the rupg library's regex engine, so that the cache stays small.
+/// The maximum length of a cached pattern. Longer patterns are left to the rupg library's regex engine, so that the
+/// cache stays small.
 const MAX_PATTERN_BYTES: usize = 1024;
 /// The memory limit for a compiled pattern, and separately for its DFA cache.
 const MAX_COMPILED_BYTES: usize = 256 << 10;
-/// The character classes in bracket expressions that both engines support.
+/// The POSIX character classes, as in `[[:alpha:]]`, that both PostgreSQL and the crate `regex` support.
 const CLASSES: [&str; 12] =
     ["alnum", "alpha", "blank", "cntrl", "digit", "graph", "lower", "print", "punct", "space", "upper", "xdigit"];
 
@@ -112,8 +114,8 @@ fn translate_letter<'t>(text: &'t [u8], written: &mut String) -> Option<&'t [u8]
     write!(written, "\\x{letter:02x}").ok().map(|()| rest)
 }
 
-/// Translates a bracket expression, starting after its `[`, and returns the rest. Fails for a hyphen that is neither in
-/// a range nor last.
+/// Translates a bracket expression such as `[a-z]` into `written`. `text` starts after the `[`, and the text after the
+/// `]` is returned. Returns `None` for unsupported syntax, such as a hyphen that is neither in a range nor last.
 fn translate_bracket<'t>(text: &'t [u8], written: &mut String) -> Option<&'t [u8]> {
     let mut rest = text.strip_prefix(b"^").unwrap_or(text);
     *written += if rest.len() < text.len() { "[^" } else { "[" };

@@ -20,7 +20,7 @@ pub fn deserialize(bytes: &mut &[u8]) -> Result<Value> {
 
 /// Estimates a value's heap memory in bytes.
 pub fn value_bytes(value: &Value) -> usize {
-    /// A rough size for a container's header, or for one item of the rarer types.
+    /// The estimated heap size of a container's header, or of one item of a rarely used type.
     const ITEM_BYTES: usize = 96;
     let range = |range: &Range| size_of::<Range>() + value_bytes(&range.lower) + value_bytes(&range.upper);
     match value {

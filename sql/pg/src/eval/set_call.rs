@@ -16,10 +16,11 @@ use crate::{
     runtime::ValueStream,
 };
 
-/// The number of values of a timestamp or numeric `generate_series` that one call into the rupg library computes.
+/// The batch size of `generate_series` over timestamps or numerics: the number of values that one call into the rupg
+/// library computes.
 const SERIES_BATCH: usize = 64;
-/// The batch size for a function in FROM. Each batch has the overhead of setting up the function's settings and result
-/// casts.
+/// The number of rows that a user-defined function in FROM computes at a time. Batching spreads the cost of applying
+/// the function's SET clauses and of preparing its result casts.
 const FUNCTION_BATCH: usize = 256;
 /// The oids of `string_to_table`, without and with the null-string argument.
 const STRING_TO_TABLE: [u32; 2] = [6160, 6161];
@@ -30,7 +31,8 @@ pub struct SetCall {
     program: LazyProgram<Program>,
     /// The number of output columns, if each returned row is expanded into columns. `None` if each value is one column.
     width: Option<usize>,
-    /// The call is in FROM, where PostgreSQL runs a function to completion.
+    /// True if the call is in FROM rather than in a select list. In FROM, PostgreSQL always runs a function to
+    /// completion.
     is_in_from: bool,
 }
 
@@ -112,7 +114,8 @@ impl SetRows {
 }
 
 enum Source {
-    /// A streaming function: `batch` holds the next values, and `stream` produces the rest.
+    /// A user-defined function that computes its values on demand. `batch` holds the values that are computed but not
+    /// yet returned, and `stream` produces the rest.
     Stream {
         stream: Option<Box<dyn ValueStream>>,
         batch_size: usize,
@@ -127,8 +130,8 @@ enum Source {
         step: i64,
         is_int4: bool,
     },
-    /// A `generate_series` that is computed in batches. `batch` holds the next values, and `arguments` generate the
-    /// rest.
+    /// A `generate_series` that is computed in batches. `batch` holds the values that are computed but not yet
+    /// returned, and `arguments` are those of the call that generates the remaining values.
     Series {
         kernel: SetKernel,
         arguments: Option<Vec<Value>>,

@@ -60,8 +60,8 @@ impl SortOrder {
         }
     }
 
-    /// Returns a `SortOrder` under which two values have the same encoding exactly when the equality operator
-    /// implemented by `function` is true for them. `None` if there is no such order.
+    /// Returns a `SortOrder` whose key encoding can replace the `=` operator implemented by `function`: two values are
+    /// equal exactly if their encoded keys are. Returns `None` if there is no such order.
     pub fn for_equality(function: u32, left: u32, right: u32) -> Option<Self> {
         let family = |of| match of {
             oid::INT2 | oid::INT4 => oid::INT8,

@@ -59,7 +59,8 @@ impl Bounds<i32> {
         })))
     }
 
-    /// Assigns an element of a fixed-length value. If either the container or the source is NULL, nothing changes.
+    /// Assigns `source` to one element of `container`, a value of a fixed-length type such as `point` (`p[0] = 1`). If
+    /// either is NULL, `container` is returned unchanged.
     fn assign_fixed(&self, container: Value, source: Value) -> Result<Value> {
         let (mut bytes, new) = match (container, source) {
             (container @ Value::Null, _) | (container, Value::Null) => return Ok(container),
@@ -126,7 +127,8 @@ fn slice(array: &Array<Value>, lower: &[Option<i32>], upper: &[Option<i32>]) -> 
     Array { dims, values: offsets.into_iter().map(|offset| array.values.get(offset as usize)?.clone()).collect() }
 }
 
-/// Returns true if an assignment's source modifies part of the old element, which it reads as `CaseTest`.
+/// Returns true if the assigned expression `source` needs the element's old value, as in `SET a[1].f = …`. It reads
+/// that value through the placeholder node `CaseTest`.
 fn reads_old_value(source: &Expr) -> bool {
     source.find(0, &mut |expr, _| matches!(expr.kind, ExprKind::CaseTest).then_some(())).is_some()
 }

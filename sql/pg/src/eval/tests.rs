@@ -90,7 +90,8 @@ fn by_rupg(expr: &Expr, parameters: &[Value], runtime: &Runtime<'_>) -> Result<V
     rupg_exec::evaluate(&expr, runtime)
 }
 
-/// Checks that both evaluators agree on `expressions`, for all combinations of the sample values.
+/// Checks that FlareDB's evaluator and the rupg library's give the same results for `expressions`, for all combinations
+/// of the sample values.
 fn compare(signature: &str, expressions: &str, runtime: &Runtime<'_>) {
     let (types, values): (Vec<_>, Vec<_>) = signature.split(' ').map(|name| samples(name, runtime)).unzip();
     let rows = values.iter().fold(vec![Vec::new()], |rows, column| {

@@ -1,4 +1,5 @@
-//! `citext`: text that is compared in lower case. The module `base_type` implements its comparisons, LIKE and `~`.
+//! The extension `citext`: case-insensitive text. Its comparisons, LIKE and `~` are implemented in the module
+//! `base_type`.
 
 use rupg_common::{Error, Result};
 use rupg_func::Call;
@@ -52,7 +53,8 @@ fn fold(text: &str) -> String {
     text.chars().map(fold_letter).collect()
 }
 
-/// Returns the first argument if `holds` is true for the lower-cased pair, and otherwise the second.
+/// Compares two `citext` arguments in lower case with `holds`. Returns the first argument if that is true, and
+/// otherwise the second.
 fn first_if(arguments: &[Value], holds: fn(&String, &String) -> bool) -> Value {
     let [first, second] = [0, 1].map(|at| text(arguments, at));
     Value::text(if holds(&fold(first), &fold(second)) { first } else { second })

@@ -1,4 +1,4 @@
-//! `hstore`: a set of text keys, each with a text or NULL.
+//! The extension `hstore`: a type that maps text keys to values, each of which is a text or NULL.
 
 use std::{collections::BTreeMap, iter::Peekable, str::Chars};
 

@@ -59,7 +59,7 @@ pub struct IndexMethod {
 pub struct Extension {
     /// The extension's name.
     pub name: &'static str,
-    /// `extversion` in PostgreSQL 15.
+    /// The extension's version (`pg_extension.extversion`), as shipped for PostgreSQL 15.
     pub version: &'static str,
     /// The description that `\dx` shows.
     pub comment: &'static str,
@@ -225,8 +225,9 @@ impl Statement {
     }
 }
 
-/// A statement of an extension script that creates a C function or a base type. The rupg library supports neither, so
-/// it creates an internal function or a domain instead. [`LinkedMember::mend`] then corrects the catalog entry.
+/// A statement of an extension script that creates a C function or a base type, neither of which the rupg library
+/// supports. rupg creates an `internal` function or a domain instead, and [`LinkedMember::mend`] then corrects the
+/// catalog entry.
 pub(crate) struct LinkedMember {
     /// The rewritten statement that the rupg library executes.
     pub node: Node,
@@ -238,8 +239,8 @@ enum Member {
     Type(&'static BaseType),
 }
 
-/// The placeholder body of a function until [`LinkedMember::mend`] replaces it: a built-in function that no user would
-/// name.
+/// The temporary `prosrc` of an extension's function, until [`LinkedMember::mend`] sets the real one. It names a
+/// built-in function that no user would choose, so that the new function can be found by it.
 const STAND_IN: &str = "shell_in";
 
 /// Recognises `CREATE FUNCTION … LANGUAGE c AS '$libdir/NAME' [, 'function']` and CREATE TYPE of a known extension.
@@ -289,7 +290,8 @@ impl LinkedMember {
         };
         let made = catalog.functions().find(|function| function.src == STAND_IN).cloned();
         let made = made.ok_or_else(|| Error::internal(format!("the function {symbol} was not made")))?;
-        // For a function that takes a dictionary, also create a text search dictionary with the function's name.
+        // If the function's first argument is a `regdictionary`, as for `unaccent`, also create a text search
+        // dictionary with the function's name.
         if made.argtypes.first() == Some(&oid::REGDICTIONARY) {
             let (name, namespace, owner) = (made.name, made.namespace, made.owner);
             catalog.create_ts_dictionary(TsDictionary {

@@ -153,12 +153,13 @@ struct Extent<'a> {
     strict: bool,
     /// The position of the window's first trigram. `None` while the window is still empty.
     begin: Option<usize>,
-    /// The last position of each distinct trigram within the window. A trigram is indexed by its first position in the
-    /// text.
+    /// For each distinct trigram, the position of its last occurrence in the window, if any. The index into this vector
+    /// is the position of the trigram's first occurrence in the text.
     inside: Vec<Option<usize>>,
-    /// For each position in the text, the first position of the same trigram.
+    /// For each trigram of the text, the position of its first occurrence in the text. Equal trigrams thus share one
+    /// index into `inside`.
     same: Vec<usize>,
-    /// The number of distinct trigrams in the window, and how many of them occur in the word.
+    /// The number of distinct trigrams in the window, and how many of them also occur in the searched word.
     counts: (usize, usize),
 }
 
@@ -199,8 +200,8 @@ impl<'a> Extent<'a> {
         greatest
     }
 
-    /// Moves the window's start so that the trigrams up to `end` are most similar to the searched word. Returns that
-    /// similarity.
+    /// Advances the start of the sliding window, whose last trigram is at position `end`, to where the window is most
+    /// similar to the searched word. Returns that similarity.
     fn shrink(&mut self, end: usize) -> f32 {
         let before = self.begin.unwrap_or_default();
         let alike = |(all, common): (usize, usize)| share(common, self.word.len(), all);

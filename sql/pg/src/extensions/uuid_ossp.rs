@@ -35,7 +35,8 @@ pub(super) const EXTENSION: Extension = Extension {
 /// The number of 100-nanosecond intervals from 1582-10-15 to 2000-01-01.
 const GREGORIAN: u64 = 0x01D3_BFDE_63B0_0000;
 
-/// One of the namespaces of RFC 9562, which differ in one byte.
+/// Returns one of the predefined namespace UUIDs of RFC 9562 (DNS, URL, OID or X.500). They differ only in the byte
+/// `own`.
 fn namespace(own: u8) -> Value {
     Value::Uuid([0x6B, 0xA7, 0xB8, own, 0x9D, 0xAD, 0x11, 0xD1, 0x80, 0xB4, 0x00, 0xC0, 0x4F, 0xD4, 0x30, 0xC8])
 }
@@ -80,7 +81,7 @@ fn of_time(now_us: i64, mut bytes: [u8; 16]) -> Value {
     Value::Uuid(marked(bytes, 1))
 }
 
-/// Version 3 or 5: a hash of a namespace and a name.
+/// Returns a UUID of version 3 (MD5) or 5 (SHA-1), which is a hash of the two arguments: a namespace UUID and a name.
 fn named(arguments: &[Value], version: u8) -> Result<Value> {
     let Some(Value::Uuid(namespace)) = arguments.first() else { return Ok(Value::Null) };
     let name = text(arguments, 1).as_bytes();

@@ -1,5 +1,5 @@
-//! `vector`: pgvector's type, a list of `real`, and its distance functions. Every search is exact. `halfvec` and
-//! `sparsevec` are not supported.
+//! The extension `vector` (pgvector): a type that holds a list of `real`, and its distance functions. Nearest-neighbour
+//! search is always exact, never approximate. The types `halfvec` and `sparsevec` are not supported.
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::Call;
@@ -169,7 +169,7 @@ fn output(elements: &[f32]) -> Result<String> {
     Ok(format!("{}]", String::from_utf8_lossy(&out)))
 }
 
-/// Decodes a vector's binary format: the number of elements and a zero, of 16 bits each, followed by the elements.
+/// Decodes a vector's binary format: a 16-bit element count, 16 unused bits that must be zero, and then the elements.
 fn receive(bytes: &mut Recv<'_>) -> Result<Vec<f32>> {
     let (count, unused) = (usize::try_from(bytes.i16()?).unwrap_or_default(), bytes.i16()?);
     if unused != 0 {

@@ -1,9 +1,9 @@
 //! Support for the collations "C" and "POSIX", under which only ASCII letters have a case and a character class. The
 //! rupg library's analysed tree does not record collations.
 //!
-//! A COLLATE clause is therefore encoded as a "mark" in the upper bits of its operand's source location. Collations are
-//! then derived bottom-up (manual, 24.2.2), and a call under "C" gets that collation as an extra last argument. A SQL
-//! function passes it on to its parameters.
+//! So a COLLATE clause is recorded as flag bits (a "mark") in the upper bits of its operand's source location. The
+//! collation of each expression is then derived bottom-up (manual, 24.2.2). A function that runs under "C" receives
+//! that collation as an extra last argument. In an SQL function, it then applies to the function's parameters.
 
 use rupg_analyze::{Expr, ExprKind, Func, FuncForm, Query, Relation, types};
 use rupg_common::Error;
@@ -29,7 +29,8 @@ const POSIX: u32 = 951;
 const EXPLICIT_C: usize = 1 << 30;
 const EXPLICIT_DEFAULT: usize = 1 << 29;
 pub(crate) const MARKS: usize = EXPLICIT_C | EXPLICIT_DEFAULT;
-/// Both bits together mark a parameter that has the collation "C" implicitly, without a COLLATE clause.
+/// The pattern of flag bits in a parameter's source location which means that the parameter has the collation "C"
+/// implicitly, without a COLLATE clause. It is both COLLATE bits at once.
 const IMPLICIT_C: usize = MARKS;
 
 /// The collation of an expression, ordered by precedence: a call takes the greatest among its inputs.
@@ -51,7 +52,8 @@ impl Collation {
     }
 }
 
-/// Returns the source location that the operand will carry after analysis.
+/// Returns the source location field that will survive analysis for the operand of a COLLATE clause, so that the
+/// collation can be recorded in it.
 fn location(operand: &mut Node) -> Option<&mut i32> {
     Some(match operand {
         Node::A_Const(it) => &mut it.location,
@@ -117,8 +119,8 @@ pub(crate) fn marks_of_rule(text: &str) -> Vec<usize> {
     }
 }
 
-/// Records COLLATE clauses in a query that is already analysed. `marks` holds the source locations of their operands,
-/// with the collation flag bits set.
+/// Records COLLATE clauses in a query that is already analysed, by setting flag bits in the source locations of their
+/// operands. `marks` holds those locations with the flag bits already set.
 pub(crate) fn restore(query: &mut Query, marks: &[usize]) {
     if !marks.is_empty() {
         each_own_expr(query, &mut |expr| {
@@ -144,7 +146,8 @@ pub(crate) fn of_routine(declared: usize, types: &[u32]) -> (&[u32], bool) {
     }
 }
 
-/// Returns the arguments of a call as written, without the added collation argument.
+/// Returns the arguments that the user wrote in a call, without the last argument that FlareDB may have added to pass
+/// the collation "C".
 pub(crate) fn written_arguments(call: &Func) -> &[Expr] {
     let is_added = |count: usize| {
         overrides::uses_collation(call.oid)
@@ -196,8 +199,8 @@ pub(crate) fn put_in(query: &mut Query, names: &AnalyzerCatalog) {
     });
 }
 
-/// Appends an extra argument to the calls in a standalone expression that run under the collation "C". The expression
-/// may read the old and the new row of `table`.
+/// Adds the collation as an extra argument to each function call in `expr` that runs under the collation "C". `expr` is
+/// a standalone expression, which may read the old and the new row of `table`.
 pub(crate) fn put_into_expression(expr: &mut Expr, table: Option<(u32, &AnalyzerCatalog)>) {
     let no_names = AnalyzerCatalog::new();
     let (table, names) = table.unwrap_or((0, &no_names));
@@ -213,13 +216,14 @@ struct Derivation<'a> {
     /// Whether each column in scope has the collation "C", indexed by query level (innermost last), relation and
     /// column.
     levels: Vec<Vec<Vec<bool>>>,
-    /// The flagged source locations that record the COLLATE clauses of the view being visited. The rupg library parses
-    /// views internally, so their trees carry no such flags.
+    /// The COLLATE clauses of the view being visited, each as its operand's source location with the collation in the
+    /// upper bits. They are held here because the rupg library parses views itself, without setting those bits.
     view_marks: Vec<usize>,
 }
 
 impl Derivation<'_> {
-    /// Returns which output columns have the collation "C".
+    /// Passes the collation "C" to the function calls in `query` that run under it. Returns, for each output column,
+    /// whether it has that collation.
     fn query(&mut self, query: &mut Query) -> Vec<bool> {
         let level = self.levels.len();
         self.levels.push(Vec::new());

@@ -43,8 +43,8 @@ pub enum SnapshotChoice {
     Statement,
     /// A new snapshot for each statement, because the function is VOLATILE.
     Fresh,
-    /// All statements share one snapshot, which the first of them takes. This applies to a non-volatile function that
-    /// an expression in a VOLATILE function calls.
+    /// All statements of the function read at one snapshot, which the first of them takes. Used for a STABLE or
+    /// IMMUTABLE function that is called by a plain expression in a VOLATILE function.
     Shared(Arc<OnceLock<Box<dyn Any + Send + Sync>>>),
 }
 

@@ -1,5 +1,5 @@
-//! The declaration of `flaredb.check_table(regclass)`, which returns a row (`kind`, `object`, `detail`) for each fault.
-//! The session runs the check.
+//! Declares `flaredb.check_table(regclass)`, which checks a table's consistency and returns one row (`kind`, `object`,
+//! `detail`) for each inconsistency. The check itself is implemented by the session, outside this crate.
 
 use rupg_common::Result;
 use rupg_pgcatalog::builtin::ProcRow;
@@ -7,10 +7,10 @@ use rupg_types::{Record, Value, oid};
 
 use crate::{Host, oids::FLAREDB};
 
-/// The function's name. It is passed to `Host::call` with a table's oid, and the session returns the fields of all rows
-/// flattened into one `text[]`.
+/// The name of `flaredb.check_table`, under which `Host::call` asks the session to run the check on a table's oid. The
+/// session returns the fields of all result rows in one flat `text[]`.
 pub const NAME: &str = "check_table";
-/// A `pg_proc.oid` that PostgreSQL does not use.
+/// The `pg_proc` oid of `flaredb.check_table`. PostgreSQL does not use this oid.
 pub(crate) const OID: u32 = 16_100;
 const COLUMNS: [u32; 3] = [oid::TEXT; 3];
 

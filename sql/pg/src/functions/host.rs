@@ -13,7 +13,8 @@ use crate::{
     query::statement::{Column, Rows, Statement},
 };
 
-/// An analysed statement inside a function. It is valid only while [`Host::authority`] stays the same.
+/// An analysed statement from a function's body. It is valid only while the session's user, search path and catalog
+/// ([`Host::authority`]) stay the same.
 pub struct NestedStatement {
     /// The analysed statement.
     pub statement: Statement,

@@ -100,7 +100,8 @@ fn interval_fields(of: u32, modifier: i32, session: &dyn Session) -> Option<Stri
     rest.strip_prefix(' ').map(str::to_uppercase)
 }
 
-/// Returns the `pg_proc` rows of these functions, with `offset` added to their oids and `lang` as their language.
+/// Returns the `pg_proc` rows of the `information_schema` helper functions. `offset` is added to their oids, and `lang`
+/// is the oid of their language.
 pub(crate) fn rows(offset: u32, lang: u32) -> impl Iterator<Item = ProcRow> {
     let row = move |number: u32, name, rettype| ProcRow {
         oid: offset + number,

@@ -11,7 +11,8 @@ thread_local! {
     static CHECK: RefCell<Option<Check>> = const { RefCell::new(None) };
 }
 
-/// A guard that restores the enclosing computation's cancellation and memory check, also after a panic.
+/// A guard that holds the thread's previous callback for cancellation and memory checks, and reinstalls it when
+/// dropped.
 struct OuterCheck(Option<Check>);
 
 impl Drop for OuterCheck {
@@ -27,7 +28,8 @@ pub fn checked<T>(check: impl FnMut(usize) -> Result<()> + 'static, compute: imp
     compute()
 }
 
-/// Runs this thread's cancellation and memory check. Called before a large allocation, and with 0 inside loops.
+/// Fails if this thread's computation has been cancelled, or may not allocate `bytes` more bytes. Loops call it with 0
+/// to check only for cancellation.
 pub(crate) fn reserve(bytes: usize) -> Result<()> {
     CHECK.with_borrow_mut(|check| check.as_mut().map_or(Ok(()), |check| check(bytes)))
 }

@@ -113,13 +113,14 @@ struct RecordPopulator<'a> {
 
 /// The state of reading a JSON array into a SQL array.
 struct Elements<'a> {
-    /// The column's name, for hints.
+    /// The JSON key whose value is being read, for the hints of error messages.
     key: &'a str,
     oid: u32,
     type_mod: i32,
     /// The number of dimensions, known once the first non-array element has been seen.
     depth: Option<usize>,
-    /// The length of each dimension, once known. `read` counts the elements read so far in each.
+    /// The length of each array dimension, once known. The next field, `read`, counts the elements read so far in each
+    /// dimension.
     lengths: Vec<Option<i32>>,
     read: Vec<i32>,
     values: Vec<Option<Value>>,

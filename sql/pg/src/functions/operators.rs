@@ -102,7 +102,7 @@ static BY_FUNCTION: LazyLock<BTreeMap<u32, Operator>> = LazyLock::new(|| {
 });
 
 impl Operator {
-    /// The operator that calls this function.
+    /// Returns the strict built-in operator that the function with this oid implements, if there is one.
     pub fn of_function(function: u32) -> Option<Operator> {
         BY_FUNCTION.get(&overrides::original(function)).copied()
     }
@@ -125,8 +125,8 @@ impl Operator {
         Operator::of_function(builtin::operator_by_oid(self.row.commutator)?.code)
     }
 
-    /// Returns the types in whose sort order the operator compares a left and a right operand of these types. Each is
-    /// an [`order_class`], such as `int8` for any integer type.
+    /// Returns the two types whose sort orders the operator uses for operands of the types `left` and `right`. Types
+    /// that sort alike have one representative ([`order_class`]), such as `int8` for all integer types.
     pub fn classes(self, left: u32, right: u32) -> (u32, u32) {
         let class = |declared, actual| order_class(if is_pseudo_type(declared) { actual } else { declared });
         (class(self.row.left, left), class(self.row.right, right))
@@ -152,7 +152,8 @@ fn call(oid: u32, form: FuncForm, args: Vec<Expr>, gives: u32) -> Expr {
     Expr::new(ExprKind::Func(Func { oid, args, form, variadic: false, retset: false }), gives)
 }
 
-/// The strategy of a comparison of two rows, and the comparisons of their fields.
+/// If `expr` is a row comparison such as `(a, b) < (1, 2)`, returns its operator's strategy and the comparison of each
+/// pair of fields.
 pub fn row_comparison(expr: &Expr) -> Option<(Strategy, &[Expr])> {
     let ExprKind::RowCompare(rows) = &expr.kind else { return None };
     let strategy = match rows.kind {
@@ -196,7 +197,8 @@ pub fn is_leakproof(function: u32) -> bool {
     builtin::proc_by_oid(function).is_some_and(|row| row.leakproof)
 }
 
-/// Compares two values of an [`order_class`]. Returns `None` for NULL and for container types such as arrays and rows.
+/// Compares two values in the sort order of the type `class`, which must be a result of [`order_class`]. Returns `None`
+/// for NULL and for container types such as arrays and rows.
 pub fn compare(class: u32, left: &Value, right: &Value) -> Option<Ordering> {
     match left {
         Value::Text(_) if !matches!(class, oid::TEXT | oid::BPCHAR) => None,
@@ -206,8 +208,8 @@ pub fn compare(class: u32, left: &Value, right: &Value) -> Option<Ordering> {
     }
 }
 
-/// Builds a scan bound of type `to` from `value`, for a comparison between two different types among date, timestamp
-/// and timestamptz.
+/// Builds an index scan bound for comparing a date, timestamp or timestamptz column with a `value` of another of these
+/// three types. `to` is the column's type, and the type of the bound.
 ///
 /// The bound is inclusive, and may admit more rows than the comparison does. Evaluating it fails with 22008 near the
 /// limits of the type's range.
@@ -222,8 +224,8 @@ pub fn datetime_bound(value: &Expr, to: u32, is_lower: bool) -> Option<Expr> {
     if !(is_lower && from == oid::TIMESTAMPTZ && to == oid::TIMESTAMP) {
         return Some(cast(value.clone()));
     }
-    // At a clock change, a skipped local time uses the earlier UTC offset and a repeated one the later offset. So try
-    // the offsets of a day before and a day after, and take the smaller result.
+    // Near a daylight saving change, local time and UTC do not map one to one, so a plain cast could give a lower bound
+    // that is too high. Convert with the UTC offsets of a day before and a day after, and take the smaller.
     let by_offsets_around = [1, -1].map(|days: i64| {
         let shift = Value::Interval(Interval { time: days * 86_400_000_000, day: 0, month: 0 });
         let shift = Expr::new(ExprKind::Const(shift), oid::INTERVAL);

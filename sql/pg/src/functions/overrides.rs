@@ -30,14 +30,14 @@ use crate::{
     parse::{json_subscripts, number_syntax, regex_locale, walk},
 };
 
-/// The oid of the schema with the replacements of built-in functions that are resolved by name. Function lookup
-/// searches it before `pg_catalog`.
+/// The oid of an internal schema that function lookup searches before `pg_catalog`. It holds those of FlareDB's
+/// replacements for built-in functions that must be found directly by name.
 pub(crate) const NAMESPACE: u32 = 3_050_000_000;
 /// `pg_language.oid` of PL/pgSQL. The rupg library does not run functions of this language itself, but calls back into
 /// FlareDB.
 const HANDED_OUT: u32 = 13708;
 
-/// How a replacement function is implemented.
+/// How FlareDB implements a built-in function in place of the rupg library's version.
 #[derive(Clone, Copy)]
 enum Implementation {
     /// Runs a FlareDB function that maps one text to another.
@@ -59,7 +59,8 @@ enum Implementation {
     /// Adapts the regular expression to non-ASCII text (see [`regex_locale`]), and then calls the rupg library's
     /// implementation.
     Regex,
-    /// Calls the rupg library with case-folded texts: see [`text_search`].
+    /// A text search function such as `to_tsvector`. Lower-cases the non-ASCII letters of its arguments, and then calls
+    /// the rupg library's implementation (see [`text_search`]).
     TextSearch,
     /// A function that splits a text into text search tokens. Implemented by [`text_search::tokens`].
     TextTokens,
@@ -85,8 +86,8 @@ const NUMBER_INPUT: u32 = 42;
 const SUBSTRING_SIMILAR: u32 = 2074;
 const SUBSTRING_REGEX: u32 = 2073;
 const SIMILAR_TO_ESCAPE: u32 = 1986;
-/// The `pg_proc.oid` of `ts_debug(text)`, followed by those of the two functions that its SQL body calls. The body is
-/// inlined, because the rupg library would run it without FlareDB's replacement functions.
+/// The oid of `ts_debug(text)`. The next two constants are the oids of the functions that its SQL body calls. FlareDB
+/// inlines that body, because the rupg library would run it with its own versions of those functions.
 const TS_DEBUG_DEFAULT: u32 = 6184;
 pub(crate) const TS_DEBUG: u32 = 6183;
 const CURRENT_TS_CONFIG: u32 = 3759;
@@ -103,8 +104,8 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (NUMBER_INPUT, Implementation::Called(pg15::number_input)),
     (1707, Implementation::Pg15(|arguments| pg15::rescaled(arguments, true))),
     (1709, Implementation::Pg15(|arguments| pg15::rescaled(arguments, false))),
-    // `age(xid)` is always 0. Transaction ids do not wrap around here, and tools that query for recently changed
-    // catalog rows must get all rows.
+    // `age(xid)` always returns 0. FlareDB's transaction ids do not wrap around, and tools that use `age` to find
+    // recently changed catalog rows must then see all rows.
     (1181, Implementation::Called(|_, _| Ok(Value::Int4(0)))),
     (CURRENT_SCHEMA, Implementation::Called(|call, _| Ok(current_schema(call.session)))),
     (1403, Implementation::Called(current_schemas)),
@@ -159,8 +160,8 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     ),
 ];
 
-/// The number of copies of a large result that the rupg library may hold at once, before its memory use can be checked
-/// again.
+/// The factor by which a function's estimated result size is multiplied when memory is reserved for it. The rupg
+/// library may hold this many copies of the result at once.
 const COPIES: f64 = 3.0;
 
 /// The `pg_proc.oid` of the functions behind ILIKE and NOT ILIKE, for `text` and `character`. Those for `name` need no
@@ -171,7 +172,7 @@ const MATCH_ARRAY: u32 = 9989;
 /// The `pg_proc.oid` of `lower(text)`.
 const LOWER: u32 = 870;
 
-/// Returns the replacement for PostgreSQL's function with this oid.
+/// Returns FlareDB's own implementation of the built-in function with this oid, if it has one.
 fn replacement(function: u32) -> Option<Implementation> {
     let own = FUNCTIONS.iter().find(|(oid, _)| *oid == function).map(|(_, run)| *run);
     own.or_else(|| FORMS.iter().find(|form| form.oid == function).map(|form| Implementation::JsonRows(*form)))
@@ -197,8 +198,8 @@ pub(crate) fn uses_collation(function: u32) -> bool {
             || matches!(replacement(oid), Some(Implementation::Text(_) | Implementation::Caseless)))
 }
 
-/// The functions that the session implements, because they read or change session state or describe the catalog. A
-/// trailing `*` matches any suffix.
+/// The names of the built-in functions that are implemented by the session, outside this crate, because they use
+/// session state or describe the catalog. A trailing `*` matches any suffix.
 pub const SESSIONS: &[&str] = &[
     "col_description",
     "current_query",
@@ -260,7 +261,7 @@ pub const SESSIONS: &[&str] = &[
     "txid_status",
 ];
 
-/// Returns whether the session implements the function with this name.
+/// Returns whether the built-in function with this name is implemented by the session, outside this crate.
 pub fn is_sessions(name: &str) -> bool {
     SESSIONS.iter().any(|known| match known.strip_suffix('*') {
         Some(begin) => name.starts_with(begin),
@@ -285,16 +286,16 @@ pub(crate) fn register() {
         crate::catalog::domain_checks::REPLACE_CALLS.get_or_init(|| replace_in_check);
         let replaced = builtin::procs().iter().map(|row| row.oid).filter(|oid| is_replaced(*oid));
         for row in Vec::from_iter(replaced.filter_map(builtin::proc_by_oid)) {
-            // If the rupg library implements the function, name lookup finds the original, and the call is redirected
-            // to FlareDB's replacement later. Otherwise name lookup must find the replacement directly.
+            // If the rupg library implements the function too, the analyser may resolve its name to rupg's version, and
+            // the call is redirected afterwards. Otherwise the name must resolve directly to FlareDB's version.
             let is_known = rupg_func::kernel(row.oid).is_some()
                 || matches!(
                     replacement(row.oid),
                     Some(Implementation::Sized(_) | Implementation::Regex | Implementation::Regression)
                 );
-            // The PL/pgSQL interpreter folds constants before `put_in` redirects calls to FlareDB's replacement
-            // functions. So if a replacement's result differs from the rupg library's, name lookup must find the
-            // replacement directly.
+            // The name must also resolve directly to FlareDB's version of a function if rupg's gives different results.
+            // The PL/pgSQL interpreter would otherwise constant-fold the call with rupg's version, before `put_in` can
+            // redirect it.
             let differs = matches!(
                 replacement(row.oid),
                 Some(
@@ -356,8 +357,8 @@ fn replace_in_check(check: &mut Expr) {
 /// Rewrites the calls in an expression to use the replacement functions.
 pub(crate) fn replace_calls(expr: &mut Expr) {
     expr.each_mut(0, &mut |expr, _| {
-        // Note whether the result is a row. In FROM, the rupg library expands a row into columns only if FlareDB runs
-        // the function.
+        // `unnest` is replaced by FlareDB's version only if it returns rows, because the rupg library's own version
+        // does not expand them into columns in FROM.
         let gives_rows = expr.ty == RECORD || builtin::type_by_oid(expr.ty).is_some_and(|row| row.kind == b'c');
         if expr.kind == ExprKind::SqlValue(SqlValue::CurrentSchema) {
             expr.kind = ExprKind::Func(plain_call(CURRENT_SCHEMA, Vec::new()));
@@ -384,8 +385,8 @@ pub(crate) fn replace_calls(expr: &mut Expr) {
         }
         let function = match &mut expr.kind {
             ExprKind::Func(call) if call.oid == UNNEST && !gives_rows => return false,
-            // Leave a VARIADIC call to rupg, because FlareDB's replacement function would not learn that the call used
-            // VARIADIC.
+            // Keep the rupg library's version for a call with the keyword VARIADIC. FlareDB's version is not told about
+            // the keyword, and would misread the array argument.
             ExprKind::Func(call) if call.variadic && sizes::estimate(call.oid).is_some() => return false,
             ExprKind::Func(call) => &mut call.oid,
             ExprKind::Agg(call) => &mut call.oid,
@@ -430,8 +431,8 @@ pub(crate) fn original(function: u32) -> u32 {
     if is_own(function) { function - OWN_FUNCTIONS } else { function }
 }
 
-/// Returns the symbol (`pg_proc.prosrc`) of an extension's function if the crate `session`, not this one, implements
-/// it.
+/// If this extension function is implemented by the crate `session` rather than by this crate, returns its symbol
+/// (`pg_proc.prosrc`).
 pub(crate) fn of_extension(function: u32) -> Option<&'static str> {
     let symbol = extensions::symbol(function)?;
     SESSIONS.contains(&symbol).then_some(symbol)
@@ -484,8 +485,8 @@ pub(crate) fn call(
         }
         Some(Implementation::Caseless) => kernel(&Vec::from_iter(arguments.iter().map(lowered)))?,
         Some(Implementation::Amended(amend)) => amend(newer()?),
-        // Defaults, checks and columnar plans are evaluated without a session, so they read custom settings (those with
-        // a dot in the name) from the `SessionSnapshot`.
+        // `current_setting` without a session, as in a column default, a CHECK or a columnar plan: read a custom
+        // setting (one with a dot in its name) from the `SessionSnapshot`.
         None if CURRENT_SETTING.contains(&oid) && around.host.authority().is_none() && is_custom(arguments) => newer()?,
         Some(Implementation::Regression) => bivariate::call(oid, call, arguments)?,
         Some(Implementation::Called(run)) => run(call, arguments)?,
@@ -634,7 +635,7 @@ fn capitalized(text: &str) -> String {
     text.chars().map(letter).collect()
 }
 
-/// The context that a replacement function runs in.
+/// The catalog and session that FlareDB's own version of a built-in function can use while it runs.
 pub(crate) struct CallEnvironment<'a> {
     /// The analyser's environment, for looking up the columns of row types.
     pub env: &'a dyn Env,

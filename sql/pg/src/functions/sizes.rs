@@ -7,16 +7,18 @@ use rupg_analyze::{Expr, ExprKind, Query};
 use rupg_common::Result;
 use rupg_types::Value;
 
-/// A callback that runs the function with other arguments, to measure its result.
+/// A callback that runs the function being estimated on trial arguments, so that the size of that result can be
+/// measured.
 pub(crate) type TrialCall<'a> = &'a dyn Fn(&[Value]) -> Result<Value>;
 /// Estimates the size of the result in bytes. Returns `None` if the function would fail or return NULL.
 pub(crate) type Estimate = fn(&[Value], TrialCall<'_>) -> Option<f64>;
 
-/// PostgreSQL's `MaxAllocSize`. From this size on, some functions raise their own error.
+/// PostgreSQL's `MaxAllocSize`. Some functions reject a result of this many bytes themselves, with their own error.
 const MAX_VALUE_BYTES: f64 = (1 << 30) as f64;
 /// The maximum number of elements in an array (PostgreSQL's `MaxArraySize`).
 const MAX_ELEMENTS: f64 = (1 << 27) as f64;
-/// If a rough upper bound is below this size, no better estimate is computed.
+/// The threshold for refining a size estimate. If a cheap upper bound for a function's result is below this many bytes,
+/// that bound is used as the estimate.
 const SMALL_BYTES: f64 = (1 << 20) as f64;
 const ROW_BYTES: f64 = (size_of::<Vec<Value>>() + size_of::<Value>()) as f64;
 /// A LIMIT up to this value keeps `generate_series` small enough to need no memory estimate.
@@ -136,8 +138,8 @@ fn replace(arguments: &[Value], trial: TrialCall<'_>) -> Option<f64> {
     Some(unmatched + matches * replacement.len() as f64 + references * (text - unmatched))
 }
 
-/// Estimates the size of `format()`. A specifier pads to a width, given literally or by an argument, and a positional
-/// specifier may repeat an argument.
+/// Estimates how many bytes the result of `format()` can add to its arguments: the padding of width specifiers such as
+/// `%10s`, and the arguments that positional specifiers such as `%1$s` repeat.
 fn format(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
     let (template, values) = arguments.split_first()?;
     let width = |digits: &str| digits.trim().parse::<i32>().ok().and_then(i32::checked_abs).map(f64::from);

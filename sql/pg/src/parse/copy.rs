@@ -14,9 +14,9 @@ use crate::parse::parsed::{not_yet, parse};
 pub struct Copy {
     /// The table: its schema, if given, and its name.
     pub table: Option<(Option<String>, String)>,
-    /// The columns that were named.
+    /// The column list after the table's name. Empty if there is none.
     pub columns: Vec<String>,
-    /// The text of the query whose rows are copied, where there is no table.
+    /// The text of the query in `COPY (query) TO`, which has no table.
     pub query: String,
     /// The number of characters before the query in the statement.
     pub query_at: usize,
@@ -30,7 +30,7 @@ pub struct Copy {
     pub options: Vec<RawCopyOption>,
 }
 
-/// One option of a statement.
+/// One option of COPY or of a similar statement such as EXPLAIN, as written and not yet validated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RawCopyOption {
     /// The option's name, in lower case.

@@ -10,8 +10,8 @@ use rupg_sql::{Tokens, token};
 
 /// The lexer truncates names to this many bytes.
 const MAX_NAME_BYTES: usize = 63;
-/// The maximum nesting of strings that is searched, enough for a constant in a dynamic statement in a function body in
-/// a DO block.
+/// The maximum depth of nested string literals that is searched for names. It is enough for a constant in an EXECUTE
+/// string in a function body in a DO block.
 const MAX_DEPTH: usize = 5;
 
 /// Keywords, with the operators that they imply.
@@ -33,7 +33,8 @@ pub fn is_word_letter(letter: char) -> bool {
     letter.is_ascii_alphanumeric() || matches!(letter, '_' | '$') || !letter.is_ascii()
 }
 
-/// Returns the keywords and names in a text and in its strings, and the operators that its keywords imply.
+/// Returns all keywords and names in an SQL text, including those inside its string literals. Also returns the
+/// operators that the keywords imply, such as `=` for IN.
 pub fn words(text: &str) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     collect(text, MAX_DEPTH, &mut found);
@@ -74,8 +75,8 @@ fn collect(text: &str, depth: usize, found: &mut BTreeSet<String>) {
         match (next.kind, next.text()) {
             (token::IDENT, Some(name)) => add(name, found),
             (token::SCONST, Some(content)) => {
-                // The string may be a `regclass` constant, in which an unquoted name can contain any characters. So
-                // take its last dot-separated part as a possible name.
+                // The string literal may be a `regclass` constant such as `'app.my-table'`, whose name need not be a
+                // valid identifier. So treat the part after its last dot as a possible object name.
                 let name = content.rsplit('.').next().filter(|name| name.len() <= MAX_NAME_BYTES);
                 add(&name.unwrap_or_default().trim().to_ascii_lowercase(), found);
                 let is_verbatim = next.end - next.start == content.len() + 2;
@@ -88,8 +89,8 @@ fn collect(text: &str, depth: usize, found: &mut BTreeSet<String>) {
     }
 }
 
-/// Returns whether some call of `nextval`, `currval` or `setval` may compute its sequence, rather than name it in a
-/// string literal.
+/// Returns whether the SQL text may call `nextval`, `currval` or `setval` with a computed argument instead of a string
+/// literal. The sequence is then not known before execution.
 pub fn computes_sequence(text: &str) -> bool {
     computes_within(text, MAX_DEPTH)
 }

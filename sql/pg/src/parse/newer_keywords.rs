@@ -5,7 +5,8 @@ use super::tokens::{Edits, Tokens};
 
 /// A word that is reserved in the rupg library's grammar, but is an ordinary name in PostgreSQL 15.
 const SYSTEM_USER: &str = "system_user";
-/// Keywords that the rupg library accepts as any name except a function name.
+/// Words that became keywords after PostgreSQL 15. The rupg library's grammar accepts them as ordinary names, except as
+/// the name of a function.
 const FUNCTIONS: [&str; 11] = [
     "json_array",
     "json_arrayagg",

@@ -44,7 +44,8 @@ fn part_type(of: u32) -> Option<u32> {
     parts.into_iter().find(|part| *part != 0).map(types::base)
 }
 
-/// Returns whether the text input of this type may contain numbers or intervals that need checking.
+/// Returns whether the text form of this type may contain numbers or intervals, which must be checked for syntax that
+/// PostgreSQL 15 rejects.
 pub(crate) fn may_contain_numbers(of: u32) -> bool {
     is_number(of) || of == oid::INTERVAL || types::is_complex(of) || part_type(of).is_some_and(may_contain_numbers)
 }

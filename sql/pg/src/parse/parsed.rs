@@ -96,7 +96,8 @@ impl ParsedStatement {
         self.text[self.range.clone()].trim()
     }
 
-    /// The text that the tree's locations refer to, and the bytes of this statement in that text.
+    /// Returns the whole SQL text that the parse tree's locations refer to, and the byte range of this statement within
+    /// it.
     pub(crate) fn source(&self) -> (&str, Range<usize>) {
         (&self.text, self.range.clone())
     }
@@ -176,8 +177,8 @@ impl ParsedStatement {
         relation.as_deref().map(table_name)
     }
 
-    /// Returns the name of the type whose attributes or labels ALTER TYPE changes, and for RENAME VALUE the old and the
-    /// new label.
+    /// For an ALTER TYPE that changes attributes or renames an enum label, returns the type's name. For RENAME VALUE,
+    /// also returns the old and the new label.
     pub fn altered_type(&self) -> Option<(String, Option<[String; 2]>)> {
         match &self.node {
             Node::AlterEnumStmt(alter) => {

@@ -20,8 +20,8 @@ enum Flags {
     Argument(usize),
 }
 
-/// Returns the source of the flags for the function with this `pg_proc.oid`. The operators of `name` are omitted,
-/// because that type has the collation C.
+/// Returns where the regex function with this oid gets its flags (such as `i`) from, or `None` for any other function.
+/// The operators on the type `name` are not listed, because its collation "C" needs no non-ASCII handling.
 fn flags_of(function: u32) -> Option<Flags> {
     Some(match function {
         // The case-insensitive operators `~*` and `!~*`.
@@ -61,7 +61,8 @@ pub(crate) fn arguments(function: u32, arguments: &[Value]) -> Result<Cow<'_, [V
         Flags::Argument(first) => {
             if let Some(Value::Text(given)) = changed.iter_mut().skip(first).find(|it| matches!(it, Value::Text(_))) {
                 flags += given;
-                // `extended` escapes a literal pattern, so drop the flag `q`.
+                // The flag `q` makes the pattern a literal string. Drop it, because `extended` turns such a pattern
+                // into an escaped regular expression.
                 given.retain(|flag| flag != 'q');
             }
         }
@@ -94,8 +95,8 @@ pub(crate) fn each_path_item(chain: &mut [PathItem], see: &mut impl FnMut(&mut P
     Ok(())
 }
 
-/// Extends the `like_regex` patterns of a `jsonpath` to match the non-ASCII characters of the document, of the
-/// variables and of the path's strings.
+/// Returns the arguments of a `jsonpath` function, with each `like_regex` pattern rewritten to handle non-ASCII
+/// characters. The characters considered are those in the document, the variables and the path's own strings.
 fn path_arguments(arguments: &[Value]) -> Result<Cow<'_, [Value]>> {
     let Some(Value::JsonPath(mut path)) = arguments.get(1).cloned() else { return Ok(Cow::Borrowed(arguments)) };
     let (mut subject, mut has_pattern) = (String::new(), false);
@@ -208,14 +209,15 @@ struct Extension {
 }
 
 impl Extension {
-    /// For a case-insensitive match, returns the non-ASCII letters of the searched string whose other case lies in the
-    /// range `first..=last`.
+    /// Returns the non-ASCII letters to add to the bracket range `first-last` for a case-insensitive match. These are
+    /// the letters of the searched string whose upper- or lower-case counterpart is in that range.
     fn other_cases(&self, first: char, last: char) -> String {
         let is_inside = |letter: &&char| other_case(**letter).is_some_and(|other| (first..=last).contains(&other));
         self.letters.iter().filter(|_| self.ignores_case).filter(is_inside).collect()
     }
 
-    /// Returns the subject's letters that belong to a character class, given by its name or its escape letter.
+    /// Returns the non-ASCII characters of the searched string that belong to a character class. `name` is the class's
+    /// name, such as `alpha`, or its escape letter, such as `w`.
     fn class(&self, name: &str) -> String {
         let is_space = |letter: char| letter.is_whitespace() && !"\u{85}\u{a0}\u{2007}\u{202f}".contains(letter);
         let is_member = |letter: &char| match name {
@@ -231,7 +233,8 @@ impl Extension {
         self.letters.iter().copied().filter(is_member).collect()
     }
 
-    /// Returns an escape such as `\w`, outside brackets, extended to match the subject's non-ASCII characters.
+    /// Returns the replacement for an escape such as `\w` outside a bracket expression, so that it also handles the
+    /// non-ASCII characters of the searched string.
     fn escape(&self, letter: char) -> Result<String> {
         let word = format!("[\\w{}]", self.class("w"));
         let has_both_cases = |letter: &char| other_case(*letter).is_some_and(|other| self.letters.contains(&other));
@@ -248,8 +251,9 @@ impl Extension {
         })
     }
 
-    /// Returns a class escape as members of a bracket expression. A complement such as `\W` lists its members
-    /// explicitly, because in the rupg library it matches every non-ASCII letter.
+    /// Returns the contents of a bracket expression that is equivalent to a class escape such as `\w`. For `\W` and
+    /// `\S` the characters are listed explicitly, because in the rupg library these escapes match every non-ASCII
+    /// character.
     fn class_escape(&self, letter: char) -> String {
         let members = self.class(letter.encode_utf8(&mut [0; 4]));
         let others = || String::from_iter(self.letters.iter().filter(|letter| !members.contains(**letter)));
@@ -260,8 +264,8 @@ impl Extension {
         }
     }
 
-    /// Adds the subject's matching non-ASCII characters to the bracket expression at the start of `pattern`. Returns
-    /// the new expression, and the original's length in bytes.
+    /// Rewrites the bracket expression at the start of `pattern`, adding the non-ASCII characters of the searched
+    /// string that it should match. Returns the new expression, and the original's length in bytes.
     fn bracket(&self, pattern: &str) -> (String, usize) {
         let start = 1 + usize::from(pattern.starts_with("[^"));
         let (mut written, mut at) = (pattern[..start].to_owned(), start);

@@ -6,7 +6,7 @@ use rupg_sql::nodes::{Node, TransactionStmtKind, VariableSetKind, VariableSetStm
 
 use crate::parse::parsed::{ParsedStatement, not_yet, parse, quoted};
 
-/// A new value for a setting.
+/// A parsed SET or RESET: a setting's name and its new value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
     /// The setting's name in lower case, or `None` for RESET ALL.
@@ -33,7 +33,7 @@ impl Assignment {
     }
 }
 
-/// The names in a value of `search_path`.
+/// Splits a value of `search_path` into its schema names, and removes their quotes.
 pub(crate) fn schemas_of(text: &str) -> Vec<String> {
     let mut is_quoted = false;
     let parts = text.split(|sign| {
@@ -50,7 +50,7 @@ pub(crate) fn schemas_of(text: &str) -> Vec<String> {
 /// SET ROLE, SET SESSION AUTHORIZATION, and their forms with RESET.
 #[derive(Clone, Debug)]
 pub struct SetRole {
-    /// `role` or `session_authorization`.
+    /// The name of the setting to change: `role` or `session_authorization`.
     pub setting: String,
     /// The role to switch to, or `None` to return to the default role.
     pub role: Option<String>,
@@ -71,10 +71,11 @@ impl SetRole {
     }
 }
 
-/// The transactions that a list of modes applies to.
+/// The kind of statement that sets transaction modes (such as the isolation level). It decides which transactions they
+/// apply to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ModeScope {
-    /// BEGIN or START TRANSACTION.
+    /// BEGIN or START TRANSACTION: the modes apply to the new transaction.
     Begin,
     /// SET TRANSACTION.
     Transaction,

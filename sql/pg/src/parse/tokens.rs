@@ -47,8 +47,8 @@ impl<'a> Tokens<'a> {
         self.all.binary_search_by_key(&usize::try_from(location).ok()?, |found| found.start).ok()
     }
 
-    /// Returns the first token from `start` on that closes an enclosing bracket, or that is `;` or one of `words`
-    /// outside any brackets.
+    /// Scans forward from token `start`, skipping nested brackets. Returns the index of the first `;`, unmatched
+    /// closing bracket or token in `words`, or the number of tokens if there is none.
     pub(crate) fn until(&self, start: usize, words: &[&str]) -> usize {
         let mut depth = 0_usize;
         for at in start..self.all.len() {

@@ -17,7 +17,8 @@ use crate::{
 /// The partition key of a table and the bounds of its direct partitions.
 #[derive(Clone, Debug)]
 pub struct PartitionBounds {
-    /// The partition key. `Var::attnum` counts the table's visible columns from 1.
+    /// The columns or expressions of the partition key. In them, `Var::attnum` counts the table's visible columns from
+    /// 1.
     pub keys: Vec<Expr>,
     /// The oids of the partitions in the order of their bounds, the default partition last.
     pub partitions: Vec<u32>,
@@ -53,7 +54,8 @@ enum Edge {
     Max,
 }
 
-/// A test of one key of a partitioned table. With a NULL value, `=` means IS NULL and `<>` means IS NOT NULL.
+/// A condition `key <op> value` on one partition key column, used for pruning. If the value is NULL, `=` means IS NULL
+/// and `<>` means IS NOT NULL.
 #[derive(Clone, Debug)]
 pub struct KeyTest {
     /// The tested key column, as an index into [`PartitionBounds::keys`].
@@ -126,8 +128,8 @@ impl PartitionBounds {
         Ok(Some(this))
     }
 
-    /// Returns whether the partition at this position is a range over a single key. Such partitions are sorted in that
-    /// key's order.
+    /// Returns whether the partition at this position is a RANGE partition of a table with a single key column. Such
+    /// partitions are listed in ascending order of that key.
     pub fn is_key_range(&self, partition: usize) -> bool {
         self.is_comparable && self.keys.len() == 1 && matches!(self.bounds[partition], Bound::Range { .. })
     }
@@ -198,8 +200,8 @@ impl PartitionBounds {
                 high = place;
             }
         }
-        // Track how far the range partitions cover the searched keys without a gap: from `low` up to `covered`. If they
-        // cover all of them, the default partition can be pruned.
+        // The searched keys are the range from `low` to `high`. `covered` tracks how far the partitions cover that
+        // range without a gap. If they cover all of it, the default partition can be pruned.
         let mut covered = &low;
         let mut matches = Vec::with_capacity(self.bounds.len());
         for bound in &self.bounds {
@@ -217,8 +219,8 @@ impl PartitionBounds {
         matches
     }
 
-    /// Returns the hash of the key, or `None` unless the tests fix every key column. Equal numbers of different widths
-    /// have the same hash.
+    /// Returns the partitioning hash of the key values that `tests` select, or `None` unless there is an `=` test for
+    /// every key column. Equal numbers hash alike whatever their width, such as `int4` and `int8`.
     fn hash(&self, tests: &[KeyTest]) -> Option<u64> {
         let typed = |(key, class): (usize, &u32)| {
             let value = equality(tests, key)?.value.clone();

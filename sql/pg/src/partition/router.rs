@@ -1,4 +1,5 @@
-//! Tuple routing: the partition that takes a new row. It uses the same bounds and comparisons as pruning.
+//! Tuple routing: finds the partition in which a new row belongs. It uses the same bounds and comparisons as partition
+//! pruning.
 
 use std::collections::{BTreeMap, btree_map::Entry};
 

@@ -30,7 +30,7 @@ pub struct Statement {
 /// A kind of row security check, named after the rows that are tested against the table's policies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RowCheck {
-    /// The new rows of an insert.
+    /// The rows that an INSERT adds, which must satisfy the table's row security policies.
     Inserted,
     /// The new rows of an update.
     Updated,
@@ -41,9 +41,11 @@ pub enum RowCheck {
 }
 
 impl RowCheck {
-    /// Returns the query that performs this row security check for a data-modifying statement, if there is one. The
-    /// query's relation 0 is the checked row. Each output column is a condition, and is named with the message of the
-    /// 42501 error to raise if the condition fails.
+    /// Returns the query that performs this row security check for the data-modifying statement `write`, if there is
+    /// one.
+    ///
+    /// The query's first relation is the row to check, and each output column is one condition. If a condition fails,
+    /// the column's name is the message of the error (42501) to raise.
     pub fn of(self, write: &Query) -> Option<&Query> {
         row_checks(write).find(|(name, _)| *name == self.name())?.1.write.as_ref()?.returning.as_deref()
     }
@@ -174,8 +176,9 @@ impl Statement {
         self.query.funcs.iter().any(|oid| object_of(*oid).is_some() && !extensions::is_native(*oid))
     }
 
-    /// Returns whether the statement calls a built-in function that is not IMMUTABLE. `text || anynonarray` does not
-    /// count, because PostgreSQL inlines it before checking.
+    /// Returns whether the statement calls a built-in function that is not IMMUTABLE. The operator `text ||
+    /// anynonarray` is ignored, because PostgreSQL replaces it with a cast and `text || text` before it checks
+    /// volatility.
     pub fn is_mutable(&self) -> bool {
         let mut called = self.query.funcs.iter().filter_map(|oid| rupg_pgcatalog::builtin::proc_by_oid(*oid));
         called.any(|row| row.volatile != b'i' && !matches!(row.name, "textanycat" | "anytextcat"))

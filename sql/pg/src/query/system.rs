@@ -58,8 +58,9 @@ fn table_oids(query: &mut Query) {
                     && (var.attnum, var.levels_up) == (TABLE_OID, depth)
                     && let Some(oid) = oids.get(var.relation).filter(|oid| is_system(**oid))
                 {
-                    // Wrap `tableoid` in `oidsmaller`, which always picks PostgreSQL's oid because the internal oid is
-                    // greater. Unlike a constant, the call yields NULL for an unmatched row of an outer join.
+                    // Replace `tableoid` with `oidsmaller(tableoid, <PostgreSQL's oid>)`. The result is PostgreSQL's
+                    // oid, because FlareDB's internal oid is always greater. Unlike a constant, it is NULL for an
+                    // unmatched row of an outer join.
                     let shown = Expr { kind: ExprKind::Const(Value::Oid(shown_oid(*oid))), ..expr.clone() };
                     let (oid, args) = (OID_SMALLER, vec![expr.clone(), shown]);
                     expr.kind =
@@ -110,8 +111,8 @@ fn query_for_function(node: &mut Node) {
     }
 }
 
-/// Redirects a parsed statement's system relations to their PostgreSQL 15 definitions. Returns `names` extended with
-/// those relations.
+/// Rewrites a parse tree so that its references to system relations resolve to their PostgreSQL 15 definitions instead
+/// of the rupg library's newer ones. Returns the catalog `names` with those definitions added.
 pub(crate) fn put_into_text(node: &mut Node, names: Arc<AnalyzerCatalog>) -> Result<Arc<AnalyzerCatalog>> {
     let mut queries = BTreeSet::new();
     each_node(node, &mut |node| {
@@ -173,7 +174,8 @@ pub(crate) fn put_in(query: &mut Query, names: &Arc<AnalyzerCatalog>) -> Result<
     Ok(Arc::new(names))
 }
 
-/// The name of a hidden schema for the stand-ins of system tables. Statements cannot refer to it.
+/// The name of a hidden schema for the ordinary tables that replace the rupg library's system tables in analysed
+/// statements. Users' statements cannot refer to it.
 const APART: &str = "system tables";
 
 fn column((name, oid): &(&str, u32)) -> Column {
@@ -196,8 +198,8 @@ impl AnalyzerCatalog {
         Ok(())
     }
 
-    /// Adds a PostgreSQL 15 system relation that the rupg library lacks, and the relations that it depends on. Does
-    /// nothing for an unknown name.
+    /// Adds the PostgreSQL 15 definition of a system relation to this catalog, along with the relations that it reads.
+    /// Does nothing for an unknown name.
     pub fn add_relation(&mut self, schema: &str, name: &str) -> Result<()> {
         relations::place(schema, name).map_or(Ok(()), |place| self.add_own(place))
     }

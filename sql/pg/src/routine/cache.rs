@@ -27,20 +27,21 @@ use crate::{
     tree,
 };
 
-/// The maximum number of function caches per session. There is one for each calling statement, but statements that
-/// refer to the same objects share one.
+/// The maximum number of `Routines` caches per session. Each holds the compiled functions for one calling statement, or
+/// for several statements that refer to the same objects.
 const MAX_ROUTINES: usize = 64;
 /// The maximum number of cached combinations of catalog version, user and search path per calling statement. Functions
 /// with SECURITY DEFINER or SET clauses switch between a few of them.
 const MAX_VIEWS: usize = 6;
-/// The maximum number of cached statements per `CatalogView`. EXECUTE may produce a new one each time.
+/// The maximum number of analysed PL/pgSQL statements that one `CatalogView` caches. A limit is needed because a
+/// dynamic EXECUTE may produce a different statement each time.
 const MAX_STATEMENTS: usize = 512;
 /// The number of nested PL/pgSQL calls that share one call stack of the rupg library's interpreter. Such a stack holds
 /// at most 100 calls, so deeper recursion starts a new one.
 const CALLS_PER_STACK: usize = 64;
 
 thread_local! {
-    /// The cached routines of recent callers, most recently used first.
+    /// The caches of compiled functions for this thread's recent statements, most recently used first.
     static RECENT: RefCell<Vec<Rc<Routines>>> = const { RefCell::new(Vec::new()) };
     static GENERATION: Cell<u64> = const { Cell::new(0) };
 }
@@ -54,8 +55,8 @@ pub fn clear_function_cache() {
 /// `AnalyzerCatalog` share one such cache.
 pub(super) struct Routines {
     callers_names: Arc<AnalyzerCatalog>,
-    /// Extra SQL texts whose objects must be loaded into the analyser's catalog, besides those that the function bodies
-    /// name. These are the code of DO blocks and the names used by dynamic statements (EXECUTE).
+    /// The code of DO blocks, and the names used by dynamic statements (EXECUTE). The objects that these texts name
+    /// must be loaded into the analyser's catalog, in addition to those that the function bodies name.
     texts: RefCell<BTreeSet<String>>,
     /// The cached statements for each combination of catalog version, user and search path, most recently used first.
     views: RefCell<Vec<Rc<CatalogView>>>,
@@ -77,7 +78,7 @@ pub(super) struct CatalogView {
 /// Identifies the catalog version, user and search path for which a `CatalogView` is valid.
 enum CatalogViewKey {
     Session(Arc<dyn Authority>),
-    /// Without a session, only the search path serves as the key.
+    /// The key used when there is no session: just the search path.
     Path(Vec<String>),
 }
 
@@ -85,8 +86,8 @@ enum CatalogViewKey {
 /// can be reused, so the entry also keeps the data to verify that the plan is the same.
 pub(super) struct PlpgsqlStatement {
     pub query: Query,
-    /// The PL/pgSQL call stack, which includes the statement's text. It tells apart statements that have the same
-    /// `query` but differ in NOWAIT, SKIP LOCKED or the kind of statement. `None` if no such difference matters.
+    /// The PL/pgSQL call stack when the statement was cached, which includes its source text. It distinguishes
+    /// statements whose `query` is the same, such as two that differ only in NOWAIT. `None` if `query` alone is enough.
     pub call_stack: Option<String>,
     /// The maximum number of rows that the interpreter will use.
     pub row_limit: Option<u64>,
@@ -172,8 +173,8 @@ impl Routines {
         })
     }
 
-    /// Returns whether this cache serves statements analysed with the catalog `names`. That includes the statements
-    /// inside the cached functions.
+    /// Returns whether a statement analysed with the catalog `names` should use this cache. That is true for the
+    /// calling statement's catalog, and for the catalogs of the statements inside the cached functions.
     fn serve(&self, names: &Arc<AnalyzerCatalog>) -> bool {
         Arc::ptr_eq(&self.callers_names, names)
             || self.views.borrow().iter().any(|view| Arc::ptr_eq(&view.names, names))
@@ -221,9 +222,10 @@ impl Routines {
         Ok(view)
     }
 
-    /// Returns an up-to-date `AnalyzerCatalog` for analysing the function bodies. If a function takes polymorphic or
-    /// `record` arguments, the catalog also gets what the caller might pass in: row types of system tables, and the
-    /// relation names that `regclass` values need.
+    /// Returns an up-to-date `AnalyzerCatalog` for analysing the function bodies.
+    ///
+    /// A function with polymorphic or `record` arguments may be passed values of any type that the caller knows. So the
+    /// catalog then also gets the caller's system tables, and the relation names needed to show `regclass` values.
     fn current_names(&self, session: &dyn StatementHost) -> Result<Arc<AnalyzerCatalog>> {
         let (callers, mut texts) = (self.callers_names.catalog(), Vec::from_iter(self.texts.borrow().iter().cloned()));
         let is_open = |of: &u32| *of == rupg_types::oid::RECORD || rupg_analyze::types::is_polymorphic(*of);

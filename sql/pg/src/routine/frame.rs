@@ -22,8 +22,8 @@ pub(super) struct Frame<'a> {
     runtimes: RuntimeChain<'a>,
 }
 
-/// A linked list with one `Runtime` for each version of the analyser catalog that a call has used. The rupg library's
-/// PL/pgSQL interpreter borrows them, so all live until the call ends.
+/// An append-only list of the `Runtime`s of one function call. One is added whenever the catalog changes during the
+/// call. The older ones must stay alive, because the PL/pgSQL interpreter may still borrow them.
 struct RuntimeChain<'a> {
     runtime: Runtime<'a>,
     next: OnceCell<Box<RuntimeChain<'a>>>,

@@ -111,13 +111,14 @@ impl Functions for UserFunctions {
     }
 }
 
-/// A suspended call of a set-returning SQL function. Its user and settings apply only while it computes values.
+/// A call of a set-returning SQL function that is suspended between batches of rows. The function's SET clauses and
+/// SECURITY DEFINER are in effect only while it computes a batch.
 struct SqlSetCall {
     function: u32,
     /// The types of the arguments.
     types: Vec<u32>,
     gives: u32,
-    /// The column definition list of a call in FROM.
+    /// The call's column definition list, as in `FROM f() AS t (a int)`, if it has one.
     list: Option<Vec<column_definitions::Field>>,
     rows: sql::ResultRows,
 }

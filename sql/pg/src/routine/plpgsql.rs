@@ -57,13 +57,14 @@ pub(super) struct Interpreter<'a, 'b> {
     dynamic_text: Cell<u64>,
     /// The USING values of the last EXECUTE.
     using: RefCell<Vec<Argument>>,
-    /// The last probe query (inserted before a CREATE TABLE AS to capture the variables it uses), and its parameters.
+    /// The most recent probe query and its parameter values. A probe is inserted before each CREATE TABLE AS, to
+    /// capture the values of the PL/pgSQL variables that the statement uses.
     probe: RefCell<Option<(Box<Query>, Vec<Value>)>>,
     /// The cursor names of the running FOR loops, innermost last.
     pinned: RefCell<Vec<Option<String>>>,
 }
 
-/// The inputs to the compilation of a PL/pgSQL function, apart from its definition.
+/// The PL/pgSQL function being called, with the call-specific types that are needed to compile it.
 #[derive(Default)]
 struct Callee {
     function: u32,
@@ -71,8 +72,8 @@ struct Callee {
     parameters: Vec<u32>,
     /// The type of NEW and OLD.
     trigger_row: Option<u32>,
-    /// True once the interpreter has asked for the catalog during this call. Its first request only validates its cache
-    /// of compiled functions, so a second one means that it is about to compile the function.
+    /// True once the PL/pgSQL interpreter has asked for the catalog during this call. It asks once to validate its
+    /// cache of compiled functions, and a second time only if it is about to compile the function.
     is_cache_checked: Cell<bool>,
 }
 
@@ -92,7 +93,7 @@ impl<'a, 'b> Interpreter<'a, 'b> {
         }
     }
 
-    /// Runs a DO block, whose code is a temporary function in `callers_names`.
+    /// Runs a DO block. `code` is the temporary function that holds the block's code, in the catalog `callers_names`.
     pub(super) fn code(mut self, code: &'a Function, callers_names: &AnalyzerCatalog) -> Result<Vec<Value>> {
         self.code = Some(&code.src);
         let catalog = bodies::for_interpreter(callers_names.catalog());
@@ -126,9 +127,8 @@ impl<'a, 'b> Interpreter<'a, 'b> {
         self.check_failure().map(|()| row)
     }
 
-    /// Returns a copy of the catalog in which the called function is rewritten to avoid the rupg library's deviations
-    /// from PostgreSQL. Returns `None` unless the interpreter is about to compile that function and a rewrite is
-    /// needed.
+    /// If the PL/pgSQL interpreter is about to compile the called function, returns a copy of the catalog with
+    /// FlareDB's workarounds applied to that function. Returns `None` at any other time, or if no workaround is needed.
     fn for_compilation(&self, catalog: &Catalog) -> Option<Catalog> {
         let callee = self.callee.as_ref().filter(|callee| callee.is_cache_checked.replace(true))?;
         let known = catalog.function(callee.function)?;
@@ -145,8 +145,8 @@ impl<'a, 'b> Interpreter<'a, 'b> {
         self.failure.borrow().clone().map_or(Ok(()), Err)
     }
 
-    /// Runs `step` on the session, if there is one, for an interpreter callback that cannot return an error. An error
-    /// is saved in `failure`.
+    /// Calls `step` with the session, if there is one. An error is saved in `failure` to be raised later, because this
+    /// is used by interpreter callbacks that cannot return one.
     fn tell_session(&self, step: impl FnOnce(&dyn StatementHost) -> Result<()>) {
         if let Some(session) = self.frame.runtime().host().statements()
             && let Err(error) = self.check_failure().and_then(|()| step(session))
@@ -155,8 +155,8 @@ impl<'a, 'b> Interpreter<'a, 'b> {
         }
     }
 
-    /// Prepares the statement of an interpreter plan and locks its tables. Also returns the maximum number of rows that
-    /// the interpreter will read, if that is known.
+    /// Returns FlareDB's prepared statement for a `plan` of the PL/pgSQL interpreter, after locking its tables. Also
+    /// returns the maximum number of rows that the interpreter will read, if that is known.
     fn lock(&self, plan: &Plan, parameters: &[Value]) -> Result<(Rc<PreparedStatement>, Option<u64>)> {
         let is_new = self.planning.take();
         self.check_failure()?;
@@ -208,9 +208,11 @@ impl<'a, 'b> Interpreter<'a, 'b> {
         plpgsql_query::call_stack(&Interpreter::new(self.frame))
     }
 
-    /// Returns the query as it was before the PL/pgSQL interpreter folded its constants, which can remove parts that
-    /// FlareDB needs. Fails with 40001 if a concurrent schema change has altered the query's columns since it was
-    /// analysed.
+    /// Returns the query as it was before the PL/pgSQL interpreter's constant folding, which can remove parts that
+    /// FlareDB needs.
+    ///
+    /// Fails with 40001 if a concurrent schema change has altered the query's result types since the interpreter
+    /// analysed it.
     fn original(&self, folded: &Query, source: Option<plpgsql_query::Source>, is_stale: bool) -> Result<Query> {
         let query = match source
             .as_ref()
@@ -265,7 +267,7 @@ impl<'a, 'b> Interpreter<'a, 'b> {
         Ok(())
     }
 
-    /// Runs a statement without parameters for an EXECUTE.
+    /// Runs one parameterless statement from the string of a PL/pgSQL EXECUTE, and returns its rows.
     fn run_dynamic(&self, parsed: &ParsedStatement) -> Result<Rows> {
         match parsed.kind() {
             Kind::Rows => self.frame.run_parsed(parsed).map(|(_, rows)| rows),

@@ -1,4 +1,4 @@
-//! The bound on nested calls (PostgreSQL's `check_stack_depth`).
+//! Limits the stack used by nested calls of user-defined functions, like PostgreSQL's `check_stack_depth`.
 
 use std::cell::Cell;
 
@@ -13,8 +13,8 @@ thread_local! {
     static STARTED: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Returns how many user-defined function bodies this thread has started. The count reveals whether constant folding
-/// ran one, in which case the plan may depend on the session.
+/// Returns how many calls of user-defined functions this thread has started. If the count changes during constant
+/// folding, such a function was run, and the plan may depend on the session.
 pub fn user_function_calls() -> u64 {
     STARTED.get()
 }
@@ -22,7 +22,7 @@ pub fn user_function_calls() -> u64 {
 /// Counts one running call of a user-defined function, and restores the nesting count when dropped.
 pub(super) struct StackGuard {
     outer: (usize, usize),
-    /// Remains false if the call panics.
+    /// True once the function call has returned. If it is still false when the guard is dropped, the call has panicked.
     has_returned: bool,
 }
 

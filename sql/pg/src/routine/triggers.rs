@@ -74,7 +74,7 @@ pub enum Timing {
 /// An operation on a table or view that can fire triggers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// The relation's oid.
+    /// The oid of the table or view that the operation changes.
     pub relation: u32,
     /// The kind of operation.
     pub operation: Operation,
@@ -110,7 +110,7 @@ pub struct DeferrableTrigger {
 }
 
 impl AnalyzerCatalog {
-    /// The triggers of an event that are not disabled, at any timing.
+    /// Returns the triggers that `event` fires, whether BEFORE, AFTER or INSTEAD OF. Disabled triggers are omitted.
     fn triggers_of<'a>(&'a self, event: &'a Event) -> impl Iterator<Item = &'a TriggerRow> {
         let is_set = |number: &i16| event.updated.iter().any(|at| *at as i64 + 1 == i64::from(*number));
         self.catalog().triggers_of(event.relation).into_iter().filter(move |trigger| {
@@ -128,7 +128,8 @@ impl AnalyzerCatalog {
             .filter(move |trigger| trigger.kind & (TRIGGER_BEFORE | TRIGGER_INSTEAD | TRIGGER_ROW) == timing as i16)
     }
 
-    /// Returns whether this kind of write to these columns of the table with this id fires any trigger.
+    /// Returns whether a write of this `kind` to the table with the id `table` fires any trigger. `columns` holds the
+    /// positions of the columns that an UPDATE sets.
     pub fn fires(&self, table: u32, kind: WriteKind, columns: &[usize]) -> bool {
         self.triggers_of(&Event { relation: oid_of(table), operation: kind.into(), updated: columns.to_vec() })
             .next()

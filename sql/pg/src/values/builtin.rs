@@ -1,8 +1,8 @@
 //! Built-in operators and casts that can be called without an analysed statement. Each is resolved once for its operand
 //! types, then called for each row.
 //!
-//! The fast path for simple statements that address rows by key uses them. An operator therefore has the same semantics
-//! there as in the general executor (PostgreSQL manual, 10.2 and 10.4).
+//! They are used by the fast path for simple statements that look up rows by key. Operators therefore behave the same
+//! on that path as in the general executor (PostgreSQL manual, 10.2 and 10.4).
 
 use std::{
     collections::BTreeMap,
@@ -21,7 +21,8 @@ use crate::{
 
 pub use rupg_analyze::Context as CastContext;
 
-/// The output functions of these types read settings, although `pg_proc` calls them immutable.
+/// The types whose text form depends on a setting (`extra_float_digits` or `bytea_output`), although `pg_proc` declares
+/// their output functions immutable.
 const SHOWN_BY_SETTINGS: [u32; 3] = [oid::FLOAT4, oid::FLOAT8, oid::BYTEA];
 
 /// A cache of resolved operators, by name and operand types. It stays small, because callers use few operators and only
@@ -54,7 +55,8 @@ pub struct Builtin {
 
 #[derive(Debug)]
 enum Step {
-    /// A function call, with constant arguments after the first argument.
+    /// A call of a built-in function. Holds its `pg_proc` row, its implementation, and any constant arguments that
+    /// follow the first argument.
     Function(&'static ProcRow, Kernel, Vec<Value>),
     /// A binary-compatible cast to this type.
     Relabel(u32),

@@ -5,11 +5,11 @@ use rupg_pgcatalog::builtin;
 
 use crate::{catalog::types, extensions::base_type, oids::PG_CATALOG};
 
-/// The bytes of an array's length and lower bound in one dimension.
+/// The size of one dimension's header (length and lower bound) in an array's binary format.
 const DIMENSION_BYTES: usize = 8;
 
-/// Replaces the oids in a value of type `of`, when its database is copied. Domain constraints are not checked. Returns
-/// `None` for malformed bytes.
+/// Replaces each oid embedded in `bytes`, the binary form of a value of type `of`, with `new_oid(oid)`. Used when a
+/// database is copied. Returns `None` for malformed bytes. Domain constraints are not checked.
 pub fn renumber(of: u32, mut bytes: &mut [u8], new_oid: &dyn Fn(u32) -> u32) -> Option<()> {
     let (row, rest) = (types::row(of)?, &mut bytes);
     let element = match row.kind {
@@ -47,7 +47,8 @@ fn word(rest: &mut &mut [u8], new: &dyn Fn(u32) -> u32) -> Option<u32> {
     Some(old)
 }
 
-/// Renumbers one length-prefixed value. The length is -1 for NULL.
+/// Replaces the oids in the array element, row field or range bound at the start of `rest`, and advances past it. The
+/// item is prefixed by its length, which is -1 for NULL.
 fn item(of: u32, rest: &mut &mut [u8], new_oid: &dyn Fn(u32) -> u32) -> Option<()> {
     match word(rest, &|length| length)? {
         u32::MAX => Some(()),

@@ -57,8 +57,8 @@ pub fn plain_input(of: u32, text: &str) -> Result<Value> {
     value.map_err(rupg_func::type_error)
 }
 
-/// Checks a value of an extension-defined type against its type modifier, and fails if it does not fit. PL/pgSQL omits
-/// this check for the fields of rows.
+/// Checks a value of an extension-defined type against its type modifier, such as the 3 of `vector(3)`, and fails if it
+/// does not fit. Needed because the PL/pgSQL interpreter omits this check for the fields of rows.
 pub fn fitting(oid: u32, type_mod: i32, value: Value) -> Result<Value> {
     if type_mod < 0 || crate::oids::object_of(oid).is_none() {
         return Ok(value);
@@ -76,8 +76,8 @@ pub fn check_domain(oid: u32, value: &Value, facts: &SessionSnapshot) -> Result<
     let runtime = Runtime::for_type(facts, oid);
     let check = || nested_domains::violation(oid, value, &runtime)?.map_or(Ok(()), Err);
     check().or_else(|error| match types::names_of(oid) {
-        // Only types are registered on this thread. Registering functions is slow, so do it only after a constraint has
-        // failed to find one.
+        // The constraint may have failed because it calls a user-defined function. Those are slow to register with the
+        // rupg library, so they are registered only now, and the check is retried.
         Some(names) if ["0A000", "42883"].contains(&error.state().as_str()) => {
             types::use_names(&names);
             crate::functions::overrides::register();

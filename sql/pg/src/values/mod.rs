@@ -1,4 +1,5 @@
-//! Values outside of statements: their text and binary forms, their keys in indexes, and single operators.
+//! Operations on values that need no SQL statement: text and binary conversion, index key encoding, and calls of
+//! built-in operators and casts.
 
 pub(crate) mod builtin;
 pub mod embedded_oids;

@@ -18,7 +18,8 @@ use super::terms::TermQuery;
 
 const X: u8 = b'x';
 const Y: u8 = b'y';
-/// An upper bound for the tolerance of the geometric operators, which is 1e-6.
+/// A margin for index searches that safely covers the tolerance (1e-6) with which geometric operators compare
+/// coordinates.
 const TOLERANCE: f64 = 2e-6;
 /// An upper bound for the relative rounding error of the geometric operators.
 const ROUNDING: f64 = 1e-12;

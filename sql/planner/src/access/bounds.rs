@@ -1,5 +1,5 @@
-//! Matches conditions to the keys of one index (manual, 11.3): equalities on its first keys, then bounds on the next.
-//! Conditions on later keys are tested on the index entries.
+//! Matches conditions to the keys of one index (PostgreSQL manual, 11.3): equalities on its first keys, then bounds on
+//! the next. Conditions on later keys are tested on the index entries.
 
 use pg::{
     Value,
@@ -46,8 +46,8 @@ fn keyset_arms<'a>(expr: &'a Expr, reads_row: &dyn Fn(&Expr) -> bool) -> Option<
     let [single] = &single[..] else { return None };
     let first = Predicate::of(single[0], reads_row)?;
     let Test::Compare(Strategy::Less | Strategy::Greater, bound) = first.test else { return None };
-    // Each occurrence of `x` may be a separate parameter or subquery. OR arms with different constants are not matched:
-    // one index range per arm serves them better.
+    // Match the arms of the form `a = x AND …`. Their `x` need not be the same expression, as each may be a separate
+    // parameter or subquery. But reject different constants, for which one index range per arm is better.
     let is_tie = |own: &Predicate| {
         is_same(own.subject, first.subject)
             && matches!(own.test, Test::Compare(Strategy::Equal, value) if value.as_const() == bound.as_const())
@@ -97,7 +97,8 @@ impl<'a> IndexMatch<'a> {
         this
     }
 
-    /// Returns bounds for the index keys after the range key, each with the key's position. They filter index entries.
+    /// Returns the bounds on the index columns that come too late in the key to narrow the scanned range, each with its
+    /// column's position. They are used to filter index entries.
     pub fn of_later_keys(&self, index: &Index, clauses: &[IndexClause<'a>]) -> Vec<(usize, Self)> {
         let end = if index.is_unique { index.own_keys } else { index.keys.len() };
         let (mut all, mut used) = (Vec::new(), self.used.clone());
@@ -118,13 +119,15 @@ impl<'a> IndexMatch<'a> {
         !self.equal.is_empty()
     }
 
-    /// Converts a result of [`IndexMatch::of_later_keys`] into bounds on the single index column at position `at`.
+    /// Returns the bounds on the single index column at position `at`, for conditions on a column behind the index's
+    /// leading ones. `self` must come from [`IndexMatch::of_later_keys`].
     pub fn into_later_bounds(self, index: &Index, at: usize) -> IndexBounds {
         let bounds = self.into_bounds(index);
         IndexBounds { columns: bounds.columns[at..=at].into(), ..bounds }
     }
 
-    /// Scans one key range per enum label if `next`, the index key after the equality keys, is an enum.
+    /// If the index column `next`, which follows the columns with equalities, is an enum, makes the scan read one key
+    /// range per enum label. The rows then come in enum order.
     fn split_labels(&mut self, next: &IndexKey) {
         if let Some(labels) = next.key_type.labels.filter(|_| !self.is_by_label) {
             self.is_by_label = true;
@@ -132,16 +135,16 @@ impl<'a> IndexMatch<'a> {
         }
     }
 
-    /// Returns how many leading index columns can be scanned in enum order, should they be enums. Keys store an enum's
-    /// label text, so that order needs a separate key range for each label.
+    /// Returns the number of leading index columns among which an enum can be scanned in enum order. Index keys store
+    /// the label's text, so enum order needs a separate key range for each label.
     pub fn listed_keys(&self, index: &Index) -> usize {
         let lists = self.equal.iter().filter(|values| !values.is_single()).count();
         let listed = if lists <= 1 { self.equal.len() + 1 } else { 1 };
         listed.min(if index.is_unique { index.own_keys } else { index.keys.len() })
     }
 
-    /// Switches to one key range per enum label if `order` sorts by the enum column that follows the equality columns.
-    /// The scan then delivers the order that [`Index::presorted`] reported.
+    /// If `order` sorts by the enum column that follows the columns with equalities, switches the scan to one key range
+    /// per enum label. The rows then come in the order that [`Index::presorted`] reported.
     pub fn follow_order(&mut self, index: &Index, order: &[(Expr, SortOrder)]) {
         if let Some(next) = index.keys[..self.listed_keys(index)].get(self.equal.len())
             && order.iter().any(|(expr, _)| next.has(expr, next.key_type.class))
@@ -219,8 +222,8 @@ impl<'a> IndexMatch<'a> {
     }
 
     fn note(&mut self, condition: &'a Expr, is_exact: bool) {
-        // If several IN lists multiply to too many key ranges, the executor ignores the later lists and bounds. So from
-        // the second list on, a condition does not count as enforced by the index.
+        // The executor ignores the later IN lists and bounds if their combinations make too many key ranges. So from
+        // the second IN list on, the scan's filter must still test each condition.
         let lists = self.equal.iter().filter(|values| !values.is_single()).count();
         self.used.push(condition);
         self.enforced.extend((is_exact && lists <= 1).then_some(condition));
@@ -269,7 +272,8 @@ fn row_bound(keys: &[IndexKey], clause: &IndexClause) -> Option<KeyBound> {
     (!values.is_empty()).then_some(KeyBound::Compare(strategy, values))
 }
 
-/// Returns the bound for the keyset pagination pattern that [`keyset_arms`] matched.
+/// Returns the index bound for a keyset pagination condition such as `a > 1 OR (a = 1 AND b > 2)`, as matched by
+/// [`keyset_arms`].
 fn keyset_bound(key: &IndexKey, clause: &IndexClause) -> Option<KeyBound> {
     let Test::Compare(strategy, _) = clause.arms.first()?.test else { return None };
     let values = clause.arms.iter().map(|arm| match arm.test {

@@ -20,7 +20,7 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct Condition {
     pub scalar: Scalar,
-    /// The registers that the condition reads.
+    /// The columns that the condition reads.
     pub columns: BTreeSet<ColumnId>,
     pub is_volatile: bool,
     pub cost: f64,
@@ -129,7 +129,8 @@ pub(crate) fn no_rows(columns: impl IntoIterator<Item = ColumnId>, goal: &PathGo
 }
 
 impl PathGoal {
-    /// Returns the cost until the consumer has its rows, given a plan sorted by the goal's first `presorted` keys.
+    /// Returns the total cost of getting the wanted rows in the wanted order from a plan with the cost `estimate`. The
+    /// plan's output is sorted by the first `presorted` keys; the cost of sorting by the others is added.
     pub(crate) fn cost(&self, estimate: Estimate, presorted: usize, estimator: &Estimator) -> f64 {
         let finished = match presorted {
             _ if presorted >= self.order.len() => estimate,
@@ -146,7 +147,7 @@ impl PathGoal {
         cost::for_rows(finished, self.rows)
     }
 
-    /// Returns the longest prefix of the wanted sort order whose keys are plain references to registers in `columns`.
+    /// Returns the longest prefix of the wanted sort order whose keys are plain references to columns in `columns`.
     pub(crate) fn sort_keys(&self, columns: &BTreeSet<ColumnId>) -> Vec<SortKey> {
         Vec::from_iter(self.order.iter().map_while(|(expr, order)| {
             let column =

@@ -1,4 +1,5 @@
-//! Plans the scan of a table in FROM, including its partitions or inheritance children (manual, 5.10 and 5.11).
+//! Plans the scan of a table in FROM, including its partitions or inheritance children (PostgreSQL manual, 5.10 and
+//! 5.11).
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -35,7 +36,8 @@ pub(crate) struct TableAccess {
 /// The properties shared by all partitions or inheritance children of the table.
 struct Hierarchy {
     relation: TableRelation,
-    /// The security conditions, grouped by security level. Empty levels are left out.
+    /// The table's row-level security conditions, grouped into the levels in which they must be tested. No group is
+    /// empty.
     security: Vec<Vec<Rc<Condition>>>,
     /// Whether the join includes a table of at least [`LEAST_ROWS`] rows. Only then are automatically collected
     /// statistics used for smaller tables.
@@ -51,7 +53,7 @@ enum Member {
 
 struct Partitions {
     bounds: Arc<PartitionBounds>,
-    /// The partition key expressions, rewritten to read the scan's registers.
+    /// The partition key expressions, rewritten to read the scan's registers (value slots).
     keys: Vec<Expr>,
     /// The partitions that some plan has needed so far, by their positions in `bounds`.
     members: BTreeMap<usize, Member>,

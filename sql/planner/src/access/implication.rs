@@ -1,4 +1,4 @@
-//! Proves that conditions imply the predicate of a partial index (manual, 11.8).
+//! Proves that conditions imply the predicate of a partial index (PostgreSQL manual, 11.8).
 
 use std::cmp::Ordering;
 

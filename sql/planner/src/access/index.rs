@@ -1,4 +1,4 @@
-//! Describes a table's indexes, including its primary key, as expressions over the registers of one relation.
+//! Describes a table's indexes, including its primary key, as expressions over the columns of one scan of that table.
 
 use std::sync::Arc;
 
@@ -32,7 +32,8 @@ pub(super) struct Index {
     pub own_keys: usize,
     /// Whether no two rows have the same non-NULL key values.
     pub is_unique: bool,
-    /// Whether scans may also return dead rows (see `table::dead_rows`), which can share a unique key with other rows.
+    /// Whether a scan may also return deleted rows that the transaction's snapshot must still see (`table::dead_rows`).
+    /// Such a row can have the same unique key as another row.
     pub has_dead_rows: bool,
     pub predicate: Option<Expr>,
 }
@@ -55,12 +56,13 @@ pub(super) struct IndexKey {
     pub is_nullable: bool,
 }
 
-/// The part of a wanted sort order that an index scan delivers without a sort.
+/// The part of a wanted sort order in which an index scan already returns its rows, so that it needs no sort.
 #[derive(Clone, Copy, Default)]
 pub(super) struct IndexOrder {
-    /// The number of leading sort keys that are delivered.
+    /// The number of leading sort keys by which the index scan's rows are already sorted.
     pub keys: usize,
-    /// Set if the last delivered sort key is a text that the index sorts by only this many leading characters.
+    /// Set if the last sort key is a text of which the index stores only a prefix. It is that prefix's length in
+    /// characters: the rows are sorted only that far.
     pub kept_characters: Option<usize>,
 }
 
@@ -82,7 +84,8 @@ impl IndexKey {
     }
 }
 
-/// Returns the register of the table column at position `at`, or an unused dummy register if it has none.
+/// Returns the register (value slot) that holds the table column at position `at`. Returns an unused dummy register if
+/// the scan does not read that column.
 pub(super) fn register(columns: &[(ColumnId, ScanColumn)], at: usize) -> ColumnId {
     let found = columns.iter().find(|(_, source)| *source == ScanColumn::Column(at));
     found.map_or(ColumnId(u32::MAX - at as u32), |(id, _)| *id)
@@ -141,7 +144,8 @@ pub(super) fn of_table(
             sorted.push(secondary(codec, keys, predicate));
         }
     }
-    // Analysing the index expressions has overwritten the thread-local type catalog, so restore the statement's.
+    // Analysing the index expressions has switched the thread-local catalog of types, so switch back to this
+    // statement's.
     runtime.activate();
     (sorted, inverted)
 }
@@ -155,7 +159,8 @@ fn computed_keys(table: &Table, codec: &IndexCodec, exprs: Vec<Expr>, runtime: &
     keys.collect()
 }
 
-/// Rewrites a stored index expression, which refers to columns by position, to read the relation's registers.
+/// Rewrites a stored index expression for one scan: references to table columns by position become references to the
+/// scan's registers (value slots).
 fn over_registers(stored: &Expr, columns: &[(ColumnId, ScanColumn)]) -> Expr {
     let mut expr = stored.clone();
     expr.each_mut(0, &mut |expr, _| {
@@ -168,7 +173,8 @@ fn over_registers(stored: &Expr, columns: &[(ColumnId, ScanColumn)]) -> Expr {
 }
 
 impl Index {
-    /// Returns whether entries may be stale, so that each row must be rechecked; see [`IndexCodec::calls_users`].
+    /// Returns whether each fetched row must be tested against the conditions again. An index on a user-defined
+    /// function may have stale entries; see [`IndexCodec::calls_users`].
     pub fn needs_recheck(&self) -> bool {
         self.codec.as_ref().is_some_and(|codec| codec.calls_users())
     }
@@ -190,8 +196,8 @@ impl Index {
         self.is_unique && !self.has_dead_rows && self.keys[..self.own_keys].iter().all(is_fixed)
     }
 
-    /// Returns how many leading keys of `order` a scan of this index delivers, for rows that satisfy `predicates`. Enum
-    /// columns can be scanned in enum order only within the first `listed_keys` index columns.
+    /// Returns by how many leading keys of `order` a scan of this index is already sorted, given that its rows satisfy
+    /// `predicates`. An enum column comes in enum order only if it is among the first `listed_keys` index columns.
     pub fn presorted(
         &self,
         order: &[(Expr, SortOrder)],

@@ -1,4 +1,4 @@
-//! Combines indexes for AND and OR (manual, 11.5), and matches conditions to inverted indexes and to `ctid`.
+//! Combines indexes for AND and OR (PostgreSQL manual, 11.5), and matches conditions to inverted indexes and to `ctid`.
 
 use std::sync::Arc;
 
@@ -29,7 +29,8 @@ const TERMS: f64 = 3.0;
 pub(super) struct KeySetPath<'a> {
     pub set: KeySet,
     pub rows: f64,
-    /// The cost of collecting the keys, without the first round trip.
+    /// The estimated cost of collecting the row keys from the indexes, in microseconds. It excludes the first network
+    /// round trip.
     pub cost: f64,
     used: Vec<&'a Expr>,
 }
@@ -56,8 +57,8 @@ impl<'a> ScanPlanner<'a> {
         parts.into_iter().reduce(|known, part| {
             let rows = (known.rows * part.rows / self.table.estimate.rows).max(1.0);
             let cost = known.cost + part.cost + ROUND_TRIP;
-            // Keep both inverted index searches: their selectivities are guesses, and the executor finds out which
-            // matches fewer rows.
+            // Always intersect two inverted index searches, whatever the estimated cost. Their selectivities are only
+            // guesses, and the executor finds out which one matches fewer rows.
             let are_searches = matches!((&known.set, &part.set), (KeySet::Terms(_), KeySet::Terms(_)));
             let pays = are_searches || cost + rows * self.fetch_cost() < total(&known);
             if !pays || part.used.iter().any(|own| contains(&known.used, own)) {

@@ -39,12 +39,13 @@ pub struct TableRelation {
     pub table: Table,
     /// The relation's name in the statement.
     pub alias: String,
-    /// ONLY: without partitions and inheritance children.
+    /// Whether the statement says ONLY, so that the table's partitions and inheritance children are not read.
     pub only: bool,
-    /// The registers of the table's columns, possibly more than the statement reads. All children assign the same ones.
+    /// The registers (value slots) of the table's columns, possibly more than the statement reads. All children assign
+    /// the same ones.
     pub columns: Vec<(ColumnId, ScanColumn)>,
-    /// The conditions of row security and security barriers, one per security level, innermost first. They read no
-    /// other relation of the query block. Only leakproof conditions may be tested before those of a lower level.
+    /// The conditions from row-level security and security barrier views, one per security level, innermost first. They
+    /// read only this table. A condition of a higher level may be tested before them only if it is leakproof.
     pub security: Vec<Expr>,
     /// The TABLESAMPLE clause, if any.
     pub sample: Option<TableSample>,
@@ -53,7 +54,8 @@ pub struct TableRelation {
 /// The order and number of rows that a plan's consumer wants.
 #[derive(Clone, Debug, Default)]
 pub struct PathGoal {
-    /// The wanted order, most significant key first. If a plan does not deliver it, the cost of a sort is added.
+    /// The wanted sort order, most significant key first. A plan whose rows are not in this order is charged for a
+    /// sort.
     pub order: Vec<(Expr, SortOrder)>,
     /// Whether the consumer can hash unsorted rows instead of sorting them, as for GROUP BY and DISTINCT.
     pub can_hash: bool,
@@ -61,7 +63,7 @@ pub struct PathGoal {
     pub rows: Option<f64>,
 }
 
-/// A plan for a [`PathGoal`].
+/// A plan for a relation (an access path), chosen for the sort order and row count that a [`PathGoal`] asks for.
 #[derive(Clone, Debug)]
 pub struct Path {
     /// The root node of the plan.

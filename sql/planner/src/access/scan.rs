@@ -258,9 +258,9 @@ impl<'a> ScanPlanner<'a> {
         best.filter(|best| rank(best) < rank(&primary)).unwrap_or(primary)
     }
 
-    /// Returns whether the scan `other` should be favoured over a scan of a primary key prefix, such as a tenant id.
-    /// `other` must use the same conditions, and also have more bounds or deliver the order for a LIMIT. One tenant may
-    /// have far more rows than the average, and a generic plan must serve that tenant too.
+    /// Returns whether to prefer the scan `other` to `primary`, a scan of a primary key prefix such as a tenant id. One
+    /// tenant may have far more rows than the average, so `primary` is riskier than its estimate. `other` is preferred
+    /// if it uses the same index conditions, and either has more of them or returns the rows sorted for a LIMIT.
     fn refines(&self, other: &Candidate, primary: &Candidate) -> bool {
         let Access::Index(IndexScan { bounds: prefix, .. }) = &primary.access else { return false };
         if prefix.equal.is_empty() || prefix.is_whole_key || self.table.estimate.rows <= LEAST_ROWS as f64 {

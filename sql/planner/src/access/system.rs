@@ -28,8 +28,8 @@ fn table_rows(relation: &SystemRelation) -> f64 {
     }
 }
 
-/// Guesses a catalog column's number of distinct values from its name, since the names follow a pattern (manual,
-/// chapter 53).
+/// Guesses a catalog column's number of distinct values from its name, since the names follow a pattern (PostgreSQL
+/// manual, chapter 53).
 fn distinct_values(column: &str, rows: f64) -> f64 {
     match column {
         "oid" | "indexrelid" | "seqrelid" | "partrelid" | "inhrelid" => rows,

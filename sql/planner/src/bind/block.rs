@@ -17,8 +17,8 @@ use crate::{
 
 /// PostgreSQL's limit on the number of grouping sets. The SQL analyser has already enforced it.
 const MAX_GROUPING_SETS: usize = 4096;
-/// Queries nested deeper than this are not offered separately to the columnar engine, because each level would copy all
-/// levels below it.
+/// The maximum nesting depth at which a subquery is considered on its own for the columnar engine. The limit is needed
+/// because each such subquery keeps a copy of all queries nested in it.
 const MAX_ORIGIN_DEPTH: usize = 8;
 
 impl Binder<'_, '_> {
@@ -57,11 +57,12 @@ impl Binder<'_, '_> {
         Ok(block)
     }
 
-    /// Assigns each select list expression to a register. Volatile ones are evaluated from left to right, even if they
-    /// are also sort keys.
+    /// Adds the computation of the select list to `block`, with a register (value slot) for each expression. Volatile
+    /// expressions are evaluated from left to right, even if they are also sort keys.
     fn project(&mut self, query: &Query, targets: &mut [Expr], block: &mut Block) {
         let own_key = |at: usize| query.sort.iter().chain(&query.distinct).find(|item| item.target == at);
-        // As in PostgreSQL, a volatile target that equals a key of ORDER BY has that key's value.
+        // As in PostgreSQL, a volatile select list expression that is identical to an ORDER BY key reuses that key's
+        // value.
         let equal_key = |target: &Expr| {
             query.sort.iter().find(|item| targets[item.target] == *target && self.state.estimator.is_volatile(target))
         };
@@ -99,7 +100,8 @@ impl Binder<'_, '_> {
             let mut target = query.targets[item.target].expr.clone();
             let operand = key_operand(&mut target, item);
             let value = self.expr(operand)?;
-            // With grouping sets a key needs its own register: it is set to NULL while aggregates still need the value.
+            // With grouping sets, copy each key into a separate register (value slot). The key is set to NULL for the
+            // sets that lack it, while aggregates over the same column still need the original value.
             let column = match has_grouping_sets(query) {
                 true => self.assign(value, &mut grouping.inputs),
                 false => self.register(value, &mut grouping.inputs),
@@ -164,8 +166,8 @@ impl Binder<'_, '_> {
         items.iter().map(|item| self.key(item, &mut targets[item.target], assignments)).collect()
     }
 
-    /// Assigns a sort key to a register and makes its target read that register, so that a volatile key is computed
-    /// once.
+    /// Returns the sort key for `item`. The key is computed into a register (value slot), and the select list entry
+    /// `target` is rewritten to read it, so that a volatile key is evaluated only once.
     fn key(&mut self, item: &SortGroup, target: &mut Expr, assignments: &mut Assignments) -> SortKey {
         let operand = key_operand(target, item);
         let column = self.register(operand.clone(), assignments);
@@ -178,8 +180,8 @@ fn has_grouping_sets(query: &Query) -> bool {
     !query.grouping_sets.is_empty()
 }
 
-/// Returns the subexpression of a select list entry that a sort or group key's operators apply to. In the input of a
-/// set operation the entry may be wrapped in implicit casts, which are skipped.
+/// Returns the part of a select list entry that is compared when sorting or grouping by it. That is normally the whole
+/// entry. In an input of a set operation, the implicit casts around it may have to be skipped.
 fn key_operand<'e>(target: &'e mut Expr, item: &SortGroup) -> &'e mut Expr {
     fn has_operand(expr: &mut Expr, type_oid: u32) -> bool {
         let operand_type = cast_operand(expr).ty;

@@ -1,8 +1,8 @@
 //! Binds WITH queries (PostgreSQL manual, 7.8.3). A WITH query with a single reference and no side effects is inlined
 //! as a subquery. Any other is materialized, and so computed once.
 //!
-//! The SQL analyser (rupg) puts a copy of the WITH query at each reference, and expands SEARCH and CYCLE only in these
-//! copies. So a materialized query is planned from its first copy, not from the WITH list.
+//! The analysed statement has a copy of the WITH query at each reference, and SEARCH and CYCLE are expanded only in
+//! these copies. So a materialized query is planned from its first copy, not from the WITH list.
 
 use catalog::error::{SqlError, SqlResult};
 use pg::tree::{self, CteRef, Expr, ExprKind, Query, Relation};

@@ -28,8 +28,8 @@ impl Binder<'_, '_> {
         source.as_ref().map(|source| self.expr(source)).transpose()
     }
 
-    /// Binds an expression. For the comparison of an ANY or ALL subquery, `output` has the registers of the subquery's
-    /// result columns; otherwise it is empty.
+    /// Binds an expression. For the comparison of an ANY or ALL subquery, `output` has the registers (value slots) of
+    /// the subquery's result columns; otherwise it is empty.
     pub(super) fn test(&mut self, source: &Expr, output: &[ColumnId]) -> SqlResult<Expr> {
         let mut expr = source.clone();
         try_walk::<SqlError>(&mut expr, |part| {
@@ -89,12 +89,13 @@ impl Binder<'_, '_> {
         let relation = level.relations.get(var.relation);
         let value =
             relation.ok_or_else(|| SqlError::internal("a column of no relation"))?.attribute(var.attnum, source.ty)?;
-        // Use the analyser's type for the column, which is more exact for extension types.
+        // Take the column's type from the analysed expression. For extension types it is more exact than the planner's
+        // own record.
         let column = eval::as_column(&value).filter(|_| var.attnum > 0);
         Ok(column.map_or(value, |column| eval::column(column, source.ty, source.typmod)))
     }
 
-    /// Adds an aggregate call to the query level whose rows it aggregates, and returns its register.
+    /// Adds an aggregate call to the query level whose rows it aggregates, and returns its register (value slot).
     fn aggregate(&mut self, call: &Aggref, source: &Expr) -> SqlResult<ColumnId> {
         let levels_up = if call.levels_up == 0 { 0 } else { nearest_level(source).unwrap_or(call.levels_up) };
         let mut call = Box::new(Aggref { levels_up: 0, ..call.clone() });
@@ -109,7 +110,8 @@ impl Binder<'_, '_> {
         Ok(column)
     }
 
-    /// Returns the register of an aggregate or window call. Equal calls share one, unless they are volatile.
+    /// Returns the register (value slot) for the result of an aggregate or window call. Equal calls share one, unless
+    /// they are volatile.
     fn call_register(&mut self, call: Expr, calls: &mut Assignments) -> ColumnId {
         match calls.iter().find(|(_, known)| *known == call && !self.state.estimator.is_volatile(known)) {
             Some((column, _)) => *column,
@@ -117,15 +119,15 @@ impl Binder<'_, '_> {
         }
     }
 
-    /// Assigns `value` to a new register, and returns the register.
+    /// Assigns `value` to a new register (value slot), and returns the register.
     pub(super) fn assign(&mut self, value: Expr, assignments: &mut Assignments) -> ColumnId {
         let column = self.state.new_column(value.ty);
         assignments.push((column, value));
         column
     }
 
-    /// Returns a register of this query level that holds `value`, allocating one if needed. A value of an outer query
-    /// gets a copy, because plan nodes may overwrite the registers of their own level.
+    /// Returns a register (value slot) of this query level that holds `value`, allocating one if needed. A column of an
+    /// outer query is copied to a new register, because this level's plan nodes may overwrite the one returned.
     pub(super) fn register(&mut self, value: Expr, assignments: &mut Assignments) -> ColumnId {
         let is_own = |column: &ColumnId| *column >= self.level.start && !self.outer_aggregates.contains(column);
         let is_typed = |column: &ColumnId| self.state.columns[column.index()].type_oid == value.ty;
@@ -136,8 +138,8 @@ impl Binder<'_, '_> {
     }
 }
 
-/// Returns the innermost query level whose columns an aggregate call reads. The call's `levels_up` cannot be trusted:
-/// when the analyser copies a WITH query, it adjusts `levels_up` only in column references.
+/// Returns the innermost query level whose columns an aggregate call reads. The call's own `levels_up` field can be
+/// wrong: SQL analysis does not update it when it copies a WITH query to another level.
 fn nearest_level(call: &Expr) -> Option<usize> {
     let mut levels = Vec::new();
     call.find(0, &mut |part, depth| {

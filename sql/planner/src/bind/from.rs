@@ -16,8 +16,8 @@ use crate::{
 pub(super) struct Position {
     /// Whether an outer join can make the item's columns NULL.
     pub is_nullable: bool,
-    /// Limits the pull-up of a LATERAL subquery: its conditions may read this query's registers only from this id on.
-    /// Lower registers belong to FROM items outside the enclosing outer join.
+    /// The lowest column id of this query that a pulled-up LATERAL subquery may read in its conditions. Lower ids
+    /// belong to FROM items outside the enclosing outer join.
     pub reach: ColumnId,
 }
 

@@ -1,8 +1,8 @@
-//! Converts the analyser's tree to query blocks. Each column of each relation gets its own register (value slot), so
-//! expressions need no query levels.
+//! Converts the analysed query tree to query blocks, one for each SELECT level. Each column of each relation gets its
+//! own register (a slot for its value at run time), so a column reference need not say which query level it belongs to.
 //!
-//! Simple views and subqueries are pulled up on the way, and EXISTS and IN become semi joins. Nothing is folded yet, because an
-//! expression that nobody reads must not fail.
+//! Simple views and subqueries are pulled up on the way, and EXISTS and IN become semi joins. Constants are not folded
+//! yet, because an unused expression must not raise an error.
 
 mod block;
 mod cte;
@@ -36,9 +36,10 @@ struct Binder<'s, 'a> {
     outer_levels: Vec<Level>,
     /// The visible WITH queries, the innermost last.
     ctes: Vec<CteScope>,
-    /// The work tables of the enclosing recursive WITH queries: the analyser's id for each, and its register.
+    /// The work tables of the enclosing recursive WITH queries. Each entry has the WITH query's id in the analysed
+    /// tree, and the register (value slot) that identifies its work table.
     work_tables: Vec<(usize, ColumnId)>,
-    /// The registers of aggregate calls that appear in a subquery but belong to an outer query.
+    /// The registers (value slots) of aggregate calls that appear in a subquery but belong to an outer query.
     outer_aggregates: Vec<ColumnId>,
 }
 
@@ -83,7 +84,7 @@ impl Binder<'_, '_> {
         [&mut self.level].into_iter().chain(self.outer_levels.iter_mut().rev()).nth(levels_up).ok_or_else(no_such_level)
     }
 
-    /// Returns the id that the next new register will get.
+    /// Returns the id that the next new register (value slot) will get.
     fn next_column(&self) -> ColumnId {
         ColumnId(self.state.columns.len() as u32)
     }

@@ -32,7 +32,7 @@ const FROZEN_TRANSACTION: u32 = 2;
 pub(super) enum Source {
     /// A subquery, which may be pulled up.
     Block(Block),
-    /// A relation that is never pulled up, such as a function call, with the registers of its columns.
+    /// A relation that is never pulled up, such as a function call, with the registers (value slots) of its columns.
     Leaf(JoinTree, Vec<ColumnId>),
 }
 
@@ -179,7 +179,7 @@ impl Binder<'_, '_> {
         Ok((JoinTree::System(SystemScan { relation: system, alias, columns, key: None, filter: Vec::new() }), scope))
     }
 
-    /// A new register for each column of a relation.
+    /// Allocates a register (a value slot of the executor) for each column of a relation.
     pub(super) fn new_columns(&mut self, relation: &Relation) -> Vec<ColumnId> {
         let columns = relation.columns.iter().enumerate();
         columns

@@ -1,4 +1,4 @@
-//! The binder's scopes, which map the analyser's column references to expressions over registers.
+//! The binder's scopes, which map the analyser's column references to expressions over registers (value slots).
 
 use std::collections::BTreeMap;
 
@@ -25,13 +25,14 @@ pub(super) const ROW_KEY: i16 = -7;
 
 /// The scope of one query level, with the aggregates, window calls and row marks found in it so far.
 pub(super) struct Level {
-    /// The first register of this query. Lower registers belong to other queries.
+    /// The lowest column id allocated for this query. Lower ids belong to other queries.
     pub start: ColumnId,
     pub relations: Vec<RelationScope>,
     /// The GROUP BY keys, in target order. Empty while binding expressions that read the rows before grouping.
     pub group_keys: Vec<GroupKey>,
     pub aggregates: Assignments,
-    /// The `GROUPING(…)` calls: the register of each result, and the arguments as positions in the target list.
+    /// The `GROUPING(…)` calls: the register (value slot) of each result, and the arguments as positions in the target
+    /// list.
     pub groupings: Vec<(ColumnId, Vec<usize>)>,
     pub window_calls: Assignments,
     pub row_marks: Vec<RowMark>,
@@ -58,7 +59,7 @@ pub(super) struct RelationScope {
     pub presence: Option<Expr>,
     /// The table, if the relation is a stored table.
     pub table: Option<TableRelation>,
-    /// The analysed query for the columnar engine, if the relation is a subquery.
+    /// If the relation is a subquery: its analysed form, kept so that it can be handed to the columnar engine.
     pub origin: Option<std::rc::Rc<BlockOrigin>>,
 }
 
@@ -77,8 +78,8 @@ pub(super) fn column_name(relation: &Relation, at: usize) -> &str {
 
 impl RelationScope {
     pub fn new(relation: &Relation, columns: impl IntoIterator<Item = (i16, Expr)>) -> Self {
-        // The row type of a table or view keeps its field names despite column aliases. Dropped columns have type OID
-        // 0.
+        // Collect the field names for whole-row references. For a table or view these ignore column aliases. Dropped
+        // columns, which have type OID 0, are skipped.
         let name = |at: usize| if relation.oid == 0 { column_name(relation, at) } else { &relation.columns[at].name };
         let live = (0..relation.columns.len()).filter(|at| relation.columns[*at].ty != 0);
         let fields = live.map(|at| (at as i16 + 1, name(at).to_owned())).collect();
@@ -88,8 +89,8 @@ impl RelationScope {
     /// Returns the column with this attribute number, or the whole row for 0. Fails with 0A000 for a missing system
     /// column.
     pub fn attribute(&self, number: i16, type_oid: u32) -> SqlResult<Expr> {
-        // For a write, the analyser identifies the old row by a `ctid` whose type is not `tid`. Substitute the row's
-        // key.
+        // In UPDATE and DELETE, the analysed query identifies the old row by a special `ctid` reference, whose type is
+        // not `tid`. Bind that reference to the row's storage key.
         let is_version = number == CTID && type_oid != oid::TID;
         match self.columns.get(&ROW_KEY).filter(|_| is_version).or_else(|| self.columns.get(&number)) {
             Some(value) if number < 0 && value.as_const().is_some() => Ok(self.if_present(value.clone())),
@@ -108,7 +109,7 @@ impl RelationScope {
         Ok(self.if_present(pg::eval::named_row(names, fields, type_oid)))
     }
 
-    /// Wraps `value` so that it is NULL where an outer join has no row of the relation.
+    /// Wraps `value` in a CASE that yields NULL for the rows in which an outer join has NULL-extended this relation.
     fn if_present(&self, value: Expr) -> Expr {
         let (Some(presence), type_oid) = (&self.presence, value.ty) else { return value };
         let default = Box::new(Expr::new(ExprKind::Const(Value::Null), type_oid));

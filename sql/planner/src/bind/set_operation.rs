@@ -18,8 +18,8 @@ use crate::{
 };
 
 impl Binder<'_, '_> {
-    /// Binds a query's set operation. The analysed target list refers to the result as if it were the leftmost input,
-    /// so the result is put in scope in place of that input.
+    /// Binds a query's UNION, INTERSECT or EXCEPT. As in PostgreSQL, the analysed target list refers to the columns of
+    /// the leftmost input. So the operation's result is put in scope in place of that input.
     pub(super) fn set_query(&mut self, query: &Query, operation: &SetOp) -> SqlResult<JoinTree> {
         let Block { tree, output, .. } = self.set_operation(query, operation)?;
         let leftmost = operation.left.leftmost();
@@ -49,7 +49,8 @@ impl Binder<'_, '_> {
         self.work_tables.truncate(work_tables);
         let mut columns = Vec::new();
         for (at, first) in inputs[0].output.iter().enumerate() {
-            // The analyser (rupg) casts the leaf queries to the column types of the topmost set operation.
+            // Take the type from the first input. SQL analysis has already cast all inputs to the types of the topmost
+            // set operation.
             let type_oid = self.state.columns[first.index()].type_oid;
             let name = query.targets.get(at).map_or("", |target| &target.name);
             columns.push(self.state.named_column(type_oid, "", name));

@@ -18,7 +18,8 @@ use crate::{
 };
 
 impl Binder<'_, '_> {
-    /// Applies the conjuncts of WHERE, or of an inner join's ON, to a tree.
+    /// Binds the conjuncts `sources` of a WHERE or inner-join ON clause, and adds them to the join tree `tree`. EXISTS
+    /// and IN conjuncts become semi or anti joins where possible.
     pub(super) fn restrict<'e>(
         &mut self,
         tree: JoinTree,
@@ -35,7 +36,8 @@ impl Binder<'_, '_> {
             if self.can_join(&subquery, &left) {
                 let (right, mut on) = self.join_input(subquery, &left);
                 if join_type == JoinType::Semi {
-                    // Conditions that read only the left side are tested once per left row, not once per pair of rows.
+                    // Move the conditions that read only the left side out of the join, so that they are tested once
+                    // per left row.
                     let own = tree_columns(&right);
                     conditions.extend(on.extract_if(.., |part| {
                         link.test.is_none() && self.state.estimator.columns(part).is_disjoint(&own)
@@ -53,8 +55,8 @@ impl Binder<'_, '_> {
         Ok(inner_join(items, conditions))
     }
 
-    /// Returns whether a subquery can become a semi or anti join. Its references to the enclosing query must all be in
-    /// the future join condition, and must read only the registers in `left`.
+    /// Returns whether an EXISTS or IN subquery can become a semi or anti join. It may refer to the enclosing query
+    /// only in the conditions that would become the join condition, and only to the columns in `left`.
     fn can_join(&self, SubQuery { block, test, .. }: &SubQuery, left: &Columns) -> bool {
         let (items, conditions) = items_of(&block.tree);
         let (mut right, mut on) = (self.usage(), self.usage());
@@ -85,8 +87,8 @@ impl Binder<'_, '_> {
         (tree, vec![test])
     }
 
-    /// After `condition` was pulled up from a subquery into this query, updates the subqueries nested in it. Their
-    /// references to this query then count as references to their direct parent.
+    /// Updates the subqueries inside `condition` after the condition was pulled up into this query. This query is now
+    /// their direct parent, so their references to it no longer count as references to a query further out.
     fn adopt_sublinks(&mut self, condition: &Expr) {
         condition.find(0, &mut |part, _| {
             if let SubLink::Unplanned(subquery) = &mut self.state.sublinks[as_subplan(part)?.index()] {
@@ -122,8 +124,8 @@ impl Binder<'_, '_> {
             block = Block::new(block.tree, Vec::new());
         }
         let test = link.test.as_ref().map(|test| self.test(test, &block.output)).transpose()?;
-        // A parent query without FROM runs this subquery once per row of the queries further out. So the registers of
-        // those queries count as the parent's.
+        // If the parent query has no FROM clause, this subquery runs once per row of the queries further out. So treat
+        // the columns of those queries as if they were the parent's.
         let has_level_rows = !self.level.relations.is_empty();
         let level_start = if has_level_rows { self.level.start } else { ColumnId(0) };
         Ok(SubQuery { kind: link.kind, block, test, level_start, has_level_rows, updated_row: Vec::new() })

@@ -42,8 +42,8 @@ impl<'a> QueryPlanner<'a> for Binder<'_, 'a> {
 
     fn plan_clause(&mut self, clause: &Query, rows: Vec<BTreeMap<i16, Expr>>) -> SqlResult<Clause> {
         self.in_level(clause, |binder| {
-            // The registers in `rows` were allocated before this query level began. Without this reset they would count
-            // as references to an outer query.
+            // Make all column ids count as this query's own. Those in `rows` were allocated before the clause's scope
+            // began, and would otherwise look like references to an outer query.
             binder.level.start = crate::plan::ColumnId(0);
             let relations = clause.relations.iter().zip(rows);
             binder.level.relations = relations.map(|(relation, row)| RelationScope::new(relation, row)).collect();

@@ -18,8 +18,8 @@ use crate::{
 /// a tree of that depth, which takes superlinear time.
 const MAX_RELATIONS: usize = 101;
 
-/// Returns the columnar block for a query, and its arguments; `None` if the query must stay in the row executor.
-/// `scans` are the scans of its row plan.
+/// Prepares `query` for the columnar engine. Returns it with the expressions for its parameters, or `None` if it must
+/// run in the row executor. `scans` are the table scans of the query's row-at-a-time plan.
 pub(super) fn prepare(state: &PlannerState, mut query: Query, scans: &[&Scan]) -> Option<(ColumnarBlock, Vec<Scalar>)> {
     state.request.runtime.activate();
     // The WITH list is not needed: each reference to a WITH query holds its own copy of that query.
@@ -34,7 +34,8 @@ pub(super) fn prepare(state: &PlannerState, mut query: Query, scans: &[&Scan]) -
     if !is_closed {
         return None;
     }
-    // Folding can only fail here for a constant that is never read. Planning the row plan has reported all others.
+    // Folding can fail here only for a constant that is never used: any other error was raised while the row-at-a-time
+    // plan was made.
     pg::fold::query(&mut query, state.request.parameters, state.request.runtime).ok()?;
     let mut arguments = Vec::new();
     query.each_expr_mut(0, &mut |expr, _| expr.each_mut(0, &mut |part, _| take_argument(part, &mut arguments)));
@@ -42,8 +43,8 @@ pub(super) fn prepare(state: &PlannerState, mut query: Query, scans: &[&Scan]) -
     Some((ColumnarBlock { query, tables, names }, arguments.into_iter().map(Scalar::new).collect()))
 }
 
-/// Adds a relation's tables to `tables`. Returns `false` for a system table, and for a materialized WITH query whose
-/// recomputation might give different rows.
+/// Adds the tables that a FROM item reads to `tables`. Returns `false` if the columnar engine cannot read the item: it
+/// is a system table, or a materialized WITH query that might give different rows when recomputed.
 fn add_relation(
     state: &PlannerState,
     relation: &Relation,

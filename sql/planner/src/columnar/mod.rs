@@ -27,11 +27,12 @@ const STARTUP: f64 = 500.0;
 const SCAN_STARTUP: f64 = 300.0;
 /// The columnar engine's cost to read one row, and to filter, join or aggregate it, in microseconds.
 const INPUT_ROW: f64 = 0.025;
-/// The value width in bytes that `INPUT_ROW` covers. It is also the assumed width of a column without statistics.
+/// The width in bytes up to which a value adds nothing to the per-row cost `INPUT_ROW`. It is also the assumed width of
+/// a column without statistics.
 const NARROW_BYTES: f64 = 32.0;
-/// Microseconds to hand one value of the result to the executor.
+/// The cost of passing one result value from the columnar engine to the row executor, in microseconds.
 const OUTPUT_VALUE: f64 = 0.02;
-/// Microseconds for each byte of the result, which is copied twice.
+/// The cost per byte of the columnar engine's result, in microseconds. Each byte is copied twice.
 const OUTPUT_BYTE: f64 = 0.003;
 /// The minimum number of input rows for the columnar engine. Smaller scans do not repay its startup cost.
 const MIN_ROWS: f64 = 4000.0;
@@ -42,11 +43,12 @@ const MAX_OUTPUT_BYTES: f64 = 256e6;
 /// The consumer's requirements on a block that is offered to the columnar engine.
 #[derive(Clone, Copy)]
 pub(crate) struct BlockRequirements<'a> {
-    /// The registers that receive the result, one for each column of the query.
+    /// The registers (value slots) that receive the result, one for each column of the query.
     pub columns: &'a [ColumnId],
     /// The approximate number of rows after which the consumer stops; `None` if it reads all.
     pub wanted_rows: Option<f64>,
-    /// Whether the consumer would have to sort the columnar engine's rows, while the row plan delivers them in order.
+    /// Whether using the columnar engine would require an extra sort, because the row-at-a-time plan returns its rows
+    /// already in the wanted order.
     pub loses_order: bool,
     /// Whether the query block adds only a projection to its FROM and WHERE. The columnar engine is then not
     /// worthwhile, because it would have to convert the values to and from Arrow.
@@ -89,8 +91,9 @@ pub(crate) fn choose(
     Some(Node::new(NodeKind::Columnar(leaf), estimate))
 }
 
-/// Returns the factor by which the row plan's cost is inflated for uncertainty. Without table samples its join sizes
-/// are guesses, whereas the columnar engine's cost does not depend on join sizes.
+/// Returns a penalty factor for the cost of the row-at-a-time plan when it is compared with the columnar engine. It is
+/// above 1 for joins of tables without samples: their sizes are only guesses, on which the columnar cost does not
+/// depend.
 fn risk(state: &PlannerState, scans: &[&Scan]) -> f64 {
     let is_guessed = |scan: &&Scan| {
         (state.request.statistics)(&scan.table).is_some_and(|known| known.drawn == 0 && known.summary.rows > 0)
@@ -123,8 +126,8 @@ fn scans_below<'p>(state: &'p PlannerState, root: &'p Node) -> (Vec<&'p Scan>, f
     (scans, init_cost)
 }
 
-/// Returns the columnar engine's cost for one scan. Wide columns cost extra: the stores must first decode them from
-/// rows into their column cache, where they evict other data.
+/// Returns the columnar engine's estimated cost for one table scan. Wide columns cost extra, because the stores must
+/// first decode them into their columnar cache, where they also evict other data.
 fn scan_cost(state: &PlannerState, scan: &Scan) -> f64 {
     let widths = scan.columns.iter().map(|(column, _)| state.estimator.width([*column]));
     let wide_bytes: f64 = widths.filter(|bytes| *bytes > NARROW_BYTES).sum();
@@ -142,8 +145,8 @@ fn input_rows(state: &PlannerState, scan: &Scan) -> f64 {
     rows as f64 * state.estimator.selectivity(&bounds)
 }
 
-/// Returns whether the scan is the inner side of a join that has index bounds but no equality. The columnar engine
-/// could not hash such a join, and would compare every pair of rows.
+/// Returns whether the scan is the inner side of a range join: its index bounds depend on the outer row, but not
+/// through an equality. The columnar engine cannot hash such a join, and would compare every pair of rows.
 fn joins_by_range(scan: &Scan) -> bool {
     let reads_row = |expr: &Expr| expr.find(0, &mut |part, _| as_column(part)).is_some();
     let bounds = match &scan.access {

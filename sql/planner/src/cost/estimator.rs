@@ -37,9 +37,9 @@ pub(crate) struct ColumnEstimate {
 /// The properties of a subquery that matter for planning the expression that contains it.
 #[derive(Clone, Debug, Default)]
 pub struct SubplanSummary {
-    /// The outer registers that the subquery or its test reads.
+    /// The columns of outer queries that the subquery reads, including those in its ANY or ALL comparison.
     pub columns: Vec<ColumnId>,
-    /// Whether two evaluations with the same registers may give different results.
+    /// Whether two evaluations with the same column values may give different results.
     pub is_volatile: bool,
     /// The cost of one evaluation, in microseconds.
     pub cost: f64,
@@ -49,7 +49,7 @@ pub struct SubplanSummary {
 #[derive(Debug, Default)]
 pub struct Estimator {
     columns: RefCell<BTreeMap<ColumnId, ColumnEstimate>>,
-    /// For a computed register, the one register that it is computed from.
+    /// Maps a computed column to the single column that it is computed from, whose statistics it inherits.
     sources: RefCell<BTreeMap<ColumnId, ColumnId>>,
     subplans: RefCell<BTreeMap<usize, SubplanSummary>>,
     alternatives: Cell<usize>,
@@ -74,8 +74,8 @@ impl Estimator {
         self.sources.borrow_mut().extend(self.only_column(expr).map(|source| (column, source)));
     }
 
-    /// Sets the statistics of a register. All partitions of a table share their registers, so a repeated call merges
-    /// the new statistics into the existing ones.
+    /// Sets the statistics of a column. All partitions of a table share their column ids, so a repeated call merges the
+    /// new statistics into the existing ones.
     pub(crate) fn add_column(&self, column: ColumnId, added: ColumnEstimate) {
         let merge = |known: &mut ColumnEstimate| {
             let grows = added.distinct * 10.0 > added.table_rows;
@@ -110,7 +110,7 @@ impl Estimator {
         self.column(self.only_column(expr)?)
     }
 
-    /// Returns whether `expr`, or a subplan in it, reads a register that `is_meant` accepts.
+    /// Returns whether `expr`, or a subquery in it, reads a column for which `is_meant` returns true.
     pub(crate) fn reads(&self, expr: &Expr, mut is_meant: impl FnMut(ColumnId) -> bool) -> bool {
         let subplans = self.subplans.borrow();
         let found = expr.find(0, &mut |expr, _| match expr.kind {
@@ -120,7 +120,7 @@ impl Estimator {
         found.is_some()
     }
 
-    /// The registers that an expression and its subplans read.
+    /// Returns the columns that an expression reads, including those that its subqueries read.
     pub fn columns(&self, expr: &Expr) -> BTreeSet<ColumnId> {
         let mut all = BTreeSet::new();
         self.reads(expr, |column| {
@@ -130,7 +130,7 @@ impl Estimator {
         all
     }
 
-    /// Returns whether two evaluations of `expr` with the same registers may give different results.
+    /// Returns whether two evaluations of `expr` with the same column values may give different results.
     pub fn is_volatile(&self, expr: &Expr) -> bool {
         let is_volatile = |oid| tree::function(oid).is_none_or(|known| known.volatility == Volatility::Volatile);
         let own = match &expr.kind {
@@ -171,7 +171,7 @@ impl Estimator {
         columns.into_iter().map(|column| self.column(column).map_or(unknown, |known| known.distinct)).product()
     }
 
-    /// Returns whether a register's statistics come from ANALYZE.
+    /// Returns whether a column's statistics come from ANALYZE rather than from defaults.
     pub(crate) fn is_measured(&self, column: ColumnId) -> bool {
         self.column(column).is_some_and(|known| known.is_measured)
     }
@@ -181,7 +181,8 @@ impl Estimator {
         self.selectivity_for(&Vec::from_iter(conditions), &|_| true)
     }
 
-    /// Like `selectivity`, for one relation: `is_own` selects its registers, and all others count as constants.
+    /// Like `selectivity`, but for the rows of one relation. `is_own` tells which columns belong to it; all others
+    /// count as constants.
     pub(crate) fn selectivity_for(&self, conditions: &[&Expr], is_own: &dyn Fn(ColumnId) -> bool) -> f64 {
         let reads_row = |expr: &Expr| self.reads(expr, is_own);
         selectivity::Model { reads_row: &reads_row, origin: &|expr| self.origin(expr) }.all(conditions)

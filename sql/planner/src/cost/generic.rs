@@ -21,7 +21,7 @@ const LONG_RUN: f64 = 50.0;
 /// The features of a plan that determine its speed.
 #[derive(Default, PartialEq)]
 struct Shape {
-    /// The ids of each table and index that is read, and how many of its columns have bounds.
+    /// For each index that the plan reads: the table's id, the index's id, and the number of index columns with bounds.
     indexes: BTreeSet<(u32, u32, usize)>,
     /// The kinds of the plan's join and sort nodes, in traversal order.
     operators: Vec<Discriminant<NodeKind>>,
@@ -74,16 +74,16 @@ pub fn is_generic_as_good(generic: &Plan, custom: &Plan) -> bool {
             && generic.root.estimate.total <= custom.root.estimate.total + planning)
 }
 
-/// Returns whether the plan may call a user-defined function repeatedly: anywhere but in the bounds of a scan that runs
-/// once.
+/// Returns whether the plan may call a user-defined function more than once. Every call counts, except one in the index
+/// bounds of a scan that runs only once.
 pub fn calls_users_for_each_row(plan: &Plan) -> bool {
     let subplans = plan.subplans.iter().map(|subplan| (&subplan.root, &subplan.outer_columns));
     let mut others = subplans.chain(plan.ctes.iter().map(|cte| (&cte.root, &cte.outer_columns)));
     repeats_user_call(&plan.root, false) || others.any(|(root, outer)| repeats_user_call(root, !outer.is_empty()))
 }
 
-/// Returns whether `node` may call a user-defined function repeatedly. `restarts` means that it is rescanned per outer
-/// row.
+/// Returns whether `node` may call a user-defined function more than once. `restarts` is true if the node is rescanned
+/// for each outer row.
 fn repeats_user_call(node: &Node, restarts: bool) -> bool {
     let calls_users = |expr: &Expr| {
         let call = expr.find(0, &mut |part, _| match &part.kind {

@@ -15,27 +15,27 @@ pub(crate) use selectivity::list_length;
 
 use crate::plan::{Access, Estimate, Node, NodeKind};
 
-/// The cost of passing one row to the next node.
+/// The cost of passing one row to the next plan node, in microseconds.
 pub const ROW: f64 = 0.03;
-/// The cost of one call of a function whose `pg_proc.procost` is 1.
+/// The cost of one call of a function whose `pg_proc.procost` is 1, in microseconds.
 pub const OPERATOR: f64 = 0.03;
-/// The cost of inserting one row into a hash table.
+/// The cost of inserting one row into a hash table, in microseconds.
 pub const HASH_BUILD: f64 = 0.2;
-/// The cost of looking one row up in a hash table.
+/// The cost of looking one row up in a hash table, in microseconds.
 pub const HASH_PROBE: f64 = 0.1;
-/// The cost of waiting for one request to a store.
+/// The cost of waiting for one request to a store, in microseconds.
 pub const ROUND_TRIP: f64 = 60.0;
-/// The cost of reading one key within a request.
+/// The cost of reading one key within a request, in microseconds.
 pub const GET: f64 = 2.5;
-/// The cost of seeking to the start of one range within a request.
+/// The cost of seeking to the start of one key range within a request, in microseconds.
 pub const SEEK: f64 = 6.0;
-/// The cost of reading and decoding the next entry of a range, excluding its per-byte cost.
+/// The cost of reading and decoding the next entry of a key range, in microseconds. Its bytes are charged separately.
 pub const SCAN_ROW: f64 = 0.35;
-/// The cost of transferring one byte of a row.
+/// The cost of transferring one byte of a row, in microseconds.
 pub const BYTE: f64 = 0.001;
 /// The assumed value of a LIMIT that is not a constant: a typical page size.
 pub const UNKNOWN_LIMIT: f64 = 25.0;
-/// The cost of one comparison in a sort.
+/// The cost of one comparison in a sort, in microseconds.
 const COMPARISON: f64 = 0.02;
 /// An incremental sort reads about this many rows before it returns the first.
 const INCREMENTAL_ROWS: f64 = 32.0;

@@ -28,20 +28,22 @@ const MAX_SAMPLED_CONDITIONS: usize = 16;
 const MAX_SAMPLED_CALLS: f64 = 32.0;
 /// The number of sampled rows used for a condition on JSON, arrays or long texts, which takes microseconds per row.
 const SLOW_SAMPLE_ROWS: usize = 100;
-/// Values wider than this many bytes count as slow to test.
+/// The average column width in bytes above which a condition on the column counts as slow to evaluate on the sample.
 const SLOW_WIDTH: f64 = 100.0;
 
-/// Whether each of the sample's first rows meets a condition.
+/// The results of testing one condition on the leading rows of a table's sample: `true` for each row that passes.
 type SampleMatches = Rc<[bool]>;
 
-/// The row count and column statistics of one scanned table, with the columns identified by their registers.
+/// The row count and column statistics of one scanned table, with the columns identified by their registers (value
+/// slots).
 pub(crate) struct TableEstimate {
     pub rows: f64,
     /// The average stored size of a row, in bytes.
     pub row_bytes: f64,
     table: Table,
     statistics: Option<Arc<TableStatistics>>,
-    /// The statistics of each register, with its position in the table (`None` for a system column).
+    /// The statistics of each scanned column, keyed by its register (value slot), with the column's position in the
+    /// table (`None` for a system column).
     columns: BTreeMap<ColumnId, (Option<usize>, ColumnEstimate)>,
     matches: RefCell<Vec<(Expr, Option<SampleMatches>)>>,
 }
@@ -102,8 +104,9 @@ impl TableEstimate {
         // If the sample differs from the statistics-based estimate by no more than the sampling error, keep the
         // estimate. Otherwise a random sample could change the plan.
         let is_chance = (drawn as f64) < self.rows && (hits - expected).abs() <= 2.0 * expected.sqrt() + 1.0;
-        // A generic plan is estimated with the parameter values of one execution. These may lower the estimate but not
-        // raise it: a plan made for many rows does far worse on few rows than the reverse.
+        // A generic plan is estimated with the parameter values of one example execution. Let those values lower the
+        // row estimate but never raise it. A plan made for many rows is very slow for few rows, while the reverse costs
+        // less.
         let is_wide_example = hits > expected && sampled.iter().copied().any(has_parameter);
         model.all(&others) * if is_chance || is_wide_example { expected } else { hits.max(0.5) } / drawn as f64
     }
@@ -118,14 +121,15 @@ impl TableEstimate {
             return None;
         }
         let found = self.run(condition, statistics, estimator, runtime);
-        // Decoding sample values has overwritten the thread-local type catalog, so restore the statement's.
+        // Decoding the sampled rows has switched the thread-local catalog of types, so switch back to this statement's
+        // catalog.
         runtime.activate();
         known.push((condition.clone(), found.clone()));
         found
     }
 
-    /// Returns whether `condition` is cheap and safe to evaluate on the sample, and distinct counts alone do not
-    /// suffice.
+    /// Returns whether to estimate `condition` by evaluating it on the table's sample. That is done if it is cheap and
+    /// safe, and if the columns' distinct counts alone give no good estimate.
     fn needs_sample(&self, condition: &Expr, estimator: &Estimator) -> bool {
         let predicate = Predicate::of(condition, &|expr| self.is_read_by(expr, estimator));
         let is_range = match predicate.as_ref().map(|own| &own.test) {
@@ -181,8 +185,8 @@ impl TableEstimate {
     }
 }
 
-/// Returns a step size, coprime to `rows`, for walking the sample modulo `rows`. The sample is sorted, so this keeps a
-/// partial walk representative.
+/// Returns a step size for visiting all `rows` sampled rows in a scattered order (it is coprime to `rows`). The sample
+/// is sorted by key, so a scattered order stays representative even if the visit stops early.
 fn coprime_stride(rows: usize) -> usize {
     const PRIME: usize = 617;
     if rows.is_multiple_of(PRIME) { 1 } else { PRIME }

@@ -1,4 +1,5 @@
-//! Estimates the selectivity of conditions from column statistics alone (manual, 75.1), with PostgreSQL's defaults.
+//! Estimates the selectivity of conditions from column statistics alone (PostgreSQL manual, 75.1), with PostgreSQL's
+//! defaults.
 
 use pg::{
     Value, oid,

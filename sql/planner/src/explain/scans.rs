@@ -9,7 +9,8 @@ use crate::plan::{
     SystemRelation, SystemScan,
 };
 
-/// Adds "on name alias" for the object that a node reads or writes. `key` is the property name for that kind of object.
+/// Appends "on name alias" to a node's title, for the table or function that it reads or writes. `key` is the property
+/// under which the structured formats show the name.
 pub(super) fn on(
     mut node: ExplainNode,
     key: &'static str,

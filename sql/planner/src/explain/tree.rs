@@ -84,7 +84,8 @@ impl TreeBuilder<'_> {
         shown
     }
 
-    /// Explains a filter as a property of its input, if PostgreSQL's node of that kind tests conditions itself.
+    /// Shows a Filter node as a `Filter:` line of its input node, if PostgreSQL does so for that kind of input. Returns
+    /// `None` otherwise.
     fn with_filter(&mut self, filter: &Filter) -> Option<ExplainNode> {
         let scanned = match &*filter.input.kind {
             NodeKind::Values(values) if filter.is_one_time && values.columns.is_empty() => None,

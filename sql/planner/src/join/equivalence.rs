@@ -20,9 +20,11 @@ const MAX_MEMBERS: usize = 16;
 
 /// An equivalence class: columns of inner-joined items that are equal in every joined row.
 pub(super) struct Equivalence {
-    /// The equal columns. Each is a register, possibly under a binary-compatible cast.
+    /// The columns that are equal to each other. Each is a plain column reference, possibly under a binary-compatible
+    /// cast.
     pub members: Vec<Expr>,
-    /// An expression that all members equal and that reads no join item, if there is one.
+    /// A value that all members must equal, if there is one. It reads none of the joined relations, so it is constant
+    /// here.
     pub constant: Option<Expr>,
     operator: Operator,
     /// The statement's equalities between two members.
@@ -42,8 +44,8 @@ impl Equivalence {
         self.members.iter().any(|member| is_same(member, expr) && order_class(member.ty) == order_class(expr.ty))
     }
 
-    /// Finds the equivalence classes of `conditions`. `is_inner` says whether a register belongs to an inner-joined
-    /// item, and returns `None` if it belongs to no item.
+    /// Finds the equivalence classes that the equalities in `conditions` define. `is_inner` tells whether a column
+    /// belongs to an inner-joined relation, and returns `None` for a column from outside this join.
     pub fn all(
         conditions: &[Rc<Condition>],
         is_inner: &dyn Fn(ColumnId) -> Option<bool>,
@@ -75,9 +77,9 @@ impl Equivalence {
         classes
     }
 
-    /// Replaces the equalities between this class's members: removes them from `conditions`, and returns the new ones.
-    /// These equate each member with the class's constant or, without a constant, with every other member. Changes
-    /// nothing if a needed operator does not exist.
+    /// Rewrites the equalities of this equivalence class: removes the original ones from `conditions`, and returns
+    /// derived ones. If the class has a constant, each member is equated with it; otherwise with every other member.
+    /// Does nothing if a needed equality operator does not exist.
     pub fn expand(&self, conditions: &mut Vec<Rc<Condition>>, estimator: &Estimator) -> Vec<Rc<Condition>> {
         let says = |condition: &Condition, left: &Expr, right: &Expr| {
             equality(condition).is_some_and(|(_, [a, b])| {

@@ -21,15 +21,15 @@ use crate::{
 /// The relations (items) of one join, and the conditions that connect them.
 #[derive(Default)]
 pub(super) struct JoinGraph {
-    /// One vertex for each item of the join list.
+    /// One vertex for each relation that is being joined.
     pub vertices: Vec<Vertex>,
     pub clauses: Vec<JoinClause>,
     /// The conditions that read none of the joined relations, and so are tested only once.
     pub one_time: Vec<Rc<Condition>>,
-    /// The registers that the relations' own plans must output, because a join or a node above reads them.
+    /// The columns that the scans of the joined relations must output, because a join or a node above reads them.
     pub needed: BTreeSet<ColumnId>,
     equivalences: Vec<Equivalence>,
-    /// For each register, the index of the joined relation that outputs it.
+    /// For each register (value slot), the index of the joined relation that outputs it.
     owners: BTreeMap<ColumnId, usize>,
 }
 
@@ -114,7 +114,8 @@ impl JoinGraph {
         estimator: &Estimator,
     ) {
         let read = self.items_of(&condition.columns);
-        // A volatile condition without columns is tested for each joined row.
+        // A volatile condition that reads no column, such as `random() < 0.5`, must still be tested for each joined
+        // row.
         let stays = read.is_empty() && condition.is_volatile;
         let items = match on_of {
             Some(item) => read.with(item),
@@ -153,11 +154,11 @@ impl JoinGraph {
         Some(Condition::new(combine(BoolOp::Or, arms.iter().map(own_part).collect::<Option<_>>()?), estimator))
     }
 
-    /// Returns the part of the wanted order `goal` that the joined relation `item` can deliver by itself: the leading
-    /// sort keys on that relation, minus the constant ones.
+    /// Returns the part of the wanted sort order `goal` that a scan of the relation `item` alone can provide. These are
+    /// the leading sort keys that read only that relation, without the keys that are known to be constant.
     ///
-    /// Also returns a list that translates back: if the relation is sorted by `n` of these keys, element `n` is the
-    /// number of `goal`'s keys that are satisfied.
+    /// Also returns a lookup table: if the relation is sorted by the first `n` returned keys, element `n` is the number
+    /// of leading keys of `goal` by which its rows are then sorted.
     pub fn goal_for(&self, item: usize, goal: &PathGoal, estimator: &Estimator) -> (PathGoal, Vec<usize>) {
         let (mut order, mut reach, mut end) = (Vec::new(), Vec::new(), 0);
         for (expr, wanted) in goal.order.iter().take_while(|(expr, _)| !estimator.is_volatile(expr)) {
@@ -173,7 +174,8 @@ impl JoinGraph {
         }
         reach.push(end);
         let rows = goal.rows.filter(|_| end == goal.order.len() || !order.is_empty());
-        // If the relation delivers no sort key, count none as sorted, unless all wanted keys are constant.
+        // If the relation's rows are sorted by none of its keys, no key of `goal` counts as sorted. The exception is a
+        // goal whose keys are all constant.
         reach[0] = if reach[0] == goal.order.len() { end } else { 0 };
         (PathGoal { order, can_hash: goal.can_hash, rows }, reach)
     }

@@ -13,10 +13,10 @@ use crate::{
 
 /// The average number of outer rows in a lookup join's batch.
 const BATCH_ROWS: f64 = 512.0;
-/// Memoizing pays off from this many outer rows per distinct key.
+/// The minimum number of outer rows per distinct join key at which caching the inner rows (Memoize) pays off.
 const MEMOIZE_FROM_REPEATS: f64 = 4.0;
-/// A nested loop over a materialized inner side is costed for at least this many outer rows. Its real cost explodes if
-/// the outer row estimate is too low.
+/// The minimum number of outer rows assumed when costing a nested loop over a materialized inner side. This is a safety
+/// margin: such a join becomes very slow if the outer rows are underestimated.
 const LEAST_RESCANS: f64 = 4.0;
 
 #[derive(Clone)]
@@ -41,7 +41,7 @@ pub(super) struct Lookup {
     /// The parameterized plan for one outer row; `None` if it would read as much as the unparameterized plan.
     plan: Option<Rc<Node>>,
     pushed: Rc<[usize]>,
-    /// The number of distinct values of the outer registers that `plan` reads.
+    /// The estimated number of distinct values of the outer columns by which `plan` is parameterized.
     outer_values: f64,
 }
 
@@ -63,8 +63,8 @@ pub(super) fn hash_join(probe: Estimate, build: Estimate) -> Estimate {
 
 /// Returns the number of row pairs to charge for a nested loop over a materialized inner side.
 ///
-/// The count is biased so that cross joins return rows in PostgreSQL's order. Of two functions, the one with fewer rows
-/// becomes the outer side. Of two other relations, the one with more rows does.
+/// The count is biased so that a cross join picks the same outer side as PostgreSQL, and so returns rows in the same
+/// order. That is the smaller input if both are functions, and otherwise the larger one.
 fn stored_pairs(outer_rows: f64, inner: &Node, step: &Step) -> f64 {
     match *inner.kind {
         NodeKind::FunctionScan(_) if step.on.is_empty() => outer_rows * (inner.estimate.rows + 1.0),
@@ -80,7 +80,8 @@ impl Step {
 }
 
 impl Search<'_> {
-    /// Returns all candidate plans that join the relation of `step` to the already joined set `outer`.
+    /// Returns all candidate plans that join one more relation, described by `step`, to the already joined relations
+    /// `outer`.
     pub(super) fn join(&mut self, outer: &JoinSet, step: Rc<Step>) -> SqlResult<JoinSet> {
         let sorted = if outer.is_single { self.sorted_lookup(&step)? } else { None };
         let (lookup, base) = (self.lookup(&step)?, &self.bases[step.item]);
@@ -182,8 +183,9 @@ impl Search<'_> {
         pushed.retain(|at| relation.can_use(&self.graph.clauses[*at].condition));
         let mut plan = None;
         if !pushed.is_empty() && self.may_plan_again(item) {
-            // Keep the parameterized plan only if it is cheaper than reading the whole relation. A subquery's cost must
-            // halve: a mere filter also lowers its cost, but would still read it whole for each outer row.
+            // Keep the parameterized plan only if it is cheaper than reading the whole relation. For a subquery it must
+            // cost less than half. A pushed condition that only filters makes a subquery slightly cheaper too, but
+            // would rerun all of it for each outer row.
             let gain = if relation.is_table() { 1.0 } else { 2.0 };
             let node =
                 self.plan_item(item, &pushed, &PathGoal { rows: step.wanted_rows(), ..PathGoal::default() })?.node;

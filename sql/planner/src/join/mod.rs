@@ -24,7 +24,8 @@ pub use problem::{DerivedRelation, DerivedSource, JoinHost, JoinProblem, JoinTre
 
 use crate::access::{Path, Request};
 
-/// Returns the cheapest plan for the problem's goal. Passes on the errors of `host`.
+/// Returns the cheapest join plan for the sort order and row count that `problem` asks for. Fails if a callback of
+/// `host` does.
 pub fn plan(host: &mut dyn JoinHost, problem: JoinProblem) -> SqlResult<Path> {
     let JoinProblem { tree, mut needed, goal } = problem;
     needed.extend(goal.order.iter().flat_map(|(expr, _)| host.estimator().columns(expr)));

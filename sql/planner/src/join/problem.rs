@@ -17,7 +17,7 @@ use crate::{
 pub struct JoinProblem {
     /// The relations to join, with their WHERE and ON conditions.
     pub tree: JoinTree,
-    /// The registers that are read above the joins.
+    /// The columns that are needed after the joins, and so must be in their output.
     pub needed: BTreeSet<ColumnId>,
     /// The wanted order and number of rows.
     pub goal: PathGoal,
@@ -54,7 +54,7 @@ pub enum JoinTree {
     Project {
         /// The rows over which the expressions are computed.
         input: Box<JoinTree>,
-        /// The registers and their expressions, computed in this order.
+        /// The computed columns with their expressions, evaluated in this order.
         columns: Vec<(ColumnId, Expr)>,
     },
 }
@@ -64,9 +64,9 @@ pub enum JoinTree {
 pub struct DerivedRelation {
     /// Where the relation's plan comes from.
     pub source: DerivedSource,
-    /// The registers that the relation assigns.
+    /// The columns that the relation produces.
     pub columns: Vec<ColumnId>,
-    /// The outer registers that the relation reads, such as LATERAL references.
+    /// The columns from outside that the relation reads, such as LATERAL references.
     pub outer_columns: Vec<ColumnId>,
     /// Whether the relation calls a volatile function, locks or writes. It then runs only once, unless it is LATERAL,
     /// and is never read ahead.
@@ -78,7 +78,7 @@ pub struct DerivedRelation {
 /// Where the plan of a [`DerivedRelation`] comes from.
 #[derive(Clone, Debug)]
 pub enum DerivedSource {
-    /// A finished plan. Conditions are tested above it.
+    /// A relation that is already planned. No conditions can be pushed into it, so they are tested above it.
     Node(crate::plan::Node),
     /// A subquery that is not planned yet. [`JoinHost::plan_subquery`] may plan it several times, with different
     /// conditions pushed down.

@@ -18,9 +18,9 @@ use crate::{
 /// A unit of join ordering: a table, a subquery, or a nested join that is planned as a whole.
 pub(super) struct Relation {
     source: Source,
-    /// The registers that the relation assigns.
+    /// The columns that the relation produces.
     pub columns: BTreeSet<ColumnId>,
-    /// The outer registers that the relation reads.
+    /// The columns from outside that the relation reads, such as LATERAL references.
     pub outer_columns: BTreeSet<ColumnId>,
     pub is_volatile: bool,
 }
@@ -157,7 +157,7 @@ fn one_row() -> JoinTree {
     })
 }
 
-/// The registers that the parts of a relation assign and read.
+/// The columns that the parts of a relation produce, and those that they read.
 #[derive(Default)]
 struct Footprint {
     columns: BTreeSet<ColumnId>,
@@ -221,9 +221,9 @@ impl Relation {
             && self.admits(condition)
     }
 
-    /// Returns whether a join condition is safe to push into every subquery that it reads. It must compare a pushable
-    /// column using the ordering of that column's type. Any other condition might distinguish equal GROUP BY keys, or
-    /// fail on a row that the subquery filters out.
+    /// Returns whether a join condition is safe to push into every subquery that it reads. Only a plain comparison on
+    /// one of the subquery's `pushable` columns is. Any other condition might tell apart values that GROUP BY treats as
+    /// equal, or raise an error on a row that the subquery would have filtered out.
     fn admits(&self, condition: &Condition) -> bool {
         match &self.source {
             _ if condition.columns.is_disjoint(&self.columns) => true,
@@ -254,7 +254,8 @@ impl Relation {
         }
     }
 
-    /// Returns whether at most one row satisfies `conditions`, for fixed values of the outer registers.
+    /// Returns whether at most one row of the relation satisfies `conditions`, for fixed values of the other relations'
+    /// columns.
     pub fn is_unique_for(&self, conditions: &[Rc<Condition>], estimator: &Estimator) -> bool {
         let reads_row = |expr: &Expr| estimator.reads(expr, |id| self.columns.contains(&id));
         let predicates =

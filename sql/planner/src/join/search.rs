@@ -21,8 +21,8 @@ use crate::{
     plan::{Estimate, Filter, JoinType, Node, NodeKind, Sort},
 };
 
-/// Limits the join order search. With `n` relations, it keeps the `SEARCH_EFFORT / n²` cheapest relation sets of each
-/// size. For eight relations that is 70, which is still exhaustive.
+/// The work budget of the join order search. For `n` relations, the search keeps only the `SEARCH_EFFORT / n²` cheapest
+/// partial joins of each size. Up to eight relations, that keeps them all.
 const SEARCH_EFFORT: usize = 4500;
 /// Costs within this factor count as equal; the join order written in the statement then wins.
 const FUZZ: f64 = 1.01;
@@ -45,8 +45,8 @@ pub(super) struct Search<'a> {
 
 /// The plans for reading one relation (item) before any join, with only the conditions on that relation.
 pub(super) struct Base {
-    /// The candidate plans. The first is the cheapest for reading all rows; any others serve the wanted order and row
-    /// limit. Each comes with the number of wanted sort keys that it delivers.
+    /// The candidate plans, each with the number of leading ORDER BY keys that its output is already sorted by. The
+    /// first is the cheapest for reading all rows. Any others are better for the wanted order or LIMIT.
     pub plans: Vec<(Rc<Node>, usize)>,
     /// Whether the relation is known to yield at most one row.
     pub is_single: bool,
@@ -296,8 +296,8 @@ impl Search<'_> {
             (rarest, table_rows) = (rarest.min(known.selectivity), table_rows.min(known.table_rows));
             matched = matched.min(known.distinct[side] / known.distinct[1 - side]);
         }
-        // Several equalities usually form one multi-column foreign key, and so are not independent. Assume no more
-        // distinct combinations than the referenced table has rows.
+        // Do not treat several join equalities as independent, because they usually form one multi-column foreign key.
+        // Together they select at least one row in `table_rows`, the size of the referenced table.
         let matches = self.base_rows(step.item) * of_keys.max(rarest.min(1.0 / table_rows)) * of_others;
         let matches = if is_unique { matches.min(1.0) } else { matches };
         let joined = match step.join_type {
@@ -319,8 +319,8 @@ impl Search<'_> {
         }
         let mut sets = Vec::from_iter(level);
         sets.sort_by_cached_key(|(_, set)| {
-            // Add one key lookup per row as the cost of later joins, so that small results rank first. `to_bits` gives
-            // a sortable key, because positive floats sort like their bit patterns.
+            // Rank each partial join by its cost plus one key lookup per row. That stands for the later joins, and
+            // favours small results. `to_bits` makes the cost sortable: positive floats sort like their bit patterns.
             let cost = |own: &Candidate| {
                 self.goal.cost(cost::per_row(own.estimate, cost::GET, set.rows), own.presorted, self.host.estimator())
             };

@@ -35,14 +35,15 @@ pub(crate) struct Block {
     pub window_keys: Assignments,
     /// The windows, in evaluation order.
     pub windows: Vec<WindowClause>,
-    /// The computed targets: those that are not already a register of the block.
+    /// The select list expressions that must be computed, each with its result column. Plain column references are not
+    /// included.
     pub projection: Assignments,
     pub distinct: Vec<SortKey>,
     pub is_distinct_on: bool,
     pub sort: Vec<SortKey>,
     pub row_marks: Vec<RowMark>,
     pub limit: LimitClause,
-    /// The registers of the result. `rewrite` drops the unused ones.
+    /// The query block's result columns. The `rewrite` pass drops the unused ones.
     pub output: Vec<ColumnId>,
     /// Whether the block is the query of a view with `security_barrier`.
     pub is_barrier: bool,
@@ -78,8 +79,8 @@ pub(crate) struct LimitClause {
     pub with_ties: bool,
 }
 
-/// A table of a locking clause such as FOR UPDATE. It has a register for each visible column, and for each other
-/// [`crate::plan::ScanColumn`].
+/// A table whose rows a clause such as FOR UPDATE locks. Its scan provides all visible columns, and also the system
+/// values listed in [`crate::plan::ScanColumn`].
 #[derive(Clone, Debug)]
 pub(crate) struct RowMark {
     pub table: TableRelation,
@@ -93,7 +94,7 @@ pub(crate) struct RowMark {
 pub(crate) enum DerivedTable {
     Block(Block),
     Set(SetOperation),
-    /// A VALUES list: the registers of its columns, and its rows of expressions.
+    /// A VALUES list: the registers (value slots) of its columns, and its rows of expressions.
     Values(Vec<ColumnId>, Vec<Vec<Expr>>),
     Functions(FunctionCalls),
 }
@@ -115,7 +116,8 @@ pub(crate) enum SetOperator {
     Union,
     Intersect,
     Except,
-    /// The UNION between the two terms of a recursive WITH query. The register identifies the query's work table.
+    /// The UNION between the two terms of a recursive WITH query. The field is the pseudo-column that identifies the
+    /// query's work table.
     Recursive(ColumnId),
 }
 
@@ -125,7 +127,7 @@ pub(crate) struct FunctionCalls {
     pub alias: String,
     /// Each function call, with the names and types of the columns that it returns.
     pub calls: Vec<(Expr, Vec<Column>)>,
-    /// The columns of all calls, then that of WITH ORDINALITY.
+    /// The output columns: the results of all function calls, followed by the row number for WITH ORDINALITY.
     pub columns: Vec<ColumnId>,
     /// Whether the calls are inside a subquery, which may run several times.
     pub is_nested: bool,
@@ -144,7 +146,7 @@ pub(crate) enum SubLink {
         /// pulled-up view, because each use of that column gets a copy of its expression.
         readers: usize,
     },
-    /// A placeholder that is left while the subquery is moved out to be planned.
+    /// A temporary placeholder that takes the subquery's place while the planner works on it.
     Taken,
 }
 
@@ -152,13 +154,13 @@ pub(crate) enum SubLink {
 pub(crate) struct SubQuery {
     pub kind: SubLinkKind,
     pub block: Block,
-    /// The comparison with the block's output, for ANY, ALL and a row comparison.
+    /// For ANY, ALL and row comparisons: the expression that compares the outer values with a row of the subquery.
     pub test: Option<Expr>,
-    /// The first register of the query that contains the subquery. Lower registers belong to queries further out.
+    /// The lowest column id of the query that directly contains the subquery. Lower ids belong to queries further out.
     pub level_start: ColumnId,
     /// Whether the subquery's parent query has a FROM clause.
     pub has_level_rows: bool,
-    /// For `SET (a, b) = (SELECT …)`: the registers of the updated row.
+    /// For the subquery of `UPDATE … SET (a, b) = (SELECT …)`: the columns of the row that is being updated.
     pub updated_row: Vec<ColumnId>,
 }
 
@@ -171,7 +173,8 @@ pub(crate) struct DerivedPath {
 }
 
 impl Block {
-    /// Creates a query block that outputs the registers `output` of `tree`, with no grouping, sorting or other clause.
+    /// Creates a query block that outputs the registers (value slots) `output` of `tree`, with no grouping, sorting or
+    /// other clause.
     pub fn new(tree: JoinTree, output: Vec<ColumnId>) -> Self {
         Block {
             tree,
@@ -196,7 +199,8 @@ impl Block {
         !merges && self.windows.is_empty() && self.sort.is_empty() && !self.limit.is_present()
     }
 
-    /// Returns the block's per-row assignments, in reverse order of evaluation.
+    /// Returns the lists of expressions that the query block computes for each row, last evaluated first: the target
+    /// list, the window keys, and the group keys.
     pub fn row_assignments(&self) -> impl Iterator<Item = &Assignments> {
         let group_keys = self.grouping.iter().filter(|grouping| grouping.sets.is_none());
         [&self.projection, &self.window_keys].into_iter().chain(group_keys.map(|grouping| &grouping.inputs))
@@ -215,7 +219,7 @@ impl LimitClause {
 }
 
 impl DerivedTable {
-    /// Returns the registers of the relation's result columns.
+    /// Returns the registers (value slots) of the relation's result columns.
     pub fn columns(&self) -> &[ColumnId] {
         match self {
             DerivedTable::Block(block) => &block.output,

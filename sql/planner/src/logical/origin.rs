@@ -1,5 +1,5 @@
-//! The analysed query that a block was built from. The columnar engine takes queries rather than blocks, because it
-//! orders joins and decorrelates subqueries itself.
+//! Links a query block (the planner's form of a SELECT) to the analysed query that it was built from. The columnar
+//! engine needs that original query, because it orders joins and decorrelates subqueries itself.
 
 use std::rc::Rc;
 
@@ -13,22 +13,24 @@ use crate::{
     plan::ColumnId,
 };
 
-/// For one FROM item: the register of each column (if it has one), and the item's own origin if it is a subquery.
+/// For one FROM item: the planner's id of each column that has one and, if the item is a subquery, its analysed form.
 type RelationOrigin = (Vec<Option<ColumnId>>, Option<Rc<BlockOrigin>>);
 
-/// The analysed query that a query block was built from, with the registers that correspond to its columns.
+/// The analysed query that a query block was built from, with the registers (value slots) that correspond to its
+/// columns.
 #[derive(Debug)]
 pub(crate) struct BlockOrigin {
     pub query: Query,
-    /// The register of each non-junk target.
+    /// The register (value slot) of each output column of the query. Junk targets, such as extra sort keys, are left
+    /// out.
     pub output: Vec<ColumnId>,
-    /// The registers and origin of each relation of `query`.
+    /// For each FROM item of `query`: the planner's ids of its columns and, for a subquery, its analysed form.
     pub relations: Vec<RelationOrigin>,
 }
 
 impl BlockOrigin {
-    /// Returns this query narrowed to the output `columns` and filtered by `conditions`. Returns `None` if a condition
-    /// contains a subquery or reads a register outside `columns`.
+    /// Returns the analysed query, reduced to the output `columns` and with `conditions` added as a filter. Returns
+    /// `None` if a condition contains a subquery or reads a column that is not in `columns`.
     pub fn result_query(&self, columns: &[ColumnId], conditions: &[Expr]) -> Option<Query> {
         let mut query = Query { write: None, ..self.query.clone() };
         let mut wanted = columns.iter().peekable();
@@ -76,8 +78,8 @@ impl BlockOrigin {
         Some(Query { relations, from, filter, targets, ..Query::default() })
     }
 
-    /// Converts a register back to a column reference of the analysed query. If the register belongs inside a pulled-up
-    /// subquery, a target for it is added to that subquery.
+    /// Converts a planner column id back to a column reference of the analysed query. If the column comes from inside a
+    /// subquery, it is added to that subquery's target list.
     fn expose(&self, relations: &mut [Relation], column: ColumnId) -> Option<Expr> {
         self.relations.iter().zip(relations).enumerate().find_map(|(at, ((registers, inner), relation))| {
             if let Some(place) = registers.iter().position(|own| *own == Some(column)) {

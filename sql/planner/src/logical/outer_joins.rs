@@ -24,8 +24,8 @@ pub(crate) fn reduce_outer_joins(tree: JoinTree) -> JoinTree {
     reduce(tree, &[], &[])
 }
 
-/// Simplifies the outer joins in `tree`. `strict` are the conditions above the tree that its rows must satisfy to reach
-/// the result. `exact` is the subset of `strict` that no outer join separates from the tree.
+/// Turns outer joins in `tree` into inner or anti joins where the conditions above them allow it. `strict` are all
+/// conditions that the tree's rows must pass later. `exact` are those of them that apply before any further outer join.
 fn reduce(tree: JoinTree, strict: &[&Expr], exact: &[&Expr]) -> JoinTree {
     match tree {
         JoinTree::Inner { items, mut conditions } => {
@@ -79,7 +79,7 @@ fn is_excluded(side: &JoinTree, on: &[Expr], conditions: &[&Expr]) -> bool {
     })
 }
 
-/// If `condition` is `column IS NULL`, returns the column's register. Row types are excluded, because a non-NULL row
+/// If `condition` is `column IS NULL`, returns that column. Columns of row types are excluded, because a non-NULL row
 /// whose fields are all NULL also passes IS NULL.
 fn tested_for_null(condition: &Expr) -> Option<ColumnId> {
     match &condition.kind {

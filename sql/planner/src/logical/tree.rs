@@ -71,7 +71,7 @@ pub(crate) fn each_part<'t>(tree: &'t JoinTree, visit: &mut impl FnMut(&'t JoinT
     }
 }
 
-/// The registers that a tree assigns.
+/// Returns the columns that the relations of a join tree produce.
 pub(crate) fn tree_columns(tree: &JoinTree) -> Columns {
     let mut all = Vec::new();
     each_part(tree, &mut |part| match part {

@@ -1,4 +1,5 @@
-//! Finds the unique keys of relations, as sets of registers. An empty key means that there is at most one row.
+//! Finds the unique keys of relations, as sets of registers (value slots). An empty key means that there is at most one
+//! row.
 
 use super::{Block, DerivedTable, SetOperator};
 use crate::{
@@ -8,7 +9,8 @@ use crate::{
     plan::{ColumnId, ScanColumn, SortKey},
 };
 
-/// Returns the registers of a unique key, given its column positions; `None` if child tables may repeat a key.
+/// Returns the planner's column ids of a unique key, given the key's positions in the table. Returns `None` if child
+/// tables may repeat a key.
 fn key_columns(relation: &TableRelation, positions: impl Iterator<Item = usize>) -> Option<Vec<ColumnId>> {
     // Inheritance children may repeat a key. So may partitions, if the parent's key was created with ONLY.
     if !relation.only && relation.table.family.has_others_rows() {
@@ -18,7 +20,7 @@ fn key_columns(relation: &TableRelation, positions: impl Iterator<Item = usize>)
     positions.map(|at| Some(register(at)?.0)).collect()
 }
 
-/// Returns the registers of the primary key, which is never NULL.
+/// Returns the registers (value slots) of the table's primary key columns, which are never NULL.
 pub(crate) fn primary_key(relation: &TableRelation) -> Option<Vec<ColumnId>> {
     key_columns(relation, relation.table.key.iter().copied())
 }

@@ -10,7 +10,7 @@ use crate::{
     plan::{ColumnId, SortKey},
 };
 
-/// Accumulates the registers that the added parts of a statement read and assign.
+/// Accumulates the registers (value slots) that the added parts of a statement read and assign.
 pub(crate) struct Usage<'e> {
     estimator: &'e Estimator,
     pub read: Columns,
@@ -24,7 +24,7 @@ impl<'e> Usage<'e> {
         Usage { estimator, read: Columns::new(), assigned: Columns::new(), is_volatile: false }
     }
 
-    /// Returns the registers that are read but not assigned, and so come from outside.
+    /// Returns the outer references: the columns that are read but not produced here.
     pub fn outer_columns(&self) -> Vec<ColumnId> {
         self.read.difference(&self.assigned).copied().collect()
     }
@@ -76,7 +76,8 @@ impl<'e> Usage<'e> {
         }
     }
 
-    /// Adds the registers used by a block's clauses after FROM and WHERE. The block's output is not counted as read.
+    /// Adds the registers (value slots) used by a block's clauses after FROM and WHERE. The block's output is not
+    /// counted as read.
     pub fn clauses(&mut self, block: &Block) -> &mut Self {
         if let Some(grouping) = &block.grouping {
             self.assignments(&grouping.inputs)

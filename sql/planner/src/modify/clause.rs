@@ -42,9 +42,9 @@ fn attributes_read(clause: &Query, relation: usize) -> BTreeSet<i16> {
 }
 
 impl WritePlanner<'_, '_> {
-    /// Allocates registers for the columns that `clause` reads from its relation number `relation`. Returns the
-    /// registers, and an expression that reads each one, keyed by attribute number. `table_oid` is the attribute number
-    /// by which the clause refers to `tableoid`.
+    /// Allocates registers (value slots) for the columns that `clause` reads from its relation number `relation`.
+    /// Returns the registers, and an expression that reads each one, keyed by attribute number. `table_oid` is the
+    /// attribute number by which the clause refers to `tableoid`.
     fn row(&mut self, clause: &Query, relation: usize, table_oid: i16) -> (RowRegisters, BTreeMap<i16, Expr>) {
         let (read, columns) = (attributes_read(clause, relation), &clause.relations[relation].columns);
         let own = (1..).zip(columns).map(|(attnum, column)| {
@@ -67,8 +67,9 @@ impl WritePlanner<'_, '_> {
         (registers, exprs)
     }
 
-    /// Plans the RETURNING clause. `carried` are the values that it reads from other joined relations. The analysed
-    /// clause refers to them, and to `tableoid`, as extra columns after those of the written row.
+    /// Plans the RETURNING clause. `carried` are the values that it reads from joined tables other than the target. The
+    /// analysed clause addresses these values and `tableoid` as if they were extra columns at the end of the written
+    /// row.
     pub(super) fn returning(&mut self, carried: Vec<Expr>) -> SqlResult<Option<Returning>> {
         let Some(clause) = self.write.returning.as_deref() else { return Ok(None) };
         let next = clause.relations[0].columns.len() as i16 + 1;
@@ -91,7 +92,7 @@ impl WritePlanner<'_, '_> {
         let (&[_, FromItem::Relation(proposed)], None) = (&query.from[..], conflict.select) else {
             return Err(SqlError::unsupported("ON CONFLICT DO SELECT"));
         };
-        // A column that keeps its value needs no register.
+        // Replace the targets of the columns that SET does not assign by NULL, so that their old values are not loaded.
         let values = query.targets.iter().map(|target| target.expr.clone()).collect();
         let assigned = Vec::from_iter(assignments(&query, values, self.write.width).into_iter().map(|(at, _)| at));
         for (_, target) in query.targets.iter_mut().enumerate().filter(|(at, _)| !assigned.contains(at)) {

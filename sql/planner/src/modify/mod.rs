@@ -1,6 +1,6 @@
 //! Plans writes and row locks. The joins below them are planned like those of any query.
 //!
-//! The SQL analyser (rupg) represents a write as a query with the target list below. Brackets mark optional parts.
+//! SQL analysis represents a write as a query whose target list has the layout below. Brackets mark optional parts.
 //!
 //! ```text
 //!   INSERT   new row
@@ -31,9 +31,9 @@ use crate::{
     state::PlannerState,
 };
 
-/// Microseconds to lock one row of a batch.
+/// The estimated cost of locking one row in a batched lock request, in microseconds.
 const LOCK_COST: f64 = 3.0;
-/// Microseconds to write one row into the transaction.
+/// The estimated cost of writing one row into the transaction's buffer, in microseconds.
 const WRITE_COST: f64 = 5.0;
 
 /// The state for planning one write.
@@ -49,7 +49,7 @@ struct WriteInput {
     old_row: OldRow,
     recheck: Vec<RecheckStep>,
     actions: Vec<WriteAction>,
-    /// The values of other relations that RETURNING reads.
+    /// The values that RETURNING reads from joined tables (UPDATE … FROM, DELETE … USING), not from the target table.
     carried: Vec<Expr>,
 }
 
@@ -87,8 +87,8 @@ pub(crate) fn plan(planner: &mut dyn QueryPlanner<'_>, query: &Query) -> SqlResu
 }
 
 impl WritePlanner<'_, '_> {
-    /// Strips the wrapper query in which the analyser computes generated columns and checks. Those must run after the
-    /// BEFORE triggers instead.
+    /// Returns the query that produces the rows to write, without the wrapper that SQL analysis adds to compute
+    /// generated columns and checks. The executor computes those itself, because they must follow the BEFORE triggers.
     fn without_checks<'q>(&self, query: &'q Query) -> &'q Query {
         let mut columns = self.relation.table.iter().flat_map(|table| &table.columns);
         let may_wrap = !self.write.checks.is_empty() || columns.any(|column| column.generated.is_some());

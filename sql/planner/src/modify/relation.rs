@@ -21,7 +21,8 @@ use crate::{
 
 const ROW_OPERATIONS: [Operation; 3] = [Operation::Insert, Operation::Update, Operation::Delete];
 
-/// The tables that store the rows of `table`, with their oids. Without `descends` that is only the table itself.
+/// Returns the tables that store the rows of `table`, with their OIDs. Partitions and inheritance children are included
+/// only if `descends` is true.
 pub(super) fn members<'a>(
     state: &'a PlannerState<'_>,
     table: &'a Table,

@@ -37,20 +37,22 @@ impl ColumnarMode {
 /// Reads the rows of a query block from the columnar engine.
 #[derive(Clone, Debug)]
 pub struct ColumnarScan {
-    /// The engine's plan of the block.
+    /// The columnar engine's plan for the query block (one SELECT level).
     pub plan: Arc<dyn ColumnarPlan>,
-    /// The values of the block's parameters, computed at each start. They read no register and no subplan.
+    /// The expressions for the parameters of the columnar query, evaluated at each start. They contain no column
+    /// references and no subqueries.
     pub arguments: Vec<Scalar>,
-    /// One register for each column of the block.
+    /// The registers (value slots) that receive the query's output columns, one for each.
     pub columns: Vec<ColumnId>,
-    /// The row executor's plan for the same block, with the same registers. It runs if [`ColumnarRun::start`] gives up.
+    /// The fallback: a row-at-a-time plan for the same query, with the same output columns. It runs if the columnar
+    /// engine declines the query in [`ColumnarRun::start`].
     pub row_plan: Node,
 }
 
 /// A query without writes, row locks, outer references and volatile functions.
 #[derive(Clone, Debug)]
 pub struct ColumnarBlock {
-    /// The query, with its constants folded. `Param(n)` is the nth of [`ColumnarScan::arguments`], from 1.
+    /// The query, with its constants folded. Its parameter `$n` stands for the nth of [`ColumnarScan::arguments`].
     pub query: Query,
     /// The tables that the query reads, by OID.
     pub tables: BTreeMap<u32, ColumnarTable>,

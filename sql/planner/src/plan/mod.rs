@@ -23,9 +23,9 @@ pub use scan::*;
 pub struct Plan {
     /// The root node of the statement's plan tree.
     pub root: Node,
-    /// The registers of the result's columns, in order. Empty for a write without RETURNING.
+    /// The registers (value slots) of the result's columns, in order. Empty for a write without RETURNING.
     pub output: Vec<ColumnId>,
-    /// All registers, by [`ColumnId`].
+    /// The type and name of each register (a slot that holds one column value at run time), indexed by [`ColumnId`].
     pub columns: Vec<PlanColumn>,
     /// The subqueries of expressions, by [`SubplanId`].
     pub subplans: Vec<Subplan>,
@@ -53,21 +53,21 @@ pub struct Subplan {
     pub kind: SubplanKind,
     /// The root node of the subquery's plan.
     pub root: Node,
-    /// The registers of the subquery's result columns.
+    /// The registers (value slots) of the subquery's result columns.
     pub output: Vec<ColumnId>,
-    /// The outer registers that `root` reads, also through subplans and WITH queries. The result is cached while they
-    /// stay the same.
+    /// The columns of outer queries that the subquery reads, directly or through nested subqueries and WITH queries.
+    /// Its result is reused while their values stay the same.
     pub outer_columns: Vec<ColumnId>,
-    /// Whether the subquery must run at every evaluation, because it is volatile and correlated with its own query
-    /// level.
+    /// Whether the subquery's result must never be reused, because the subquery is volatile and reads columns of the
+    /// query that directly contains it.
     pub reruns: bool,
-    /// For a volatile subquery: the registers that it reads from its parent query. They are treated as changed at each
-    /// run, so that nodes inside the subquery do not reuse results cached for an earlier row.
+    /// For a volatile subquery: the columns of its parent query that it reads. They count as changed at each run, so
+    /// that nodes inside the subquery do not reuse results cached for an earlier row.
     pub row_columns: Vec<ColumnId>,
 }
 
 impl Subplan {
-    /// A subquery whose result depends only on the values of its outer registers.
+    /// Creates the plan of a subquery whose result depends only on the outer columns that it reads.
     pub(crate) fn new(kind: SubplanKind, root: Node, output: Vec<ColumnId>) -> Self {
         Subplan {
             kind,
@@ -80,7 +80,7 @@ impl Subplan {
     }
 }
 
-/// How the rows of a subquery become one value (manual, 9.23).
+/// How the rows of a subquery become one value (PostgreSQL manual, 9.23).
 #[derive(Clone, Debug)]
 pub enum SubplanKind {
     /// `EXISTS (SELECT …)`: true if the subquery returns a row.
@@ -108,10 +108,10 @@ pub struct CtePlan {
     pub name: String,
     /// The root node of the WITH query's plan.
     pub root: Node,
-    /// The registers of the query's result columns.
+    /// The registers (value slots) of the query's result columns.
     pub output: Vec<ColumnId>,
-    /// The registers of outer queries that this query reads. If one has changed when a scan of it starts, the query is
-    /// recomputed.
+    /// The columns of outer queries that this WITH query reads. If one has changed when a scan of the WITH query
+    /// starts, its rows are recomputed.
     pub outer_columns: Vec<ColumnId>,
     /// Whether the query modifies data, and so must run to completion when the statement ends.
     pub writes: bool,

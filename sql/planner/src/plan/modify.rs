@@ -14,17 +14,19 @@ pub use result_relation::*;
 
 use super::{Node, RecheckStep, ScanColumn};
 
-/// The registers that identify one table's row within a joined row.
+/// The registers (value slots) that identify one table's row within a joined row: its storage key and its table's OID.
 #[derive(Clone, Debug)]
 pub struct RowIdentity {
     /// The table as named in the statement, not the partition or child that stores the row. [`ScanColumn::Column`]
     /// positions refer to this table's columns.
     pub table: Table,
-    /// The register that holds the row's storage key. It is NULL if an outer join found no row of this table.
+    /// The register (value slot) that holds the row's storage key. It is NULL if an outer join found no row of this
+    /// table.
     pub key: ColumnId,
-    /// The register that holds the OID of the table, partition or inheritance child that stores the row.
+    /// The register (value slot) that holds the OID of the table, partition or inheritance child that stores the row.
     pub table_oid: ColumnId,
-    /// All registers of the table. They are reloaded if locking finds a newer version of the row.
+    /// All scanned columns of the table, each with its register (value slot). They are reloaded if locking finds a
+    /// newer version of the row.
     pub columns: Vec<(ColumnId, ScanColumn)>,
 }
 
@@ -46,7 +48,7 @@ pub struct LockRows {
 /// A table whose rows a locking clause such as FOR UPDATE locks.
 #[derive(Clone, Debug)]
 pub struct LockedTable {
-    /// The registers that identify this table's row in each input row.
+    /// The registers (value slots) that identify this table's row in each input row.
     pub row: RowIdentity,
     /// The tables that store this table's rows (itself, or its partitions or children), by OID.
     pub members: BTreeMap<u32, Table>,
@@ -62,7 +64,8 @@ impl LockRows {
         self.recheck.iter().map(RecheckStep::scalar).collect()
     }
 
-    /// Returns the registers that the node reads directly, not through an expression: each locked row's key and table.
+    /// Returns the input columns that the node reads directly, not through an expression: each locked row's key and
+    /// table OID.
     pub fn reads(&self) -> Vec<ColumnId> {
         self.tables.iter().flat_map(|table| [table.row.key, table.row.table_oid]).collect()
     }
@@ -72,7 +75,8 @@ impl LockRows {
 /// lock wait.
 #[derive(Clone, Debug)]
 pub struct ModifyTable {
-    /// The rows of INSERT, or the joined rows of the other statements.
+    /// The plan that yields the rows to insert. For UPDATE, DELETE and MERGE it yields the target rows, joined with any
+    /// other tables.
     pub input: Node,
     /// The kind of statement.
     pub kind: WriteKind,
@@ -93,7 +97,7 @@ pub struct ModifyTable {
     pub view_checks: Option<RowConditions>,
     /// The RETURNING clause. Without one, the node yields no rows.
     pub returning: Option<Returning>,
-    /// What the statement's functions and triggers can do and observe.
+    /// The side effects that the statement's functions and triggers may have, and whether they can see its writes.
     pub effects: Effects,
 }
 
@@ -104,14 +108,15 @@ pub enum OldRow {
     None,
     /// A row of a table.
     Stored {
-        /// The registers that identify the row in the input.
+        /// The registers (value slots) of the input row that identify the existing row: its storage key and its table's
+        /// OID.
         row: RowIdentity,
-        /// The register of the row's stored (encoded) value.
+        /// The register (value slot) that holds the existing row's encoded value, as it is stored.
         value: ColumnId,
         /// Whether the input is a join, and so may yield the same target row more than once.
         may_repeat: bool,
     },
-    /// A row of a view, in these registers.
+    /// The old row belongs to a view. These registers (value slots) hold its columns.
     View(Vec<ColumnId>),
 }
 
@@ -148,7 +153,7 @@ pub struct WriteAction {
 pub enum WriteCommand {
     /// INSERT, with a value for each column.
     Insert(Vec<Scalar>),
-    /// UPDATE, with the assigned columns and their new values.
+    /// UPDATE, with the position of each assigned column and the expression for its new value.
     Update(Vec<(usize, Scalar)>),
     /// Deletes the matched row.
     Delete,
@@ -163,9 +168,9 @@ pub enum OnConflict {
     Nothing,
     /// DO UPDATE: updates the existing row that conflicts with the proposed one.
     Update {
-        /// The registers of the existing row.
+        /// The registers (value slots) that hold the columns of the existing, conflicting row.
         existing: RowRegisters,
-        /// The registers of EXCLUDED.
+        /// The registers (value slots) that hold the columns of EXCLUDED, the row proposed for insertion.
         excluded: RowRegisters,
         /// The WHERE condition of DO UPDATE. The existing row is updated only if it holds.
         condition: Option<Scalar>,
@@ -174,13 +179,13 @@ pub enum OnConflict {
     },
 }
 
-/// The registers that are loaded from a written row before a clause such as RETURNING is evaluated.
+/// The registers (value slots) that are loaded from a written row before a clause such as RETURNING is evaluated.
 pub type RowRegisters = Vec<(ColumnId, RowColumn)>;
 
 /// A value of a written row that a clause such as RETURNING can read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RowColumn {
-    /// A visible column of the statement's target relation, counted from 0.
+    /// A column of the statement's target relation, by its position from 0. Hidden columns are not counted.
     Column(usize),
     /// The system column `tableoid`.
     TableOid,
@@ -193,7 +198,7 @@ pub enum RowColumn {
 /// Conditions that a written row must meet.
 #[derive(Clone, Debug)]
 pub struct RowConditions {
-    /// The registers that must be loaded from the written row before the conditions are evaluated.
+    /// The registers (value slots) that must be loaded from the written row before the conditions are evaluated.
     pub row: RowRegisters,
     /// The conditions, each with the name that its error reports.
     pub conditions: Vec<(String, Scalar)>,
@@ -202,9 +207,10 @@ pub struct RowConditions {
 /// The RETURNING clause of a write statement.
 #[derive(Clone, Debug)]
 pub struct Returning {
-    /// The registers of the written row that RETURNING reads. It may also read the node's input.
+    /// The columns of the written row that RETURNING reads, with their registers (value slots). RETURNING may also read
+    /// columns of the node's input.
     pub row: RowRegisters,
-    /// The returned columns: each one's output register and expression.
+    /// The returned columns: each one's output register (value slot) and expression.
     pub columns: Vec<(ColumnId, Scalar)>,
 }
 
@@ -232,7 +238,7 @@ impl ModifyTable {
         all
     }
 
-    /// Returns the registers that the node reads directly, not through an expression: those that hold the old row.
+    /// Returns the input columns that the node reads directly, not through an expression: those that hold the old row.
     pub fn reads(&self) -> Vec<ColumnId> {
         match &self.old_row {
             OldRow::None => Vec::new(),
@@ -241,7 +247,7 @@ impl ModifyTable {
         }
     }
 
-    /// The registers that the node itself assigns.
+    /// Returns the columns that this node itself produces, excluding those of its input.
     pub fn assigns(&self) -> Vec<ColumnId> {
         let mut rows = Vec::from_iter(self.row_conditions().map(|check| &check.row));
         rows.extend(self.returning.iter().map(|returning| &returning.row));

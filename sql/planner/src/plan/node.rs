@@ -15,10 +15,10 @@ pub struct Node {
     pub id: usize,
     /// The operator, with its inputs and parameters.
     pub kind: Box<NodeKind>,
-    /// The registers that this subtree assigns and that are read above it. A node that buffers an input's rows stores
-    /// that input's `output`. Set by the planner's last pass.
+    /// The columns (registers) that this subtree produces and that nodes above it read. A node that buffers its input's
+    /// rows needs to store only these. Set by the planner's last pass.
     pub output: Vec<ColumnId>,
-    /// The outer registers that this subtree reads. Set by the planner's last pass.
+    /// The columns of enclosing queries or join inputs that this subtree reads. Set by the planner's last pass.
     pub outer_columns: Vec<ColumnId>,
     /// Whether the rows depend only on `outer_columns`, because the subtree has no volatile function. A cached copy can
     /// then serve a rescan. Set by the planner's last pass.
@@ -34,9 +34,9 @@ pub struct Estimate {
     pub rows: f64,
     /// The average width of a row, in bytes.
     pub width: f64,
-    /// Microseconds until the first row.
+    /// The estimated time until the first row is returned, in microseconds.
     pub startup: f64,
-    /// Microseconds until the last row.
+    /// The estimated time until the last row is returned, in microseconds.
     pub total: f64,
 }
 
@@ -103,7 +103,7 @@ pub enum NodeKind {
 /// A VALUES list. One empty row represents a query without FROM; no rows represent a relation known to be empty.
 #[derive(Clone, Debug)]
 pub struct Values {
-    /// The output registers, one per column of the VALUES list.
+    /// The output registers (value slots), one per column of the VALUES list.
     pub columns: Vec<ColumnId>,
     /// The rows of the list. Each has one expression for each of `columns`.
     pub rows: Vec<Vec<Scalar>>,
@@ -114,9 +114,9 @@ pub struct Values {
 pub struct FunctionScan {
     /// The alias of the FROM item, for EXPLAIN.
     pub alias: String,
-    /// Each function call, with the registers that receive its result columns.
+    /// Each function call, with the registers (value slots) that receive its result columns.
     pub calls: Vec<(SetCall, Vec<ColumnId>)>,
-    /// For WITH ORDINALITY: the register that receives the row number, a bigint counted from 1.
+    /// For WITH ORDINALITY: the register (value slot) that receives the row number, a bigint counted from 1.
     pub ordinality: Option<ColumnId>,
 }
 
@@ -127,7 +127,7 @@ pub struct CteScan {
     pub alias: String,
     /// The index of the WITH query in [`super::Plan::ctes`].
     pub cte: usize,
-    /// One register for each of the query's columns.
+    /// The registers (value slots) that receive the WITH query's columns, one for each.
     pub columns: Vec<ColumnId>,
 }
 
@@ -136,9 +136,9 @@ pub struct CteScan {
 pub struct WorkTableScan {
     /// The alias of the FROM item, for EXPLAIN.
     pub alias: String,
-    /// The register that identifies the work table to read; see [`RecursiveUnion::work_table`].
+    /// The pseudo-column that identifies the work table to read; see [`RecursiveUnion::work_table`].
     pub work_table: ColumnId,
-    /// The output registers, one per column of the work table.
+    /// The output registers (value slots), one per column of the work table.
     pub columns: Vec<ColumnId>,
 }
 
@@ -147,7 +147,7 @@ pub struct WorkTableScan {
 pub struct TransitionScan {
     /// The transition table's name in REFERENCING.
     pub name: String,
-    /// The output registers, one per column of the transition table.
+    /// The output registers (value slots), one per column of the transition table.
     pub columns: Vec<ColumnId>,
 }
 
@@ -163,12 +163,13 @@ pub struct Filter {
     pub is_one_time: bool,
 }
 
-/// Computes expressions for each row. The input's registers stay readable.
+/// Computes expressions for each row. The input's columns remain available to the nodes above.
 #[derive(Clone, Debug)]
 pub struct Project {
     /// The plan over whose rows the expressions are computed.
     pub input: Node,
-    /// The registers and their expressions, computed in this order. An expression may read an earlier register.
+    /// The registers (value slots) and their expressions, computed in this order. An expression may read an earlier
+    /// register.
     pub columns: Vec<(ColumnId, Scalar)>,
 }
 
@@ -177,7 +178,7 @@ pub struct Project {
 pub struct ProjectSet {
     /// The plan for each of whose rows the functions are called.
     pub input: Node,
-    /// The set-returning calls with their result registers. None has a set-returning argument.
+    /// The set-returning calls with their result registers (value slots). None has a set-returning argument.
     pub calls: Vec<(ColumnId, SetCall)>,
     /// The volatile select list expressions, evaluated for each output row. As in PostgreSQL, they are evaluated one
     /// extra time per input row, in the step that finds all calls exhausted.
@@ -197,10 +198,10 @@ pub struct Limit {
     pub ties: Vec<SortKey>,
 }
 
-/// A register with its sort order. Grouping and DISTINCT use only the order's notion of equality.
+/// A sort or group key: a column with its sort order. Grouping and DISTINCT use the order only to test equality.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SortKey {
-    /// The register that holds the key's value.
+    /// The register (value slot) that holds the key's value.
     pub column: ColumnId,
     /// How the key's values are compared, including the direction and the placement of NULLs.
     pub order: SortOrder,
@@ -224,7 +225,8 @@ pub struct Distinct {
     pub input: Node,
     /// The keys by which rows are compared. NULLs count as equal.
     pub keys: Vec<SortKey>,
-    /// Whether equal keys are adjacent in the input. Otherwise they are hashed, and a spill loses the input's order.
+    /// Whether equal keys are adjacent in the input. Otherwise a hash table finds the duplicates; if it overflows to
+    /// disk, the rows lose their input order.
     pub is_sorted: bool,
 }
 
@@ -238,18 +240,18 @@ pub struct Aggregate {
     pub keys: Vec<SortKey>,
     /// Whether equal keys are adjacent in the input. Otherwise they are hashed.
     pub is_sorted: bool,
-    /// The aggregate function calls, each with the register that receives its result.
+    /// The aggregate function calls, each with the register (value slot) that receives its result.
     pub calls: Vec<(ColumnId, AggregateCall)>,
     /// The grouping sets that GROUPING SETS, ROLLUP or CUBE expand to, if any.
     pub grouping_sets: Option<GroupingSets>,
 }
 
-/// Several groupings of one input. The register of a key that is not in the row's set is NULL.
+/// The GROUPING SETS of an aggregation. In an output row, the group keys that are not in the row's set are NULL.
 #[derive(Clone, Debug)]
 pub struct GroupingSets {
     /// The grouping sets, each as positions in [`Aggregate::keys`].
     pub sets: Vec<Vec<usize>>,
-    /// Calls of GROUPING: the result's register, and the arguments as positions in [`Aggregate::keys`].
+    /// Calls of GROUPING: the result's register (value slot), and the arguments as positions in [`Aggregate::keys`].
     pub groupings: Vec<(ColumnId, Vec<usize>)>,
 }
 
@@ -264,24 +266,24 @@ pub struct Window {
     pub order: Vec<SortKey>,
     /// The window's frame clause (ROWS, RANGE or GROUPS).
     pub frame: WindowFrame,
-    /// The window function calls, each with the register that receives its result.
+    /// The window function calls, each with the register (value slot) that receives its result.
     pub calls: Vec<(ColumnId, WindowCall)>,
 }
 
 /// Which rows a join yields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JoinType {
-    /// The matching pairs.
+    /// An inner join: only the matching pairs of rows.
     Inner,
-    /// The matching pairs, and the outer rows without a match.
+    /// A left join: the matching pairs, and the outer rows without a match.
     Left,
-    /// The matching pairs, and the inner rows without a match. Only for [`HashJoin`].
+    /// A right join: the matching pairs, and the inner rows without a match. Only for [`HashJoin`].
     Right,
-    /// The matching pairs, and the rows of both sides without a match. Only for [`HashJoin`].
+    /// A full join: the matching pairs, and the rows of both sides without a match. Only for [`HashJoin`].
     Full,
-    /// Each outer row that has a match, once. The inner registers hold the first match.
+    /// A semi join: each outer row that has a match, once. The inner side's columns hold the first match.
     Semi,
-    /// Each outer row that has no match.
+    /// An anti join: each outer row that has no match.
     Anti,
 }
 
@@ -292,7 +294,7 @@ pub struct NestedLoop {
     pub join_type: JoinType,
     /// The outer input. It is scanned once, while `inner` is rescanned for each of its rows.
     pub outer: Node,
-    /// The inner input, which may read the registers of `outer`.
+    /// The inner input, which may read the columns of the current row of `outer`.
     pub inner: Node,
     /// The join conditions.
     pub conditions: Vec<Scalar>,
@@ -324,7 +326,7 @@ pub struct HashJoin {
     pub inner: Node,
     /// The hashed equalities. If there are none, every pair of rows is tested.
     pub keys: Vec<JoinKey>,
-    /// The remaining join conditions.
+    /// The join conditions other than the hash keys. They are tested on each pair of rows with equal keys.
     pub conditions: Vec<Scalar>,
 }
 
@@ -336,20 +338,21 @@ pub struct Materialize {
     pub input: Node,
 }
 
-/// Caches the rows of its input for each value of the input's outer registers.
+/// Caches the rows of its input for each combination of values of the outer columns that the input reads.
 #[derive(Clone, Debug)]
 pub struct Memoize {
     /// The plan whose rows are cached, normally the inner side of a nested loop.
     pub input: Node,
 }
 
-/// One input of an Append or set operation node. Each of its rows is copied to that node's output registers.
+/// One input of an Append or set operation node. Each of its rows is copied to that node's output registers (value
+/// slots).
 #[derive(Clone, Debug)]
 pub struct Branch {
     /// The root node of this input's plan.
     pub node: Node,
-    /// For each output column of the parent node, the register in which this input delivers it. If that is the parent's
-    /// own register, nothing is copied.
+    /// For each output column of the parent node, the register (value slot) in which this input produces it. The value
+    /// is copied to the parent's register, unless both are the same.
     pub columns: Vec<ColumnId>,
 }
 
@@ -358,7 +361,7 @@ pub struct Branch {
 pub struct Append {
     /// The input plans, in the order in which they are concatenated.
     pub branches: Vec<Branch>,
-    /// The output registers, which receive the columns of the current input row.
+    /// The output registers (value slots), which receive the columns of the current input row.
     pub columns: Vec<ColumnId>,
     /// The keys among `columns` by which the sorted branches are merged (PostgreSQL's Merge Append). If empty, the
     /// branches are concatenated.
@@ -378,7 +381,7 @@ pub struct SetOp {
     pub left: Branch,
     /// The right operand. EXCEPT removes its rows from those of `left`.
     pub right: Branch,
-    /// The output registers, one per result column.
+    /// The output registers (value slots), one per result column.
     pub columns: Vec<ColumnId>,
     /// The keys over `columns` by which rows are compared.
     pub keys: Vec<SortKey>,
@@ -387,14 +390,14 @@ pub struct SetOp {
 /// Evaluates a recursive WITH query: runs `initial` once, then repeats `recursive` until it yields no new rows.
 #[derive(Clone, Debug)]
 pub struct RecursiveUnion {
-    /// The register that identifies the work table. It gets a new value in each iteration and counts as read by
-    /// [`WorkTableScan`], so results cached above such a scan are recomputed.
+    /// A pseudo-column that identifies the work table, and gets a new value in each iteration. Every [`WorkTableScan`]
+    /// counts as reading it, so results cached above such a scan are recomputed in each iteration.
     pub work_table: ColumnId,
     /// The non-recursive term.
     pub initial: Branch,
     /// The recursive term.
     pub recursive: Branch,
-    /// The output registers, one per result column.
+    /// The output registers (value slots), one per result column.
     pub columns: Vec<ColumnId>,
     /// The keys by which duplicate rows are removed; `None` for UNION ALL.
     pub distinct: Option<Vec<SortKey>>,

@@ -8,14 +8,15 @@ use super::{ColumnId, Scalar};
 pub enum RecheckStep {
     /// Tests a condition on the new row version. The row is skipped unless it is true.
     Condition(Scalar),
-    /// Recomputes a register whose expression may depend on the new row version.
+    /// Recomputes a column whose expression may depend on the new row version.
     Assign(ColumnId, Scalar),
-    /// Retests an outer join's ON condition. Unless it is true, the listed registers (the nullable side) become NULL.
+    /// Tests an outer join's ON condition again. Unless it is true, the listed columns (the join's nullable side)
+    /// become NULL.
     OuterJoin(Scalar, Vec<ColumnId>),
 }
 
 impl RecheckStep {
-    /// The expression that the step evaluates.
+    /// Returns the expression that this step of a row recheck (EvalPlanQual) evaluates.
     pub fn scalar(&self) -> &Scalar {
         let (RecheckStep::Condition(scalar) | RecheckStep::Assign(_, scalar) | RecheckStep::OuterJoin(scalar, _)) =
             self;

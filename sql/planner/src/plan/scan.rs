@@ -28,7 +28,7 @@ pub struct Scan {
     pub table: Table,
     /// The relation's name in the statement.
     pub alias: String,
-    /// The scan's output: each register, with the column that is loaded into it.
+    /// The scan's output: each register (value slot), with the column that is loaded into it.
     pub columns: Vec<(ColumnId, ScanColumn)>,
     /// How the rows are found.
     pub access: Access,
@@ -70,8 +70,9 @@ pub enum Access {
 pub struct IndexScan {
     /// The index to read, and the bounds that determine its key ranges (spans).
     pub bounds: IndexBounds,
-    /// Bounds on later index columns, which cannot narrow the key ranges but can filter index entries. Each has the
-    /// column's position in the index, and is encoded as if that column came first. [`Scan::filter`] rechecks them.
+    /// Conditions on index columns that come too late in the key to narrow the scanned ranges. They filter index
+    /// entries before the rows are fetched, and [`Scan::filter`] tests them again. Each is paired with its column's
+    /// position in the index, and is encoded like a bound on a single-column index.
     pub later_bounds: Vec<(usize, IndexBounds)>,
     /// Whether the plan relies on the scan returning rows in index order.
     pub is_ordered: bool,
@@ -85,7 +86,7 @@ pub struct IndexScan {
 /// The TABLESAMPLE clause of a scan.
 #[derive(Clone, Debug)]
 pub struct TableSample {
-    /// `pg_proc.oid` of the method's handler.
+    /// The `pg_proc.oid` of the handler function of the TABLESAMPLE method.
     pub handler: u32,
     /// The percentage of rows to sample, a real from 0 to 100.
     pub percentage: Scalar,
@@ -94,14 +95,14 @@ pub struct TableSample {
 }
 
 impl IndexScan {
-    /// For a hash-sharded index: returns the shards whose rows must be merged to deliver index order. Returns the
-    /// unsharded default if no merge is needed.
+    /// Returns the shards of a hash-sharded index whose rows must be merged so that the scan returns them in index
+    /// order. Returns the default (no sharding) if no merge is needed.
     pub fn merged_shards(&self) -> Shards {
         if self.is_ordered && self.bounds.equal.is_empty() { self.bounds.shards } else { Shards::default() }
     }
 
-    /// Computes the key ranges to read, as [`IndexBounds::spans`] does. If the scan merges hash shards, the ranges are
-    /// not split per shard.
+    /// Computes the key ranges to read, as [`IndexBounds::spans`] does. For a scan that merges the shards of a
+    /// hash-sharded index in key order, each range is returned once, not once per shard.
     pub fn spans(&self, environment: &mut dyn Environment) -> SqlResult<Spans> {
         match self.merged_shards().is_sharded() {
             true => self.bounds.unspread_spans(environment),
@@ -114,11 +115,12 @@ impl IndexScan {
         [&self.bounds].into_iter().chain(self.later_bounds.iter().map(|(_, bounds)| bounds))
     }
 
-    /// Evaluates [`IndexScan::later_bounds`] for the current parameters and outer registers. Passes on expression
-    /// errors.
+    /// Builds the filters on index entries from [`IndexScan::later_bounds`], using the current values of parameters and
+    /// outer columns. Fails if an expression does.
     pub fn key_filters(&self, environment: &mut dyn Environment) -> SqlResult<Vec<KeyFilter>> {
         let prefix = &self.bounds.prefix;
-        // Strip the index prefix from a range end. Only the end of the whole index lacks it, and becomes the empty key.
+        // Strips the index's key prefix from a range boundary. Only the upper end of the whole index lacks that prefix;
+        // it becomes the empty key, which means unbounded.
         let tail = |key: Bytes| if key.starts_with(prefix) { key.slice(prefix.len()..) } else { Bytes::new() };
         let filters = self.later_bounds.iter().map(|(at, bounds)| {
             let ranges = bounds.spans(environment)?.into_ranges().into_iter();
@@ -190,8 +192,8 @@ pub struct SystemScan {
     pub relation: SystemRelation,
     /// The relation's name in the statement.
     pub alias: String,
-    /// The output registers, each with the name of the column loaded into it. `tableoid` yields the relation's OID. Any
-    /// other column that the generated rows lack is NULL.
+    /// The output registers (value slots), each with the name of the column loaded into it. `tableoid` yields the
+    /// relation's OID. Any other column that the generated rows lack is NULL.
     pub columns: Vec<(ColumnId, String)>,
     /// An equality by which the scan looks rows up in a hash index instead of reading all. `filter` rechecks it.
     pub key: Option<SystemKey>,

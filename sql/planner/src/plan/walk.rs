@@ -1,4 +1,4 @@
-//! Generic accessors for walking a plan: the inputs, expressions and registers of a node of any kind.
+//! Generic accessors for walking a plan: the inputs, expressions and registers (value slots) of a node of any kind.
 
 use pg::tree::Expr;
 
@@ -54,7 +54,8 @@ impl Plan {
 }
 
 impl SubplanKind {
-    /// The expressions of the subplan's test.
+    /// Returns the expressions that compare outer values with the subquery's rows, as in ANY or ALL. Other kinds have
+    /// none.
     pub fn scalars(&self) -> Vec<&Scalar> {
         match self {
             SubplanKind::Exists | SubplanKind::Scalar | SubplanKind::Row | SubplanKind::Array => Vec::new(),
@@ -103,7 +104,7 @@ impl Node {
         scalars.into_iter().map(Scalar::expr).collect()
     }
 
-    /// Returns the registers that the node reads directly, such as its sort keys, as opposed to through an expression.
+    /// Returns the columns that the node reads directly, such as its sort keys, as opposed to through an expression.
     pub(crate) fn key_columns(&self) -> Vec<ColumnId> {
         match &*self.kind {
             NodeKind::WorkTableScan(scan) => vec![scan.work_table],
@@ -121,7 +122,7 @@ impl Node {
         }
     }
 
-    /// The registers that the node itself assigns.
+    /// Returns the columns that the node itself produces, excluding those that it passes on from its inputs.
     pub(crate) fn assigned_columns(&self) -> Vec<ColumnId> {
         match &*self.kind {
             NodeKind::Scan(scan) => targets(&scan.columns),

@@ -15,8 +15,8 @@ use crate::{
     state::PlannerState,
 };
 
-/// Returns whether a left join with `right` can be removed. `conditions` are the conjuncts of ON, and `read` has the
-/// registers that are read above the join.
+/// Returns whether a left join with the right side `right` can be removed. `conditions` are the conjuncts of its ON
+/// clause, and `read` has the columns that are used above the join.
 pub(super) fn is_removable(state: &PlannerState, right: &JoinTree, conditions: &[Expr], read: &Columns) -> bool {
     let own = tree_columns(right);
     if !own.is_disjoint(read) || Usage::new(&state.estimator).trees([right]).is_volatile {
@@ -30,8 +30,8 @@ pub(super) fn is_removable(state: &PlannerState, right: &JoinTree, conditions: &
     tree_keys(right).iter().any(|key| key.iter().all(|column| fixed.contains(column)))
 }
 
-/// Returns the register that `operand` reads, if distinct register values stay distinct. A cast to `character` does not
-/// qualify, because it ignores trailing spaces.
+/// Returns the column that `operand` reads, if different values of the column always give different values of
+/// `operand`. A cast to `character` does not qualify, because it ignores trailing spaces.
 fn key_column(operand: &Expr) -> Option<ColumnId> {
     match &operand.kind {
         ExprKind::Relabel(inner, _) if operand.ty != oid::BPCHAR => key_column(inner),

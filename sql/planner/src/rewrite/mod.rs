@@ -31,7 +31,7 @@ pub(crate) fn simplify_block(state: &mut PlannerState, block: &mut Block) -> Sql
     for window in &mut block.windows {
         simplify_assignments(state, &mut window.calls, read)?;
         window.frame.start.iter_mut().chain(&mut window.frame.end).try_for_each(|offset| fold(state, offset))?;
-        // PostgreSQL computes the keys even of a window that nobody reads.
+        // Keep the PARTITION BY and ORDER BY keys even of an unused window, because PostgreSQL evaluates them too.
         add_keys(read, window.partition.iter().chain(&window.order));
     }
     block.windows.retain(|window| !window.calls.is_empty());
@@ -76,8 +76,8 @@ fn add_reads<'e>(state: &PlannerState, read: &mut Columns, exprs: impl IntoItera
     read.extend(exprs.into_iter().flat_map(|expr| state.estimator.columns(expr)));
 }
 
-/// Drops the computed columns that are not in `read`, except volatile and set-returning ones, and folds constants in
-/// the rest. One pass suffices: a computed column depends only on sort or group keys, which are always kept.
+/// Drops the computed columns that are not in `read`, unless they are volatile or set-returning. Folds constants in the
+/// remaining ones, and adds the columns that they read to `read`.
 fn simplify_assignments(state: &mut PlannerState, assignments: &mut Assignments, read: &mut Columns) -> SqlResult<()> {
     assignments
         .retain(|(column, expr)| read.contains(column) || state.estimator.is_volatile(expr) || returns_set(expr));
@@ -89,8 +89,8 @@ fn simplify_assignments(state: &mut PlannerState, assignments: &mut Assignments,
     Ok(())
 }
 
-/// Drops the GROUP BY keys that a primary key among them determines. Their registers get the values of the group's
-/// first row.
+/// Drops the GROUP BY keys that are functionally dependent on a primary key that is also grouped by. The dropped
+/// columns take their values from each group's first row.
 fn drop_dependent_keys(grouping: &mut Grouping, tree: &JoinTree) {
     if grouping.sets.is_some() || grouping.keys.len() < 2 {
         return;

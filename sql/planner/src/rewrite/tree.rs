@@ -18,7 +18,8 @@ use crate::{
     upper,
 };
 
-/// Simplifies a join tree. `read` has the registers that are read above it, and is extended by those that it reads.
+/// Simplifies a join tree. `read` has the columns that are used above the tree; those that the tree itself reads are
+/// added to it.
 pub(crate) fn simplify_tree(state: &mut PlannerState, tree: JoinTree, read: &mut Columns) -> SqlResult<JoinTree> {
     Ok(match tree {
         JoinTree::Table(table) => JoinTree::Table(simplify_table(state, table, read)?),

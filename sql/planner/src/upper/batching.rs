@@ -57,7 +57,8 @@ pub(super) fn join_subqueries(state: &mut PlannerState, mut input: Node, assignm
     input
 }
 
-/// Limits a subquery to its first row, and adds a marker register that is true for that row.
+/// Limits a subquery to its first row, and adds a boolean column that is true in that row. Returns the plan and that
+/// column.
 fn first_row(state: &mut PlannerState, root: Node) -> (Node, ColumnId) {
     let count = Some(Expr::new(ExprKind::Const(Value::Int8(1)), oid::INT8));
     let input = Stream::unordered(root).limit(&LimitClause { count, ..LimitClause::default() }, &[]).node;
@@ -77,7 +78,8 @@ fn unconditional_subplans(expr: &Expr, found: &mut Vec<SubplanId>) {
     expr.children().into_iter().take(certain_operands).for_each(|operand| unconditional_subplans(operand, found));
 }
 
-/// Returns whether reading the node's rows early has no side effects. Adds the registers that it assigns to `assigned`.
+/// Returns whether the node's rows can be read ahead without side effects. Also adds the columns that it produces to
+/// `assigned`.
 fn can_read_ahead(state: &PlannerState, node: &Node, assigned: &mut Columns) -> bool {
     assigned.extend(node.assigned_columns());
     let is_pure = match &*node.kind {
@@ -88,8 +90,8 @@ fn can_read_ahead(state: &PlannerState, node: &Node, assigned: &mut Columns) -> 
     is_pure && node.inputs().into_iter().all(|input| can_read_ahead(state, input, assigned))
 }
 
-/// Returns whether a subquery can become a lookup join. It must scan a table, be correlated with the registers `outer`,
-/// not be volatile, and be either an EXISTS or a scalar subquery with at most one row.
+/// Returns whether a subquery can become a lookup join. It must scan a table, read some of the outer columns `outer`,
+/// and not be volatile. It must also be an EXISTS, or a scalar subquery with at most one row.
 fn is_lookup(plan: &Subplan, outer: &Columns) -> bool {
     let is_single = matches!(plan.kind, SubplanKind::Scalar) && has_one_row_at_most(&plan.root);
     (is_single || matches!(plan.kind, SubplanKind::Exists))

@@ -16,7 +16,7 @@ use crate::{
 const ROWS_PER_GROUP: f64 = 10.0;
 
 /// The sort order and number of rows that a step wants from its input. Unlike in a [`PathGoal`], the sort keys are
-/// registers instead of expressions.
+/// registers (value slots) instead of expressions.
 #[derive(Clone, Default)]
 pub(super) struct Demand {
     pub order: Vec<SortKey>,
@@ -30,8 +30,8 @@ impl Demand {
         Demand { rows: rows.filter(|rows| rows.is_finite()), ..self.clone() }
     }
 
-    /// Returns what a step must demand of its input to meet this demand on its output. The step needs its input sorted
-    /// by `order`, and reads `fan_in` input rows per output row.
+    /// Derives the order and row count that a plan step needs from its input, given that `self` is wanted of its
+    /// output. The step needs its input sorted by `order`, and consumes `fan_in` input rows per output row.
     fn below(&self, order: Vec<SortKey>, can_hash: bool, fan_in: f64) -> Demand {
         // If a full sort follows this step, it reads all rows, so the row limit does not apply.
         let stops_early = self.order.is_empty() || common_prefix(&self.order, &order) > 0;
@@ -78,8 +78,8 @@ pub(super) fn group_order(block: &Block, grouping: &Grouping) -> Vec<SortKey> {
     merged(block.sort.iter().take_while(|key| grouping.keys.contains(key)).chain(&grouping.keys))
 }
 
-/// Returns the sort order and row count that a query block wants from its joins, plus the same order as sort keys.
-/// `computed` are the registers that are assigned only above the joins, so the joins cannot sort by them.
+/// Returns the sort order and row count that a query block wants from its joins. The order is also returned as a list
+/// of sort keys. `computed` are the columns that are computed only after the joins, so the joins cannot sort by them.
 pub(super) fn of_joins(
     state: &PlannerState,
     block: &Block,

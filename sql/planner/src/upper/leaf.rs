@@ -27,8 +27,8 @@ pub(crate) fn plan_values(state: &PlannerState, columns: Vec<ColumnId>, rows: Ve
 
 pub(crate) fn plan_functions(state: &PlannerState, functions: FunctionCalls) -> Node {
     let FunctionCalls { alias, calls, columns, is_nested } = functions;
-    // On a rescan, PostgreSQL calls a function again only if its arguments depend on an outer row. So store the rows of
-    // an uncorrelated call if repeating it could be noticed.
+    // On a rescan, PostgreSQL calls a function in FROM again only if its arguments depend on an outer row. To match
+    // that, store the rows of an uncorrelated call if a second call could behave differently or have side effects.
     let is_stored = is_nested
         && calls.iter().all(|(call, _)| state.estimator.columns(call).is_empty())
         && calls.iter().any(|(call, _)| matches!(tree::behaviour(call), (Volatility::Volatile, _) | (_, true)));

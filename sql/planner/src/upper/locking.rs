@@ -14,7 +14,8 @@ use crate::{
     state::PlannerState,
 };
 
-/// Plans a join tree, and the recheck steps for the tables whose registers are `locked`.
+/// Plans a join tree under FOR UPDATE or a write. Also plans the steps that recheck a joined row (EvalPlanQual) when
+/// locking finds a newer row version. `locked` identifies the locked tables by their columns.
 pub(crate) fn plan_joins(
     state: &mut PlannerState,
     tree: JoinTree,
@@ -35,7 +36,7 @@ pub(crate) fn plan_joins(
 
 struct Recheck<'e> {
     estimator: &'e Estimator,
-    /// The registers that may change when a newer row version is found.
+    /// The columns whose values may change when locking finds a newer version of a row.
     changed: Columns,
     steps: Vec<RecheckStep>,
 }
@@ -50,8 +51,8 @@ impl Recheck<'_> {
         below
     }
 
-    /// Adds the recheck steps that recompute `tree`'s columns for a newer row version. Returns the conditions in `tree`
-    /// that must be tested again.
+    /// Adds the EvalPlanQual steps that recompute the columns of `tree` when locking finds a newer version of a row.
+    /// Returns the conditions in `tree` that must then be tested again.
     fn visit(&mut self, tree: &JoinTree) -> Vec<Expr> {
         match tree {
             JoinTree::Table(table) => self.affected(Vec::new(), &table.security),

@@ -24,7 +24,8 @@ use crate::{
     state::PlannerState,
 };
 
-/// Returns the cheaper of `plain`, which aggregates all rows, and a plan with one short index scan per call.
+/// Returns the cheaper of two plans: `plain`, which aggregates all rows, or one that answers each `min` or `max` call
+/// by reading one end of an index.
 pub(super) fn choose(
     state: &mut PlannerState,
     plain: Stream,

@@ -120,7 +120,8 @@ fn plan_clauses(state: &mut PlannerState, block: &Block, demand: &Demand) -> Sql
     Ok(stream)
 }
 
-/// Plans FROM and WHERE, with the re-check for the block's locking clause.
+/// Plans FROM and WHERE. Also returns the steps that recheck a row (EvalPlanQual) if the query has a clause such as FOR
+/// UPDATE.
 fn plan_from(state: &mut PlannerState, block: &Block, demand: &Demand) -> SqlResult<(Stream, Vec<RecheckStep>)> {
     let tree = reduce_outer_joins(block.tree.clone());
     locking::check_outer_joins(&tree, &block.row_marks)?;

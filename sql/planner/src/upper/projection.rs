@@ -50,8 +50,8 @@ pub(super) fn project(
         let rows = calls.iter().map(|(_, call)| call_rows(state, call)).fold(1.0, f64::max);
         let per_row = row_cost(state, calls.iter().map(|(_, call)| call)) + rows * cost::ROW;
         let estimate = cost::per_row(node.estimate, per_row, node.estimate.rows * rows);
-        // Evaluate the volatile select list expressions in this ProjectSet node, as PostgreSQL does, unless a remaining
-        // expression still needs the results of its set-returning calls.
+        // As in PostgreSQL, the topmost ProjectSet node also evaluates the volatile select list expressions. This node
+        // is the topmost if no remaining expression reads the results of its set-returning calls.
         let results: Columns = calls.iter().map(|(column, _)| *column).collect();
         let is_top = assignments.iter().all(|(_, expr)| state.estimator.columns(expr).is_disjoint(&results));
         let volatile = assignments.extract_if(.., |(_, expr)| is_top && state.estimator.is_volatile(expr));
@@ -70,7 +70,7 @@ pub(super) fn project(
 }
 
 /// Removes the innermost set-returning calls from `assignments`, and returns them. Each call is replaced by a reference
-/// to the register of its result.
+/// to the register (value slot) of its result.
 fn take_innermost_sets(state: &mut PlannerState, assignments: &mut Assignments) -> Assignments {
     let is_innermost =
         |expr: &Expr| matches!(&expr.kind, ExprKind::Func(call) if call.retset && !call.args.iter().any(returns_set));

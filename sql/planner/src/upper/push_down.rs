@@ -70,7 +70,8 @@ pub(super) fn below_assignments(state: &PlannerState, assignments: &Assignments,
     (is_complete && !returns_set(&expr)).then_some(expr)
 }
 
-/// Returns whether volatile functions would run as often as in PostgreSQL with `condition` pushed into the block.
+/// Returns whether `condition` can be pushed into the subquery `block` without calling volatile functions more or less
+/// often than PostgreSQL would.
 fn keeps_call_counts(state: &PlannerState, block: &Block, condition: &Expr) -> bool {
     let is_volatile = state.estimator.is_volatile(condition);
     if block.grouping.as_ref().is_some_and(|grouping| grouping.sets.is_some()) || has_row_subplan(state, condition) {
@@ -85,8 +86,8 @@ pub(super) fn has_row_subplan(state: &PlannerState, condition: &Expr) -> bool {
     condition.find(0, &mut |part, _| as_subplan(part).filter(|_| !state.estimator.columns(part).is_empty())).is_some()
 }
 
-/// Rewrites a condition on the block's output for HAVING, or for WHERE if there is no grouping; `None` if that is
-/// unsafe.
+/// Rewrites a condition on a subquery's output so that it can go into the subquery's HAVING, or into its WHERE if it
+/// has no grouping. Returns `None` if that could change the result.
 pub(super) fn below_targets(state: &PlannerState, block: &Block, condition: &Expr) -> Option<Expr> {
     let read = state.estimator.columns(condition);
     let own = || read.iter().filter(|column| block.output.contains(column));
@@ -125,8 +126,8 @@ pub(crate) fn pushable_columns(state: &PlannerState, derived: &DerivedTable) -> 
         block.grouping.iter().try_fold(expr, |expr, grouping| below_groups(state, grouping, &expr))
     };
     let is_pushable = |at: &usize| match derived {
-        // Only plain columns qualify, not computed ones. PostgreSQL pushes no join condition into a subquery, so a
-        // query may rely on the subquery's WHERE to filter out rows on which the computation would fail.
+        // Push join conditions only onto plain columns, not computed ones. A pushed condition could evaluate the
+        // computation on rows that the subquery's WHERE rejects, and so raise an error that PostgreSQL would not.
         DerivedTable::Block(block) => {
             in_from(block, *at).is_some_and(|expr| as_column(without_relabeling(&expr)).is_some())
         }

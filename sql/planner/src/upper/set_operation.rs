@@ -38,7 +38,7 @@ pub(super) fn plan_set(
         let demand = Demand { order: input_order(set, input, &demand.order), ..demand };
         inputs.push((plan_block(state, input, conditions, &demand)?, demand.order));
     }
-    // A Merge Append pays off if it saves sorting some input.
+    // Merging sorted inputs (Merge Append) is cheaper than sorting the result if some input is already sorted.
     let is_sorted = |(input, order): &(Stream, Vec<SortKey>)| common_prefix(&input.order, order) > 0;
     let is_encodable = demand.order.iter().all(|key| key.order.is_encodable());
     let merges =
@@ -56,8 +56,8 @@ pub(super) fn plan_set(
     Ok(stream.filter(state, above))
 }
 
-/// Returns whether `condition` is pushed into the inputs. If the operation compares rows, a volatile condition is only
-/// pushed if every input accepts it, as in PostgreSQL.
+/// Returns whether `condition` can be pushed down into the inputs of a set operation. Except for UNION ALL, a volatile
+/// condition is pushed only if every input accepts it, as in PostgreSQL.
 fn moves_into_inputs(state: &PlannerState, set: &SetOperation, condition: &Expr) -> bool {
     let takes = |input: &Block| {
         let Some(own) = input_condition(state, set, input, condition).and_then(|own| below_targets(state, input, &own))

@@ -12,8 +12,8 @@ use crate::{
 
 pub(super) struct Stream {
     pub node: Node,
-    /// The sort order of the rows. A key may be a register that is not computed yet, if the rows are already sorted by
-    /// its expression.
+    /// The sort order of the rows. A sort key may be a column that is computed only later, if the rows are already
+    /// sorted by that column's expression.
     pub order: Vec<SortKey>,
 }
 

@@ -36,7 +36,7 @@ impl Holder {
     }
 }
 
-/// Encodes the holders of a lock as its record.
+/// Encodes the list of sessions that hold an advisory lock, for storage.
 pub fn encode(holders: &[Holder]) -> Bytes {
     let mut out = BytesMut::with_capacity(1 + holders.len() * 13);
     out.put_u8(VERSION);
@@ -48,7 +48,7 @@ pub fn encode(holders: &[Holder]) -> Bytes {
     out.freeze()
 }
 
-/// Decodes a lock's record; `None` if it is corrupt.
+/// Decodes the stored list of sessions that hold an advisory lock; `None` if it is corrupt.
 pub fn decode(mut record: Bytes) -> Option<Vec<Holder>> {
     if record.is_empty() || record.get_u8() != VERSION || !record.len().is_multiple_of(13) {
         return None;
@@ -132,8 +132,8 @@ impl HeldLocks {
     pub fn place(&self) -> usize {
         self.order.len()
     }
-    /// Releases all but the first `place` transaction-level acquisitions. Returns the locks that are thereby freed, or
-    /// downgraded from exclusive to shared.
+    /// Releases the transaction-level locks taken after the position `place`, which is a count of acquisitions. Returns
+    /// the locks that become free, or that are downgraded from exclusive to shared.
     pub fn end_since(&mut self, place: usize) -> Vec<Name> {
         let mut gone = Vec::new();
         for (name, shared) in self.order.split_off(place.min(self.order.len())) {

@@ -13,8 +13,8 @@
 //! reports whether the node's catalog lease is still valid. This is safe because a session with advisory locks is
 //! terminated when that lease cannot be renewed.
 //!
-//! Locks may outlive the session's transaction, so a session queues with a separate transaction, the *owner*. For
-//! deadlock detection the two are paired as twins: while one waits, the other counts as blocked (`kv::deadlock`).
+//! Locks may outlive the session's transaction, so a session queues with a separate transaction, the *owner*. Deadlock
+//! detection treats both as one: while either waits, the other counts as blocked too (`kv::deadlock`).
 //!
 //! | file | |
 //! | --- | --- |
@@ -46,7 +46,8 @@ pub use self::{holders::Scope, name::Name};
 
 /// Maximum number of advisory locks per session. Each takes a row lock in some leader's memory.
 const MAX_LOCKS: usize = 10_000;
-/// Backoff for polling the holder record, which is needed when a leader change has lost the lock's queue.
+/// The first pause between polls of an advisory lock's stored list of holders. Waiters poll when a leader change has
+/// lost the lock's in-memory wait queue.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const MAX_PAUSE: Duration = Duration::from_millis(200);
 /// Maximum attempts to remove the session from a lock's stored list of holders. After that, the entry stays until
@@ -64,8 +65,8 @@ pub struct SessionAdvisoryLocks {
     state: Mutex<State>,
 }
 
-/// The start timestamps of a session's two transactions: the one that queues for advisory locks, and its SQL
-/// transaction. Deadlock detection treats them as one waiter.
+/// The start timestamps of a session's SQL transaction, and of the helper transaction in which it waits for advisory
+/// locks. Deadlock detection treats both transactions as one waiter.
 #[derive(Default)]
 struct PairedTxns {
     owner: PairedTxnId,
@@ -75,14 +76,15 @@ struct PairedTxns {
 #[derive(Default)]
 struct State {
     held: HeldLocks,
-    /// How often the gateway's catalog lease had lapsed when the session took its first lock. After another lapse the
-    /// locks are lost.
+    /// The number of times that this node's catalog lease had expired when the session took its first advisory lock. If
+    /// the lease expires once more, the session has lost its locks.
     lapses: u64,
-    /// The separate transaction that holds the row locks which serve as the advisory locks' wait queues.
+    /// The helper transaction in which the session waits for and holds advisory locks. Each advisory lock is backed by
+    /// a row lock of this transaction, which makes other sessions queue.
     owner: Option<Txn>,
     /// The number of lock requests in progress that use `owner`.
     asking: usize,
-    /// The background release in progress. Later acquisitions and releases wait for it.
+    /// The background task that is releasing advisory locks, if any. Later lock and unlock calls wait for it.
     freeing: Option<Shared<BoxFuture<'static, ()>>>,
     /// `lock_timeout`; `None` means no limit.
     timeout: Option<Duration>,
@@ -130,7 +132,7 @@ impl SessionAdvisoryLocks {
         })
     }
 
-    /// Fails with 57P01 if the session has lost its locks because the gateway's lease lapsed.
+    /// Fails with 57P01 if the session has lost its advisory locks because this node's catalog lease expired.
     pub fn check(&self) -> SqlResult<()> {
         if self.are_lost() { Err(SqlError::locks_lost()) } else { Ok(()) }
     }
@@ -140,7 +142,8 @@ impl SessionAdvisoryLocks {
         self.state.lock().timeout = timeout;
     }
 
-    /// Returns whether the gateway's lease has lapsed while the session held locks, so that others may have taken them.
+    /// Returns whether this node's catalog lease has expired while the session held advisory locks. Other sessions may
+    /// then have taken those locks.
     pub fn are_lost(&self) -> bool {
         self.lost(&self.state.lock())
     }
@@ -155,20 +158,20 @@ impl SessionAdvisoryLocks {
         !self.state.lock().held.is_empty()
     }
 
-    /// Returns the start timestamp of the transaction that represents the session in the lock queues.
+    /// Returns the start timestamp of the helper transaction in which the session waits for advisory locks, if any.
     pub(crate) fn owner(&self) -> Option<proto::Timestamp> {
         self.state.lock().owner.as_ref().map(Txn::start_ts)
     }
 
-    /// Pairs the session's new SQL transaction with the transaction that queues for its advisory locks, so that
-    /// deadlock detection treats both as one waiter.
+    /// Records that the session has begun the SQL transaction `txn`. The session waits for advisory locks in a separate
+    /// helper transaction, and deadlock detection must treat both as one waiter.
     pub(crate) fn begins(&self, txn: &Txn) {
         txn.pair_with(&self.paired_txns.owner);
         self.paired_txns.transaction.set(txn.start_ts());
     }
 
-    /// Records that the session's SQL transaction has ended. Deadlock detection stops treating it as one waiter with
-    /// the transaction that queues for the session's advisory locks.
+    /// Records that the session's SQL transaction has ended, so that deadlock detection stops linking it to the
+    /// session's advisory locks.
     pub(crate) fn ends(&self) {
         self.paired_txns.transaction.set(proto::Timestamp::ZERO);
     }
@@ -260,7 +263,7 @@ impl SessionAdvisoryLocks {
         self.free(gone);
     }
 
-    /// Waits until the background releases in progress have finished.
+    /// Waits until the background task that releases this session's advisory locks has finished.
     pub(crate) async fn freed(&self) {
         let freeing = self.state.lock().freeing.clone();
         if let Some(freeing) = freeing {
@@ -288,7 +291,8 @@ impl SessionAdvisoryLocks {
         Holder { gateway: self.gateway, pid: self.pid, shared }
     }
 
-    /// Adds this session to the lock's holder record once the record lists no live conflicting holder.
+    /// Adds this session to the lock's stored list of holders, after waiting until no live holder conflicts with it.
+    /// Returns `false` if it would have to wait and `ask.wait` is false.
     async fn enter(&self, ask: &AdvisoryRequest) -> SqlResult<bool> {
         let (me, key) = (self.me(ask.shared), ask.name.holders());
         let until = self.state.lock().timeout.map(|limit| self.config.clock.now() + limit);
@@ -433,7 +437,8 @@ async fn read(txn: &Txn, key: &[u8]) -> SqlResult<Vec<Holder>> {
     decode(record).ok_or_else(|| SqlError::new(SqlState::DATA_CORRUPTED, "the record of an advisory lock is damaged"))
 }
 
-/// Commits holder records. Returns `false` on a write conflict or an unknown outcome; the caller then retries.
+/// Writes and commits the stored lists of advisory lock holders. Returns `false` on a write conflict or an unknown
+/// outcome; the caller then retries.
 async fn write(txn: Txn, records: &[(Bytes, Vec<Holder>)]) -> SqlResult<bool> {
     for (key, holders) in records {
         match holders.is_empty() {

@@ -5,9 +5,10 @@ use proto::keyspace::{PREFIX_LEN, SQL_KEYSPACE, index_prefix};
 
 /// The id of the system table that stores advisory locks.
 pub const TABLE: u32 = 8;
-/// The index id in the keys of the holder records, which list the sessions that hold each advisory lock.
+/// The index id (a part of the key prefix) of the records that list the sessions holding each advisory lock.
 const HOLDERS: u32 = 0;
-/// The index id in the keys that serve as wait queues. Sessions take row locks on these keys but never write them.
+/// The index id (a part of the key prefix) of the keys on which sessions queue for advisory locks. Sessions take row
+/// locks on these keys but never write them.
 const QUEUES: u32 = 1;
 /// The length in bytes of an encoded lock name: one byte for its form, and eight for its value.
 const NAME_LEN: usize = 9;
@@ -39,7 +40,7 @@ impl Name {
         key.freeze()
     }
 
-    /// Returns the key of the lock's holder record.
+    /// Returns the key of the record that lists the sessions holding this lock.
     pub fn holders(self) -> Bytes {
         self.key(HOLDERS)
     }

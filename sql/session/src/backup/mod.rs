@@ -33,13 +33,13 @@ const PAGE_BYTES: u64 = 256 << 10;
 /// The description of a backup that has begun: its snapshot, its catalog, and the key ranges to export.
 #[derive(Debug)]
 pub struct Contents {
-    /// The id of the hold that keeps dropped tables from being deleted during the backup.
+    /// The id of the record that postpones the deletion of dropped tables during the backup.
     pub hold: u64,
     /// The timestamp of the backup's snapshot.
     pub ts: Timestamp,
     /// An id greater than all row ids and namespace ids in the snapshot.
     pub next_id: u64,
-    /// The system tables, and the names of the public KV service's namespaces.
+    /// The backup's metadata: the rows of the system tables, and the list of the key-value API's namespaces.
     pub catalog: SortedRun,
     /// The key ranges to export in addition to `catalog`, in key order.
     pub ranges: Vec<KeyRange>,
@@ -104,8 +104,8 @@ fn without(range: KeyRange, mut holes: Vec<KeyRange>) -> Vec<KeyRange> {
 }
 
 impl Gateway {
-    /// Begins a backup: takes a snapshot, and a hold that keeps dropped tables from being deleted. Temporary objects
-    /// and dropped data are left out. Fails with 55000 during a restore.
+    /// Begins a backup: takes a snapshot, and postpones the deletion of dropped tables until the backup ends. Temporary
+    /// objects and dropped data are left out. Fails with 55000 during a restore.
     pub async fn begin_backup(&self) -> SqlResult<Contents> {
         let hold = hold::take(self.client()).await?;
         let txn = self.client().begin().await?;
@@ -132,14 +132,15 @@ impl Gateway {
         })
     }
 
-    /// Keeps the backup's snapshot readable for another `hold::TERM`. Fails with 55000 when the hold has lapsed.
+    /// Keeps a running backup's data from being deleted for another `hold::TERM`. Fails with 55000 if the backup was
+    /// not renewed in time and has lost that protection.
     pub async fn renew_backup(&self, hold: u64, ts: Timestamp) -> SqlResult<()> {
         hold::renew(self.client(), hold).await?;
         self.pin(ts);
         Ok(())
     }
 
-    /// Ends a backup: releases its hold, so that dropped tables can be deleted again.
+    /// Ends a backup. Removes the record `hold`, which postponed the deletion of dropped tables during the backup.
     pub async fn end_backup(&self, hold: u64) -> SqlResult<()> {
         hold::release(self.client(), hold).await
     }

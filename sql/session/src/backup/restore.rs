@@ -1,7 +1,7 @@
 //! Restore into a new cluster. Tables keep their ids, so rows are loaded under the keys that they had.
 //!
-//! Two catalog counters record the state of a restore. `RESTORED` identifies the backup by its timestamp. `NEXT_ID` has
-//! the value `RESTORING` until the catalog is written, which prevents the creation of objects.
+//! Two catalog counters record the state of a restore. `RESTORED` holds the backup's timestamp. `NEXT_ID`, the counter
+//! for object ids, holds the special value `RESTORING` until the restore ends, so that no object can be created.
 
 use bytes::Bytes;
 use catalog::{
@@ -95,8 +95,8 @@ impl Gateway {
         if !data_ranges().iter().any(|range| range.contains(first) && range.contains(last)) {
             return Err(misplaced());
         }
-        // Check that the restore is still running at the same timestamp that the rows are loaded with. Then even a
-        // delayed load is older than every write made after the restore.
+        // Use one timestamp both to check that the restore is still running and to write the rows. Then even a delayed
+        // load cannot overwrite anything that was written after the restore.
         let txn = self.client().begin().await?;
         if stage(&txn, backup).await? != Stage::Loading {
             return Err(refused("no restore of this backup is under way"));

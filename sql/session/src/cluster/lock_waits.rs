@@ -58,10 +58,10 @@ fn waits<'a>(
     waits
 }
 
-/// The state of `log_lock_waits` on one node. A task calls [`LockWaitLog::poll`] every [`LockWaitLog::INTERVAL`].
+/// Implements `log_lock_waits` on one node. A task calls [`LockWaitLog::poll`] every [`LockWaitLog::INTERVAL`].
 ///
-/// Polling adds no work to statements. Other nodes are asked for their locks only while a statement of a session with
-/// the setting has run for a whole interval.
+/// A poll asks the other nodes for their locks only if a session with the setting enabled has been running a statement
+/// for at least one interval.
 #[derive(Debug, Default)]
 pub struct LockWaitLog {
     /// For each waiting statement (process id, start time): when its wait was first seen, in µs, and whether the wait

@@ -2,11 +2,11 @@
 //!
 //! ```text
 //!   flaredb.regions        one row per region: boundaries (also decoded), table and index, leader, size, load,
-//!                          running operator, placement policy and its violations
+//!                          running PD operator (scheduling action), placement policy and its violations
 //!   flaredb.placement      the placement policies of the cluster, of the system tables, and of tables that set or inherit one
 //!   flaredb.region_peers   one row per replica: store, role, replication lag
 //!   flaredb.stores         one row per store
-//!   flaredb.operators      PD's running and recently finished operators
+//!   flaredb.operators      PD's running and recently finished scheduling actions on regions, such as splits
 //!   flaredb.locks          one row per held or awaited row lock (also in pg_locks, under PostgreSQL's names)
 //!   flaredb.transactions   a row for each transaction that a session of any node has open (pg_stat_activity has the sessions)
 //!   flaredb.statements     a row for each kind of statement that has run, while some database has pg_stat_statements
@@ -14,7 +14,7 @@
 //!   flaredb.namespace_grants   a row for each role with privileges on a namespace of the public KV service
 //! ```
 //!
-//! Unlike the system tables of `catalog` they are not part of a catalog snapshot: their rows are fetched when a statement runs.
+//! The rows of these views are fetched when a statement runs. They are not part of a catalog snapshot.
 
 mod jobs;
 pub(crate) mod lock_waits;

@@ -206,8 +206,8 @@ async fn placement(rows: &mut SystemTable, catalog: &CatalogSnapshot, pd: &dyn k
     };
     let default = catalog.default_policy()?;
     push("cluster", None, &(&default).into());
-    // The system tables' placement policy depends on the tables of all databases, so read it from PD's own region,
-    // which has the same policy.
+    // The system tables' placement policy cannot be computed from this database's catalog alone. So take it from the
+    // first region, which stores PD's data and has the same policy.
     let first = pd.regions(&KeyRange::default(), 1).await?.pop();
     push("system", None, &first.and_then(|status| status.placement?.policy).unwrap_or_default());
     for table in catalog.tables() {

@@ -42,7 +42,8 @@ pub struct Input {
     /// The columns filled from a sequence, each with the expression that casts the sequence's value to the column's
     /// type.
     drawn: Vec<(usize, Scalar)>,
-    /// The table whose constraints are checked while parsing, so that an error can name its line.
+    /// The target table, if its constraints are to be checked during parsing. Checking that early lets an error name
+    /// its input line.
     target: Option<Target>,
     source: Source,
     /// Number of the line or tuple read last, from 1.

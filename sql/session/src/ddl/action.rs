@@ -165,7 +165,8 @@ pub(super) fn switch_triggers(
     for trigger in triggers(table.id) {
         let target = format!("{}{}.{}", if only { "ONLY " } else { "" }, quoted(&table.schema), quoted(&table.name));
         let mut new = (**trigger).clone();
-        // This statement replaces the trigger's earlier ENABLE and DISABLE statements.
+        // A trigger is stored as the SQL statements that define it. Replace its earlier ENABLE or DISABLE statement
+        // with the new one.
         new.statements
             .retain(|statement| !statement.starts_with(if only { "ALTER TABLE ONLY " } else { "ALTER TABLE " }));
         new.statements.push(format!("ALTER TABLE {target} {verb} TRIGGER {}", quoted(&trigger.name)));

@@ -168,7 +168,8 @@ impl AlterScope<'_> {
         };
         let source = match (source, new.columns[at].default.clone()) {
             (Some(source), _) => Some(source),
-            // The domain's default and constraints apply to each row.
+            // The column has no default of its own, but its type is a domain. Evaluate the domain's default and
+            // constraints for each existing row.
             (None, None) if pending.catalog.has_domain(new.columns[at].column_type.pg_type.oid()) => {
                 let parts = pending.catalog.parts_of_type(new.columns[at].column_type.pg_type.oid());
                 if parts.iter().filter_map(|id| pending.catalog.object(*id)).any(|part| !part.tables.is_empty()) {

@@ -20,7 +20,8 @@ use super::{
     sequence,
 };
 
-/// Subcommands run in the order of their passes, as in PostgreSQL 15. Within a pass they keep the order of the text.
+/// The phases of an ALTER TABLE, in execution order, as in PostgreSQL 15. Each subcommand belongs to one phase.
+/// Subcommands of the same phase run in the order in which they were written.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Pass {
     Drop,
@@ -28,8 +29,8 @@ enum Pass {
     /// DROP of a column that a USING clause reads. It runs after the type change, because USING sees the old row.
     LateDrop,
     AddColumn,
-    /// ADD CONSTRAINT subcommands start in this pass, and then move to the pass for their kind of constraint. That way
-    /// they run after the constraints of new columns.
+    /// The phase in which each ADD CONSTRAINT is requeued into the later phase for its kind of constraint. It thereby
+    /// runs after the constraints that are declared on new columns.
     AddConstraint,
     NotNull,
     UsingIndex,
@@ -266,8 +267,8 @@ async fn change_with_children(
     partition::check_keys(pending, table.id).map(|()| notices)
 }
 
-/// Keeps only the last ALTER TYPE of each column, because each one computes from the old row. Fails with 0A000 if an
-/// earlier one changes the type.
+/// Returns `actions` with only the last ALTER COLUMN TYPE of each column. Each conversion reads the old row, so only
+/// the last one matters. Fails with 0A000 if a removed subcommand would have changed the column's type.
 fn without_superseded(
     catalog: &CatalogSnapshot,
     table: &Table,
@@ -294,7 +295,7 @@ fn without_superseded(
 
 /// Returns the positions of the columns that the USING clauses of ALTER COLUMN TYPE read.
 ///
-/// Fails with 0A000 if an earlier subcommand changes such a column's type. PostgreSQL would read the old values.
+/// Fails with 0A000 if a USING clause reads a column whose type an earlier subcommand changes.
 fn read_by_using(table: &Table, actions: &[AlterAction]) -> SqlResult<Vec<usize>> {
     let (mut read, mut retyped) = (Vec::new(), Vec::new());
     for action in actions {

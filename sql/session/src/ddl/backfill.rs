@@ -71,11 +71,11 @@ pub async fn load(
     loader.finish().await.map(|()| has_entries).map_err(not_created)
 }
 
-/// Like `load`, but writes the index entries at `snapshot`, the read timestamp of the transaction `older`. That
+/// Bulk-loads a new index with its entries backdated to `snapshot`, the read timestamp of the transaction `older`. That
 /// transaction can then use the index that it has just created.
 ///
-/// Writes nothing and returns `false` if the rows seen by `older` and by `reader` give different entries, or if the
-/// entries do not fit in one bulk-load chunk.
+/// `reader` sees the table's current rows. If those give other entries than the rows at `snapshot`, or if the entries
+/// exceed `CHUNK_BYTES`, this writes nothing and returns `false`.
 pub async fn load_at(
     (gateway, reader): (&Gateway, &Txn),
     (older, snapshot): (&Txn, Timestamp),
@@ -165,7 +165,7 @@ pub async fn beside_writers(
             Ok(None) => return Ok(()),
             Ok(Some((last, count))) => {
                 transaction.backend.progresses(count, 0);
-                // No row key is a prefix of another, so this skips only `last`.
+                // Continue after the row `last`. No row key is a prefix of another, so `prefix_end` skips no other row.
                 rest = KeyRange::new(prefix_end(&last), rest.end);
                 (rows, since) = ((rows * 2).min(BATCH_ROWS), clock.now());
             }

@@ -1,7 +1,7 @@
-//! COMMENT ON tables, their parts, sequences and the schema `public`. Other objects store the COMMENT with their
-//! defining statements.
+//! COMMENT ON for tables (with their columns, indexes and constraints), sequences and the schema `public`.
 //!
-//! Each comment is an object of the kind `Note`. It identifies its subject by oids, so renaming does not affect it.
+//! Each such comment is a catalog object of the kind `Note`. It identifies its subject by oids, so renaming does not
+//! affect it. Comments on other objects are stored with the SQL statements that define those objects.
 
 use std::sync::Arc;
 
@@ -19,8 +19,8 @@ use pg::{Address, ObjectKind, comment::CommentTarget, dependencies::PG_NAMESPACE
 
 use super::PendingDdl;
 
-/// Resolves the target of a COMMENT ON. Returns the target's address, and the object that the user must own to set the
-/// comment. Returns `None` for targets whose comment is stored in their own definition.
+/// Resolves the target of a COMMENT ON. Returns the target's identity, and the object that the user must own to set the
+/// comment. Returns `None` if the comment is stored with an SQL definition instead, as for a user's schema.
 pub fn find(catalog: &CatalogSnapshot, commented: &CommentTarget) -> SqlResult<Option<(Address, Securable)>> {
     let (holder, class) = match commented {
         CommentTarget::Schema(name) if name == PUBLIC_SCHEMA => {

@@ -92,8 +92,8 @@ fn add_references(
     Ok(())
 }
 
-/// Assigns ids to a new table and its parts, and returns its descriptor. Adds its sequences to `pending`. Also reserves
-/// `more` ids for the foreign keys, which the caller adds.
+/// Assigns ids to a new table and its sequences, indexes and checks, and returns its descriptor. Adds the sequences to
+/// `pending`. `more` is the number of extra ids to reserve for the foreign keys that the caller will add.
 async fn made(
     gateway: &Gateway,
     pending: &mut PendingDdl,
@@ -317,8 +317,10 @@ pub fn read_key(primary: &KeyClause, columns: &[ColumnDescriptor]) -> SqlResult<
     Ok(Key { name, columns, deferral, hash_shards })
 }
 
-/// Chooses the key that rows are stored by: the primary key, or else a new hidden row id. Makes the primary key's
-/// columns NOT NULL. Returns the key's name, its columns, and the index of a deferrable primary key.
+/// Chooses the key under which rows are stored: the primary key, or a new hidden row id if the primary key is missing
+/// or deferrable. Makes the primary key's columns NOT NULL.
+///
+/// Returns the key's name, its columns, and the unique index that enforces a deferrable primary key.
 fn keyed_by(
     key: Option<Key>,
     table: &str,

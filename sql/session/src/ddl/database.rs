@@ -30,7 +30,8 @@ fn check_free(catalog: &CatalogSnapshot, name: &str) -> SqlResult<()> {
     }
 }
 
-/// Runs a database statement in `pending`, and returns notices for the client. `all` is the catalog of all databases.
+/// Runs CREATE, ALTER or DROP DATABASE, adding its catalog changes to `pending`. Returns notices for the client. `all`
+/// is the catalog of all databases.
 pub async fn run(
     gateway: &Gateway,
     pending: &mut PendingDdl,

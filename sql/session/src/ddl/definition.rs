@@ -85,7 +85,7 @@ fn of_composite_type(catalog: &CatalogSnapshot, name: &RelationName) -> SqlResul
     Ok(None)
 }
 
-/// Returns the parts of a table's definition that `like` includes, for the table `new`.
+/// Returns the columns, constraints, indexes and comments of `table` that the LIKE clause copies to the table `new`.
 pub fn of_table(
     catalog: &Arc<CatalogSnapshot>,
     table: &TableDescriptor,

@@ -30,8 +30,8 @@ fn wrong_state(message: String) -> SqlError {
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
 
-/// Runs DETACH PARTITION in `pending`; for CONCURRENTLY only its first step. Fails with 55000 unless the mode (plain,
-/// CONCURRENTLY or FINALIZE) fits the partition's state.
+/// Runs DETACH PARTITION, adding its catalog changes to `pending`. With CONCURRENTLY, only marks the detach as pending.
+/// Fails with 55000 unless the mode (plain, CONCURRENTLY or FINALIZE) fits the partition's state.
 pub async fn run(
     place: DdlScope<'_>,
     pending: &mut PendingDdl,

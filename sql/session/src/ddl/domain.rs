@@ -94,7 +94,8 @@ pub async fn alter(place: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterD
         clauses => aliases::with_markers_of(clauses?, &old.statements.join("\n")),
     };
     let create = |name: &str| format!("CREATE DOMAIN {}.{} {clauses}", quoted(&old.schema), quoted(name));
-    // Define the altered domain under a scratch name, to find its errors and dependencies.
+    // Do a trial CREATE DOMAIN with the new definition under a temporary name, to validate it and find its
+    // dependencies.
     let id = place.gateway.new_ids(1).await?;
     let (name, unmade) = (format!("trial {id}"), || SqlError::internal("a domain was not made"));
     let parsed = pg::parse(&create(&name))?.pop().ok_or_else(unmade)?;

@@ -110,7 +110,7 @@ fn relation(catalog: &CatalogSnapshot, class: Class, name: &TableName) -> SqlRes
     catalog.addresses_of(&found)
 }
 
-/// The order in which DROP removes entities. Each step may still need entities that a later step removes.
+/// The phases of a DROP, in execution order. An earlier phase may still need the objects that a later one removes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Step {
     Parts,
@@ -140,7 +140,7 @@ pub async fn run(
             // Drop a partitioned table before its partitions, so that dropping them need not update any bounds.
             Entity::Table(_) => (Step::Tables, -place),
             part if part.table().is_some_and(|table| closure.has(table.address())) => continue,
-            // One descriptor represents a trigger, its constraint, and their copies on all partitions.
+            // Skip a trigger's constraint and its copies on partitions: they are removed with the trigger itself.
             Entity::Object(object)
                 if object.kind == ObjectKind::Trigger && (is_part(address) || closure.is_partition_member(address)) =>
             {
@@ -151,7 +151,8 @@ pub async fn run(
                 narrowed.insert(table.id);
                 (Step::Columns, place)
             }
-            // Operators linked to this one are redefined without it, so their types must still exist.
+            // Drop operators early. Operators that name this one as commutator or negator must be redefined, which
+            // needs their argument types to still exist.
             Entity::Object(object) if object.kind == ObjectKind::Operator && object.extension.is_none() => {
                 (Step::Parts, place)
             }
@@ -253,8 +254,8 @@ fn remove_constraint(pending: &mut PendingDdl, table: &Table, address: Address) 
     }
 }
 
-/// Removes an attribute of a composite type, a constraint of a domain, or an operator. Operators that name it as
-/// commutator or negator lose that link.
+/// Removes an attribute of a composite type, a constraint of a domain, or an operator. A removed operator is also
+/// cleared from the COMMUTATOR and NEGATOR of other operators.
 fn remove_part(pending: &mut PendingDdl, object: &Object, part: Address) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     let is_linked = |other: &&Object| {

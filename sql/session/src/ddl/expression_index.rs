@@ -141,8 +141,8 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
         }
         let (class, order) = (operator_class(catalog, key, &method), order_words(key.descending, key.nulls_first));
         shown.push(format!("{label}{class}{order}"));
-        // A sort key is an order-preserving encoding that cannot be decoded to the value. Use it only where needed,
-        // because duplicate-key messages and index-only scans need the value.
+        // Decide whether the index stores an order-preserving encoding instead of the value. That encoding cannot be
+        // decoded, so avoid it where possible: duplicate-key errors and index-only scans need the value.
         let of = column_type.pg_type;
         let by_sort_key = !create.unique && (of.is_array() || !pg::keys::is_bytewise(of.oid()));
         let order =

@@ -14,8 +14,8 @@ use pg::{
 
 use super::PendingDdl;
 
-/// A prefix that marks an expression whose names are already resolved. Users cannot forge it, because the text of their
-/// expressions always starts with a token, never with a comment.
+/// A prefix that marks an expression's text as having its names already resolved. Users cannot forge it, because the
+/// text taken from their statements never starts with an SQL comment.
 const COPIED: &str = "/*bound*/";
 
 /// Marks an expression that is copied from another table as already resolved, so that [`PendingDdl::bind`] does not
@@ -25,8 +25,8 @@ pub fn copied(text: &str) -> String {
 }
 
 impl PendingDdl {
-    /// Binds the names in a new expression of a table. Fails with 42501 for an object in a schema that the user may not
-    /// use.
+    /// Resolves the names in a table's new expression (such as a default or a CHECK), and returns the text to store.
+    /// Fails with 42501 if it names an object in a schema that the user may not use.
     pub fn bind(&self, table: &TableDescriptor, kind: TextKind, text: &str) -> SqlResult<String> {
         if let Some(text) = text.strip_prefix(COPIED) {
             return self.catalog.bind(table, (kind, text), &SessionSnapshot::without_path());
@@ -80,8 +80,8 @@ impl Dependents {
                 pending.put(Arc::new(TableDescriptor { version: old.version + 1, ..new }));
             }
         }
-        // A rename can break a definition with USING, NATURAL JOIN or names that now collide. Deparse such a definition
-        // again, which adds the same aliases as PostgreSQL would. The deparser cannot handle DML.
+        // A rename can break a stored definition that has USING, NATURAL JOIN or names that now collide. Regenerate the
+        // SQL of such a definition, which adds aliases as PostgreSQL does. That is not possible for DML.
         let mut doubtful = Vec::new();
         for (old, new, bound) in objects {
             if pending.catalog.check_bound(new.id, &bound).is_ok() {

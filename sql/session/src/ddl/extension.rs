@@ -24,7 +24,7 @@ use crate::gateway::Gateway;
 /// The name of the extension that is preinstalled in every database.
 const LANGUAGE: &str = "plpgsql";
 
-/// Runs an extension statement in `pending`. Returns its notices.
+/// Runs CREATE, ALTER or COMMENT ON EXTENSION, adding its catalog changes to `pending`. Returns notices for the client.
 pub async fn run(
     gateway: &Gateway,
     pending: &mut PendingDdl,

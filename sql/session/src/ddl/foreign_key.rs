@@ -283,8 +283,8 @@ pub fn on_table(catalog: &CatalogSnapshot, parent: &TableDescriptor, index: Opti
     keys.map(|(child, key)| (Arc::clone(child), key.id, key.name.clone())).collect()
 }
 
-/// Updates each table's list of referencing tables after a statement: a partition also lists those of its ancestors,
-/// and a detached table no longer does.
+/// After a DDL statement, recomputes for each changed table the list of tables whose foreign keys reference it. A
+/// foreign key to a partitioned table also counts as referencing each of its current partitions.
 pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     let changed = pending.tables_since(before).flat_map(|table| catalog.with_partitions(table.id));

@@ -78,8 +78,8 @@ pub fn read_unique(key: &KeyClause, columns: &[ColumnDescriptor]) -> SqlResult<U
     })
 }
 
-/// Returns the column name of a plain index key. Any `_ops` operator class is accepted, and orders like the type
-/// itself.
+/// Returns the column name of an index key that is not an expression. Any operator class whose name ends in `_ops` is
+/// accepted, but does not change the sort order.
 fn plain(key: &IndexKey) -> SqlResult<String> {
     match &key.class {
         Some(class) if !class.name.ends_with("_ops") => {
@@ -287,7 +287,7 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
     })
 }
 
-/// Adds the index to the table in `pending` and backfills it.
+/// Adds a new index to the table, as an uncommitted change in `pending`, and builds its entries for the existing rows.
 async fn build(
     gateway: &Arc<Gateway>,
     pending: &mut PendingDdl,
@@ -329,8 +329,8 @@ pub async fn fill_in(
             return validate::unique(gateway, &new, &index).await.map(|()| at);
         }
         let has_entries = backfill::load((gateway, &reader), &new, codec, transaction).await?;
-        // In a single-statement transaction the reader began after the table was locked. So an index without entries is
-        // valid from the reader's start timestamp.
+        // `at` is the timestamp from which the index is complete. An empty index in a single-statement transaction
+        // needs no new timestamp from PD, because `reader` began after the table was locked.
         let at =
             if has_entries || !transaction.single { gateway.client().timestamp().await? } else { reader.start_ts() };
         validate::unique(gateway, &new, &index).await.map(|()| at)
@@ -387,7 +387,8 @@ pub async fn build_concurrently(
         let (written, version) = change(gateway, table.id, None, write).await?;
         gateway.publish(version).await?;
         gateway.writers_ended(table.id, transaction.txn.as_ref(), &ask).await?;
-        // The stored descriptor has a database-qualified schema, and lacks the functions that expressions call.
+        // Take the schema name and the resolved functions from the in-memory descriptor. The stored descriptor
+        // qualifies the schema name with the database, and lacks the functions.
         let written =
             TableDescriptor { schema: table.schema.clone(), family: table.family.clone(), ..(*written).clone() };
         backfill::beside_writers(gateway, &Arc::new(written), index, transaction).await

@@ -231,7 +231,8 @@ pub fn keep_local(pending: &mut PendingDdl, table: &Table, columns: &[String], c
     new
 }
 
-/// Marks a column or check that ALTER TABLE ONLY drops as locally defined in the table's children.
+/// Handles ALTER TABLE ONLY … DROP COLUMN or DROP CONSTRAINT for the table's inheritance children: they keep the column
+/// or CHECK, which is marked as locally defined.
 pub fn leave_to_children(pending: &mut PendingDdl, table: &Table, operation: &AlterAction) {
     let (columns, checks) = match operation {
         AlterAction::DropColumn { name, .. } => (vec![name.clone()], Vec::new()),

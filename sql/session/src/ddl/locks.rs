@@ -39,11 +39,11 @@ pub fn of(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
     locks.found
 }
 
-/// Returns the statement's table if it can be rewritten online, while others write to it. That is possible only for a
-/// single ALTER COLUMN TYPE on a table without children.
+/// Returns the id of the statement's table if it can be rewritten online, while others write to it. The statement must
+/// be a single ALTER COLUMN TYPE on a table without children.
 ///
-/// A key column may only be cast, because the rewrite matches old and new rows by key. The table must have no NOT VALID
-/// check, which would reject old rows that are updated during the rewrite.
+/// For a primary key column, USING must be a plain cast, because the rewrite matches old and new rows by key. The table
+/// must have no NOT VALID check, because existing rows that violate it could not be copied after an update.
 pub fn online(statement: &Ddl, catalog: &CatalogSnapshot) -> Option<u32> {
     let Ddl::AlterTable(alter) = statement else { return None };
     let [AlterAction::AlterColumn(name, ColumnAction::SetType { using, .. })] = &alter.actions[..] else { return None };
@@ -51,8 +51,8 @@ pub fn online(statement: &Ddl, catalog: &CatalogSnapshot) -> Option<u32> {
     let is_cast =
         using.as_ref().is_none_or(|using| matches!(&using.form, ExpressionForm::ColumnCast(cast) if cast == name));
     let keeps_keys = is_cast || !table.key.contains(&table.position(name)?);
-    // An online rewrite copies concurrent changes outside of any session. So no constraint or index expression may need
-    // a session for its evaluation.
+    // An online rewrite copies concurrent changes without a session's context. So the table must have no constraint or
+    // index expression that needs a session to be evaluated.
     let is_checked =
         table.checks.iter().all(|check| !check.not_valid) && !table.family.callable.has_session_expression();
     (keeps_keys && is_checked && table.family.children.is_empty() && !table.is_temporary()).then_some(table.id)
@@ -219,15 +219,15 @@ impl<'a> Locks<'a> {
         let Some(table) = alter_table::table(self.catalog, alter) else {
             return self.named_sequence(&alter.name, Mode::AccessExclusive);
         };
-        // Take the strongest mode first, because two statements that both upgrade their locks would deadlock.
+        // Lock the table in the strongest mode that any subcommand needs. Upgrading the lock later could deadlock.
         let mode = |action| alter_mode(action, table.name != alter.name.name);
         alter.actions.iter().filter_map(mode).max().into_iter().for_each(|mode| self.add(table.id, mode));
         let of_children = alter.actions.iter().filter(|action| action.recurses()).filter_map(mode).max();
         of_children.into_iter().for_each(|mode| self.below(table.id, mode));
         for action in &alter.actions {
             self.referenced(action.constraints());
-            // Adding a primary key moves columns, so it also changes the tables whose foreign keys refer to them by
-            // position.
+            // Adding a primary key changes column positions. Foreign keys store those positions, so lock the
+            // referencing tables too.
             if action.constraints().iter().any(|new| matches!(new, Constraint::Key(key) if key.primary)) {
                 self.children(table);
             }

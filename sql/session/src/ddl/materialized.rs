@@ -1,12 +1,12 @@
 //! Materialized views (PostgreSQL manual, 41.3), stored as a table and a hidden view.
 //!
 //! ```text
-//!   table m   family.materialized     rows, indexes, locks: those of any table
-//!   object    Query, rule_of m        the query, as a hidden view: tracks dependencies and follows renames
+//!   the table         holds the rows and indexes, and is locked like any other table
+//!   the hidden view   holds the query, tracks its dependencies and follows renames
 //! ```
 //!
-//! During CREATE or REFRESH, m is an ordinary table to its transaction and is filled by INSERT. Then it is marked as
-//! materialized.
+//! During CREATE or REFRESH, the transaction treats the table as an ordinary one and fills it by INSERT. Afterwards the
+//! table is marked as a materialized view.
 
 use std::sync::Arc;
 

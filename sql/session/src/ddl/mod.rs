@@ -4,7 +4,7 @@
 //!   statement ──▶ PendingDdl: a private catalog, and what the commit will write to the system tables
 //!   COMMIT    ──▶ one kv transaction: descriptors + catalog version + the session's other writes
 //!             ──▶ PD publishes the version; every gateway acknowledges it, or its lease runs out
-//!             ──▶ storage ids nobody reads any more are deleted
+//!             ──▶ the data of dropped and replaced tables is deleted
 //! ```
 //!
 //! As in PostgreSQL, a statement first locks the tables that it changes (`locks`, [`crate::table_locks`]). It waits for
@@ -88,19 +88,20 @@ pub struct PendingDdl {
     pub changes: CatalogChanges,
     /// The storage ids (key prefixes of tables) that this transaction has created and not yet committed.
     pub unpublished: Vec<u32>,
-    /// The storage ids (key prefixes of tables) that this transaction created and then dropped again. No other session
-    /// saw them, so they need no catalog change. They were recorded for cleanup when their rows were written.
+    /// The storage ids (key prefixes of tables) that this transaction created and then dropped again. Their rows must
+    /// be deleted, but the catalog needs no change, because no other session ever saw them.
     pub discarded: Vec<u32>,
     /// The former storage ids (key prefixes) of rewritten tables, under which older snapshots may still read rows.
     pub copied: Vec<u32>,
     /// The indexes that this transaction has built on already committed tables, as (storage id, index id).
     pub unpublished_indexes: Vec<(u32, u32)>,
-    /// Indexes that this transaction built and dropped again. They were recorded for cleanup when they were built.
+    /// The indexes that this transaction built and then dropped again, as (the table's key prefix id, index id). Their
+    /// entries must be deleted.
     pub discarded_indexes: Vec<(u32, u32)>,
     /// For each new index of an existing table, by (table id, index id): the timestamp from which it is complete.
     indexed: BTreeMap<(u32, u32), Timestamp>,
-    /// The number of bulk writes under each uncommitted storage id (a table's key prefix). ROLLBACK TO compares these
-    /// counts to find the tables that were written since the savepoint.
+    /// For each table storage (key prefix) that this transaction has created, the number of write batches so far.
+    /// ROLLBACK TO compares these counts to find the tables that were written since the savepoint.
     fills: BTreeMap<u32, u64>,
     created: Vec<u32>,
     created_sequences: Vec<u32>,
@@ -129,8 +130,8 @@ impl PendingDdl {
             created_objects: Vec::new(),
         }
     }
-    /// Reapplies the changes to a newer catalog, in which others have changed tables that this transaction has not
-    /// locked.
+    /// Reapplies the uncommitted changes on top of `base`, a newer committed catalog, so that the transaction sees the
+    /// schema changes that others have committed meanwhile.
     pub fn rebase(&mut self, base: &CatalogSnapshot) {
         if base.version == self.base_version {
             return;
@@ -141,7 +142,8 @@ impl PendingDdl {
         self.indexed.iter().for_each(|(index, at)| catalog.index_from(*index, *at));
         (self.base_version, self.catalog) = (base.version, Arc::new(catalog));
     }
-    /// Merges in the bulk-write counts of `other`. Functions that the statement has called record their writes there.
+    /// Raises the per-table counts of write batches to those in `other`. Functions called by a DDL statement count
+    /// their writes in `other`, the transaction's copy of the pending changes.
     pub fn keep_fills_of(&mut self, other: &PendingDdl) {
         for (storage_id, count) in &other.fills {
             let own = self.fills.entry(*storage_id).or_default();
@@ -168,13 +170,15 @@ impl PendingDdl {
         now.filter(|table| before.by_id(table.id).is_none_or(|old| !Arc::ptr_eq(old, table)))
     }
 
-    /// Sets a table's descriptor with a new storage id, and marks the rows under the id `old` for deletion.
+    /// Replaces a table's descriptor with one that has a new storage id (key prefix). Marks the rows under the previous
+    /// storage id `old` for deletion.
     pub fn replace_storage(&mut self, old: u32, table: Table) {
         self.discard(old);
         self.unpublished.push(table.storage_id);
         self.put(table);
     }
-    /// Sets the descriptor of an existing table with a new index, which is complete for snapshots from `at` on.
+    /// Replaces a table's descriptor with one that has the new index `index`. Only snapshots at or after `at` may use
+    /// that index.
     pub fn put_indexed(&mut self, table: Table, index: u32, at: Timestamp) {
         let id = (table.id, index);
         self.put(table);
@@ -263,7 +267,7 @@ impl PendingDdl {
             self.changes.dropped_objects.push(id);
         }
     }
-    /// Replaces the record of all roles.
+    /// Replaces the catalog record that stores all roles and the cluster-wide settings.
     pub fn put_roles(&mut self, mut roles: Roles) {
         if self.changes.roles.is_none() {
             self.changes.base_roles = Some(Arc::clone(self.catalog.roles()));
@@ -273,7 +277,7 @@ impl PendingDdl {
         Arc::make_mut(&mut self.catalog).set_roles(Arc::clone(&roles));
         self.changes.roles = Some(roles);
     }
-    /// Sets an object's owner, ACLs and policies. No record is stored if they equal the initial ones.
+    /// Sets an object's owner, ACLs and row security policies. If all have their default values, no record is stored.
     pub fn protect(&mut self, object: &Securable, mut protection: Protection) {
         protection.columns.retain(|_, acl| !acl.items.is_empty());
         let record = (protection != object.initial_protection()).then(|| Arc::new(protection));

@@ -1,5 +1,6 @@
-//! DDL for views, types, functions, triggers, schemas and comments. The crate `pg` runs each statement against the
-//! existing objects, and the objects that it creates or changes are stored as SQL statements. [`super::drop`] has DROP.
+//! DDL for views, types, functions, triggers, schemas and comments. The SQL analyser (crate `pg`) executes each
+//! statement. The catalog stores each such object as the SQL statements that define it. [`super::drop`] implements
+//! DROP.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -42,7 +43,8 @@ pub(super) fn parsed(sql: &str) -> SqlResult<pg::ParsedStatement> {
     parsed.ok_or_else(|| SqlError::syntax("syntax error at end of input"))
 }
 
-/// Runs DDL for a view, type, function, trigger, schema or comment in `pending`, and returns its notices.
+/// Runs DDL for a view, type, function, trigger, schema or comment, adding its catalog changes to `pending`. Returns
+/// notices for the client.
 pub async fn define(
     gateway: &Gateway,
     pending: &mut PendingDdl,
@@ -81,8 +83,8 @@ pub async fn define(
     }
     match defined.made.clone() {
         Some(made) if made.kind == ObjectKind::Schema && made.name == PUBLIC_SCHEMA => restore_public(pending),
-        // Store only the new object. Its side effects on other objects, such as the renaming of an array type, happen
-        // again whenever it is rebuilt from its stored statements.
+        // Store only the new object, as its CREATE statement. Side effects on other objects (such as a renamed array
+        // type) need not be stored, because they recur whenever that statement is replayed to load the object.
         Some(made) => {
             let empty = ObjectDescriptor::new(id, made, Vec::new(), facts.schemas.clone());
             let (new, bound) = with_statement(empty, (parsed.text(), facts), [&before, &names])?;
@@ -207,8 +209,8 @@ pub(super) fn notice(error: pg::Error) -> SqlError {
     }
 }
 
-/// Fails if a statement leaves a table or an object that cannot be rebuilt from its stored definition, which would
-/// break later statements.
+/// Checks that the tables and objects affected by a DDL statement can still be loaded from their stored SQL
+/// definitions. Otherwise later statements that use them would fail.
 pub fn check_changed(before: &CatalogSnapshot, pending: &PendingDdl) -> SqlResult<()> {
     let (catalog, changes) = (&pending.catalog, &pending.changes);
     let renamed = changes
@@ -242,7 +244,8 @@ pub fn check_changed(before: &CatalogSnapshot, pending: &PendingDdl) -> SqlResul
             analyzer_catalog::around(table, catalog)?;
         }
     }
-    // Follow the dependents two levels deep, to reach views that call a function returning a changed table's row type.
+    // Include dependents up to two levels deep. For example, a view may call a function that returns the row type of a
+    // changed table.
     for _ in 0..2 {
         let users = changed.iter().flat_map(|id| catalog.users_of(*id));
         changed.extend(Vec::from_iter(users.map(|object| object.id)));

@@ -178,8 +178,10 @@ fn transfer(pending: &mut PendingDdl, object: &Securable, to: u32) -> SqlResult<
     Ok(())
 }
 
-/// Returns the databases, and the objects of this database, that a role owns, except sequences linked to a table. Fails
-/// for a system role, or one that the user cannot act as; `verb` goes into that message.
+/// Returns what `role` owns, for DROP OWNED and REASSIGN OWNED: databases, and objects of the current database. Omits
+/// sequences that belong to a table's column.
+///
+/// Fails for a system role, or if the user lacks the role's privileges. `verb` names the command in the error.
 pub fn owned_by(catalog: &CatalogSnapshot, role: u32, verb: &str) -> SqlResult<Vec<Securable>> {
     if !catalog.acts_as(catalog.user(), role) {
         return Err(denied(format!("permission denied to {verb} objects")));

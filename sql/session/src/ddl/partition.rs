@@ -1,7 +1,7 @@
 //! Partitions and INHERITS: CREATE TABLE … PARTITION BY, PARTITION OF, INHERITS; ALTER TABLE … ATTACH PARTITION, INHERIT, NO INHERIT.
 //!
 //! A new partition or child is created as a full table with everything that it inherits, and is then linked to its
-//! parents in both directions. The crate `pg` checks bounds for overlap and derives each partition's constraint.
+//! parents in both directions. The SQL analyser (crate `pg`) checks for overlapping bounds and derives the constraints.
 
 use std::sync::Arc;
 
@@ -278,8 +278,8 @@ fn index_named(pending: &PendingDdl, name: &RelationName) -> SqlResult<(Table, O
     index::find(&pending.catalog, name).ok_or_else(|| SqlError::undefined_table(&name.shown()))
 }
 
-/// Runs ALTER INDEX … ATTACH PARTITION. It only validates, because a matching index of a partition counts as attached
-/// anyway.
+/// Runs ALTER INDEX … ATTACH PARTITION, which only checks that the two indexes match. Nothing is stored: a partition's
+/// index always counts as attached to the parent's index with the same definition.
 pub fn attach_index(pending: &PendingDdl, above: &RelationName, own: &RelationName) -> SqlResult<()> {
     let ((parent, above_id), (table, own_id)) = (index_named(pending, above)?, index_named(pending, own)?);
     let cannot = |state, detail: String| {
@@ -468,7 +468,7 @@ pub fn leave(pending: &mut PendingDdl, table: u32, from: Option<u32>) -> SqlResu
             family.partition = None;
         });
     }
-    // The subpartitions of a detached table no longer include its bound in their partition constraints.
+    // Recompute the constraints of the detached table's own partitions, which still include its former bound.
     if from.is_some() && family.partitioned_by.is_some() {
         let names = analyzer_catalog::tree(&pending.catalog, table, None)?;
         constrain(pending, &names, table)?;

@@ -92,8 +92,8 @@ fn obstacle(policy: &PlacementPolicy, stores: &[Store]) -> Option<String> {
         return Some(format!("no store has the label {key}={value}"));
     }
     let allowed = Vec::from_iter(stores.iter().filter(|store| constraints.matches(&store.labels)));
-    // If the policy sets no replica count and the cluster has fewer than `DEFAULT_REPLICAS` stores, one store is
-    // enough.
+    // The number of stores needed is the policy's replica count, or else `DEFAULT_REPLICAS`. Without an explicit count,
+    // a cluster smaller than that default needs only one matching store.
     let needed = replicas.unwrap_or(if stores.len() < DEFAULT_REPLICAS as usize { 1 } else { DEFAULT_REPLICAS });
     if allowed.len() < needed as usize {
         let which = if constraints.is_empty() { String::new() } else { format!(" matching {constraints}") };

@@ -30,8 +30,8 @@ use table::{
     write::{RowLocking, Target},
 };
 
-/// Maximum number of passes of REINDEX CONCURRENTLY. A later pass finds new differences only where a writer has removed
-/// one of two rows with the same unique value.
+/// Maximum number of times that REINDEX CONCURRENTLY scans the table and repairs the index. A repeated scan finds new
+/// differences only if a concurrent writer has removed one of two rows with the same unique value.
 const MAX_PASSES: usize = 10;
 /// How long a batch is retried while other transactions have its index entries locked.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(600);
@@ -73,8 +73,8 @@ impl Rebuild<'_> {
         if index.public {
             return self.beside_writers(gateway).await;
         }
-        // The index is invalid, left over from an interrupted CREATE INDEX CONCURRENTLY. That may have stopped before
-        // publishing the index's state or waiting for older writers, so repeat the steps from that state on.
+        // The index is invalid, because a CREATE INDEX CONCURRENTLY was interrupted. Resume that build. Repeat its last
+        // step too, because that step may not have finished.
         let mut version = None;
         for (public, only_pruned) in [(false, index.only_pruned), (false, false), (true, false)] {
             if public {

@@ -66,7 +66,7 @@ pub type Mapping = Arc<dyn Fn(&Datum) -> SqlResult<Datum> + Send + Sync>;
 
 /// A description of how to rewrite a table's rows.
 pub struct Rewrite {
-    /// The table's new descriptor. The rewrite assigns its storage id.
+    /// The table's descriptor after the rewrite. Its storage id (key prefix) is assigned when the rewrite runs.
     pub new: TableDescriptor,
     /// The source of each new column.
     pub sources: Vec<Source>,
@@ -75,14 +75,14 @@ pub struct Rewrite {
 }
 
 impl Rewrite {
-    /// Returns whether snapshots older than the rewrite must still see the table's rows. In PostgreSQL only a rewrite
-    /// that computes new values hides them.
+    /// Returns whether snapshots taken before the rewrite must still see the table's rows. As in PostgreSQL, a rewrite
+    /// that computes new values makes the table look empty to them.
     fn keeps_visibility(&self) -> bool {
         !self.sources.iter().any(|source| matches!(source, Source::Computed(_) | Source::Drawn(_)))
     }
 }
 
-/// The ACCESS EXCLUSIVE lock that a statement takes when its copy is nearly complete.
+/// The postponed ACCESS EXCLUSIVE lock of an online table rewrite. It is taken only when nearly all rows are copied.
 pub struct LateLock {
     pub(crate) tables: Arc<TableLocks>,
     pub(crate) fence: Arc<SchemaFence>,
@@ -145,7 +145,7 @@ pub async fn rewrite(
     }
 }
 
-/// Copies one table to the storage id of its new descriptor.
+/// Copies a table's rows, converted to the new definition, to the key prefix of the table's new descriptor.
 pub(super) struct Copier<'a> {
     gateway: &'a Gateway,
     backend: &'a Backend,
@@ -155,7 +155,7 @@ pub(super) struct Copier<'a> {
     sources: Vec<Source>,
     settings: FormatSettings,
     evaluator: SharedEvaluator<'a>,
-    /// For each source, the reserved but unused values of its sequence, in reverse order.
+    /// For each column of the new table: the sequence values reserved for it but not used yet, the next value last.
     drawn: Vec<Vec<i64>>,
 }
 
@@ -169,8 +169,8 @@ impl<'a> Copier<'a> {
     ) -> Self {
         let keeps_visibility = rewrite.keeps_visibility();
         let Rewrite { mut new, sources, checks } = rewrite;
-        // Rewritten rows store every column. A column's `missing` value (its default for rows stored without it) is
-        // kept only for the old rows that older snapshots still read.
+        // A column's `missing` value is its default for rows stored before the column was added. Rewritten rows store
+        // every column, so keep that value only if older snapshots may still read the old rows.
         for (column, source) in new.columns.iter_mut().zip(&sources) {
             column.missing.take_if(|_| !keeps_visibility || !matches!(source, Source::Column(_)));
         }
@@ -195,8 +195,8 @@ impl<'a> Copier<'a> {
             self.backend.progresses(page.rows.len(), 0);
         }
         for (source, left) in self.sources.iter().zip(&self.drawn) {
-            // No other transaction sees a sequence that was created with the new column. So rewind it to the first
-            // value that was reserved but not used.
+            // If the sequence was created together with the new column, no other transaction can have used it. So
+            // rewind it to the first unused value, which avoids a gap.
             if let (Source::Drawn(sequence), Some(next)) = (source, left.last())
                 && !sequence.published
             {
@@ -206,8 +206,8 @@ impl<'a> Copier<'a> {
         writer.finish().await.map_err(not_created)
     }
 
-    /// Records the key range of the copy for cleanup, so that it is deleted if this gateway dies. Must be called before
-    /// the first write to the copy.
+    /// Records the key range of the rewritten table for cleanup, so that it is deleted if this node dies. Must be
+    /// called before the first row is written there.
     async fn note(&self) -> SqlResult<()> {
         let filled = garbage::Garbage::Storage(self.target.table.storage_id);
         self.gateway.note_garbage(filled).await
@@ -228,8 +228,8 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
-    /// Applies the changes since the snapshot `copied` to the copy, and advances `copied`. Returns the number of
-    /// changed keys.
+    /// Updates the rewritten table with the rows that have changed since the snapshot `copied`, and replaces `copied`
+    /// with the current snapshot. Returns the number of changed keys.
     async fn catch_up(&mut self, copied: &mut Txn) -> SqlResult<usize> {
         let client = self.gateway.client();
         let (now, mut keys) = (client.begin().await?, Vec::new());
@@ -277,7 +277,8 @@ impl<'a> Copier<'a> {
         WriteOptions { conflict_check, settings: &self.settings, plant: self.gateway.plant() }
     }
 
-    /// Returns the key of the copy of the row under `old_key`. The new key must be computable from the old key alone.
+    /// Returns a row's key in the rewritten table, given its key in the old table. The new key must not depend on other
+    /// columns than those of the old key.
     fn new_key(&self, old_key: &[u8]) -> SqlResult<Bytes> {
         let row = self.from.decode_key(old_key)?;
         let values = self.target.table.key.iter().map(|at| self.computed(&self.sources[*at], &row));
@@ -307,8 +308,8 @@ impl<'a> Copier<'a> {
     }
 }
 
-/// Commits a batch of copied changes. An unknown outcome becomes 40001: the statement has certainly failed, and the
-/// copy is discarded.
+/// Commits a batch of writes to the rewritten table. An unknown commit outcome is reported as 40001, because the failed
+/// statement discards the rewritten table either way.
 async fn commit(txn: &Txn) -> SqlResult<()> {
     store::commit(txn).await.map(drop).map_err(|error| match SqlError::from(error) {
         error if error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN => {

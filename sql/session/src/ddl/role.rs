@@ -156,7 +156,7 @@ fn set_placement(pending: &mut PendingDdl, name: &str, value: Option<&str>) -> S
         Some(value) => roles.placement.insert(name.to_owned(), placement::canonical(name, value)?),
         None => roles.placement.remove(name),
     };
-    // Unlike the function `put`, this generates no random secret, so simulator runs stay deterministic.
+    // Bypass the helper `put`, which may generate a random secret. That would make simulator runs nondeterministic.
     if roles.placement != pending.catalog.roles().placement {
         pending.put_roles(roles);
     }

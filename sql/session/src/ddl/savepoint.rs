@@ -27,7 +27,7 @@ use proto::keyspace::{SQL_KEYSPACE, index_prefix, split_prefix};
 use super::PendingDdl;
 use crate::gateway::Gateway;
 
-/// A table's old and new storage id.
+/// A table's old and new storage id. A storage id is the prefix of the keys of a table's rows and index entries.
 pub type StorageMove = (u32, u32);
 
 /// The state of a transaction's schema changes at a savepoint.
@@ -40,7 +40,8 @@ pub struct DdlSavepoint {
 }
 
 impl DdlSavepoint {
-    /// Captures the current state. `last` is the previous savepoint, which is reused if nothing has changed.
+    /// Captures the transaction's uncommitted schema changes for a new savepoint. Reuses `last`, the state at the
+    /// previous savepoint, if nothing has changed since.
     pub async fn now(
         gateway: &Gateway,
         pending: Option<&Arc<PendingDdl>>,
@@ -86,7 +87,7 @@ impl DdlSavepoint {
     }
 }
 
-/// Returns `key` under the new storage id; `None` if it is not under the old one.
+/// Returns `key` with the table key prefix `from` replaced by `to`; `None` if `key` does not have the prefix `from`.
 fn moved(key: &[u8], (from, to): StorageMove) -> Option<Bytes> {
     let (keyspace, storage_id, index, rest) = split_prefix(key)?;
     if (keyspace, storage_id) != (SQL_KEYSPACE, from) {
@@ -97,7 +98,7 @@ fn moved(key: &[u8], (from, to): StorageMove) -> Option<Bytes> {
     Some(moved.freeze())
 }
 
-/// Copies a table's rows and index entries, as `snapshot` sees them, to a new storage id.
+/// Copies a table's rows and index entries, as `snapshot` sees them, to a new key prefix (storage id).
 async fn copy(gateway: &Gateway, snapshot: &Txn, way: StorageMove) -> SqlResult<()> {
     let mut scan = snapshot.scan(ScanOptions { range: store::rows_of(way.0), ..Default::default() });
     while let Some(page) = scan.next_page().await? {
@@ -115,7 +116,8 @@ async fn copy(gateway: &Gateway, snapshot: &Txn, way: StorageMove) -> SqlResult<
 }
 
 impl PendingDdl {
-    /// Counts a bulk write to a storage id that this transaction created, so that ROLLBACK TO knows of the change.
+    /// Counts a write batch to a table whose storage this transaction has created. ROLLBACK TO compares the counts to
+    /// find the tables that it must restore.
     pub fn fill(&mut self, storage_id: u32) {
         *self.fills.entry(storage_id).or_default() += 1;
     }
@@ -134,8 +136,8 @@ impl PendingDdl {
         }
     }
 
-    /// Returns the data to delete on a rollback to the earlier state `kept`: the storage ids of the tables created
-    /// since, and the indexes built since on existing tables.
+    /// Returns the data to delete on a rollback to the earlier state `kept`: the storage ids (key prefixes) of the
+    /// tables created since, and the indexes built since on existing tables.
     pub fn made_since(&self, kept: Option<&PendingDdl>) -> (Vec<u32>, Vec<(u32, u32)>) {
         let all = |pending: &PendingDdl| -> BTreeSet<u32> {
             pending.unpublished.iter().chain(&pending.discarded).copied().collect()

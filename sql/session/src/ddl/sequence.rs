@@ -231,7 +231,7 @@ fn altered(
     let options = &mut new.options;
     options.increment = said.increment.unwrap_or(options.increment);
     let ((old_low, old_high), (low, high)) = (limits(old.pg_type), limits(new.pg_type));
-    // A limit that equalled the old type's limit becomes the new type's limit.
+    // If the data type changes, a MINVALUE or MAXVALUE that was the old type's limit becomes the new type's limit.
     let (min, max) = if options.increment < 0 { (low, -1) } else { (1, high) };
     let follows = new.pg_type != old.pg_type;
     options.min = match said.min {

@@ -200,7 +200,7 @@ impl IntegerDomain {
         })
     }
 
-    /// Returns the unsigned numbers that the type's smallest and largest value map to.
+    /// Returns the type's whole value range, shifted so that its smallest value is 0.
     fn range(self) -> (u128, u128) {
         match self {
             IntegerDomain::Int2 => (0, u16::MAX.into()),
@@ -244,8 +244,8 @@ mod tests {
     };
     use catalog::types::FormatSettings;
 
-    /// Computes the split keys of a CREATE TABLE … SPLIT. Returns the first column's value of each key inside the
-    /// table, and whether there was a notice.
+    /// Computes the split keys of a CREATE TABLE … SPLIT. Returns the split points as values of the first column
+    /// (without the table's own start and end), and whether the statement raises a notice.
     fn borders(sql: &str) -> SqlResult<(Vec<Datum>, bool)> {
         let Some(split) = statement::split_points::parse(sql, "postgres")? else { panic!("{sql}") };
         let Target::Create(create) = &split.target else { panic!("{sql}") };

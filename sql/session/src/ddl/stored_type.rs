@@ -79,7 +79,8 @@ impl AlterStoredType {
                 Change::Attributes(new.iter().map(|own| (own.1, old.iter().position(|known| known == own))).collect())
             }
         };
-        // Bind the tables' expressions again, because a constant of the type may have become invalid.
+        // Recheck the expressions of the tables that use the type, because a literal of the type may have become
+        // invalid.
         for table in catalog::dependency::tables_using(&pending.catalog, changed.id) {
             for (kind, text) in foreign_key::next(table).texts_mut() {
                 pending.catalog.bind(table, (kind, text), &pg::SessionSnapshot::without_path())?;

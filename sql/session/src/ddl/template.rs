@@ -174,7 +174,8 @@ pub async fn copy(
         pending.changes.put_sequences.push(sequence);
     }
     for table in Vec::from_iter(old.tables().filter(|table| is_kept(&table.schema))) {
-        // Adding the table to the catalog `copy` resolves the functions that its expressions call.
+        // Pass the new descriptor through the scratch catalog `copy`, which resolves the functions that the table's
+        // expressions call.
         copy.put(Arc::new(ids.table(table)));
         let made = copy.by_id(ids.id(table.id)).ok_or_else(|| SqlError::internal("a copied table is missing"))?;
         let source = |at: usize| ids.source(at, table.columns[at].column_type, made.columns[at].column_type);

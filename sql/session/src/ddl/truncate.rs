@@ -1,4 +1,4 @@
-//! TRUNCATE: switches the table to a new, empty storage id.
+//! TRUNCATE. It empties a table by giving it a new, unused key prefix (storage id).
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -35,7 +35,7 @@ pub fn tables(catalog: &CatalogSnapshot, truncate: &Truncate) -> SqlResult<(Vec<
     Ok((tables, notices))
 }
 
-/// Truncates tables in `pending`. Returns the notices.
+/// Runs TRUNCATE, adding its catalog changes to `pending`. Returns notices for the client.
 pub async fn truncate(
     gateway: &Arc<Gateway>,
     pending: &mut PendingDdl,

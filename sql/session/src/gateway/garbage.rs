@@ -6,8 +6,9 @@
 //!   any other, periodically      the note's gateway is dead ─► publish the catalog ─► wait ─► delete likewise
 //! ```
 //!
-//! The wait is needed because clients may still look among those keys for the outcome of a commit. PD decides when a
-//! gateway is dead. Later commits of a dead gateway are refused, so a catalog loaded after that has all its changes.
+//! The wait is needed because a KV client whose commit had an unknown outcome may still read those keys to find it out.
+//! PD decides when a gateway is dead, and its later commits are refused. So a catalog loaded afterwards has all its
+//! changes.
 //!
 //! A gateway deletes its garbage with one task, in batches. Each batch is a background job, and scans the locks of the
 //! whole SQL keyspace once.
@@ -28,8 +29,8 @@ use table::write::Isolation;
 
 use crate::{backup_hold as hold, config::GatewayConfig, gateway::Gateway};
 
-/// The delay before the keys of a dropped table or index are deleted. Clients may look there for a commit's outcome for
-/// [`kv::COMMIT_MEMORY`]. The rest is a margin for clock drift and in-flight requests.
+/// The delay before the keys of a dropped table or index are deleted. For up to [`kv::COMMIT_MEMORY`], a KV client may
+/// still read them to find out whether its commit succeeded. Three seconds are added for clock drift and slow requests.
 const AGE: Duration = kv::COMMIT_MEMORY.saturating_add(Duration::from_secs(3));
 /// Pause between checks for backups and snapshots that still need the data of dropped tables.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
@@ -37,7 +38,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(10);
 const SWEEP_PAUSE: Duration = Duration::from_secs(60);
 /// Maximum number of key ranges deleted in one batch. They share one scan for leftover transaction locks.
 const BATCH_MAX: usize = 256;
-/// Garbage that becomes due within this time after a batch's first item joins that batch.
+/// The batching window for deleting dropped data: deletions that are due within this time of the first run together.
 const BATCH_WINDOW: Duration = Duration::from_secs(1);
 
 /// The queue of dropped or abandoned tables and indexes whose keys this gateway must delete.
@@ -104,8 +105,8 @@ async fn delete_queued(gateway: Weak<Gateway>, GatewayConfig { client, clock, ..
 }
 
 impl Gateway {
-    /// Durably records that a table or index is about to be bulk-loaded, so that its keys are deleted later unless the
-    /// DDL commits.
+    /// Writes a cleanup record for a table or index that is about to be bulk-loaded. If the DDL never commits, the
+    /// record makes sure that the loaded keys are deleted.
     pub(crate) async fn note_garbage(&self, filled: Garbage) -> SqlResult<()> {
         if !self.garbage().unpublished.contains(&filled) {
             garbage::note(self.client(), self.id(), filled).await?;
@@ -114,7 +115,8 @@ impl Gateway {
         Ok(())
     }
 
-    /// Deletes, in the background, the cleanup records of storage ids and indexes whose DDL has committed.
+    /// Removes, in the background, the cleanup records of bulk-loaded tables and indexes. Called once their DDL has
+    /// committed, because their data must then be kept.
     pub(crate) fn forget_garbage(self: &Arc<Self>, storage_ids: Vec<u32>, indexes: Vec<(u32, u32)>) {
         let storage = storage_ids.into_iter().map(Garbage::Storage);
         let indexes = indexes.into_iter().map(|(storage_id, index)| Garbage::Index(storage_id, index));
@@ -126,15 +128,15 @@ impl Gateway {
         let client = self.client().clone();
         let forget = async move {
             if let Err(error) = garbage::forget(&client, &published).await {
-                // Only log the failure. A leftover cleanup record is harmless, because nothing is deleted while the
-                // catalog still refers to it.
+                // Only log the failure. A leftover cleanup record is harmless, because data that the catalog refers to
+                // is never deleted.
                 tracing::warn!(?published, %error, "a note about published rows was not taken back");
             }
         };
         self.config().spawn.spawn(forget.boxed());
     }
 
-    /// Deletes, in the background, all keys under storage ids that are no longer in use.
+    /// Deletes, in the background, all keys under these storage ids (key prefixes), which no table uses any more.
     pub(crate) fn collect(self: &Arc<Self>, storage_ids: Vec<u32>) {
         self.collect_all(storage_ids.into_iter().map(Garbage::Storage).collect());
     }
@@ -158,8 +160,8 @@ impl Gateway {
         self.config().spawn.spawn(collect.boxed());
     }
 
-    /// Deletes the entries of dropped indexes in the background. Each is given as (the table's storage id, the index
-    /// id).
+    /// Deletes the entries of dropped indexes in the background. Each index is given as the id in its table's key
+    /// prefix and its own id.
     pub(crate) fn collect_indexes(self: &Arc<Self>, indexes: Vec<(u32, u32)>) {
         self.collect_all(indexes.into_iter().map(|(storage_id, index)| Garbage::Index(storage_id, index)).collect());
     }
@@ -186,7 +188,8 @@ impl Gateway {
         if gone.is_empty() {
             return Ok(());
         }
-        // A dead gateway may have committed a last catalog version without publishing it.
+        // Publish the newest catalog version first. A node may have died after committing a schema change but before
+        // announcing it to the others.
         self.publish(store::version(&client.begin().await?).await?.into()).await?;
         clock.sleep(AGE).await;
         wait_for_backups(client, &**clock).await;

@@ -1,4 +1,4 @@
-//! The SQL side of a node: what its sessions share.
+//! The gateway: the SQL layer of a node, with the state that all its sessions share.
 
 mod garbage;
 mod placement;
@@ -54,11 +54,12 @@ use crate::{
 const PUBLISH_PATIENCE: Duration = Duration::from_secs(60);
 /// Pause between attempts to have PD publish a catalog version to all gateways.
 const PUBLISH_PAUSE: Duration = Duration::from_millis(100);
-/// How long this gateway waits for its sessions to release a table when another session asks for a conflicting table
-/// lock. It must answer before the caller considers this node dead.
+/// The longest time that this node delays its answer to another node's table lock request, waiting for local sessions
+/// to release the table. It is limited so that the requester does not consider this node dead.
 const CALL_BACK_WAIT: Duration = Duration::from_millis(500);
 
-/// The SQL side of a node.
+/// The SQL layer of a node. It creates sessions, and holds the state that they share, such as the catalog and the plan
+/// cache.
 pub struct Gateway {
     config: GatewayConfig,
     catalog: OnceLock<Arc<LeasedCatalog>>,
@@ -339,8 +340,8 @@ impl Gateway {
         self.ids.0.take(self.client(), count, self.known_catalog().highest_id()).await
     }
 
-    /// Writes catalog changes in `txn`, and returns the catalog version to publish after the commit. `locks` names a
-    /// session and the tables whose locks the same commit releases.
+    /// Writes catalog changes in `txn`, and returns the catalog version to publish after the commit. If `locks` is
+    /// given, the same commit releases that session's locks on those tables.
     pub(crate) async fn write_catalog(
         &self,
         txn: &kv::Txn,
@@ -386,15 +387,14 @@ impl Gateway {
         Ok(())
     }
 
-    /// Handles a session's request for a DDL table lock. Returns the conflicting locks that this gateway's sessions
-    /// hold. A gateway that has not started yet can ignore the request, because it reads all table locks when it
-    /// starts.
+    /// Handles a request of a session on any node for a DDL table lock. Returns the conflicting locks that this node's
+    /// sessions hold. Before startup the request is ignored, because the node reads all table locks when it starts.
     async fn call_back(&self, call: CallBackRequest) -> GatewayResponse {
         let Some(catalog) = self.catalog.get() else { return GatewayResponse::default() };
         let session = SessionId { gateway: call.gateway_id, pid: call.pid };
         let holder = Holder { session, turn: call.turn, modes: Modes::from_bits(call.modes as u8) };
         let gateway_id = self.id();
-        // A session of this gateway inspects the local table locks itself, so the answer need not list them.
+        // If the requesting session is on this node, it checks the local table locks itself, so return none.
         let uses = match session.gateway == gateway_id {
             true => Vec::new(),
             false => {

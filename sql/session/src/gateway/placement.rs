@@ -18,8 +18,8 @@ impl Gateway {
         }
     }
 
-    /// Publishes a catalog version that another gateway committed but did not publish, and sends PD the placement
-    /// rules.
+    /// Sends PD the current replica placement rules. First publishes the newest committed catalog version if this node
+    /// does not have it yet, because the node that committed it may have failed to do so.
     pub(super) async fn reconcile_placement(&self) -> SqlResult<()> {
         let committed = store::version(&self.client().begin().await?).await?;
         if committed > self.known_catalog().version {

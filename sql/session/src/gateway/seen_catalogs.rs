@@ -1,4 +1,4 @@
-//! Caches a view of the catalog for each combination of user and search path, so that a gateway's sessions share it.
+//! Caches catalog snapshots by user and search path, so that the sessions of a node can share them.
 
 use std::{num::NonZeroUsize, sync::Arc};
 
@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 /// Maximum number of cached combinations of user and search path. Each cached catalog holds a pointer per object.
 const MAX_SHARED: NonZeroUsize = NonZeroUsize::new(64).expect("not zero");
 
-/// An LRU cache of catalog views by user and search path. Sessions that share a view also share the name lookup tables
-/// and system table rows derived from it.
+/// An LRU cache of catalog snapshots, one for each combination of user and search path. Sessions that share a snapshot
+/// also share the data derived from it, such as name lookup tables and system table rows.
 pub(crate) struct SeenCatalogs(Mutex<LruCache<SearchPathAndRole, Arc<CatalogSnapshot>>>);
 
 impl Default for SeenCatalogs {

@@ -18,8 +18,8 @@ use proto::{Timestamp, wire::TableUse};
 use crate::gateway::Gateway;
 use crate::table_locks::{FIRST_PAUSE, MAX_PAUSE, TableLockRequest};
 
-/// A dummy table id for a waiting transaction that has locked no table. Deadlock detection can record a wait only at a
-/// row that the waiter has locked. So the waiter takes a shared lock on the row for this id, which blocks no one.
+/// A dummy table id for deadlock detection, which can only track a waiting transaction that holds a row lock. A waiter
+/// without any table lock takes a shared row lock under this id, which blocks no one.
 const NO_TABLE: u32 = 0;
 
 /// A session's process id and its transaction's start timestamp, which is 0 if it has none yet.
@@ -39,7 +39,8 @@ impl Writers {
             self.there.insert(gateway, now);
             return;
         };
-        // A writer that had no start timestamp (0) in the earlier answer may have one now, so match it by process id.
+        // A transaction that was first reported without a start timestamp (0) may have one by now, so match it by its
+        // session's process id.
         let known = |(pid, _): &Writer| there.contains(&(*pid, 0));
         let still: BTreeSet<Writer> =
             now.iter().filter(|writer| there.contains(writer) || known(writer)).copied().collect();
@@ -81,8 +82,10 @@ impl Gateway {
         self.holders_ended((table, |modes: Modes| !modes.is_empty()), (Some(waiter), NO_TABLE), ask).await
     }
 
-    /// Waits until the transactions whose lock modes on `table` satisfy the predicate `count` have ended. So that
-    /// deadlocks are detected, `waiter` must hold the row lock that is the wait queue of the table with the id `queue`.
+    /// Waits for the end of the transactions that lock `table` in modes for which `count` returns true.
+    ///
+    /// For deadlock detection, the wait is recorded in the lock queue of the table with the id `queue`. The transaction
+    /// `waiter` must already hold a lock in that queue.
     async fn holders_ended(
         &self,
         (table, count): (u32, impl Fn(Modes) -> bool),

@@ -1,8 +1,8 @@
 //! Checks a table's stored rows against its indexes and constraints, for `flaredb.check_table`.
 //!
 //! ```text
-//!   rows, a page at a time ─► NOT NULL, domains, CHECK, partition bound ─► entries in each index ─► referenced rows
-//!   each index             ─► more entries than the rows account for? ─► the row of each entry
+//!   each batch of rows   check NOT NULL, domains, CHECK, the partition bound, index entries and foreign keys
+//!   each index           if it has more entries than the rows need, look up the row of each entry
 //! ```
 //!
 //! The check reads one snapshot and takes no row locks. It skips invalid indexes and NOT VALID constraints, which
@@ -204,7 +204,8 @@ impl TableCheck<'_> {
             for row in rows {
                 let value = values::value(&row[at], column_type);
                 match value.and_then(|value| Ok(pg::io::check_domain(oid, &value, &facts)?)) {
-                    // A constraint that reads tables cannot be evaluated here.
+                    // Skip the column if its domain constraint reads tables, because such a constraint cannot be
+                    // evaluated here.
                     Err(error) if error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED => break,
                     Err(error) => self.report_row(FaultKind::Domain, Some(&column.name), row, Some(error)),
                     Ok(()) => {}

@@ -37,8 +37,8 @@ pub struct KeyValue {
 }
 
 impl KeyValue {
-    /// Evaluates the value and fits it to the column's type. Fails with 0A000 for a numeric bound with more digits than
-    /// a key holds.
+    /// Evaluates the expression and converts the result to the key column's type. Fails with 0A000 if it is a range
+    /// bound of type numeric with more digits than a key can hold.
     pub fn eval(&self, env: &Env<'_>) -> SqlResult<FittedValue> {
         Ok(match (self.scalar.eval(env)?, &self.cast) {
             (Datum::Null, _) => FittedValue::Nothing,
@@ -102,7 +102,7 @@ pub struct Selection {
     pub index: Option<usize>,
     /// The keys to read.
     pub access: Access,
-    /// The rest of the WHERE clause.
+    /// The conditions of the WHERE clause that must be checked on each row that is read.
     pub filter: Option<Scalar>,
 }
 
@@ -176,7 +176,8 @@ fn condition(compiler: &mut Compiler<'_>, conjunct: &Expr) -> Result<Scalar, Com
     Ok(filter.scalar)
 }
 
-/// Chooses the secondary index that narrows the read most. All conditions are rechecked on the rows.
+/// Chooses the secondary index that best fits the WHERE conditions, if any does. The returned filter still contains all
+/// conditions, including those that the index serves.
 fn by_index(
     compiler: &mut Compiler<'_>,
     table: &TableDescriptor,
@@ -200,8 +201,10 @@ fn by_index(
     Ok(best.map(|(_, selection)| selection))
 }
 
-/// Returns the key access for the bounds on an index's columns, and its rank for choosing among indexes: (is a point
-/// lookup, columns with equality, range bounds). `None` if the access is too wide.
+/// Turns the conditions on an index's columns into a point lookup or a range scan. Returns `None` unless the first
+/// column has an equality or both bounds.
+///
+/// Also returns a rank, higher for a better index: (is a point lookup, equality columns, range bounds).
 fn index_access(bounds: Vec<ColumnBounds>, unique: bool) -> Option<((bool, usize, usize), Access)> {
     let single = |column: &ColumnBounds| column.equal.as_ref().is_some_and(|values| values.len() == 1);
     let width = bounds.len();
@@ -266,8 +269,8 @@ fn bind(
             };
             let found: Option<Vec<_>> = parts.iter().map(|part| bound(table, key, part)).collect::<Result<_, _>>()?;
             let Some(found) = found else { return Ok(false) };
-            // A column can have only one bound of each kind. A further condition of that kind becomes a filter, and so
-            // does a whole BETWEEN if either half does.
+            // Only one equality, one lower and one upper bound per column can narrow the key range. Any further one
+            // becomes a row filter. A BETWEEN becomes a filter if either of its bounds is already set.
             let taken = |(at, value): &(usize, KeyValue)| {
                 let known = &bounds[*at];
                 match value.comparison {
@@ -297,8 +300,8 @@ fn key_column(key: &[usize], expr: &TypedScalar) -> Option<usize> {
     key.iter().position(|at| *at == column)
 }
 
-/// Recognises a comparison of a key column with a constant, in either order. Returns `None` for any other condition.
-/// Fails for a column whose type is stored in PostgreSQL's binary form, because only the executor can encode its keys.
+/// If `scalar` compares a key column with a constant, returns the column's position in the key and the comparison.
+/// Fails with `CompileError::Unknown` if only the general executor can encode keys of the column's type.
 fn bound(table: &TableDescriptor, key: &[usize], scalar: &Scalar) -> Result<Option<(usize, KeyValue)>, CompileError> {
     let Scalar::Call(operator, operands) = scalar else { return Ok(None) };
     let (column, constant) = match operands[..] {
@@ -368,8 +371,8 @@ fn access(bounds: Vec<ColumnBounds>) -> Result<Access, CompileError> {
         prefix.append(&mut values);
     }
     let next = bounds.next().unwrap_or_default();
-    // A range cannot express conditions on later key columns, and they are not in the filter either. So leave the
-    // statement to the planner.
+    // Conditions on key columns after the range column are part of neither the range nor the row filter. So leave such
+    // a statement to the planner.
     if bounds.any(|column| column.equal.is_some() || column.low.is_some() || column.high.is_some()) {
         return Err(CompileError::Unknown);
     }

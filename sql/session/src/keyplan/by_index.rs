@@ -26,7 +26,8 @@ pub(super) const ROWS_AT_ONCE: usize = 256;
 /// Extra rows fetched beyond a LIMIT, since the filter may reject some.
 const SPARE_ROWS: usize = 8;
 
-/// Evaluates the values that key columns are compared with. Returns `None` if no row can have one of them.
+/// Evaluates the expressions that index columns must equal. Returns `None` if no row can match, for example because a
+/// value is NULL or out of the column's range.
 fn values(of: &[KeyValue], env: &Env<'_>) -> SqlResult<Option<Vec<Datum>>> {
     let mut values = Vec::with_capacity(of.len() + 1);
     for value in of {
@@ -157,7 +158,8 @@ impl IndexRead {
             }
             match value {
                 Some(value) => project(read, [(key, &value)], &env, &mut rows)?,
-                // The transaction itself may have removed the row while the portal was suspended.
+                // A missing row is not corruption if the transaction has written: it may have deleted the row between
+                // two fetches.
                 None if self.txn.write_count() > 0 => {}
                 None => return Err(SqlError::new(SqlState::DATA_CORRUPTED, "an index has an entry without a row")),
             }

@@ -123,8 +123,8 @@ fn read(query: &Query, catalog: &CatalogSnapshot, params: StatementInputs) -> Re
     Ok(CompiledPlan { plan: KeyPlan::Read(plan), params })
 }
 
-/// Returns whether a range's filter tests a column that another index could serve. Only the planner can tell which
-/// reads less.
+/// Returns whether a range scan also filters on a column that has another index. The cost-based planner must then
+/// choose between the indexes.
 fn has_rival_index(table: &Table, selection: &Selection) -> bool {
     let (Access::Range { prefix, low, high }, Some(filter)) = (&selection.access, &selection.filter) else {
         return false;
@@ -492,8 +492,8 @@ fn modify(
     Ok(CompiledPlan { plan: KeyPlan::Modify(plan), params })
 }
 
-/// Returns whether the fast path may lock or change the selected rows. It may not for several primary keys: during a
-/// lock wait a row's key could be updated to another of those keys, and only the executor follows such a row.
+/// Returns whether the selected rows can be locked or changed without the general executor. That excludes lookups of
+/// several primary keys: during a lock wait, another transaction could change a row's key to another one in the list.
 fn can_lock(selection: &Selection) -> bool {
     matches!(&selection.access, Access::Points(points) if points.len() == 1 || selection.index.is_some())
 }

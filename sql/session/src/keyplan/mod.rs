@@ -118,8 +118,8 @@ pub struct InsertPlan {
     pub target: Target,
     /// For each row, an expression per column. The hidden row id has a NULL placeholder.
     pub rows: Vec<Vec<Scalar>>,
-    /// For each row, the sequences to take a value from; the row's expressions read these values as columns. Empty if
-    /// no row uses a sequence.
+    /// For each VALUES row, the sequences on which it calls `nextval`. The values are fetched in advance, and passed to
+    /// the row's expressions as input columns. Empty if no row uses a sequence.
     pub draws: Vec<Vec<Sequence>>,
     /// The compiled RETURNING list, if the statement has one.
     pub returning: Option<Projection>,

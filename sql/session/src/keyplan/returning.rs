@@ -42,7 +42,8 @@ impl Projection {
                 SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), _)
                     if name.0.len() == 1 =>
                 {
-                    // Compile `name.first_column` to check that `name` is the table's alias.
+                    // For `name.*`, check that `name` refers to the table by compiling a reference to `name.<first
+                    // column>`.
                     let qualifier = name.0[0].as_ident().ok_or(CompileError::Unknown)?.clone();
                     let first = table.columns.iter().find(|column| !column.hidden).ok_or(CompileError::Unknown)?;
                     let column = sqlparser::ast::Ident::with_quote('"', first.name.clone());

@@ -393,8 +393,8 @@ async fn chosen(plan: &ModifyPlan, work: &ExecutionState<'_>, txn: &Txn) -> SqlR
     let Some(locking) = work.locking(plan.target.table.storage_id) else {
         return seen_rows(&plan.target, &plan.selection, work, txn, keys).await;
     };
-    // Try to read the row from a local replica without locking it; the commit validates the read. Not if a key column
-    // is assigned, because the commit checks only for the row locks that block a plain UPDATE or a DELETE.
+    // Try to read the row from a local follower without locking it; the commit validates the read. Skip this for an
+    // UPDATE of a key column, which needs a stronger row lock than the commit checks for.
     if let [key] = &keys[..]
         && work.may_speculate
         && !assigns_key(plan)
@@ -432,8 +432,8 @@ fn is_null(scalar: &Scalar, params: &[Datum]) -> bool {
     }
 }
 
-/// Locks the rows of an UPDATE. Before waiting for a lock, it computes their new values from the snapshot and checks
-/// the constraints, so that a violation is reported without waiting.
+/// Locks the rows of an UPDATE. If a row is locked by another transaction, first checks the constraints on the new
+/// values as computed from the snapshot. A violation is thus reported without waiting for the lock.
 async fn check_and_lock(
     plan: &ModifyPlan,
     work: &ExecutionState<'_>,
@@ -506,7 +506,8 @@ where
     for (asked, mut locked) in lock(keys).await? {
         let mut key = asked.clone();
         if let Some(locking) = work.locking.as_ref().filter(|_| locked.fate != RowStatus::Same) {
-            // The row that we waited for got a new key or was deleted, so another row may have its old key by now.
+            // During the lock wait, the row was deleted or its primary key was changed. Follow the row to its new key.
+            // Any row that has the old key now is a different one and is not wanted.
             unwanted.extend(locked.value.is_some().then(|| asked.clone()));
             let request = locking.request(mode, on_locked);
             let followed = Box::pin(txn.follow_row(key, locked, &request)).await;

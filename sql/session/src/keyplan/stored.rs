@@ -15,7 +15,7 @@ use table::codec::{
 pub enum Value<'a> {
     /// The bytes of a text; `char(n)` without its trailing blanks.
     Text(&'a [u8]),
-    /// Any other value.
+    /// A decoded value, for NULL and for values that are not borrowed as text.
     Datum(Datum),
 }
 

@@ -43,7 +43,8 @@ pub struct Word {
 pub struct Rule {
     /// The line number, from 1.
     pub line: usize,
-    /// `hostssl`: true. `hostnossl`: false. `host`: either.
+    /// The TLS state that the rule matches: `Some(true)` for `hostssl`, `Some(false)` for `hostnossl`, `None` for
+    /// `host`.
     pub tls: Option<bool>,
     /// The matching databases: names, `all`, `sameuser` or `samerole`.
     pub databases: Vec<Word>,

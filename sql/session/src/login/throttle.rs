@@ -1,8 +1,8 @@
 //! Delays logins after failed attempts. Pure logic, without I/O.
 //!
-//! The results of attempts for one user and address are sent one at a time, each a pause after the previous failure. A
-//! success waits too, so neither parallel connections nor hanging up early speed up guessing. Other addresses are not
-//! slowed.
+//! After a failed attempt, the next attempt for the same user and address is answered only after a pause. Successful
+//! attempts wait too, so an attacker gains nothing from parallel connections or from hanging up early. Other addresses
+//! are not slowed.
 
 use core::net::IpAddr;
 use std::{num::NonZeroUsize, time::Duration};

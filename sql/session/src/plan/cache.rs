@@ -1,9 +1,9 @@
-//! The statement cache that a gateway's sessions share, so that a known text is not parsed, analysed or planned again.
+//! The plan cache that a node's sessions share, so that a known statement is not parsed, analysed or planned again.
 //!
-//! A statement is found by its text, or in the simple protocol by its *shape*: the text without its literals. In a key
-//! plan all literals become parameters. For the executor only those that were seen to vary do, so the planner still
-//! sees `LIMIT 10` and the constant of a partial index. An analysed statement is cached on its second use, so that
-//! one-off statements evict little.
+//! A statement is looked up by its text or, in the simple protocol, by its *shape*: the text without its literals. For
+//! a simple lookup or write by key, all literals become parameters. For other statements only the literals that were
+//! seen to vary do, so that the planner still sees constants such as `LIMIT 10`. A plan is cached on the statement's
+//! second use, so that one-off statements evict little.
 
 use std::sync::Arc;
 
@@ -88,14 +88,14 @@ impl CacheScope<'_> {
 #[derive(Default)]
 struct Entry {
     plan: Option<Arc<StatementPlan>>,
-    /// The parsed statement and its name resolution context, needed to analyse a prepared statement again. Only in
-    /// entries that are keyed by exact text.
+    /// The parsed statement and the context of its analysis, for analysing it again later. Set only if the entry's key
+    /// is the statement's exact text.
     source: Option<(Command, Arc<Analysis>)>,
-    /// For each literal of the statement: its text if it was the same in all runs, or `None` if it has become a
-    /// parameter. Only in entries that are keyed by the text without literals.
+    /// For each literal of the statement: its text if that was the same in all runs, or `None` if it has varied and
+    /// become a parameter. Used only if the entry's key is the statement's text with the literals removed.
     constants: Vec<Option<String>>,
-    /// For an entry keyed by the text without literals: the catalog version at which it last failed to compile to
-    /// direct key accesses, so that the attempt is not repeated.
+    /// The catalog version at which the statement last failed to compile to a fast-path plan (direct key accesses). The
+    /// attempt is not repeated at the same version.
     no_key_plan_at: Option<u64>,
     failures: u8,
 }
@@ -154,8 +154,8 @@ impl StatementPlanner {
         Some((entry.valid_plan(scope.catalog)?, command, analysis))
     }
 
-    /// Reports a statement that [`Self::find_text`] has not found, before it runs. Its plan is cached on the second
-    /// miss, if it can be shared.
+    /// Offers a statement's plan to the cache after [`Self::find_text`] has missed it. The first miss only records the
+    /// text. The second caches the plan, if other sessions can safely use it.
     pub fn offer_text(
         &self,
         (sql, command): (&str, &Command),
@@ -195,8 +195,8 @@ impl StatementPlanner {
         scope.values(sql, varying, &plan.param_types).map(|values| (plan, values))
     }
 
-    /// Reports a simple-protocol statement that [`Self::find_shape`] has not found. If possible, caches a plan for all
-    /// statements that differ from it only in their literals.
+    /// Offers a simple-protocol statement's plan to the cache after [`Self::find_shape`] has missed it. If possible,
+    /// caches one plan for all statements that differ from it only in their literals.
     pub fn offer_shape(&self, sql: &str, plan: &StatementPlan, analysis: &Analysis, scope: CacheScope<'_>) {
         let Some((key, literals)) = is_shareable(plan).then(|| scope.shape_key(sql)).flatten() else { return };
         let (known, version) = (self.cache.get(&key), Some(scope.catalog.version));
@@ -269,8 +269,8 @@ fn is_shareable(plan: &StatementPlan) -> bool {
         }
 }
 
-/// Analyses two statement texts for comparison, the first with the clock moved forward. A time-dependent literal such
-/// as `'today'` therefore makes the results differ.
+/// Analyses two statement texts so that the caller can compare the results. The first is analysed with the clock set
+/// half a year ahead, so that a time-dependent literal such as `'today'` shows up as a difference.
 fn analyze_twice(
     texts: [&str; 2],
     declared: [&[PgType]; 2],
@@ -282,8 +282,8 @@ fn analyze_twice(
     Some([first, QueryStatement::analyze(texts[1], catalog, declared[1], facts).ok()?])
 }
 
-/// Returns whether a literal of this type can safely become a parameter. It cannot if the type names a catalog object,
-/// like `regclass`, or may contain a nested `'now'`.
+/// Returns whether a literal of this type can safely be replaced by a parameter in a cached plan. That excludes types
+/// that name catalog objects, like `regclass`, and container types whose text may include `'now'`.
 fn has_plain_input(pg_type: PgType) -> bool {
     use pg::oid::{INT4_ARRAY, INT8_ARRAY, TEXT_ARRAY};
     match pg_type.row().category {

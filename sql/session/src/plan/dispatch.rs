@@ -154,8 +154,9 @@ impl StatementPlanner {
         }
         let plan =
             QueryStatement::analyze(sql, catalog, options.declared, options.facts).map_err(|error| match refused {
-                // If the analyser only says "not supported", report the fast-path compiler's error instead. Not for an
-                // unknown table, though: that compiler does not know the system tables.
+                // If the analyser only says "not supported", prefer the error of the earlier attempt to compile a
+                // fast-path plan. An "unknown table" from that attempt is not trusted, because the fast path does not
+                // know the system tables.
                 Some(refused)
                     if error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED
                         && refused.sqlstate != SqlState::UNDEFINED_TABLE =>

@@ -56,7 +56,7 @@ pub enum PlanKind {
     Utility,
 }
 
-/// A statement and how it is run against one version of the catalog.
+/// The execution plan of a client's statement, made for one catalog version and one user.
 #[derive(Clone, Debug)]
 pub struct StatementPlan {
     /// How the statement runs: as direct key accesses, in the executor, or as a command.
@@ -93,7 +93,7 @@ pub struct PlanOptions<'a> {
 /// The context in which a statement's names and literals were resolved.
 #[derive(Debug)]
 pub struct Analysis {
-    /// The catalog, with the search path and the user.
+    /// The catalog snapshot in which the names were resolved. It includes the session's search path and user.
     pub catalog: Arc<CatalogSnapshot>,
     /// The session's settings and current time, as used to parse literals.
     pub facts: pg::SessionSnapshot,
@@ -106,8 +106,8 @@ pub enum ConstraintChecks {
     No,
     /// The statement inserts rows. At its end, they are checked against foreign keys and deferrable unique constraints.
     NewRows,
-    /// The statement may update or delete values that such constraints cover. Rows are locked before the change, and
-    /// the constraints are checked at the end of the statement.
+    /// The statement may update or delete values that a foreign key or a deferrable constraint covers. Rows are locked
+    /// before the change, and the constraints are checked at the end of the statement.
     Keys,
 }
 
@@ -121,8 +121,8 @@ impl ConstraintChecks {
         let unique = table.indexes.iter().filter(|index| index.unique);
         let keys =
             table.key.iter().copied().chain(unique.flat_map(|index| index.columns.iter().map(|column| column.at)));
-        // With a deferrable index, changing the primary key needs checks too, because a deferred check finds its row by
-        // that key.
+        // Checks are needed for a change to a column of a deferrable index. They are also needed for a change to such a
+        // table's primary key, because a deferred check finds its row by that key.
         let shared = table.indexes.iter().filter(|index| index.is_deferrable());
         let shared = shared.flat_map(|index| &index.columns).any(|column| assigned.contains(&column.at));
         let linked = own || shared || (table.is_linked() && keys.into_iter().any(|at| assigned.contains(&at)));
@@ -184,7 +184,7 @@ impl StatementPlan {
             fields: plan.projection().map(|projection| projection.fields.clone().into()),
             tables: linked.reached(table, mode, catalog),
             writes: plan.writes() || plan.locks(),
-            // A fast-path read never calls a volatile function, and this flag is only consulted for reads.
+            // `volatile` matters only for reads, and a read by direct key access never calls a volatile function.
             volatile: false,
             kind: PlanKind::Key(Arc::new(plan)),
             version: catalog.plan_version(),
@@ -264,8 +264,8 @@ impl StatementPlan {
         }
     }
 
-    /// Returns whether `error` may mean that a fast-path read met a numeric of more than 38 digits, which only the
-    /// executor can represent.
+    /// Returns whether the statement should be rerun in the executor after `error`. A read by direct key access fails
+    /// with 0A000 on a numeric of more than 38 digits, which only the executor can represent.
     pub fn may_be_wider(&self, error: &SqlError) -> bool {
         matches!(self.kind, PlanKind::Key(_)) && !self.writes && error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED
     }

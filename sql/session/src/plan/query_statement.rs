@@ -27,7 +27,7 @@ pub struct QueryStatement {
     pub tag: Option<&'static str>,
     /// The kind of write in the client's statement, before rules are applied.
     pub write_kind: Option<WriteKind>,
-    /// The error for COPY of this statement, if rules make it unsuitable.
+    /// The error that `COPY (statement) TO` must raise, if rewrite rules make the statement unsuitable for COPY.
     pub no_copy: Option<SqlError>,
     /// The types of the parameters.
     pub parameter_types: Vec<PgType>,
@@ -35,7 +35,8 @@ pub struct QueryStatement {
     pub has_domain_parameters: bool,
     /// The table locks of all queries, except those that are only known after planning.
     pub locks: Vec<(u32, Mode)>,
-    /// The catalog that the analyser used, which holds only the objects named in a text; and that text.
+    /// An SQL text that names all objects that the statement needs, and the subset of the catalog that was loaded for
+    /// those names. The statement was analysed against that subset.
     pub(super) names: (String, Arc<AnalyzerCatalog>),
     valid_for: ValidCatalog,
 }
@@ -134,7 +135,7 @@ impl QueryStatement {
             })
     }
 
-    /// Returns whether this statement equals `other` once `values` replace its parameters; see
+    /// Returns whether substituting `values` for this statement's parameters gives the statement `other`; see
     /// [`Statement::is_instance`].
     pub(super) fn is_instance(&self, values: &[Value], other: &QueryStatement) -> bool {
         Arc::ptr_eq(&self.names.1, &other.names.1)

@@ -1,5 +1,5 @@
-//! Compiles sqlparser's expressions to [`Scalar`]s. This module decides which expressions are supported, and `pg`
-//! decides their types. Pure logic, without I/O.
+//! Compiles sqlparser's expressions to [`Scalar`]s. This module decides which expressions are supported, and the SQL
+//! analyser (crate `pg`) decides their types. Pure logic, without I/O.
 
 use std::fmt::Display;
 
@@ -67,7 +67,7 @@ pub struct StatementInputs {
 }
 
 impl StatementInputs {
-    /// Starts from the types that the client declared. An `Unknown` type is inferred.
+    /// Creates the inputs from the parameter types that the client has declared. An `Unknown` type is inferred later.
     pub fn new(declared: &[PgType], settings: Option<FormatSettings>) -> Self {
         StatementInputs { types: declared.to_vec(), settings }
     }
@@ -91,8 +91,8 @@ pub struct Compiler<'a> {
     table: Option<(&'a TableDescriptor, String)>,
     /// The parameter types so far, and the settings for literals.
     pub params: StatementInputs,
-    /// The catalog, and the sequences on which the current row's expressions call `nextval`. The expressions read the
-    /// sequences' values as columns, in this order. `None` where `nextval` is not allowed.
+    /// The catalog for looking up sequences, and the sequences on which the current row calls `nextval`. The i-th call
+    /// is compiled to a reference to input column i. `None` if `nextval` is not allowed.
     draws: Option<(&'a CatalogSnapshot, Vec<Sequence>)>,
     depth: usize,
 }
@@ -117,7 +117,7 @@ impl<'a> Compiler<'a> {
     pub fn new(params: StatementInputs) -> Self {
         Compiler { table: None, params, draws: None, depth: 0 }
     }
-    /// Creates a compiler for expressions without columns that may call `nextval`.
+    /// Creates a compiler for expressions that may call `nextval` but cannot refer to columns.
     pub fn drawing(catalog: &'a CatalogSnapshot, params: StatementInputs) -> Self {
         Compiler { table: None, params, draws: Some((catalog, Vec::new())), depth: 0 }
     }
@@ -182,7 +182,8 @@ impl<'a> Compiler<'a> {
                 self.cast(expr, to)
             }
             Expr::Function(function) => self.function(function),
-            // On any error, leave CASE to the executor, which knows which branches constant folding removes.
+            // If a CASE fails to compile, leave it to the executor rather than report the error. The error may be in a
+            // branch that constant folding removes.
             Expr::Case { operand: None, conditions, else_result: Some(otherwise), .. } => {
                 self.case(conditions, otherwise).map_err(|_| CompileError::Unknown)
             }
@@ -205,8 +206,8 @@ impl<'a> Compiler<'a> {
         for (condition, result) in branches.into_iter().rev() {
             scalar = Scalar::Case(Box::new([condition, result.scalar, scalar]));
         }
-        // PostgreSQL evaluates an operator over parameters during planning, so its error is raised even in a CASE
-        // branch that is not taken. Leave such an expression to the executor, which does the same.
+        // PostgreSQL evaluates constant operations such as `1 / $1` during planning, so they can fail even in a CASE
+        // branch that is not taken. Leave such a CASE to the executor, which behaves the same way.
         let has_constant_call = scalar.any(&mut |part| matches!(part, Scalar::Call(..)) && part.is_constant());
         if has_constant_call || self.draws.is_some() {
             Err(CompileError::Unknown)
@@ -235,7 +236,8 @@ impl<'a> Compiler<'a> {
 
     /// Compiles an expression where type `to` is expected. An untyped parameter or literal gets that type.
     fn expected(&mut self, expr: &Expr, to: PgType) -> CompileResult {
-        // Only the executor knows the names of objects, and checks all constraints of domains.
+        // Leave OID alias types (such as `regclass`) and domains to the executor. Only it can look up object names and
+        // check all domain constraints.
         if to.is_named() || pg::types::is_domain(to.oid()) {
             return Err(CompileError::Unknown);
         }
@@ -438,7 +440,8 @@ pub fn assignment(input: TypedScalar, to: ColumnType, column: &str) -> Result<Sc
 fn cast(input: TypedScalar, to: ColumnType, context: CastContext) -> CompileResult {
     let from = input.column_type;
     let is_varying = |own: ColumnType| matches!(own.pg_type, PgType::Text | PgType::Varchar);
-    // A datum of `character(n)` is stored without its trailing blanks, which operators ignore anyway.
+    // A `character(n)` value is held without its trailing blanks. An explicit or assignment cast must add them back. An
+    // implicit cast need not, because operators ignore them.
     let gets_blanks = from.pg_type == PgType::Bpchar && context != CastContext::Implicit;
     let is_alike = (from.pg_type == to.pg_type && !gets_blanks) || (is_varying(from) && is_varying(to));
     if from == to || (is_alike && to.type_mod == NO_TYPE_MOD) {

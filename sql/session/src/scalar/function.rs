@@ -1,5 +1,5 @@
-//! Operators and casts on `Datum` values. The crate `pg` resolves and evaluates them by PostgreSQL's rules. Pure logic,
-//! without I/O.
+//! Operators and casts on `Datum` values. They are resolved and evaluated by the crate `pg`, which implements
+//! PostgreSQL's types and functions. Pure logic, without I/O.
 
 use std::sync::Arc;
 

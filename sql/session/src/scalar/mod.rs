@@ -52,7 +52,7 @@ pub enum Scalar {
     IsNull(Box<Scalar>),
     /// CASE WHEN: a condition, the value where it is true, and the value elsewhere.
     Case(Box<[Scalar; 3]>),
-    /// Any other expression, evaluated by the crate `pg`.
+    /// An expression that has no variant of its own, evaluated by the general expression evaluator (crate `pg`).
     General(Arc<Expression>),
 }
 

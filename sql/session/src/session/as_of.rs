@@ -1,13 +1,11 @@
 //! Reading the past: AS OF SYSTEM TIME, and reads from the nearest replica.
 //!
 //! Such a transaction is read-only, has one snapshot, and holds back garbage collection. Rows are decoded with the
-//! current descriptors, so a table that has changed since the snapshot is refused: its rows may have moved, and its
-//! indexes may be incomplete. To detect that, the catalog is read at the snapshot too, unless this gateway knows that
-//! it is unchanged.
+//! current table definitions, so reading a table whose definition has changed since the snapshot is an error. To detect
+//! that, the catalog is read at the snapshot too, unless this node knows that it is unchanged.
 //!
 //! With `flaredb.read_from = 'nearest'`, a read-only statement or transaction uses a snapshot a few seconds old, which
-//! followers can serve. It needs no past catalog: if one of its tables has changed since, or this gateway started too
-//! recently to know, it reads current data from the leaders.
+//! followers can serve. If a table's definition may have changed since then, it reads current data from the leaders.
 
 use std::{sync::Arc, time::Duration};
 
@@ -27,8 +25,8 @@ use crate::{
     statement::{AsOfTime, NEARBY},
 };
 
-/// Maximum age of the cached PD timestamp from which a follower read computes its snapshot. Such a read is therefore
-/// stale by at most this plus [`NEARBY`].
+/// Maximum age of the cached PD timestamp that a follower read takes as the current time. The read's snapshot lies
+/// [`NEARBY`] before that timestamp, so its total staleness is at most the sum of both.
 const RECENT: Duration = Duration::from_secs(1);
 
 impl Session {
@@ -102,8 +100,8 @@ impl Session {
             let is_known = tables.is_some_and(|tables| catalog.same_since(tables, at));
             let past = if is_known { None } else { Some(store::load_past(&txn).await?.of_database(database)) };
             let past = past.map(|past| Arc::new(past.upgrade(&pg::SessionSnapshot::default()).applied_to(&past)));
-            // Register the types that existed at that time but were dropped later. The others keep their current
-            // definition.
+            // Load the user-defined types of the past catalog into the type cache, then those of the current one. Types
+            // dropped since then become known, and all others keep their current definition.
             if let Some(past) = &past {
                 [past, &catalog].into_iter().for_each(|catalog| catalog::user_types::learn(catalog));
             }

@@ -2,8 +2,8 @@
 //! serialization failure (40001) they run again, provided that no result has been sent to the client yet.
 //!
 //! ```text
-//!   statements ─► steps, buffered ──► commit ─► sent to the client
-//!        ▲            │ buffer full: the steps are sent, and no retry is possible after that
+//!   statements ─► results, buffered ──► commit ─► sent to the client
+//!        ▲            │ buffer full: the results are sent, and no retry is possible after that
 //!        └── 40001 ───┘
 //! ```
 
@@ -40,15 +40,15 @@ pub(super) struct Batch {
 enum Stage {
     /// Results are buffered and none has been sent, so the statements can still be retried.
     Holding,
-    /// The buffer was full: buffered results are being sent, and later ones are sent as they are produced.
+    /// The buffer has filled up, so results are being sent to the client and the statements cannot be retried.
     Leaving,
     /// The statements have ended: the buffered results are sent, followed by this outcome.
     Over(SqlResult<()>),
 }
 
 impl Batch {
-    /// Creates a retryable batch if there are at least two statements and all are queries or DML. Otherwise returns
-    /// `queue` as `Err`: other kinds of statement cannot be retried here, and a single statement has its own retries.
+    /// Creates a batch that can be retried as a whole, if there are at least two statements and all are queries or DML.
+    /// Otherwise gives `queue` back as `Err`, to be run without such retries.
     pub(super) fn new(queue: Box<Queue>, statements: Vec<SimpleStatement>) -> Result<Box<Self>, Box<Queue>> {
         let rows = |parsed: &SimpleStatement| match &parsed.read {
             ClassifiedStatement::Command(Command::Sql(statement)) => matches!(

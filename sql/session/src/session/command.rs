@@ -48,7 +48,7 @@ use crate::{
 pub(super) enum SchemaStatement<'a> {
     /// DDL for tables, indexes or sequences, and the statement text to show for its table locks.
     Ddl(&'a Ddl, &'a str),
-    /// DDL for other objects: the statement's text and its command tag.
+    /// DDL for views, types, functions and the like: the statement's text and its command tag.
     Define(&'a str, &'static str),
     Domain(&'a pg::domains::AlterDomain),
     Role(&'a pg::RoleStatement),
@@ -445,7 +445,7 @@ impl Session {
                     retries += 1;
                     self.gateway.count_retry();
                     self.rollback();
-                    // Pause until the conflicting schema change has reached this gateway; an immediate retry would
+                    // Pause so that this node can learn of the conflicting schema change. An immediate retry would
                     // conflict again.
                     let clock = Arc::clone(&self.gateway.config().clock);
                     let pause = std::time::Duration::from_millis(10);
@@ -538,8 +538,8 @@ impl Session {
         Err(SqlError::serialization("Other sessions went on changing the privileges of the objects."))
     }
 
-    /// Runs a schema change once. Returns `None` if it waited for a concurrent change of the same privileges, and must
-    /// run again.
+    /// Makes one attempt to run a schema change, and returns its command tag. Returns `None` if another transaction has
+    /// changed the same owners or privileges meanwhile; the caller must then retry.
     async fn try_change_schema(
         &mut self,
         statement: SchemaStatement<'_>,
@@ -574,7 +574,8 @@ impl Session {
         pending.facts = Arc::new(self.facts());
         let before = Arc::clone(&pending.catalog);
         statement.authorize(&before)?;
-        // Refuse early if the table has pending deferred checks: a rewrite would fail on their duplicates.
+        // Refuse ALTER TABLE up front if the table has deferred constraint checks pending. Otherwise a table rewrite
+        // could fail first, on duplicates that are still allowed.
         if let SchemaStatement::Ddl(ddl @ Ddl::AlterTable(_), _) = statement {
             self.check_tables_not_in_use(Some(ddl), (&*before, &pending), "ALTER TABLE").boxed().await?;
         }
@@ -628,7 +629,8 @@ impl Session {
         catalog::user_types::learn(&pending.catalog);
         let open = self.open(false)?;
         open.pending.iter().for_each(|meanwhile| pending.keep_fills_of(meanwhile));
-        // Replace existing pending changes even with empty ones: the statement may have undone them all.
+        // Store `pending` even if it is empty, provided the transaction had earlier schema changes: this statement may
+        // have undone them all.
         if open.pending.is_some() || !pending.changes.is_empty() {
             open.pending = Some(Arc::new(pending));
         }
@@ -684,7 +686,7 @@ impl Session {
         Ok(tag)
     }
 
-    /// Runs DDL for the objects that the crate `pg` implements: views, types, functions and the like.
+    /// Runs DDL for views, types, functions and the like, adding its catalog changes to `pending`.
     async fn define(&mut self, pending: &mut PendingDdl, sql: &str, tag: &str) -> SqlResult<()> {
         let schema = self.temporary_schema();
         let temporary = pg::objects::temporary_relation(sql, &schema).map_err(|error| SqlError::located(error, sql))?;

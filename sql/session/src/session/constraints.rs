@@ -97,15 +97,16 @@ impl Session {
         Ok(())
     }
 
-    /// Locks tables that a running statement turns out to need, even if the catalog has changed meanwhile.
+    /// Locks additional tables that a statement needs while it is already running. Retries until the locks are granted,
+    /// without replanning the statement if the catalog changes meanwhile.
     pub(super) async fn lock_reached(&mut self, tables: &[(u32, Mode)], sql: &str) -> SqlResult<()> {
         while !self.try_enter(tables, &self.snapshot(), sql).await? {}
         Ok(())
     }
 }
 
-/// Returns the ids of the deferrable constraints that SET CONSTRAINTS means by `name`. An unqualified name means those of
-/// the first schema on the search path that has any constraint of this name (manual, SET CONSTRAINTS).
+/// Returns the ids of the deferrable constraints called `name`, for SET CONSTRAINTS. An unqualified name is looked up
+/// in the first schema on the search path that has any constraint of this name (manual, SET CONSTRAINTS).
 ///
 /// Fails with 3F000 for an unknown schema, with 42704 for an unknown constraint, and with 42809 if `defer` is set and one
 /// of the constraints is not deferrable.
@@ -137,7 +138,7 @@ fn constraints_named(catalog: &CatalogSnapshot, schema: &str, name: &str) -> Sql
         let index = table.indexes.iter().find(|index| index.constraint && index.name == name && index.is_deferrable());
         ids.push(key.map(|key| key.id).or(index.map(|index| index.id)));
         let Some(index) = index else { continue };
-        // The matching indexes of the table's partitions are included, although they have other names.
+        // Also include the corresponding index of each partition, although it has a different name.
         for partition in catalog.referenced_partitions(table.id).into_iter().skip(1) {
             let mut indexes = partition.indexes.iter().filter(|own| own.is_deferrable());
             ids.extend(indexes.find(|own| own.is_like((partition, table), index)).map(|own| Some(own.id)));

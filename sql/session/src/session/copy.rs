@@ -120,8 +120,8 @@ impl CopyIn {
         Some(Step::CopyIn(CopyFormat { columns: self.input.width() as i16, binary: self.input.is_binary() }))
     }
 
-    /// Returns how many rows to collect before storing them. Where possible, a bulk load takes single rows, so that an
-    /// error names its line.
+    /// Returns how many parsed rows COPY FROM collects before storing them. A bulk load stores rows one at a time where
+    /// possible, so that an error can name its input line.
     fn rows_at_once(&self) -> usize {
         match &self.sink {
             Sink::Bulk(_) if self.drawn.is_empty() && !self.target.table.checks_new_rows() => 1,
@@ -167,7 +167,7 @@ impl Session {
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "COPY (SELECT INTO) is not supported"));
         }
         let prepared = self.prepare_command(text, command, Vec::new()).map_err(placed)?;
-        // Mark the query as `simple`, so that it may be replanned even if that changes its column types.
+        // Treat the query like one of the simple protocol, for which replanning may change the result's column types.
         let mut query = Portal::new(Arc::new(PreparedStatement { simple: true, ..prepared }), Vec::new());
         if let PlanKind::Query(plan) = &query.plan.kind
             && let Some(error) = &plan.no_copy

@@ -83,7 +83,8 @@ impl CopyInsert {
             &without_rules(&catalog, table),
         )?;
         let analyze = |sql: &str, columns: &[usize]| {
-            // Declare the base type, so that the assignment to a domain checks its constraints, also for NULL.
+            // For a domain column, give the parameter the domain's underlying type. The INSERT then casts it to the
+            // domain, which checks the domain's constraints, also for NULL.
             let base_type = |at: &usize| pg::types::below_domains(table.columns[*at].column_type.pg_type.oid(), -1).0;
             let parsed = pg::parse(sql)?.pop().ok_or_else(|| SqlError::internal("COPY has made no statement"))?;
             let statement = Statement::new(

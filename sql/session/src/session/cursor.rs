@@ -256,7 +256,7 @@ impl Session {
         }
     }
 
-    /// Closes a cursor. Fails with 34000 if it does not exist, and 24000 if it is pinned.
+    /// Closes a cursor. Fails with 34000 if it does not exist, and with 24000 if a PL/pgSQL FOR loop is reading it.
     pub(super) fn drop_cursor(&mut self, name: &str) -> SqlResult<()> {
         if self.portals.get(name).and_then(|portal| portal.cursor).is_some_and(|cursor| cursor.is_pinned) {
             return Err(SqlError::new(SqlState("24000"), format!("cannot drop pinned portal \"{name}\"")));
@@ -269,8 +269,8 @@ impl Session {
         self.portals.retain(|_, portal| portal.hold == HoldState::Done);
     }
 
-    /// Closes the cursors at the end of a transaction. WITH HOLD cursors survive a commit, and the cursor of a
-    /// procedure's loop also a rollback.
+    /// Closes the cursors at the end of a transaction. WITH HOLD cursors survive a commit. The cursor of a running
+    /// PL/pgSQL FOR loop survives a rollback too.
     pub(super) fn end_cursors(&mut self, committed: bool) {
         self.portals.retain(|_, portal| {
             let Some(cursor) = portal.cursor else { return true };
@@ -281,8 +281,8 @@ impl Session {
         });
     }
 
-    /// Before a savepoint, stores the remaining rows of the cursors that a ROLLBACK TO would break. It would do so by
-    /// releasing their row locks, or by moving a table created in this transaction to new storage.
+    /// Before a savepoint is set, reads and stores the remaining rows of each cursor that could not continue after a
+    /// ROLLBACK TO. Those are cursors that lock rows, or that read a table whose storage this transaction has created.
     pub(super) async fn materialize_cursors(&mut self) -> SqlResult<()> {
         let (catalog, pending) = (self.snapshot(), self.open(false)?.pending.clone());
         let unpublished = pending.as_ref().map_or(&[][..], |pending| &pending.unpublished);
@@ -290,7 +290,7 @@ impl Session {
     }
 
     async fn materialize_where(&mut self, is_wanted: impl Fn(&Portal) -> bool) -> SqlResult<()> {
-        // A cursor's functions may open further cursors.
+        // Search again after each cursor, because the functions in its query may have opened further cursors.
         loop {
             let found = self
                 .portals

@@ -26,7 +26,8 @@ impl Evaluator for SessionEvaluator<'_> {
         let value = session.with_runtime(expression.names(), HostScope::default(), |_, runtime| {
             Evaluator::evaluate(runtime, expression, registers)
         })?;
-        // Refuse DDL in the function: the outer statement's copy of the catalog would overwrite that change.
+        // Fail if the expression has called a function that ran DDL. The enclosing DDL statement works on its own copy
+        // of the catalog, and would overwrite that change.
         match session.schema_changes == schema_changes {
             true => Ok(value),
             false => Err(SqlError::unsupported("a schema change by a function that another schema change calls")),

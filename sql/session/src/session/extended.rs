@@ -132,7 +132,7 @@ impl Session {
         if let Some(fields) = self.named_fields(&command) {
             plan.fields = Some(fields);
         }
-        // Fix the inferred parameter types, so that replanning finds the same ones.
+        // Treat the inferred parameter types as declared, so that replanning keeps them.
         let declared = if plan.param_types.is_empty() { declared } else { plan.param_types.clone() };
         let (plan, analysis) = (Arc::new(plan), Some(Arc::new(Analysis { catalog, facts })));
         Ok(PreparedStatement { command, declared, analysis, ..PreparedStatement::new(sql, plan) })
@@ -273,9 +273,9 @@ impl Session {
     /// Handles Execute. The caller then calls [`Session::next`] until it returns `None`. A `max_rows` of 0 means all
     /// rows.
     ///
-    /// `last` says that Sync is the next message. A statement outside of a transaction then commits, and may be
-    /// retried, within Execute. Otherwise it joins the implicit transaction that [`Session::sync`] commits. So the
-    /// caller should wait for the message after Execute before it calls this.
+    /// `last` is true if the client's next message is Sync, so the caller should read that message first. With `last`,
+    /// a statement outside of a transaction commits within this Execute, and can be retried after a conflict. Without
+    /// it, the statement joins the implicit transaction that [`Session::sync`] commits.
     pub async fn execute(&mut self, portal: &str, max_rows: u32, last: bool) -> SqlResult<()> {
         let taken = self.portals.remove(portal);
         self.begin_statement(taken.as_ref().map_or("", |portal| &portal.prepared.sql))?;

@@ -21,11 +21,11 @@ use super::{Session, host::SessionHost};
 /// The state that a `SessionHost` keeps across the function calls of a statement.
 #[derive(Default)]
 pub(super) struct HostState {
-    /// The catalog that functions see. It changes only when a function calls into the session (e.g. to run a
-    /// statement), whatever other sessions do.
+    /// The cached catalog snapshot that running functions use. It is refreshed only after a function calls back into
+    /// the session (for example to run a statement), not when other sessions change the schema.
     catalog: RefCell<Option<Arc<CatalogSnapshot>>>,
-    /// Whether a function has called into the session, so that the settings captured at the statement's start may be
-    /// out of date.
+    /// Whether a function has called back into the session, for example to run a statement. If so, the settings
+    /// captured at the start of the outer statement may be out of date.
     has_requested: Cell<bool>,
 }
 
@@ -105,7 +105,8 @@ impl pg::Host for SessionHost<'_> {
         let sequence =
             self.usable_sequence(schema, sequence, SequenceUse::Next(&Vec::from_iter(written.map(|(id, _)| *id))))?;
         let mut session = self.session.borrow_mut();
-        // Reserve sequence values in advance only within a query, because only a query gives unused ones back.
+        // Outside of a query, pass a call count of 0 so that no sequence values are prefetched. Only a query gives
+        // unused values back when it ends.
         let draws = if self.scope.query.is_some() { session.transaction.nextval_calls } else { 0 };
         session.transaction.nextval_calls += 1;
         self.guard.block_on(session.backend.sequences.next_of_many(&sequence, draws)).flatten().map_err(outside)

@@ -1,4 +1,4 @@
-//! The session as a running statement sees it: the executor's [`Backend`], and the host of functions.
+//! Gives the executor and running functions access to their session. Implements the executor's [`Backend`] trait.
 
 use std::{cell::RefCell, pin::Pin, sync::Arc, time::Duration};
 
@@ -11,8 +11,8 @@ use table::reader::Reader;
 use super::Session;
 use crate::cancel::StatementGuard;
 
-/// Gives a running statement access to its session. A nested statement borrows the session from here and creates its
-/// own host.
+/// The interface through which a running statement and its functions access the session. A nested statement borrows the
+/// session from its parent's `SessionHost`, and creates a `SessionHost` of its own.
 pub(super) struct SessionHost<'a> {
     pub session: RefCell<&'a mut Session>,
     pub guard: StatementGuard,
@@ -59,14 +59,15 @@ impl Session {
         };
         let result = work(&host, &Runtime::new(&facts, names, &host));
         let result = match (result, host.verify_carried_keys()) {
-            // A unique violation takes precedence, because its INSERT ran before whatever failed later.
+            // A violation found by the postponed uniqueness checks takes precedence over another error, because the
+            // offending INSERT ran earlier.
             (result, Err(error)) if result.is_ok() || error.sqlstate == catalog::error::SqlState::UNIQUE_VIOLATION => {
                 Err(error)
             }
             (result, _) => result,
         };
         drop(host);
-        // Functions of a cancelled statement do not undo their SET clauses and SECURITY DEFINER, so do that here.
+        // A cancelled function does not undo its SET clauses and its SECURITY DEFINER user, so undo them here.
         self.leave_frames(depth);
         // An error loses its FATAL severity on its way through a function, so return the original termination error.
         result.map_err(|error| self.backend.cancel.check_terminated().err().unwrap_or(error))

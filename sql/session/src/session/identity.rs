@@ -104,7 +104,7 @@ impl Session {
         Ok(())
     }
 
-    /// Fails with 42501 if only superusers may change the setting and `user` is none.
+    /// Fails with 42501 if the setting requires a superuser and `user` is not one.
     fn check_setting_privilege(&self, name: &str, user: u32) -> SqlResult<()> {
         match needs_superuser(name) && !self.snapshot().roles().is_superuser(user) {
             true => Err(denied(format!("permission denied to set parameter \"{}\"", name.to_lowercase()))),
@@ -157,8 +157,8 @@ impl Session {
     /// Applies a function's SET clauses (`name=value`) and its SECURITY DEFINER user, if any. Returns the depth to pass
     /// to [`Session::leave_frames`], which undoes them.
     pub(super) fn enter_frame(&mut self, settings: &[String], user: Option<u32>) -> SqlResult<usize> {
-        // Save the settings for the transaction's end before applying the SET clauses. Otherwise the saved copy could
-        // contain the function's values, and restoring it would bring them back.
+        // The transaction saves the settings before their first change, to restore them when it ends. Save them now, so
+        // that the saved copy does not contain the values of the function's SET clauses.
         self.before_setting();
         let (depth, catalog) = (self.settings.frames(), self.snapshot());
         for (name, _) in settings.iter().filter_map(|setting| setting.split_once('=')) {

@@ -78,7 +78,8 @@ impl Session {
             let tables = tables_read(&catalog, table.id);
             self.lock_for(FUNCTION, |_| tables.iter().map(|id| (*id, Mode::AccessShare)).collect()).await?;
             let (reader, _) = self.newest_reader(&tables).await?;
-            // The descriptors must match the snapshot, and ACCESS SHARE does not block every schema change.
+            // ACCESS SHARE does not block every schema change. So start over if a table's definition has changed while
+            // the locks and the snapshot were taken.
             let newest = self.snapshot();
             if tables.iter().all(|id| catalog.by_id(*id) == newest.by_id(*id)) {
                 let settings = FormatSettings { now_us: self.gateway.now_us() as i64, ..self.settings.format.clone() };
@@ -90,8 +91,8 @@ impl Session {
         }
     }
 
-    /// Like [`Session::reader`], but with a fresh snapshot. Fails with 40001 if that snapshot is too old for one of
-    /// `tables`.
+    /// Returns a table reader like [`Session::reader`], but at a fresh snapshot. Fails with 40001 if one of `tables`
+    /// was changed by DDL after that snapshot.
     pub(super) async fn newest_reader(&mut self, tables: &[u32]) -> SqlResult<(Reader, Option<Txn>)> {
         let (reader, filling) = self.reader().await?;
         let (reader, catalog) = (reader.at_fresh_snapshot(), self.snapshot());

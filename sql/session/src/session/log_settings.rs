@@ -24,14 +24,14 @@ pub(super) const NAMES: [&str; 9] = [
 /// The values of `log_statement`. Each logs the statements of its own class and of the classes before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LogClass {
-    /// No statement.
+    /// No statement is logged.
     #[default]
     None,
     /// CREATE, ALTER, DROP, GRANT and other changes of the schema.
     Ddl,
     /// Statements that modify rows: INSERT, UPDATE, DELETE, MERGE, TRUNCATE and COPY FROM.
     Mod,
-    /// Every statement.
+    /// Every statement is logged.
     All,
 }
 
@@ -42,7 +42,7 @@ pub(super) struct LogSettings {
     /// `log_min_duration_statement`; `None` turns the logging of slow statements off.
     pub min_duration: Option<Duration>,
     pub duration: bool,
-    /// `deadlock_timeout`, if `log_lock_waits` is on.
+    /// How long a lock wait must last to be logged (`deadlock_timeout`); `None` if `log_lock_waits` is off.
     pub lock_waits_after: Option<Duration>,
     /// Maximum number of bytes logged of each parameter value; `None` means no limit.
     pub parameter_max_length: Option<usize>,

@@ -226,8 +226,8 @@ impl StatementHost for SessionHost<'_> {
 }
 
 impl Session {
-    /// Sets a savepoint and returns its position. It is also set in the separate KV transactions through which running
-    /// statements write tables created in this transaction.
+    /// Sets the savepoint of a PL/pgSQL block with EXCEPTION, and returns its position. Running statements write newly
+    /// created tables through separate KV transactions, so each of those gets a savepoint too.
     async fn begin_subtransaction(&mut self) -> SqlResult<usize> {
         let position = self.open(false)?.savepoints.len();
         self.place_savepoint(block_name(position)).await?;

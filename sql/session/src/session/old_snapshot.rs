@@ -13,8 +13,9 @@ use table::{
 use super::Session;
 
 impl Session {
-    /// Makes sure that `reader` can read these tables at its snapshot, even if they were rewritten since. Fails with
-    /// 40001 if it cannot, and with 55000 if a table has changed since the time of AS OF SYSTEM TIME.
+    /// Prepares `reader` for tables that were rewritten or truncated after its snapshot. Fails with 40001 if the
+    /// snapshot cannot read such a table. Under AS OF SYSTEM TIME, fails with 55000 if a table's definition has changed
+    /// since.
     pub(super) async fn usable(&mut self, tables: &[(u32, Mode)], reader: &mut Reader) -> SqlResult<()> {
         if tables.is_empty() {
             return Ok(());
@@ -44,15 +45,17 @@ impl Session {
         Ok(())
     }
 
-    /// Returns whether the snapshot may see rows of these tables that a read by key no longer returns, because the
-    /// table was rewritten or a key was reused. Scans must then add those rows ([`table::dead_rows`]).
+    /// Returns whether a lookup by key could miss rows that the transaction's snapshot must see. That happens if a
+    /// table was rewritten since, or if this transaction has reused a key that another one deleted
+    /// ([`table::dead_rows`]).
     pub(super) fn may_have_dead_rows(&mut self, tables: &[Table], catalog: &CatalogSnapshot) -> bool {
         let Some(open) = self.transaction.open() else { return false };
         let Some((txn, read_ts)) = open.txn.as_ref().zip(open.fixed_snapshot()) else { return false };
         tables.iter().any(|table| txn.has_reinserted() || catalog.is_replaced_since(table.id, read_ts))
     }
 
-    /// Tells `reader` how to read the tables rewritten after the snapshot, as far as the transaction has resolved them.
+    /// Passes to `reader` the transaction's cached information on how to read the tables that were rewritten after its
+    /// snapshot.
     pub(super) fn add_old_snapshots(&self, reader: &mut Reader) {
         for (storage_id, snapshot) in &self.transaction.old_snapshots {
             snapshot.iter().for_each(|snapshot| reader.add_old_snapshot(*storage_id, snapshot));

@@ -44,9 +44,8 @@ impl RowBuffer {
 }
 
 impl Session {
-    /// Converts a query's rows to a batch for a client that wants them in `formats`.
-    ///
-    /// Values of types that a `Datum` holds only in binary form are converted to text here, if text is wanted.
+    /// Converts the executor's rows to a batch of result rows, for a client that has requested the column `formats`.
+    /// Values that can only be formatted with the session's help are converted to text here, if text was requested.
     pub(super) fn client_rows(
         &mut self,
         query: &CachedQuery,

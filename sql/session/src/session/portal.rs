@@ -38,10 +38,11 @@ pub(super) struct PreparedStatement {
     pub plan: Arc<StatementPlan>,
     /// The context in which the statement's names were resolved. `None` if it was not analysed, or after DISCARD PLANS.
     pub analysis: Option<Arc<Analysis>>,
-    /// Whether the plan was found in the cache by the text without literals. `command` is then only a placeholder.
+    /// Whether parsing was skipped, because a cached plan matched the text apart from its literals. `command` is then
+    /// only a placeholder.
     pub unparsed: bool,
-    /// Whether the statement comes from the simple protocol. Its result is then described only when it runs, so
-    /// replanning may change its columns.
+    /// Whether the statement comes from the simple protocol. If so, replanning may change its result columns, because
+    /// the client is told them only when the statement runs.
     pub simple: bool,
     /// The data shown in `pg_prepared_statements` or `pg_cursors`; `None` for an unnamed statement.
     pub named: Option<PreparedSource>,
@@ -89,8 +90,8 @@ pub(super) struct Portal {
     pub hold: HoldState,
     /// Whether the client fetches the rows in several parts. No row may then be computed before it is requested.
     pub is_paged: bool,
-    /// Whether the portal is started at Bind rather than at its first Execute. Such a portal must use the executor,
-    /// because a fast-path plan would read and lock its rows, and raise its errors, already at Bind.
+    /// Whether the portal is started at Bind rather than at its first Execute. Such a portal must use the executor: the
+    /// fast path for key lookups would read and lock rows as soon as it starts, which is too early.
     pub starts_at_bind: bool,
     /// Whether the query has begun to compute rows. If it fails after that, the simple protocol still sends
     /// RowDescription before the error.
@@ -106,9 +107,9 @@ pub(super) struct Portal {
 /// The WITH HOLD state of a cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HoldState {
-    /// Not held: the cursor ends with its transaction.
+    /// The cursor was not declared WITH HOLD, so it ends with its transaction.
     No,
-    /// Declared WITH HOLD, in a transaction that is still open.
+    /// The cursor was declared WITH HOLD, and its transaction is still open.
     Wanted,
     /// The cursor's remaining rows are stored, and its transaction is about to commit.
     Stored,
@@ -145,7 +146,7 @@ impl Portal {
             savepoints: 0,
         }
     }
-    /// Returns whether the portal still has to read rows of a table with one of these storage ids.
+    /// Returns whether the portal still has to read rows of a table with one of these storage ids (key prefixes).
     pub(super) fn still_reads(&self, storage_ids: &[u32], catalog: &CatalogSnapshot) -> bool {
         let is_reading = matches!(&self.progress, Progress::Running(running) if running.is_reading());
         let mut tables = self.plan.tables.iter().filter_map(|(id, _)| catalog.by_id(*id));
@@ -234,7 +235,7 @@ pub struct RunningStatement {
     pub(super) is_drained: bool,
     pub(super) tag: Tag,
     pub(super) sent: u64,
-    /// The transaction ends with the statement.
+    /// Whether the statement is a transaction of its own, which ends when the statement does.
     pub(super) single: bool,
 }
 

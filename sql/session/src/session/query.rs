@@ -54,10 +54,11 @@ pub(super) struct RunningQuery {
     pub query: Arc<CachedQuery>,
     pub executor: Executor,
     reader: Reader,
-    /// A separate KV transaction for the query's writes to tables that only this session sees yet. It commits when the
-    /// query ends.
+    /// A separate KV transaction for the query's writes to newly created tables, which other sessions cannot see yet.
+    /// It commits when the query ends.
     filling: Option<Txn>,
-    /// The not yet committed tables that this query and the enclosing statements write; `None` if this query adds none.
+    /// The newly created tables that this query and the statements enclosing it are writing to. `None` if this query
+    /// does not write, or if the transaction has no such tables.
     fills: Option<OpenFills>,
     scope: CallScope,
     may_commit: bool,
@@ -261,8 +262,8 @@ impl Session {
         })
     }
 
-    /// Returns the tables that this transaction has created and that are being written: by this query, directly or
-    /// through foreign key actions, or by the statements that enclose it.
+    /// Returns the newly created tables that are being written while `query` runs. These are the ones that enclosing
+    /// statements write, plus those that `query` writes directly or through foreign key actions.
     fn fills_with(&self, query: &CachedQuery, reader: &Reader) -> OpenFills {
         let (mut fills, catalog, newest) = (self.transaction.fills.clone(), query.catalog(), reader.reading_newest());
         let written = query.tables.iter().filter(|(_, mode)| *mode == Mode::RowExclusive);

@@ -50,14 +50,14 @@ impl QueryRows {
 
 impl Portal {
     /// Returns how many rows the planner should expect the client to fetch. The row limit of an Execute message is
-    /// ignored, because planning for it would replace the cached plan.
+    /// ignored, so that the same cached plan serves every limit.
     fn planned_demand(&self) -> Demand {
         if self.cursor.is_some() { Demand::About(CURSOR_ROWS) } else { Demand::All }
     }
 }
 
 impl Session {
-    /// Checks the parameters of a portal against their domains, and chooses the plan.
+    /// Chooses the plan for a portal's parameter values. First checks the constraints of parameters with a domain type.
     pub(super) fn bind_plan(&mut self, statement: &QueryStatement, portal: &Portal) -> SqlResult<BoundPlan> {
         let parameters = statement.parameters(&portal.params)?;
         let Some(query) = statement.queries.first() else { return Ok(BoundPlan::default()) };
@@ -241,7 +241,7 @@ impl Session {
         self.checked()
     }
 
-    /// Gives the sequence values that a statement has reserved but not used back to their sequences.
+    /// Gives back the sequence values that the statement has reserved in advance but not used.
     pub(super) fn return_sequence_values(&self) -> SqlResult<()> {
         self.guard().block_on(self.backend.sequences.give_back())
     }

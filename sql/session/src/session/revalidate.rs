@@ -1,8 +1,8 @@
 //! Replans prepared statements and portals when the catalog, the search path or the user changes.
 //!
-//! A statement is replanned after any catalog change that may affect it. As in PostgreSQL, its names are resolved again
-//! less often: while its [`Analysis`] is valid, they refer to the same objects, and literals keep their values. A
-//! portal keeps the search path that was in effect at its Bind or DECLARE.
+//! A statement is replanned after any catalog change that may affect it. As in PostgreSQL, replanning does not always
+//! resolve its names and literals again: they keep their meaning while the statement's [`Analysis`] is valid. A portal
+//! keeps the search path that was in effect at its Bind or DECLARE.
 
 use std::sync::Arc;
 
@@ -80,9 +80,12 @@ impl Session {
         Ok(())
     }
 
-    /// Switches a portal from the fast path (direct key accesses) to the executor in three cases: its index is newer
-    /// than the transaction's snapshot, the snapshot may see rows that a read by key misses, or the portal is started
-    /// at Bind ([`Portal::starts_at_bind`]).
+    /// Replans a portal for the executor if it cannot use its fast-path plan (direct key accesses). That is the case
+    /// if:
+    ///
+    /// - the plan's index is newer than the transaction's snapshot,
+    /// - a lookup by key could miss rows of that snapshot, or
+    /// - the portal is started at Bind ([`Portal::starts_at_bind`]).
     pub(super) fn fit_key_plan_to_snapshot(
         &mut self,
         portal: &mut Portal,
@@ -118,7 +121,7 @@ impl Session {
         let plan = self.gateway.planner().analyze(sql, &catalog, options, refusal)?;
         portal.plan = Arc::new(StatementPlan { as_of: portal.plan.as_of.clone(), ..plan });
         if prepared.unparsed {
-            // The new plan has the literals in its text, not as parameters.
+            // The cached plan took the statement's literals as parameters. The new plan contains them as constants.
             portal.params.clear();
         }
         Ok(())

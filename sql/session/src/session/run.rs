@@ -40,13 +40,13 @@ use crate::{
 pub(super) const MAX_RETRIES: u32 = 100;
 /// First pause before a retry; it doubles up to [`MAX_PAUSE`].
 pub(super) const FIRST_PAUSE: Duration = Duration::from_micros(500);
-/// Maximum retries of a single multi-step schema change after conflicts.
+/// Maximum retries after conflicts for a DDL statement that consists of several steps and is its own transaction.
 const STEP_RETRIES: u32 = 3;
 /// The longest pause before a statement is retried after a conflict.
 pub(super) const MAX_PAUSE: Duration = Duration::from_millis(50);
 
-/// After this many rows, a fast-path scan moves from the async task to the session's dedicated thread, where admission
-/// control limits its CPU use.
+/// The number of rows after which a simple range scan moves from the async task to the session's dedicated thread.
+/// There, admission control limits its CPU use.
 const LONG_SCAN_ROWS: u64 = 2048;
 
 /// Runs `work`, and interrupts it on a cancel request or a timeout. The returned future does not borrow the session,
@@ -297,7 +297,8 @@ impl Session {
             self.begin_without_snapshot()?;
         }
         let locking = match &plan.kind {
-            // A write by key always locks its rows: the read request takes the lock too, at no extra cost.
+            // An UPDATE, DELETE or locking read by key always locks its rows. The request that reads a row also locks
+            // it, so this costs no extra round trip.
             PlanKind::Key(key_plan) if key_plan.reads_for_write() => Some(self.locking(&portal.prepared.sql)?),
             _ if !single || again || plan.linked == ConstraintChecks::Keys => Some(self.locking(&portal.prepared.sql)?),
             _ => None,
@@ -314,8 +315,8 @@ impl Session {
 
     /// Begins the transaction with a prefetched timestamp if one is available, which saves a round trip to PD.
     ///
-    /// That is safe only if the start timestamp serves merely as an id and is never read at: in a READ COMMITTED block,
-    /// or for a write that reads only the rows it locks.
+    /// Such a timestamp may be old, so it can serve as the transaction's id but not as its snapshot. Use this only in a
+    /// READ COMMITTED block, or for a write that reads only rows that it locks.
     fn begin_without_snapshot(&mut self) -> SqlResult<()> {
         let open = self.open(false)?;
         if open.txn.is_none()
@@ -330,8 +331,8 @@ impl Session {
     /// Locks the statement's tables, waiting for conflicting locks, and chooses its plan. The plan determines which
     /// partitions are locked.
     pub(super) async fn come_in(&mut self, portal: &mut Portal, single: bool) -> SqlResult<BoundPlan> {
-        // A DEFERRABLE transaction takes its safe snapshot first, so that the writers it waits for cannot be waiting
-        // for this statement's table locks.
+        // A DEFERRABLE transaction waits for concurrent writers to get a safe snapshot. Do that before taking table
+        // locks, or those writers could in turn be waiting for this statement.
         if !portal.plan.tables.is_empty() && self.transaction.open().is_some_and(|open| open.needs_safe_snapshot()) {
             self.take_safe_snapshot().boxed().await?;
         }

@@ -150,8 +150,8 @@ impl Session {
         self.backend.pending.lock().roll_back_to(open.savepoints[at].said);
         open.deferred.lock().roll_back_to(&open.savepoints[at].deferred);
         let (values, ended) = open.savepoints[at].settings.clone();
-        // If the first SET came after the savepoint, it is undone now, so COMMIT and ROLLBACK both keep the restored
-        // values.
+        // Restore the settings that were saved for COMMIT and ROLLBACK. If none were saved yet at the savepoint, both
+        // outcomes use the savepoint's values.
         let unchanged = || ChangedSettings { rolled_back: values.clone(), committed: values.clone() };
         open.settings = open.settings.is_some().then(|| ended.unwrap_or_else(unchanged));
         let changes = self.settings.restore(&values);
@@ -179,8 +179,8 @@ impl Session {
         }
         open.pending = restored.map(Arc::new);
         if !moves.is_empty() {
-            // The rollback has restored some tables by copying them to new key prefixes. Update the savepoint to match,
-            // because it can be rolled back to again.
+            // ROLLBACK TO has restored some tables by copying them to new key prefixes. Record the new prefixes in the
+            // savepoint, because the transaction may roll back to it again.
             let schema = DdlSavepoint::now(&gateway, open.pending.as_ref(), None).await;
             open.savepoints[at].schema = schema?;
         }

@@ -1,7 +1,7 @@
 //! The rows that a portal has read from its query, and its position among them.
 //!
 //! ```text
-//!   rows of the query   1 … forgotten │ older │ newer │ to come
+//!   rows of the query, in order   discarded (`forgotten`) │ stored (`older`, `newer`) │ not computed yet
 //!   position: a row's number, from 1; 0 before the first row, and the row count plus one after the last
 //! ```
 
@@ -9,8 +9,8 @@ use catalog::error::{SqlError, SqlResult, SqlState};
 use pg::{Value, eval::value_bytes};
 use table::spill::{RowStore, SpillSpace};
 
-/// A cursor with neither SCROLL nor NO SCROLL can move back over at least this many bytes of rows. It keeps at most
-/// twice as many, so that an export through a cursor does not spool its whole table to disk.
+/// How many bytes of fetched rows a cursor keeps for moving backward, if it has neither SCROLL nor NO SCROLL. It keeps
+/// up to twice this amount. The limit stops a large export through a cursor from being copied to disk in full.
 const BACKWARD_BYTES: usize = 16 << 20;
 
 /// A cursor's stored rows and its position. The module documentation has the layout.
@@ -76,8 +76,8 @@ impl CursorRows {
         self.store(row)
     }
 
-    /// Sets the position. Fails with 55000 for a backward move without SCROLL support, or to a row that is no longer
-    /// stored.
+    /// Moves the cursor to `position`. Fails with 55000 for a backward move of a NO SCROLL cursor, or to a row that is
+    /// no longer stored.
     pub fn move_to(&mut self, position: u64) -> SqlResult<()> {
         if position < self.position && (!self.is_scrollable() || (self.forgotten > 0 && position <= self.forgotten)) {
             return Err(forward_only());

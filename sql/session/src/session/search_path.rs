@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 
 use super::Session;
 
-/// Maximum number of cached combinations of user and search path. SET ROLE, SECURITY DEFINER and SET clauses alternate
-/// between a few.
+/// Maximum number of catalog snapshots that a session caches, one for each combination of user and search path. A
+/// session switches between a few through SET ROLE, SECURITY DEFINER and functions' SET clauses.
 const MAX_SEEN: usize = 4;
 
 /// The session's cached views of the catalog, one for each user and search path, the most recently used first.
@@ -80,13 +80,13 @@ impl Session {
 
     /// Returns the session's format settings with its effective search path, and with `now_us` as the current time.
     pub(super) fn settings_at(&self, now_us: i64) -> FormatSettings {
-        // Called for its side effect: it moves the current user's and search path's cache entry to the front.
+        // `snapshot` is called for its side effect: it makes the current search path the first entry of `self.view`.
         self.snapshot();
         let search_path = self.view.0.lock().first().map(|known| Arc::clone(&known.schemas));
         FormatSettings { now_us, search_path, ..self.settings.format.clone() }
     }
 
-    /// Returns the session state that the crate `pg` needs: user, search path, settings and time.
+    /// Returns the session state for analysing and evaluating SQL: the user, search path, settings and current time.
     pub(super) fn facts(&self) -> pg::SessionSnapshot {
         self.facts_in(self.snapshot())
     }

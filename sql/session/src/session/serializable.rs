@@ -17,9 +17,9 @@ use super::{Session, portal::RunningStatement, transaction::OpenTransaction, uti
 use crate::session::log_settings::LogClass;
 use crate::statement::parse::transaction_control;
 
-/// The first pause between polls of the transactions that a safe snapshot waits for. It doubles each time.
+/// The first pause between polls while a DEFERRABLE transaction waits for writers to end. It doubles each time.
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
-/// The longest pause between polls of the transactions that a safe snapshot waits for.
+/// The longest pause between polls while a DEFERRABLE transaction waits for writers to end.
 const MAX_PAUSE: Duration = Duration::from_millis(200);
 
 impl OpenTransaction {
@@ -32,8 +32,8 @@ impl OpenTransaction {
     }
 }
 
-/// Adds the definitions of these enum types to a serializable transaction's read set. A scan over an enum's labels
-/// misses a label that is added later, so this transaction must be ordered before the one that adds it.
+/// Adds the definitions of these enum types to a serializable transaction's read set. A concurrent ALTER TYPE … ADD
+/// VALUE then counts as a read-write conflict with this transaction.
 pub(super) async fn read_enum_definitions(txn: &Txn, ids: &BTreeSet<u32>) -> SqlResult<()> {
     if txn.is_serializable() {
         let keys = ids.iter().map(|id| store::id_key(store::OBJECTS, *id)).filter(|key| !txn.has_read(key));
@@ -44,7 +44,7 @@ pub(super) async fn read_enum_definitions(txn: &Txn, ids: &BTreeSet<u32>) -> Sql
     Ok(())
 }
 
-/// Runs a statement with `[NOT] DEFERRABLE`, which sqlparser's tree cannot represent.
+/// Runs transaction mode statements (such as BEGIN) that say `[NOT] DEFERRABLE`, which sqlparser cannot represent.
 impl UtilityStatement for TransactionModes {
     fn log_class(&self) -> LogClass {
         LogClass::All
@@ -120,7 +120,7 @@ impl Session {
     }
 
     /// Returns whether a table that the transaction uses was rewritten, or got new indexes or partitions, after its
-    /// snapshot. Conflict detection could then miss other transactions that have read the same rows under other keys.
+    /// snapshot. Its data then has new keys, so key-based detection of serialization conflicts could miss a conflict.
     pub(super) fn has_newer_table(&self, txn: &Txn) -> bool {
         let (catalog, snapshot) = (self.snapshot(), txn.first_snapshot());
         let is_newer = |table| catalog.usable_from(table) > snapshot || catalog.is_created_since(table, snapshot);

@@ -147,7 +147,8 @@ impl Session {
         let id = oid.as_i64().and_then(|oid| pg::oids::id_of(oid as u32));
         let snapshot = self.snapshot();
         let Some(sequence) = id.and_then(|id| snapshot.sequence(id)) else { return Ok(Datum::Null) };
-        // Return NULL instead of an error, because `pg_sequences` calls this for every sequence.
+        // If the user lacks the privilege, return NULL instead of an error, because `pg_sequences` calls this for every
+        // sequence.
         if snapshot.check_sequence(sequence, SequenceUse::Current).is_err() {
             return Ok(Datum::Null);
         }
@@ -235,13 +236,13 @@ struct AdvisoryCall {
 
 #[derive(Clone, Copy)]
 enum Kind {
-    /// Waits for the lock, and returns void.
+    /// A `pg_advisory_lock*` or `pg_advisory_xact_lock*` function: waits for the lock, and returns void.
     Lock(Scope),
     /// A `pg_try_advisory_*` function: does not wait, and returns whether it got the lock.
     Try(Scope),
-    /// Releases the lock, and returns whether it was held.
+    /// `pg_advisory_unlock` or its shared form: releases the lock, and returns whether it was held.
     Unlock,
-    /// Releases all session-level locks, and returns void.
+    /// `pg_advisory_unlock_all`: releases all session-level locks, and returns void.
     UnlockAll,
 }
 

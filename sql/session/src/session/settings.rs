@@ -73,7 +73,7 @@ struct Row {
     reported: bool,
 }
 
-/// `replica` turns rules, foreign keys and ordinary triggers off.
+/// The name of the setting whose value `replica` turns off rules, foreign key checks and ordinary triggers.
 const REPLICATION_ROLE: &str = "session_replication_role";
 
 const BOOL: Kind = Kind::OneOf(&["on", "off", "true", "false", "yes", "no", "1", "0"]);
@@ -163,7 +163,7 @@ const ROWS: &[Row] = &[
     row(TRACE_SAMPLE_RATE, "0", Kind::Fraction, false),
 ];
 
-/// The built-in settings in [`ROWS`] that have no effect, besides those of `ignored_settings`.
+/// The settings in [`ROWS`] that are accepted but have no effect. The module `ignored_settings` lists more of them.
 const IGNORED: [&str; 7] = [
     "geqo",
     "jit",
@@ -224,12 +224,12 @@ pub struct Settings {
     pub(super) typed: ParsedSettings,
     /// The saved state of each running function with a SET clause or SECURITY DEFINER, the innermost last.
     frames: Vec<Frame>,
-    /// The values of the settings that affect analysis. Sessions with equal keys can share analysed statements.
+    /// The concatenated values of the settings that affect statement analysis. It is part of the plan cache's key.
     pub(super) analysis_key: Arc<str>,
-    /// Incremented at each change that may affect `format`, except for its current time.
+    /// A counter that is incremented when a setting changes, so that caches derived from `format` can be invalidated.
     pub(super) generation: u64,
-    /// The catalog's committed `Roles` record, which also stores the values of ALTER SYSTEM. Those values apply unless
-    /// the session has set its own.
+    /// The catalog record with the values of ALTER SYSTEM (it also stores the roles). Those values apply unless the
+    /// session has set its own.
     system: Option<Arc<Roles>>,
 }
 
@@ -468,7 +468,8 @@ impl Settings {
         while self.frames.len() > depth
             && let Some(frame) = self.frames.pop()
         {
-            // Errors are ignored: they occur only for a setting that the function's SET clause could not change either.
+            // Restore the values from before the function's SET clauses. This fails only for a setting that the clause
+            // could not change in the first place, so errors are ignored.
             frame.outer.iter().for_each(|(name, value)| drop(self.set(name, value)));
             self.name_users();
         }
@@ -535,8 +536,8 @@ impl Settings {
             }
         }
     }
-    /// Overwrites a value without checks. [`super::session_functions`] uses it to show the transaction's modes in a
-    /// copy of the settings.
+    /// Overwrites a built-in setting without validation. [`super::session_functions`] uses this on a copy of the
+    /// settings, to make them show the current transaction's modes, such as its isolation level.
     pub(super) fn put(&mut self, name: &str, value: String) {
         if let Ok(SettingSlot::BuiltIn(at)) = place(name) {
             Arc::make_mut(&mut self.values).rows[at] = value;
@@ -641,8 +642,7 @@ impl Settings {
         self.system.as_ref().and_then(|roles| roles.system_settings.get(row.name)).map_or(row.default, String::as_str)
     }
 
-    /// Applies the current ALTER SYSTEM values. They are stored in `roles`, the catalog's newest committed roles
-    /// record.
+    /// Applies the current values of ALTER SYSTEM. `roles` is the newest committed catalog record that stores them.
     pub(super) fn reload(&mut self, roles: &Arc<Roles>) {
         if !self.system.as_ref().is_some_and(|known| Arc::ptr_eq(known, roles)) {
             self.system = Some(Arc::clone(roles));

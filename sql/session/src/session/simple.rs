@@ -45,7 +45,7 @@ pub(super) struct SimpleStatement {
 }
 
 impl Queue {
-    /// Creates a queue that starts at the first of these statements.
+    /// Creates the queue of a Query message's statements, none of which has started.
     pub(super) fn of(statements: impl IntoIterator<Item = SimpleStatement>) -> Self {
         let rest: VecDeque<SimpleStatement> = statements.into_iter().collect();
         let single = rest.len() == 1;

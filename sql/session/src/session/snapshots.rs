@@ -51,8 +51,8 @@ impl Session {
         let message = format!("invalid snapshot identifier: \"{identifier}\"");
         let invalid = || SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message.clone());
         let ((pid, ts), client) = (parse(identifier).ok_or_else(invalid)?, self.gateway.client().clone());
-        // Begin the transaction before checking that the exporter's is still open. If it is, one of the two has held
-        // back garbage collection at all times.
+        // Begin this transaction first, and only then check that the exporting transaction is still open. That way the
+        // snapshot is protected from garbage collection without a gap.
         let txn = client.begin_with_snapshot(ts).await?;
         let mut sessions = client.gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
         let exporter = sessions.find(|session| session.pid == pid && (1..=ts.0).contains(&session.transaction));

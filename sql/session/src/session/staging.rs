@@ -33,8 +33,8 @@ use table::write::{BulkWriter, ConflictCheck, Target, WriteOptions};
 /// The row count from which a bulk load saves more time than its catalog change costs.
 pub(super) const LEAST_ROWS: usize = 10_000;
 
-/// An empty table, and the replacement under a new key prefix that a bulk load fills. Dropping this value deletes the
-/// loaded rows, unless they have become part of the transaction.
+/// A bulk load into an existing empty table: the table, and its replacement under a new key prefix, which receives the
+/// rows. Dropping this value deletes the loaded rows, unless the transaction has adopted the replacement.
 pub(super) struct StagedTable {
     gateway: Arc<Gateway>,
     table: Table,
@@ -57,9 +57,9 @@ pub(super) fn suits(table: &Table) -> bool {
 }
 
 impl Session {
-    /// Begins a bulk load into `table`; returns `None` if that is not possible. A table that this transaction created
-    /// always qualifies. An existing empty table can qualify only with `may_stage`, which is set for a statement with
-    /// many rows that is its own transaction.
+    /// Begins a bulk load into `table`; returns `None` if that is not possible. It is always possible for a table that
+    /// this transaction has created. An existing table must be empty, and `may_stage` must be true. Callers set that
+    /// flag for a statement that has many rows and is its own transaction.
     pub(super) async fn begin_load(&mut self, table: &Table, may_stage: bool) -> SqlResult<Option<BulkWriter>> {
         let (storage, gateway) = (table.storage_id, Arc::clone(&self.gateway));
         let writer = |table: &Table| {
@@ -100,7 +100,7 @@ impl Session {
     /// Makes the bulk-loaded rows part of the open transaction.
     async fn adopt(&mut self, mut staged: StagedTable) -> SqlResult<()> {
         let (gateway, table) = (Arc::clone(&self.gateway), Arc::clone(&staged.table));
-        // Check before locking too, so that a table in use is not locked needlessly.
+        // Check that the table is still empty both before and after locking it. The first check avoids a needless lock.
         if is_blank(&gateway, &table).await? && self.lock_at_once(&table).await? {
             let catalog = self.catalog.of(self.backend.database.id);
             let is_unchanged = catalog.by_id(table.id).is_some_and(|now| now.version == table.version);

@@ -105,7 +105,7 @@ impl Session {
             PlanKind::Utility => prepared.utility.as_ref().map_or(LogClass::Ddl, |utility| utility.log_class()),
             PlanKind::Explain(explain) if explain.options.analyze => match explain.inner.command {
                 Command::CreateAs(_) => LogClass::Ddl,
-                // The inner statement is not planned yet, and it may write.
+                // The statement under EXPLAIN ANALYZE is not planned yet, so assume that it modifies rows.
                 _ => LogClass::Mod,
             },
             PlanKind::Command(_) => {

@@ -40,7 +40,8 @@ pub enum Step {
     Done(String),
     /// EmptyQueryResponse: the answer to an empty statement.
     Empty,
-    /// CopyInResponse. The protocol now feeds `Session::copy_data`, `copy_done` or `copy_fail`, then asks for the next step.
+    /// CopyInResponse, which starts a COPY FROM. The caller passes the client's messages to `Session::copy_data`,
+    /// `copy_done` or `copy_fail`, and then asks for the next response.
     CopyIn(CopyFormat),
     /// CopyOutResponse, which starts a COPY TO. It is followed by [`Step::CopyData`] steps and one [`Step::CopyEnd`].
     CopyOut(CopyFormat),

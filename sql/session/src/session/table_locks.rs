@@ -82,7 +82,8 @@ impl Session {
             let held = self.catalog.held();
             guarded(self, held).await?;
             let mut locked = Vec::new();
-            // Another session may drop or replace a relation during a wait.
+            // Resolve the name again after locking, until the result is stable. Another session may have dropped or
+            // replaced a relation during the lock wait.
             loop {
                 let wanted = lock_targets(&self.snapshot(), &target.name, target.only, mode)?;
                 if wanted == locked {
@@ -128,9 +129,9 @@ impl Session {
         !self.catalog.current().has(id)
     }
 
-    /// Row-locks the owner and ACL records that a statement has changed, until the transaction ends. Returns `false` if
-    /// another transaction has changed one of them first. This gateway's catalog then includes that change, so the
-    /// statement can be retried.
+    /// Locks the ownership and privilege records that a statement has changed, until the transaction ends. Returns
+    /// `false` if another transaction has changed one of them first. The caller can then retry at once, because this
+    /// node's catalog already includes that change.
     pub(super) async fn lock_protections(&mut self, pending: &PendingDdl, tag: &str) -> SqlResult<bool> {
         let earlier = self.open(false)?.pending.clone();
         let mut changes = Vec::from_iter(&pending.changes.protections);
@@ -170,7 +171,8 @@ impl Session {
         if fence.held(table).cover(mode) {
             return Ok(());
         }
-        // Begin both transactions concurrently, so that one request to PD fetches both start timestamps.
+        // Begin the session's transaction and the one that records the lock holder concurrently, so that one request to
+        // PD fetches both start timestamps.
         let client = self.gateway.client().clone();
         let (txn, entering) = futures::future::join(self.begun(), client.begin()).await;
         let (txn, entering) = (txn?, entering?);
@@ -182,8 +184,7 @@ impl Session {
     }
 
     async fn use_table(&mut self, (table, name): (u32, &str), mode: Mode, ask: &TableLockRequest) -> SqlResult<()> {
-        // The table is already identified by its id, so pass 0 for both catalog versions to skip the check for a stale
-        // plan.
+        // `enter` also compares two catalog versions to detect a stale plan. There is no plan here, so pass 0 for both.
         while let FenceOutcome::Blocked(table, mode) = self.transaction.fence.enter(&[(table, mode)], false, 0, || 0) {
             if !self.wait_for_table((table, mode), ask).await? {
                 return Err(not_available(name));

@@ -29,8 +29,8 @@ impl Session {
             let mut deferred = self.open(false)?.deferred.lock();
             (deferred.firing_tables(), deferred.foreign_key_tables(), deferred.unique_values(is_changed)?)
         };
-        // A deferred unique check counts as pending only if the value has a duplicate, because PostgreSQL queues it
-        // only then.
+        // Count a deferred uniqueness check as pending only if its value currently has a duplicate. PostgreSQL queues
+        // such a check only in that case.
         for ((table, index), values) in unique_values {
             let Some(table) = before.by_id(table) else { continue };
             let Some(index) = table.indexes.iter().find(|known| known.id == index) else { continue };
@@ -42,15 +42,16 @@ impl Session {
         }
         let is_open = |name: &str, portal: &Portal| match portal.cursor {
             Some(_) => portal.hold != HoldState::Done,
-            // Count only named portals that read. At this point PostgreSQL would have closed the unnamed portal, and
-            // would have run a writing one to completion.
+            // Of the protocol's portals, count only running, named, read-only ones. PostgreSQL would already have
+            // closed the unnamed portal, and run a writing portal to completion.
             None => !name.is_empty() && matches!(portal.progress, Progress::Running(_)) && !portal.plan.changes_rows(),
         };
         let cursors = self.portals.iter().filter_map(|(name, portal)| is_open(name, portal).then_some(portal));
         let active = self.transaction.active_queries.iter().flat_map(|query| &query.tables);
         let read = Vec::from_iter(cursors.flat_map(|cursor| &cursor.plan.tables).chain(active).map(|(id, _)| *id));
         for table in read.iter().chain(&firings).chain(&checks).filter_map(|id| before.by_id(*id)) {
-            // The rows queued for a deferred trigger have the table's old columns, so those must not change.
+            // A table with deferred triggers pending also counts as replaced if its columns change, because the queued
+            // rows have the old columns.
             let is_replaced = after.catalog.by_id(table.id).is_none_or(|now| {
                 now.storage_id != table.storage_id || firings.contains(&table.id) && now.columns != table.columns
             });
@@ -68,8 +69,8 @@ impl Session {
     }
 }
 
-/// Returns the ids of the tables that CREATE INDEX or ALTER TABLE works on. A mere rename affects no cursor or check.
-/// DROP CONSTRAINT of a foreign key also works on the referenced table.
+/// Returns the ids of the tables that a CREATE INDEX or ALTER TABLE needs to be unused by cursors and deferred checks.
+/// A rename needs none. Dropping a foreign key also needs the referenced table.
 fn named_tables(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<u32> {
     use AlterAction::{DropConstraint, Rename, RenameColumn, RenameConstraint, SetSchema};
     let tables = match statement {

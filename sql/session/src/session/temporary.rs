@@ -22,8 +22,8 @@ impl Session {
         let (mut emptied, dropped) = (tables(OnCommit::DeleteRows), tables(OnCommit::Drop));
         emptied.retain(|table| table.family.partitioned_by.is_none());
         let open = self.open(false)?;
-        // A read-only transaction may have written these tables. Clearing the flag is safe, because no more statements
-        // follow.
+        // ON COMMIT actions must also run in a read-only transaction, which may write temporary tables. Clearing
+        // `read_only` is safe, because no more statements follow.
         open.read_only = false;
         let is_written = |table: &&Table| {
             open.txn.as_ref().is_some_and(|txn| txn.may_have_written(&table.rows()))
@@ -55,7 +55,7 @@ impl Session {
     /// Drops all objects in the session's temporary schema.
     pub(super) async fn drop_temporary(&mut self) {
         if self.has_temporary {
-            // In a transaction block the flag stays set, because a ROLLBACK would bring the tables back.
+            // In a transaction block `has_temporary` stays set, because a ROLLBACK would bring the tables back.
             self.has_temporary = self.in_block();
             self.empty_schema(&self.temporary_schema()).await;
         }
@@ -79,8 +79,8 @@ impl Session {
 }
 
 impl Gateway {
-    /// Drops the temporary objects of gateways that have ended. Does nothing unless all nodes answer, since an
-    /// unreachable node may still have its sessions.
+    /// Drops the temporary objects left by sessions whose node has stopped or restarted. Does nothing unless all nodes
+    /// answer, because the sessions of an unreachable node may still be running.
     pub(crate) async fn drop_orphans(self: &Arc<Self>) -> SqlResult<()> {
         let all = self.known_catalog();
         let mut schemas = Vec::new();

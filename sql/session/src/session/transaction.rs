@@ -64,7 +64,7 @@ pub(super) struct OpenTransaction {
     pub isolation: Isolation,
     /// The savepoints, oldest first. Of several with the same name, the latest is used.
     pub savepoints: Vec<Savepoint>,
-    /// The new storage of an empty table, while this transaction's only statement bulk-loads it.
+    /// The bulk load into an existing empty table that this single-statement transaction is running, if any.
     pub staged: Option<super::staging::StagedTable>,
     /// The settings to restore at the transaction's end; `None` if no SET has run in it.
     pub settings: Option<ChangedSettings>,
@@ -93,8 +93,8 @@ pub(super) struct ChangedSettings {
 pub(super) struct Savepoint {
     pub name: String,
     pub place: kv::Savepoint,
-    /// Further savepoints, set only for a PL/pgSQL exception block. Enclosing statements write the tables created in
-    /// this transaction through separate KV transactions, and each of those needs its own savepoint.
+    /// The savepoints in the separate KV transactions through which running statements write newly created tables. Set
+    /// only for a PL/pgSQL block with EXCEPTION.
     pub fills: Vec<(kv::Txn, kv::Savepoint)>,
     /// The access mode at the savepoint. RELEASE restores it too.
     pub read_only: bool,
@@ -105,7 +105,7 @@ pub(super) struct Savepoint {
     pub unlocking: Option<LockRelease>,
     /// The number of transaction-level advisory locks taken before the savepoint.
     pub advisory: usize,
-    /// The numbers of table locks held at the savepoint: first in the modes of queries and DML, then in the DDL modes.
+    /// How many table locks were held at the savepoint, as (locks of queries and DML, DDL locks).
     pub tables: (usize, usize),
     /// The schema changes at the savepoint.
     pub schema: savepoint::DdlSavepoint,
@@ -120,8 +120,8 @@ pub(super) struct Savepoint {
 pub(super) enum State {
     Idle,
     Open(Box<OpenTransaction>),
-    /// A statement has failed, and the client must send ROLLBACK (or Sync, in an implicit transaction). The transaction
-    /// is already rolled back, unless it has savepoints: then it is `kept` for ROLLBACK TO.
+    /// A statement has failed, and the client must send ROLLBACK (or Sync, in an implicit transaction). A transaction
+    /// with savepoints is stored in `kept` for ROLLBACK TO. Any other is already rolled back.
     Failed {
         explicit: bool,
         kept: Option<Box<OpenTransaction>>,
@@ -151,14 +151,14 @@ pub(super) struct Transaction {
     pub nextval_calls: u64,
     /// The catalog as of the transaction's first query, under isolation levels that keep one snapshot.
     pub snapshot_catalog: Option<Arc<CatalogSnapshot>>,
-    /// How the transaction's snapshot reads each table that was rewritten after it, by storage id. `None` means that no
-    /// special handling is needed.
+    /// A cache of how to read the tables that were rewritten after the transaction's snapshot, by the table's storage
+    /// id (key prefix). `None` means that the table can be read as usual.
     pub old_snapshots: BTreeMap<u32, Option<Arc<OldSnapshot>>>,
     /// Counts the KV round trips of the running statement, for EXPLAIN ANALYZE.
     pub round_trips: Option<kv::RoundTrips>,
-    /// The cumulative statistics, once the running statement has asked for them.
+    /// The `pg_stat_*` counters, cached from their first use in the running statement.
     pub cumulative: Option<Arc<super::cumulative_statistics::CumulativeStatistics>>,
-    /// The release of row locks that the last abort has started.
+    /// A future that completes when the row locks of the last aborted transaction or subtransaction are released.
     pub lock_release: Option<LockRelease>,
 }
 
@@ -262,7 +262,8 @@ impl Session {
         Ok(match open.isolation {
             _ if !known => begun,
             Isolation::ReadUncommitted | Isolation::ReadCommitted => begun.at_fresh_snapshot(),
-            // Take the snapshot now, so that it includes the commits that earlier table locks waited for.
+            // The transaction has only taken locks so far. Take its snapshot now, so that it sees the commits of the
+            // transactions that it waited for.
             Isolation::RepeatableRead | Isolation::Serializable if unread => {
                 open.txn.insert(begun.with_late_snapshot().await?).clone()
             }
@@ -328,7 +329,8 @@ impl Session {
         Ok((reader.with_unpublished(unpublished, filling.clone()), Some(filling)))
     }
 
-    /// Commits the separate KV transaction with a statement's writes to tables that others cannot see yet.
+    /// Commits `filling`, the separate KV transaction in which a statement has written newly created tables. Other
+    /// sessions cannot see those tables until the session's own transaction commits.
     pub(super) async fn commit_filling(&mut self, filling: Option<Txn>) -> SqlResult<()> {
         let Some(filling) = filling.filter(|txn| txn.write_count() > 0) else { return Ok(()) };
         let gateway = Arc::clone(&self.gateway);
@@ -363,8 +365,8 @@ impl Session {
     pub(super) async fn commit(&mut self) -> SqlResult<()> {
         self.transaction.message_us = None;
         let committed = if matches!(self.transaction.state, State::Open(_)) {
-            // Capture the current role now, for removing the error details that it may not see. The commit may switch
-            // back to a more privileged role.
+            // Remember the current role before committing, because the commit may switch back to a more privileged one.
+            // An error of the commit must not reveal details that the current role may not see.
             let catalog = self.snapshot();
             match std::panic::AssertUnwindSafe(self.commit_said()).catch_unwind().await {
                 Ok(committed) => committed.map_err(|error| catalog.redacted(error)),
@@ -441,8 +443,8 @@ impl Session {
             self.end(true);
             return Ok(());
         };
-        // Keep the row locks that queue other sessions for these tables until after the commit, so that waiters see the
-        // schema change before they get the tables.
+        // Other sessions wait for this transaction's table locks by queueing on row locks. Hold those row locks beyond
+        // the commit, so that the waiters see the schema change before they proceed.
         let queues = self.transaction.tables.detach(&txn);
         let result = self.commit_txn(&txn, pending.as_ref(), explicit).await;
         match result {
@@ -464,7 +466,7 @@ impl Session {
                 Ok(())
             }
             Err(error) => {
-                // An unknown outcome may be a success, in which case the new storage ids are in use and must not be
+                // A commit with an unknown outcome may have succeeded. The data of its new tables must then not be
                 // deleted.
                 let unknown = error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN;
                 self.abandon(pending.filter(|_| !unknown), queues);
@@ -479,9 +481,9 @@ impl Session {
         pending: Option<&PendingDdl>,
         explicit: bool,
     ) -> SqlResult<Option<Version>> {
-        // A ROLLBACK TO may still be releasing table locks.
+        // Wait for any table lock release that an earlier ROLLBACK TO has started in the background.
         self.transaction.tables.left().await;
-        // If the commit may not begin, roll back here, because the transaction still holds its row locks.
+        // If the commit is refused at this point, roll back explicitly to release the transaction's row locks.
         self.transaction.fence.begin_commit().inspect_err(|_| txn.rollback())?;
         let mut version = None;
         if let Some(pending) = pending.filter(|pending| !pending.changes.is_empty()) {
@@ -504,8 +506,8 @@ impl Session {
         {
             txn.keep_commit_order();
         }
-        // Bulk loads and validations ran at later timestamps than the transaction's start. The table's new descriptor
-        // must not become visible before them.
+        // Bulk loads and constraint validations ran after the transaction's start timestamp. If there were any, take
+        // the commit timestamp from PD, so that the new table definition does not appear older than they are.
         let is_filled = |id: &u32| self.gateway.garbage().unpublished.contains(&garbage::Garbage::Storage(*id));
         let rests_on_rows =
             pending.is_some_and(|own| !own.changes.expected.is_empty() || own.unpublished.iter().any(is_filled));

@@ -27,8 +27,8 @@ use table::{
 use super::{Session, host::SessionHost, query::QueryOptions};
 use crate::thread;
 
-/// The first this many INSERTs that a statement's functions run check uniqueness immediately. Later INSERTs batch their
-/// checks, so their errors may lack the context of the function.
+/// How many INSERTs in functions check uniqueness immediately, per calling statement. Further INSERTs batch their
+/// checks for speed, so their errors may lack the function's context.
 const UNBATCHED_INSERTS: u64 = 16;
 /// Maximum number of analysed foreign key actions that a session caches.
 const MAX_ACTIONS: usize = 64;
@@ -42,7 +42,8 @@ thread_local! {
 #[derive(Default)]
 pub(super) struct NestedInserts {
     count: Cell<u64>,
-    /// The number of open PL/pgSQL blocks with an EXCEPTION clause. Checks are not batched inside of one.
+    /// The number of open PL/pgSQL blocks with an EXCEPTION clause. Uniqueness checks are not postponed inside such a
+    /// block, which could catch their error.
     pub subtransactions: Cell<usize>,
     keys: RefCell<CarriedKeys>,
 }
@@ -61,8 +62,9 @@ impl SessionHost<'_> {
         self.inserts.keys.borrow_mut().take_from(statement, self)
     }
 
-    /// Runs the batched uniqueness checks of functions' INSERTs, and fails with 23505. Must be called before a function
-    /// could catch that error, commit or change the schema, and when the calling statement ends.
+    /// Runs the postponed uniqueness checks of INSERTs in functions. Fails with 23505 for a duplicate.
+    ///
+    /// Call it when the calling statement ends, and before a function can catch errors, commit or change the schema.
     pub(super) fn verify_carried_keys(&self) -> SqlResult<()> {
         self.inserts.keys.borrow_mut().verify(self)
     }
@@ -118,7 +120,8 @@ impl WriteBackend for SessionHost<'_> {
 }
 
 impl Session {
-    /// Returns the analysed statement of a foreign key action, with its table locked.
+    /// Analyses the SQL statement that performs a foreign key action (such as ON DELETE CASCADE), or takes it from the
+    /// cache. Locks its table.
     fn locked_action(&mut self, action: &foreign::Statement) -> SqlResult<Arc<CachedQuery>> {
         let types = Vec::from_iter(action.parameters.iter().map(|(_, column_type)| column_type.pg_type.oid()));
         let is_it = |known: &Arc<CachedQuery>| *known.text() == action.text && known.statement().parameters() == types;
@@ -129,8 +132,8 @@ impl Session {
                 return Ok(known);
             }
             let catalog = self.snapshot();
-            // The action runs as the table's owner, so the caller's search path must not choose its operators. Analysed
-            // without a user, it needs no privileges and bypasses all policies.
+            // The action runs with the table owner's rights, so do not resolve its operators by the caller's search
+            // path. Analyse it without a user, which skips privilege checks and row security.
             let own_types =
                 types.iter().flat_map(|oid| catalog.parts_of_type(*oid)).filter_map(|id| catalog.object(id));
             let schemas =

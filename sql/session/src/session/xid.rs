@@ -1,7 +1,7 @@
-//! Transaction ids and snapshots of them, as SQL functions show them (manual, 9.26.8).
+//! Transaction ids and snapshots for SQL functions such as `pg_current_xact_id()` (manual, 9.26.8).
 //!
 //! A transaction gets its id when it first asks for it. The id is a new PD timestamp, so ids grow in real time on all
-//! nodes. The start timestamp would not do: it may have been prefetched before the transaction began.
+//! nodes. The start timestamp is not used, because it may have been prefetched before the transaction began.
 
 use std::time::Duration;
 
@@ -23,10 +23,11 @@ pub(super) const TXID_SNAPSHOT: u32 = 2970;
 
 /// The placeholder that other sessions see while a transaction is still fetching its id from PD.
 const PENDING_XID: u64 = u64::MAX;
-/// The pause before a snapshot function rechecks a transaction that is still fetching its id.
+/// The pause before `pg_current_snapshot()` polls again, if some transaction is still fetching its id from PD.
 const PENDING_PAUSE: Duration = Duration::from_millis(1);
 
-/// Publishes a transaction's id when it is dropped, so that a cancelled assignment does not stay pending.
+/// A guard for fetching a transaction id from PD. Dropping it stores `xid` in the session's shared state, so that the
+/// id does not stay marked as pending after a cancel.
 struct XidAssignment<'a> {
     backend: &'a Backend,
     xid: u64,
@@ -66,8 +67,8 @@ impl Session {
                 self.backend.keep_xid_snapshot(text.clone());
                 text
             }
-            // The transactions that were running when the snapshot was taken are not recorded, so the result cannot be
-            // computed afterwards.
+            // An earlier statement took the snapshot. Which transactions were running then is not recorded, so
+            // `pg_current_snapshot()` cannot be computed any more.
             (Some(_), XidSnapshot::Missed) => {
                 let feature = "a first pg_current_snapshot() after the statement that took the transaction's snapshot";
                 return Err(SqlError::unsupported(feature).with_hint("Call it in the transaction's first query."));
@@ -108,8 +109,8 @@ async fn running_xids(gateway: &Gateway) -> SqlResult<Vec<u64>> {
         let gateways = gateway.client().gateways().await?;
         let sessions = gateways.iter().flat_map(|(_, gateway)| &gateway.sessions);
         let xids = Vec::from_iter(sessions.map(|session| session.xid));
-        // Wait while a transaction is still fetching its id, because that id may turn out to be below the snapshot's
-        // `xmax`.
+        // Poll again while any transaction is still fetching its id from PD. That id may be below the snapshot's
+        // `xmax`, and must then be listed as running.
         if !xids.contains(&PENDING_XID) {
             return Ok(xids);
         }

@@ -72,7 +72,7 @@ pub fn take(tokens: Vec<TokenWithSpan>) -> SqlResult<(Vec<TokenWithSpan>, Option
     Ok((rest, moment))
 }
 
-/// Returns a statement's text with the clause replaced by blanks, so that all other positions stay the same.
+/// Returns `sql` with its AS OF SYSTEM TIME clause replaced by blanks, so that error positions stay the same.
 pub fn left_out(sql: &str, clause: Span) -> String {
     let at = |place: Location| characters(sql, place.line as usize, place.column as usize).unwrap_or(1) as usize;
     let place = at(clause.start)..at(clause.end);
@@ -171,8 +171,8 @@ impl AsOfTime {
     }
 }
 
-/// How far in the past `follower_read_timestamp()` lies. It must be older than the resolved timestamp up to which
-/// followers can serve reads. That lags by one second, and leaders send it every half second.
+/// How far in the past `follower_read_timestamp()` lies. Followers can serve reads only up to the resolved timestamp,
+/// which lags by one second and is sent to them every half second. So this value must exceed both together.
 pub const NEARBY: Duration = Duration::from_secs(3);
 
 /// The number of bits in the physical (millisecond) part of a cluster timestamp.

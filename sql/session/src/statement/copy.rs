@@ -120,7 +120,7 @@ impl RawCopyOptions {
     fn take(&mut self, option: &RawCopyOption, from: bool) -> SqlResult<()> {
         match option.name.as_str() {
             "format" => once(&mut self.kind, kind(option)?),
-            // FREEZE is accepted and ignored: the rows of a new table already have the visibility that it promises.
+            // FREEZE is accepted and ignored: rows loaded into a new table are already as visible as frozen rows.
             "freeze" => once(&mut self.freeze, boolean(option)?),
             "delimiter" => once(&mut self.delimiter, word(option)?),
             "null" => once(&mut self.null, word(option)?),

@@ -11,20 +11,21 @@ use sqlparser::{
     tokenizer::{Token, TokenWithSpan, Tokenizer},
 };
 
-/// Maximum number of operators, and of casts, from an expression's root to a leaf. DataFusion's planning time is cubic
-/// in their number.
+/// Maximum number of operators on any path from an expression's root to a leaf. The same limit applies separately to
+/// casts. DataFusion's planning time is cubic in this depth.
 const MAX_TERMS: usize = 100;
-/// Maximum number of comparisons, and of ANDs and ORs, from an expression's root to a leaf.
+/// Maximum number of comparisons on any path from an expression's root to a leaf. The same limit applies separately to
+/// ANDs and ORs.
 const MAX_CONDITIONS: usize = 1000;
 /// Maximum number of UNIONs, INTERSECTs and EXCEPTs in a statement. They form a left-deep tree.
 const MAX_SET_OPERATIONS: usize = 100;
-/// Maximum number of set operations if most of them are UNIONs, which the planner flattens. This higher limit applies
-/// only to statements that are parsed by PostgreSQL's grammar instead of sqlparser.
+/// Maximum number of set operations in a statement if most of them are UNIONs, which the planner flattens. It replaces
+/// `MAX_SET_OPERATIONS` for statements that are parsed by PostgreSQL's grammar instead of sqlparser.
 const MAX_UNIONS: usize = 1000;
 /// Maximum nesting depth of parentheses, brackets and CASE. The parser's own limit is lower.
 const MAX_GROUPS: usize = 1000;
 
-/// The kinds of operators, whose chains are counted separately. Each kind is an index into [`Lengths`].
+/// The kinds of operators. Each kind has its own count and limit, at its index in a [`Lengths`] array.
 #[derive(Clone, Copy)]
 enum Kind {
     Term,
@@ -38,7 +39,7 @@ type Lengths = [usize; 4];
 
 const LIMITS: Lengths = [MAX_TERMS, MAX_TERMS, MAX_CONDITIONS, MAX_CONDITIONS];
 
-/// The counts for one level of parentheses, brackets or CASE.
+/// The lengths of the operator chains (such as `a + b + c`) at one nesting level of parentheses, brackets or CASE.
 #[derive(Default)]
 struct Group {
     is_case: bool,
@@ -46,7 +47,8 @@ struct Group {
     is_between: bool,
     /// The number of operators of each kind in the current chain, such as `a + b + c`.
     own: Lengths,
-    /// For each kind of operator, the length of the longest chain within the current chain's parenthesised operands.
+    /// For each kind of operator, the longest chain inside the parenthesised operands of the current chain. In `a +
+    /// (b + c + d)` it is 2.
     inner: Lengths,
     /// For each kind of operator, the length of the longest finished chain at this nesting level.
     longest: Lengths,
@@ -57,7 +59,7 @@ impl Group {
         self.own[kind as usize] += 1;
     }
 
-    /// Ends the current chains of the first `kinds` operator kinds, and records their lengths in `longest`.
+    /// Ends the current operator chain for the first `kinds` variants of `Kind`, and updates the maxima in `longest`.
     fn end_chains(&mut self, kinds: usize) {
         for at in 0..kinds {
             self.longest[at] = self.longest[at].max(self.own[at] + self.inner[at]);

@@ -51,7 +51,7 @@ pub fn column_type(data_type: &DataType) -> SqlResult<ColumnType> {
     })
 }
 
-/// Resolves a type name through the crate `pg`. Fails with 42704 if it is unknown.
+/// Resolves a type name with PostgreSQL's own grammar and built-in types. Fails with 42704 if it is unknown.
 fn of_postgresql(name: &str) -> SqlResult<ColumnType> {
     let (oid, type_mod) = pg::io::named(name, &pg::SessionSnapshot::default())?;
     let pg_type = PgType::from_oid(oid).ok_or_else(|| undefined(name))?;

@@ -64,15 +64,16 @@ pub(crate) use self::weak::WeakLockRequest;
 /// Maximum number of DDL or LOCK TABLE locks per transaction. Each costs a stored record, and a row lock in a region
 /// leader's memory.
 const MAX_LOCKS: usize = 10_000;
-/// The first pause between polls while waiting for a table lock whose release sends no notification.
+/// The first pause between polls of a table lock's holders. Waiters poll because a release is not always announced.
 pub(crate) const FIRST_PAUSE: Duration = Duration::from_millis(10);
 pub(crate) const MAX_PAUSE: Duration = Duration::from_millis(200);
-/// How long another gateway may wait for its sessions to release a table before it answers a request for a DDL lock.
-/// This applies to the first round, and is short so that deadlocks are detected early.
+/// How long other nodes may delay their first answer to a DDL lock request, waiting for their sessions to release the
+/// table. It is shorter than `LOOK`, the limit for later requests, so that deadlocks are detected early.
 const FIRST_LOOK: Duration = Duration::from_millis(5);
 const LOOK: Duration = Duration::from_millis(400);
 
-/// A session's strong table locks. Strong modes, such as those of DDL, are the ones that need other gateways' consent.
+/// A session's strong table locks: those in modes above ROW EXCLUSIVE, as DDL takes them. Every live node must
+/// acknowledge such a lock.
 pub(crate) struct TableLocks {
     config: GatewayConfig,
     catalog: Arc<LeasedCatalog>,
@@ -86,7 +87,7 @@ struct State {
     held: Vec<(u32, Mode)>,
     /// The sequence number of the session's last lock change, so that gateways can ignore outdated messages.
     turn: u64,
-    /// The background release in progress. Later acquisitions and releases wait for it.
+    /// The background task that is releasing table locks, if any. Later acquisitions and releases wait for it.
     leaving: Option<Shared<BoxFuture<'static, ()>>>,
 }
 
@@ -150,7 +151,8 @@ impl TableLocks {
         Ok((txn, holders))
     }
 
-    /// Waits until this gateway's catalog has reached a committed version, and has PD publish it if necessary.
+    /// Waits until this node's catalog is at least at the committed `version`. If it is behind, first asks PD to
+    /// announce that version to all nodes.
     pub(crate) async fn reach_version(&self, version: u64) -> SqlResult<()> {
         if version > self.catalog.current_version() {
             self.config.pd.publish_catalog(version, Bytes::new()).await?;

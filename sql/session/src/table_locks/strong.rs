@@ -58,16 +58,18 @@ enum Attempt {
     Deadlock(Box<Deadlock>),
 }
 
-/// How many times a lock request moves behind the same transaction to resolve a suspected deadlock, before the deadlock
-/// counts as real. The older of the two transactions yields once more, so that the younger one gets the error.
+/// How often a lock request tries to break a deadlock with the same transaction by moving to the end of the queue.
+/// After that it fails with 40P01. The older transaction gets one more try, so that the younger one fails first.
 const MAX_YIELDS: usize = 2;
-/// How long a lock request that has yielded its place waits before it queues again.
+/// How long a lock request waits before queueing again, after it has left the queue to break a deadlock.
 const YIELD_PAUSE: std::time::Duration = std::time::Duration::from_millis(20);
 
 impl TableLocks {
-    /// Takes a strong table lock for the transaction `txn`. `fence` tracks the tables that its session uses, and
-    /// `entering` is a new transaction for updating the table's list of lock holders. Returns `false` if a NOWAIT
-    /// request would have to wait. Fails with 40P01 or 55P03 like a row lock.
+    /// Takes a strong (DDL) table lock for the transaction `txn`. Returns `false` if a NOWAIT request would have to
+    /// wait. Fails with 40P01 on a deadlock and 55P03 at the lock timeout.
+    ///
+    /// `fence` tracks the tables that the session uses. `entering` is a new transaction for updating the table's stored
+    /// list of lock holders.
     pub(crate) async fn take(
         self: &Arc<Self>,
         (txn, mut entering): (&Txn, Txn),
@@ -121,7 +123,8 @@ impl TableLocks {
         let (queued, early) =
             join(txn.lock_rows(&[record::queue_key(table)], &ask.row_lock(row_mode)), self.read_in(entering, table))
                 .await;
-        // Reuse the holder list that was read while queueing. That is safe: writing it fails if it has changed since.
+        // If the list of lock holders that was read during the wait is empty, use it instead of reading it again. That
+        // is safe, because writing the list fails with a conflict if it has changed since.
         let early = early.ok().filter(|(_, holders)| holders.is_empty());
         match queued {
             Ok(_) => {}
@@ -261,8 +264,8 @@ impl TableLocks {
         }
     }
 
-    /// Asks all gateways once to acknowledge the table lock. Fails at the lock timeout, or on a deadlock between `txn`
-    /// and the transactions `in_the_way`.
+    /// Awaits `round`, which asks all nodes once to acknowledge the table lock. Fails early at the lock timeout, or on
+    /// a deadlock between `txn` and the conflicting lock holders `in_the_way`.
     async fn unless_ended(
         &self,
         round: impl Future<Output = SqlResult<PollResult>>,
@@ -323,21 +326,22 @@ impl TableLocks {
         Ok(PollResult { done: live?.iter().all(|gateway| acknowledged.contains(gateway)), in_the_way })
     }
 
-    /// Detaches the row locks that serve as table lock queues from the ending transaction, so that [`TableLocks::end`]
-    /// releases them later. `None` if there are none.
+    /// Other sessions wait for a table lock by queueing on a row lock. Detaches those row locks from `txn`, so that
+    /// they outlast its commit until [`TableLocks::end`] releases them. Returns `None` if there are none.
     pub(crate) fn detach(&self, txn: &Txn) -> Option<DetachedRows> {
         let held = &self.state.lock().held;
         let queues: Vec<Bytes> = held.iter().map(|(table, _)| record::queue_key(*table)).collect();
         (!queues.is_empty()).then(|| txn.detach_rows(&queues))
     }
 
-    /// Releases all table locks of an ended transaction in the background, and then the row locks that queue waiters.
+    /// Releases all table locks of an ended transaction in the background. Then releases `queues`, the row locks on
+    /// which other sessions wait for those tables.
     pub(crate) fn end(self: &Arc<Self>, queues: Option<DetachedRows>) {
         self.give_back(self.held_since(0), queues);
     }
 
     /// Releases the table locks after a schema change was committed and published. The commit has already removed the
-    /// session from the stored holder lists, so this only unblocks the gateways and the queued waiters.
+    /// stored lock records, so this only notifies the nodes and wakes the waiting sessions.
     pub(crate) fn end_published(&self, queues: Option<DetachedRows>) {
         for table in self.held_since(0) {
             let turn = self.state.lock().next_turn();
@@ -351,14 +355,14 @@ impl TableLocks {
         self.give_back(self.held_since(place), None);
     }
 
-    /// Removes the locks taken since `place` from the session's list, and returns their tables.
+    /// Removes all but the first `place` locks from the session's list of table locks. Returns the ids of their tables.
     fn held_since(&self, place: usize) -> BTreeSet<u32> {
         let mut state = self.state.lock();
         let place = place.min(state.held.len());
         state.held.split_off(place).into_iter().map(|(table, _)| table).collect()
     }
 
-    /// Waits until the background releases in progress have finished.
+    /// Waits until the background task that releases this session's table locks has finished.
     pub(crate) async fn left(&self) {
         let leaving = self.state.lock().leaving.clone();
         if let Some(leaving) = leaving {
@@ -394,8 +398,8 @@ impl TableLocks {
         self.config.spawn.spawn(leaving.boxed());
     }
 
-    /// Stores the session's remaining lock modes in the table's holder list, retrying until that succeeds, and then has
-    /// the gateways unblock the table.
+    /// Releases or downgrades the session's lock on a table to the modes in `holder`. Updates the stored list of lock
+    /// holders, retrying until that succeeds, and then notifies all nodes.
     async fn leave(self: &Arc<Self>, table: u32, holder: Holder) {
         let mut pause = FIRST_PAUSE;
         loop {

@@ -43,8 +43,8 @@ impl TableLocks {
         let mut lowered = pin!(self.lowered(wanted, ask));
         let waited = match select(lowered.as_mut(), pin!(txn.lock_rows(&key, &lock))).await {
             Either::Left((lowered, _)) => lowered,
-            // Reaching the head of the lock queue is not enough, because a leader change may have lost the queue. Also
-            // wait until this gateway has unblocked the table.
+            // Getting to the head of the wait queue does not prove that the table is free, because a leader change can
+            // lose the queue. So also wait until this node knows that the DDL lock is released.
             Either::Right((Ok(_), _)) => lowered.await,
             Either::Right((Err(error), _)) => Err(error.into()),
         };
@@ -73,7 +73,8 @@ impl TableLocks {
                 return Err(kv::Error::LockTimeout.into());
             }
             select(lowered, clock.sleep(pause.min(left))).await;
-            // Only one waiter per gateway polls the stored lock holders. The others wake up rarely, to take over.
+            // Only one waiting session per node polls the table's stored lock holders. The others sleep longer, and
+            // take over if that session stops polling.
             pause = IDLE_PAUSE;
             if let Some(look) = barriers.claim_look(wanted.table, clock.now(), MAX_PAUSE / 2) {
                 pause = MAX_PAUSE;
@@ -82,8 +83,8 @@ impl TableLocks {
         }
     }
 
-    /// Removes this gateway's stale barriers on the table. A barrier is the in-memory copy of a DDL lock, and is stale
-    /// if its session is no longer in the stored list of holders. With `thorough`, also removes those of dead sessions.
+    /// Removes this node's in-memory copies (barriers) of DDL locks on the table that have been released, according to
+    /// the stored list of holders. With `thorough`, also removes those whose session has died.
     async fn look(&self, wanted: WeakLockRequest, thorough: bool) -> SqlResult<()> {
         // List the barriers before reading the stored holders. In the other order, the barrier of a lock taken in
         // between would look stale.

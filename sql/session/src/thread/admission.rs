@@ -1,9 +1,8 @@
 //! CPU admission control: limits how many session threads compute at once. `run_queue.rs` has the scheduling policy.
 //!
 //! The kernel shares the cores evenly among threads, so hundreds of busy sessions would starve the threads that run
-//! Raft and renew the catalog lease. A session's thread therefore needs a CPU slot to start, to begin a statement, and
-//! to continue after a check for interrupts. It releases the slot whenever it waits. The KV layer has no such checks,
-//! so none of its requests, latches or commits waits for a slot.
+//! Raft and renew the catalog lease. A session's thread therefore computes only while it holds one of a limited number
+//! of CPU slots, and releases its slot whenever it waits. The KV layer never waits for a slot.
 
 use std::{
     cell::RefCell,
@@ -20,13 +19,13 @@ use parking_lot::Mutex;
 
 use super::run_queue::{MAX_HOLD, Priority, RunQueue, SLICE, SliceTimes};
 
-/// How often a waiting thread checks for CPU slots that are held too long. Any other use of the queue finds them too.
+/// How often a thread that waits for a CPU slot wakes up to reclaim slots that others have held for too long.
 const STALL_CHECK: Duration = MAX_HOLD.saturating_mul(2);
-/// A thread reads the clock at only one in this many interrupt checks.
+/// The number of checks for interrupts per reading of the clock, which tells a thread whether its time slice is over.
 const CHECKS_PER_READING: u32 = 8;
 
-/// Set when a short statement ends, and cleared when a long one ends a time slice. Fast-path statements count too,
-/// although they take no CPU slot.
+/// Whether a short statement has finished since a long-running one last ended a time slice. Simple lookups and writes
+/// by key count as short statements too, although they take no CPU slot.
 static SAW_SHORT: AtomicBool = AtomicBool::new(false);
 
 /// The operating system services that admission control needs. Each function applies to the calling thread.
@@ -111,10 +110,11 @@ struct Usage {
     slot: Option<(Slot, Instant)>,
     /// How much of the current time slice was used before the thread last waited.
     time: Duration,
-    /// The thread's CPU time at the end of the statement's first time slice. Later use is measured from here in CPU
-    /// time, because the wall clock that ends slices also advances while the kernel runs other threads.
+    /// The thread's CPU time at the end of the statement's first time slice. Later usage is measured from here, in CPU
+    /// time, so that time spent descheduled by the kernel does not count.
     cpu_time: Option<Duration>,
-    /// How many time slices of CPU the statement has used after its first. If at least one, it counts as long-running.
+    /// The number of time slices that the statement has used beyond its first. It counts as long-running if this is not
+    /// 0.
     slices: u8,
     checks: u32,
     /// The thread's total CPU time and time spent waiting for a core, as of the end of its last time slice. Only
@@ -209,7 +209,7 @@ pub(crate) async fn next_slice() {
     }
 }
 
-/// Returns whether the thread has had no CPU slot since the last ReadyForQuery.
+/// Returns whether the thread has yet to get its first CPU slot since the session last sent ReadyForQuery.
 pub(super) fn needs_first_slot() -> bool {
     with_usage(|usage| usage.slot.is_none() && usage.time.is_zero()) == Some(true)
 }

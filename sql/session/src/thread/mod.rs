@@ -1,8 +1,8 @@
 //! Gives a session a dedicated thread on demand, so that the synchronous executor can block on asynchronous `kv` calls.
 //!
 //! ```text
-//!   task     polls the connection's future ── enter() ──┐                       ┌─► polls it again
-//!   thread                                              └─► polls it; block_on ─┘ idle, or only key plans for long
+//!   async task   polls the connection's future ─ enter() ─┐                    ┌─► polls it again
+//!   thread                                                └─► polls, may block ┘ once the thread is no longer needed
 //! ```
 //!
 //! The whole future moves to the thread, so consecutive statements need no thread switch. Each thread serves one
@@ -31,7 +31,7 @@ pub use waiter::is_dedicated;
 pub(crate) use waiter::{block_on, is_abandoned, note_ready_for_query};
 use worker::Worker;
 
-/// The state of the handshake in which a session's future asks its async task to move it to a dedicated thread.
+/// The state of the handshake by which a session's future asks to be moved from its async task to a dedicated thread.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ThreadHandoff {
     /// The future is not polled by a [`SessionThread`], so it cannot get a thread.
@@ -83,8 +83,8 @@ impl SessionThread {
         self.run(enter()).await
     }
 
-    /// Runs a future that uses a [`crate::Session`], moving it to a dedicated thread when it asks for one. If the
-    /// returned future is dropped, the blocking waits of `future` fail, and it is then dropped too.
+    /// Runs a future that uses a [`crate::Session`], and moves it to a dedicated thread when it asks for one. Dropping
+    /// the returned future makes any blocking wait on that thread fail, and then drops `future`.
     pub fn run<T: Send + 'static>(
         &mut self,
         future: impl Future<Output = T> + Send + 'static,
@@ -124,8 +124,8 @@ pub(crate) async fn drive<T: Send + 'static>(future: impl Future<Output = T> + S
     SessionThread::default().run(future).await
 }
 
-/// Moves the caller to the session's thread, where it stays at least until ReadyForQuery. Fails with 53000 when no
-/// thread can be started.
+/// Moves the calling future to the session's dedicated thread. It stays there at least until the next ReadyForQuery.
+/// Fails with 53000 if no thread can be started.
 pub(crate) async fn enter() -> SqlResult<()> {
     move_to_thread().await?;
     if admission::needs_first_slot() {

@@ -1,12 +1,11 @@
-//! Which of the sessions' threads run, and which one is next: a multilevel feedback queue. Pure logic, without I/O.
+//! The scheduling policy for the CPU slots of session threads: a multilevel feedback queue. Pure logic, without I/O.
 //!
 //! A thread that resumes after a wait goes first, then a new statement, then the statement that has used the fewest
 //! time slices. Long statements never hold all slots and usually leave half of them free, so a short statement finds
 //! one at once. At regular intervals the longest waiter goes first instead, to prevent starvation.
 //!
-//! When other processes starve this one, the kernel charges the CPU use of any of its threads to all of them. Long
-//! statements then run one at a time and pause, as long as there are short ones (like CockroachDB's elastic CPU
-//! control).
+//! When other processes leave this one too little CPU, long statements run one at a time and pause between slices. That
+//! keeps short statements fast, like CockroachDB's elastic CPU control.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -24,10 +23,10 @@ const SLOTS_PER_CORE: usize = 4;
 /// Statements that have used at least this many time slices share the lowest priority.
 const MAX_COUNTED_SLICES: u8 = 8;
 
-/// The process counts as starved of CPU when long statements wait for a core this many times as long as they run.
-/// Contention among its own threads causes less waiting than that.
+/// The ratio of waiting for a core to running above which long statements indicate that the process is starved of CPU.
+/// Contention among the process's own threads gives a lower ratio.
 const STARVED_WAIT_PER_RUN: u32 = 5;
-/// While CPU is scarce, long statements stay throttled for this long after the last short statement.
+/// How long after the last short statement long-running statements are still throttled, if CPU is scarce.
 const YIELD_FOR: Duration = Duration::from_secs(2);
 /// The longest pause imposed on a long-running statement while CPU is scarce. The statement keeps its CPU slot during
 /// the pause, so this must be well below [`MAX_HOLD`].
@@ -48,7 +47,7 @@ pub(super) enum Priority {
     Resume,
     /// A long-running statement resumes after a wait, and has not used up its time slice.
     ResumeLong,
-    /// A statement begins, or needs another time slice but does not count as long-running yet.
+    /// The priority of a new statement, and of one that needs another time slice but is not long-running yet.
     Start,
     /// A long-running statement needs another time slice, and has already used this many.
     Expired(u8),
@@ -75,15 +74,16 @@ pub(super) struct RunQueue<W> {
     grants: u64,
     /// The waiting threads by priority, each with its arrival time. No list is empty.
     levels: BTreeMap<Priority, VecDeque<(Instant, W)>>,
-    /// When the last anti-starvation turn was given. Such turns come at fixed intervals, and may ignore the priorities.
+    /// When a CPU slot was last granted to prevent starvation. Such grants happen at fixed intervals, and may go to a
+    /// thread of low priority.
     extra_turn_at: Instant,
-    /// Whether the next anti-starvation turn goes to the thread that has waited longest. Only every second one does,
-    /// because on a slow machine all turns are of that kind, and priorities would otherwise never apply.
+    /// Whether the next periodic anti-starvation grant goes to the thread that has waited longest. The flag alternates:
+    /// on a slow machine every grant is of that kind, and priorities would otherwise never apply.
     takes_oldest: bool,
-    /// Whether the next slot goes to the newest waiter of a priority instead of the oldest. The two alternate, so that
-    /// a statement that arrives after a burst need not wait for the whole burst.
+    /// Whether the next CPU slot goes to the newest waiter of its priority instead of the oldest. The flag alternates,
+    /// so that a statement that arrives after a burst need not wait for the whole burst.
     takes_newest: bool,
-    /// A decaying sum of the run and wait times of long statements' recent time slices.
+    /// How long the long-running statements have recently run and waited for a core, as exponentially decaying sums.
     recent: SliceTimes,
     /// Until this time, short statements are assumed to be competing for CPU, so that long ones may be throttled.
     has_short_until: Instant,
@@ -118,7 +118,7 @@ impl<W> RunQueue<W> {
         if saw_short {
             self.has_short_until = now + YIELD_FOR;
         }
-        // Hysteresis: pausing reduces the waiting time, which must not by itself end the pauses.
+        // Hysteresis: throttling itself shortens the waits for a core, so it ends only at a lower threshold.
         let threshold = if self.is_yielding { STARVED_WAIT_PER_RUN / 2 } else { STARVED_WAIT_PER_RUN };
         self.is_yielding = now < self.has_short_until && self.recent.waited > self.recent.ran * threshold;
         if self.is_yielding { times.waited.min(MAX_PAUSE) } else { Duration::ZERO }
@@ -146,8 +146,8 @@ impl<W> RunQueue<W> {
     /// Grants a CPU slot to the next waiting thread that may run. Returns that waiter and the slot's number.
     pub fn pop(&mut self, now: Instant) -> Option<(W, u64)> {
         while self.holders.pop_front_if(|holder| now.since(holder.since) >= MAX_HOLD).is_some() {}
-        // At fixed intervals, give an anti-starvation turn, so that long statements progress however many short ones
-        // run.
+        // At fixed intervals, relax the priority rules for one grant, so that long statements make progress however
+        // many short ones run.
         let is_due = now.since(self.extra_turn_at) >= SLICE / self.cores as u32;
         let is_by_age = is_due && self.takes_oldest;
         let mut eligible = self.levels.iter().filter(|(priority, _)| self.has_room(**priority, is_due));
@@ -196,7 +196,8 @@ mod tests {
         std::iter::from_fn(|| queue.try_acquire(priority, ZERO)).count()
     }
 
-    /// Returns the order in which waiters run, if they arrive in list order and grants are `step` apart.
+    /// Queues threads with these priorities, in list order, and returns the order in which they get a CPU slot. `step`
+    /// is the time between two grants.
     fn order(waiters: &[Priority], step: Duration) -> Vec<usize> {
         let (mut queue, mut now) = (RunQueue::new(1), ZERO);
         for (number, priority) in waiters.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! How a session's thread blocks: on a future, and in deterministic (lockstep) mode until its task is polled.
+//! The main loop of a session's dedicated thread, and the blocking waits with which it awaits futures.
 
 use std::{
     cell::{Cell, OnceCell},
@@ -18,22 +18,22 @@ use table::memory::thread_bytes;
 
 use super::admission::{end_slice, reset_usage};
 
-/// A session gives up its dedicated thread after this many ReadyForQuery messages without needing it. Sessions on async
-/// tasks share wake-ups and messages to other nodes. After about this many statements, that saving outweighs the cost
-/// of starting a new thread later.
+/// The number of consecutive ReadyForQuery messages without a need for the session's thread, after which the thread
+/// ends. Running on an async task is cheaper, and at about this count the saving outweighs starting a new thread later.
 const MAX_UNUSED_ROUNDS: u32 = 16;
-/// `MAX_UNUSED_ROUNDS` for a thread that holds compiled functions, which a new thread would have to compile again.
+/// The higher value of `MAX_UNUSED_ROUNDS` for a thread that has cached compiled user functions. Such a thread is kept
+/// longer, because a new one would have to compile them again.
 const MAX_UNUSED_ROUNDS_WITH_FUNCTIONS: u32 = 1000;
-/// The idle time after which a session gives up its first thread. A thread's stack and allocator caches take 100 KiB or
-/// so.
+/// The idle time after which a session's first dedicated thread ends, to free its stack and allocator caches (about 100
+/// KiB).
 const FIRST_IDLE_TIMEOUT: Duration = Duration::from_millis(20);
 /// Each time a session needs a new thread, its idle timeout doubles, at most this many times.
 const MAX_DOUBLINGS: u32 = 6;
-/// The idle timeout of a thread that holds compiled functions.
+/// The idle time after which a session's thread ends if it has cached compiled user functions.
 const IDLE_TIMEOUT_WITH_FUNCTIONS: Duration = Duration::from_secs(60);
 
-/// A thread whose memory has grown by this much drops its compiled functions between statements. Their cache limits
-/// entries, not bytes, and one folded constant may take megabytes.
+/// The memory growth of a session's thread at which its cache of compiled user functions is cleared. That cache limits
+/// only its number of entries, and one entry may take megabytes.
 const MAX_GROWTH_BYTES: i64 = 32 << 20;
 
 /// A future for the session's thread. It sends its output through a channel.
@@ -44,7 +44,8 @@ thread_local! {
     static CURRENT: OnceCell<(Arc<Waiter>, Waker)> = const { OnceCell::new() };
     /// The number of ReadyForQuery messages since the session last needed this dedicated thread.
     static UNUSED_ROUNDS: Cell<u32> = const { Cell::new(0) };
-    /// The thread's lowest memory use at a ReadyForQuery since it last dropped its compiled functions, in bytes.
+    /// The baseline for measuring the thread's memory growth, in bytes: its lowest memory use between statements since
+    /// its cache of compiled functions was last cleared.
     static LEAST_BYTES: Cell<i64> = const { Cell::new(0) };
 }
 
@@ -72,7 +73,7 @@ pub(super) struct Waiter {
     pub stage: Mutex<Stage>,
     pub changed: Condvar,
     pub task: AtomicWaker,
-    /// Whether the task has been dropped.
+    /// Whether the session's async task has been dropped, so that the thread must stop.
     pub is_abandoned: AtomicBool,
     /// The number of wake-ups. A counter rather than a flag, so that an inner wait cannot consume the wake-up of an
     /// outer one.
@@ -91,7 +92,7 @@ impl Wake for Waiter {
 }
 
 impl Waiter {
-    /// Wakes the thread, so that it rechecks the atomic fields.
+    /// Wakes the session's thread, so that it rechecks `is_abandoned` and `wakeups`.
     pub fn notify(&self) {
         // The thread holds the lock from its check until it waits, so taking the lock here prevents a lost wake-up.
         drop(self.stage.lock());
@@ -187,7 +188,8 @@ pub(crate) fn is_abandoned() -> bool {
     CURRENT.with(|current| current.get().is_some_and(|(waiter, _)| waiter.is_abandoned.load(SeqCst)))
 }
 
-/// Returns whether the caller runs on a thread that its session will keep, where blocking delays no other session.
+/// Returns whether the caller runs on a session's dedicated thread, and the session still needs that thread. Blocking
+/// there delays no other session.
 pub fn is_dedicated() -> bool {
     CURRENT.with(|current| current.get().is_some()) && is_needed()
 }

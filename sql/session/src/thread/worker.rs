@@ -41,7 +41,8 @@ impl Worker {
         Some(Worker { waiter, thread: Some(thread.ok()?) })
     }
 
-    /// Has the thread poll a job. Returns the job if the thread gives it back unfinished.
+    /// Runs the future `job` on the dedicated thread. Returns the unfinished future if it stops needing the thread, and
+    /// `None` once it has completed.
     pub async fn run(&self, job: Job) -> Option<Job> {
         let (waiter, mut job) = (&self.waiter, Some(job));
         poll_fn(|context| {

@@ -223,8 +223,8 @@ async fn an_index_is_built_under_writers() {
     assert_eq!(disagreement(&local).await, None);
 }
 
-/// The longest wait for the entries of an aborted index build to be deleted. The deletion is delayed, because clients
-/// may still look among those keys for the outcome of a commit.
+/// How long a test waits for the entries of an aborted index build to be deleted. The server delays that deletion on
+/// purpose.
 const GARBAGE_MAX: Duration = Duration::from_secs(60);
 
 /// Counts the committed entries of all secondary indexes of a table's storage.

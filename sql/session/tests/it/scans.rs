@@ -85,8 +85,8 @@ async fn a_generic_plan_is_adopted_where_no_value_needs_another() {
     {
         let prepare = format!("DEALLOCATE ALL; PREPARE s AS SELECT upper(name) FROM job WHERE {condition}");
         rows(&mut session, &prepare).await.expect(condition);
-        // Execute more often than the switch to a generic plan normally needs, because the count of custom plans
-        // restarts if the cached statistics expire.
+        // Execute 12 times, more than the switch to a generic plan normally needs. The count of executions restarts if
+        // the cached table statistics expire in between.
         let plans =
             rows(&mut session, &format!("EXPLAIN EXECUTE s ({value});").repeat(12)).await.expect(condition).concat();
         assert_eq!(plans.iter().any(|line| line.contains("$1")), is_adopted, "{plans:#?}");

@@ -21,7 +21,7 @@ use tokio::task::JoinHandle;
 use super::support;
 
 test_each_path! { in "sql/session/testscripts/session" => script }
-// The same scripts, with transactions that spill all their writes to the stores.
+// The same scripts, with transactions that send their writes to the stores before COMMIT instead of buffering them.
 test_each_path! { in "sql/session/testscripts/session" as spilling => spilling_script }
 
 fn script(path: &std::path::Path) {
@@ -29,9 +29,8 @@ fn script(path: &std::path::Path) {
 }
 
 fn spilling_script(path: &std::path::Path) {
-    // Skip the scripts whose results differ when writes reach the stores, and are locked, before COMMIT. A child row
-    // then waits for an uncommitted parent row. And if two transactions each read what the other writes, the first to
-    // commit fails.
+    // Skip two scripts whose results differ when writes reach the stores, and take their locks, before COMMIT. That
+    // changes which statements wait, and which of two conflicting transactions fails.
     let earlier = ["foreign_key_races", "serializable"];
     if !earlier.iter().any(|name| path.ends_with(name)) {
         run(path, support::spilling);

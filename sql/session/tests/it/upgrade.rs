@@ -1,5 +1,5 @@
-//! Checks that a gateway binds the names in definitions that older builds stored as the user wrote them. The test
-//! writes such records directly to the catalog.
+//! Tests the upgrade of object definitions that older builds stored as plain SQL, with unresolved names. The test
+//! writes such records directly to the catalog, and checks that a gateway resolves the names.
 
 use std::sync::Arc;
 

@@ -15,21 +15,20 @@ use super::support::{connect, gateway, local, rows};
 /// An insert of this many rows into a table that never had a row becomes a bulk load.
 const MANY: usize = 10_001;
 
-/// The kind of a constraint, by which ways of writing rows it rules out for its table.
+/// How a constraint is checked. This determines which ways of writing rows are available for its table.
 #[derive(Clone, Copy, PartialEq)]
 enum Class {
     /// Each row is checked as it is written.
     Row,
-    /// Rows are checked at the end of the statement, so even an empty table is not bulk-loaded.
+    /// The constraint is checked at the end of the statement or later, so not even an empty table can be bulk-loaded.
     Linked,
     /// Only the executor can compute or check the values (generated columns, domains). So INSERT cannot use the fast
     /// path, and COPY runs as an INSERT.
     Computed,
 }
 
-/// A test case: the definition of a table `t (id, v)`, the type of `v`, a value of `v` that violates the constraint,
-/// the expected SQLSTATE, and the kind of constraint. The violating value goes into the last row; row 1 has the value
-/// 1.
+/// A test case: (definition of a table `t (id, v)`, type of `v`, a value that violates the constraint, expected
+/// SQLSTATE, kind of constraint). The violating value goes into the last row. The first row always has `v = 1`.
 type Constraint = (&'static str, &'static str, Option<&'static str>, &'static str, Class);
 
 #[rustfmt::skip]
@@ -75,7 +74,7 @@ pub async fn create_types(session: &mut LocalSession) {
 /// `$T` their type, and `$N` the last id.
 #[derive(Clone, Copy)]
 struct WritePath {
-    /// The `write_path` that the statements take.
+    /// The code path that the statements should take, as named in the trace field `write_path`.
     path: &'static str,
     /// The table's row count before and after the statements. COPY receives the additional rows.
     rows: (usize, usize),
@@ -122,8 +121,8 @@ impl WritePath {
         written
     }
 
-    /// Returns the expected `write_path` for a table with this constraint, or `None` if these statements do not apply
-    /// to such a table.
+    /// Returns the name of the code path that the statements should take on a table with this constraint. Returns
+    /// `None` if they do not apply to such a table.
     fn path_for(self, (table, .., class): Constraint) -> Option<&'static str> {
         let is_generated = table.contains("GENERATED");
         Some(match (self.path, class) {

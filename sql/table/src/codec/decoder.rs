@@ -20,7 +20,7 @@ use super::{
 /// Maximum number of cached labels for one enum column. The cache is searched linearly.
 const MAX_LABELS: usize = 32;
 
-/// A key column to decode, with its slot in the output.
+/// A column to decode from a key, with the position at which it goes into the output row.
 #[derive(Clone, Copy, Debug)]
 struct KeyTarget {
     /// The column's position in the key.
@@ -39,8 +39,8 @@ pub struct KeyDecoder {
 }
 
 impl KeyDecoder {
-    /// Creates a decoder for the entries of a secondary index. `wanted` is as for [`RowDecoder::new`]; the columns that
-    /// this decoder provides are removed from it.
+    /// Creates a decoder for the entries of a secondary index. `wanted` lists the columns to decode, as for
+    /// [`RowDecoder::new`]. The columns that this decoder provides are removed from that list.
     pub fn of_index(table: &TableDescriptor, index: &IndexCodec, wanted: &mut Vec<(usize, usize)>) -> Self {
         let mut decoder = KeyDecoder { shards: index.form().shards(), ..KeyDecoder::default() };
         for (place, (at, column)) in index.form().columns().iter().enumerate() {
@@ -78,7 +78,7 @@ impl KeyDecoder {
     }
 }
 
-/// A column to decode from a row's value, with its slot in the output.
+/// A column to decode from a stored row's value, with the position at which it goes into the output row.
 #[derive(Clone, Debug)]
 struct FieldTarget {
     id: u32,

@@ -52,8 +52,8 @@ const VERSION: u8 = 1;
 /// The marker byte of a guard key: a key without a value, which a transaction locks while it checks a deferrable unique
 /// constraint. No encoded first column starts with this byte, so guard keys cannot collide with index entries.
 const GUARD: u8 = 3;
-/// A non-unique expression or partial index stores only this many characters of a text. Scans of such an index
-/// therefore recheck their conditions on the rows.
+/// The number of characters of a text that a non-unique expression or partial index stores. Longer texts are truncated,
+/// so scans of such an index recheck their conditions on the rows.
 const KEPT_CHARACTERS: usize = 200;
 
 /// The key layout of a primary or secondary index: its prefix and columns, without the row key suffix.
@@ -88,7 +88,7 @@ impl KeyForm {
     pub fn columns(&self) -> &[(usize, KeyColumn)] {
         &self.columns
     }
-    /// Returns the position in the table of the key's column number `place`.
+    /// Returns the table position of the key column at index `place`.
     pub fn position(&self, place: usize) -> usize {
         self.columns[place].0
     }
@@ -140,7 +140,8 @@ pub struct IndexCodec {
     /// to the table's columns.
     pub descriptor: IndexDescriptor,
     form: KeyForm,
-    /// The hash shards of the table's rows, and the hashed column. Entries store row keys without the shard byte.
+    /// For a hash-sharded table: its shards, and the column that is hashed. They are needed to rebuild a row's key,
+    /// which index entries store without its shard byte.
     row_shards: Option<(Shards, KeyColumn)>,
     /// The compiled expressions of an expression, partial or inverted index, or the error if they no longer compile.
     computed: Option<Arc<SqlResult<IndexExpressions>>>,
@@ -156,7 +157,7 @@ pub struct IndexDefinition {
     pub predicate: Option<Expr>,
     /// Whether the index is inverted (like GIN): a row has one entry for each search term extracted from a key.
     pub inverted: bool,
-    /// For each key of an inverted index, which kind of search terms its entries hold.
+    /// For an inverted (GIN-like) index: the kind of search terms that are extracted from each indexed expression.
     pub terms: Vec<Option<TermKind>>,
 }
 
@@ -183,8 +184,8 @@ impl TermKind {
 #[derive(Debug)]
 struct IndexExpressions {
     keys: Vec<Expression>,
-    /// For each index key that is stored as an order-preserving sort key, the oid of its type with domains resolved.
-    /// `None` for a key that is stored as its value.
+    /// For each index expression: the oid of its type (with domains resolved) if it is stored as an order-preserving
+    /// sort key, or `None` if its plain value is stored.
     sort_types: Vec<Option<u32>>,
     predicate: Option<Expression>,
     labels: Vec<String>,
@@ -198,7 +199,7 @@ fn sort_type(of: ColumnType, order: KeyOrder) -> Option<u32> {
     let own = of.pg_type.oid();
     let base = (order.by_sort_key && of.is_opaque() && !pg::types::is_of_extension(own))
         .then(|| of.pg_type.below_domains())?;
-    // Text needs no sort key: its bytes are already in order, and they support prefix searches.
+    // Text is stored as it is, not as a sort key: its bytes are already in order, and they allow prefix searches.
     Some(base.oid()).filter(|oid| !base.is_text() && pg::eval::has_stored_sort_key(*oid))
 }
 
@@ -365,8 +366,8 @@ impl IndexCodec {
         self.compiled()?.keys.get(key)?.as_column()
     }
 
-    /// Returns the longest prefix of the index's columns that lies within `columns`, as positions in the table. The
-    /// result is empty if the index cannot be relied on to contain every row whose `columns` are all non-NULL.
+    /// Returns the longest prefix of the index's columns that is contained in `columns`, as positions in the table. The
+    /// result is empty if the index might omit a row whose `columns` are all non-NULL, as a partial index can.
     pub fn leading_columns(&self, columns: &[usize]) -> Vec<usize> {
         let has_all_rows = self.definition().is_some_and(|own| {
             !own.inverted && !self.calls_users() && own.predicate.iter().all(|test| only_excludes_nulls(test, columns))
@@ -398,8 +399,8 @@ impl IndexCodec {
         }
     }
 
-    /// Returns the two column values of an inverted index entry: the position `key` of the index key, and the search
-    /// term.
+    /// Returns the two values that make up an entry of an inverted (GIN-like) index: `key`, which says from which of
+    /// the indexed expressions the search term was extracted, and the term itself.
     pub fn term(key: usize, term: &[u8]) -> Vec<Datum> {
         vec![Datum::Int2(key as i16), Datum::Bytea(Bytes::copy_from_slice(term))]
     }
@@ -572,7 +573,8 @@ mod tests {
                 assert_eq!(index.values(&entry.key).unwrap(), values);
                 assert!(index.form().range().contains(&entry.key) && !table.rows().contains(&entry.key));
                 assert!(entry.key.starts_with(&index.form().key_of(&values[..1]).unwrap()));
-                // The guard key lies within the index's range, and is not a prefix of the entry's key.
+                // The key that is locked during a uniqueness check (the guard key) must lie within the index's range,
+                // and must not be a prefix of an index entry's key.
                 let all = index.form().key_of(&values).unwrap();
                 let guard = index.guard(&all).unwrap();
                 assert!(index.form().range().contains(&guard) && guard > entry.key && !entry.key.starts_with(&guard));

@@ -53,7 +53,7 @@ pub struct KeyColumn {
 }
 
 impl KeyColumn {
-    /// A primary key's column: ascending, never NULL.
+    /// Describes the encoding of a primary key column, which is ascending and never NULL.
     pub fn primary(pg_type: PgType) -> Self {
         KeyColumn { pg_type, nullable: false, descending: false, nulls_first: false, is_legacy: false }
     }
@@ -65,13 +65,13 @@ impl KeyColumn {
     pub fn trims_blanks(self) -> bool {
         self.pg_type == PgType::Bpchar && !self.is_legacy
     }
-    /// Whether each encoded value is preceded by an order-preserving sort key. This applies to types without a native
-    /// `Datum` representation, except in the legacy encoding.
+    /// Whether each encoded value is preceded by an order-preserving sort key. This applies to types without their own
+    /// `Datum` variant, except in the key format of older FlareDB versions.
     pub fn has_prefix(self) -> bool {
         !self.pg_type.is_known() && !self.is_legacy
     }
-    /// Appends the not-NULL marker to `prefix`, which holds the key columns before this nullable one. The result is the
-    /// prefix of all such keys in which this column is not NULL.
+    /// Returns the common prefix of all keys that start with `prefix` and are not NULL in this column. `prefix` holds
+    /// the encoded key columns before this one.
     pub fn values_behind(self, prefix: &[u8]) -> Bytes {
         let mut out = BytesMut::from(prefix);
         out.put_u8(NOT_NULL);

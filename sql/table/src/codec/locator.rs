@@ -21,12 +21,13 @@ use sha2::{Digest, Sha256};
 
 use super::TableCodec;
 
-/// The size of each of the two ranges of `ctid` values that embed the row's integer key (see the module's table).
+/// The number of `ctid` values in each of the two `ctid` formats that embed the row's integer key. The module's
+/// documentation lists the formats.
 const FORM_SIZE: u64 = 1 << 46;
-/// How many bits of the row's hash a `ctid` has next to an embedded integer key: 16 for keys below 2^30, and 8 for keys
-/// below 2^38.
+/// How many bits of a `ctid` hold a hash of the row, when the other bits hold its integer primary key: 16 if the key is
+/// below 2^30, and 8 if it is below 2^38.
 const VERSION_BITS: [u32; 2] = [16, 8];
-/// A `ctid` whose number is below this limit embeds the row's key, and so identifies the row exactly.
+/// The upper bound of the `ctid` numbers that embed the row's key. Such a `ctid` identifies its row exactly.
 const EXACT: u64 = 2 * FORM_SIZE;
 /// The number of offsets per block in a `ctid`, which is a pair (block, offset). Offsets start at 1: PostgreSQL never
 /// uses offset 0, and clients use it as the boundary of `ctid` range scans.
@@ -65,12 +66,13 @@ impl Locator {
         Some(Locator(u64::from(block) * OFFSETS + u64::from(offset.checked_sub(1)?)))
     }
 
-    /// Whether the locator contains the row's key, so that no other row can have it.
+    /// Whether this `ctid` embeds the row's key, so that no other row can have the same `ctid`.
     pub fn is_exact(self) -> bool {
         self.0 < EXACT
     }
 
-    /// Returns the row's key, if this `ctid` contains it and the table has an [`integer_key`].
+    /// Recovers the row's storage key from this `ctid`. Returns `None` unless the table has an [`integer_key`] whose
+    /// value is embedded in the `ctid`.
     pub fn key(self, table: &TableDescriptor) -> Option<Bytes> {
         let number = (self.0 % FORM_SIZE) >> VERSION_BITS.get((self.0 / FORM_SIZE) as usize)?;
         let value = match integer_key(table)? {

@@ -85,8 +85,8 @@ pub fn push(column_id: u32, datum: &Datum, out: &mut BytesMut) {
             let mantissa = v.mantissa().to_be_bytes();
             let sign = if v.mantissa() < 0 { 0xff } else { 0 };
             let skip = mantissa.iter().take_while(|byte| **byte == sign).count();
-            // Leading sign bytes are dropped. Keep one if the top bit of the first remaining byte would not show the
-            // sign.
+            // Drop the redundant leading sign bytes of the two's complement number. Keep one of them if the next byte's
+            // top bit would not show the sign.
             let skip = if skip > 0 && (skip == 16 || mantissa[skip] >> 7 != sign >> 7) { skip - 1 } else { skip };
             let mut packed = [0; 17];
             packed[0] = v.scale();
@@ -106,15 +106,15 @@ pub fn push_null(column_id: u32, out: &mut BytesMut) {
 /// A field's payload, before its column's type is known.
 #[derive(Clone, Copy, Debug)]
 pub enum Payload<'a> {
-    /// An explicit NULL (field kind 3).
+    /// An explicit NULL. Its field kind, the type tag in the stored row, is 3.
     Null,
-    /// A zigzag varint (field kind 0).
+    /// A zigzag-encoded varint. Its field kind, the type tag in the stored row, is 0.
     Varint(i64),
-    /// Eight little-endian bytes (field kind 1).
+    /// Eight little-endian bytes. Their field kind, the type tag in the stored row, is 1.
     Fixed64([u8; 8]),
-    /// Four little-endian bytes (field kind 5).
+    /// Four little-endian bytes. Their field kind, the type tag in the stored row, is 5.
     Fixed32([u8; 4]),
-    /// Length-prefixed bytes (field kind 2).
+    /// Length-prefixed bytes. Their field kind, the type tag in the stored row, is 2.
     Bytes(&'a [u8]),
 }
 
@@ -267,7 +267,8 @@ mod tests {
         let mut fields = Fields::new(StoredValue::Shared(&value)).unwrap();
         for (id, pg_type, datum) in row {
             let (column_id, payload) = fields.next_field().unwrap().unwrap();
-            // Give numerics a precision; without one they would be stored in PostgreSQL's binary form.
+            // Give numerics a precision. Without one, they would be stored in PostgreSQL's binary format instead of
+            // FlareDB's own.
             let column_type = ColumnType { pg_type, type_mod: (38 << 16) + 4 };
             assert_eq!((column_id, StoredValue::Shared(&value).datum(payload, column_type).unwrap()), (id, datum));
         }

@@ -13,8 +13,8 @@ use proto::{KeyRange, keyspace::PREFIX_LEN};
 
 use super::key::{self, KeyColumn};
 
-/// The byte that marks shard 0 in a key; shard n has this byte plus n. It is greater than any byte that can follow the
-/// key prefix in an unsharded secondary index.
+/// The byte that marks hash shard 0 in a key; shard n has this byte plus n. It is greater than any first byte of an
+/// unsharded index key's values, so sharded and unsharded keys can be told apart.
 const FIRST_SHARD: u8 = 0x10;
 
 /// The hash shards of an index. The default is an index without shards.
@@ -28,7 +28,7 @@ impl Shards {
         Shards(count)
     }
 
-    /// Whether keys have a shard.
+    /// Whether the index is hash-sharded, so that its keys contain a shard byte.
     pub fn is_sharded(self) -> bool {
         self.0 > 0
     }

@@ -18,7 +18,7 @@ use crate::spill::{RecordStore, SpillSpace};
 #[derive(Default)]
 pub struct DeferredEvents {
     log: Option<RecordStore>,
-    /// The ranges of the event log that ROLLBACK TO has undone, in ascending order.
+    /// The ranges of the transaction's list of deferred events that ROLLBACK TO has cancelled, in ascending order.
     undone: Vec<Range<usize>>,
     now: DeferredSavepoint,
 }
@@ -36,8 +36,8 @@ pub struct DeferredSavepoint {
     named: BTreeMap<u32, bool>,
 }
 
-/// The deferred events of one constraint on one table that have yet to run. These are all its events in the log from
-/// position `first` on.
+/// The deferred events of one constraint on one table that have not run yet. They are all of that constraint's events
+/// in the transaction's event log, from position `first` on.
 #[derive(Clone, Debug)]
 struct PendingEvents {
     first: usize,
@@ -63,7 +63,8 @@ impl DeferredSavepoint {
 }
 
 impl DeferredEvents {
-    /// Logs the event if its constraint is currently deferred. Returns false if the event must run now instead.
+    /// Appends the event to the list that runs at COMMIT, if its constraint is currently deferred. Returns false if the
+    /// event must run now instead.
     pub(super) fn defer(&mut self, event: &Event, spill: &SpillSpace) -> SqlResult<bool> {
         if !self.now.defers(event.constraint, event.deferral) {
             return Ok(false);

@@ -25,14 +25,14 @@ pub struct Event {
 /// The work that a written row can cause: a constraint check, a referential action or a trigger call.
 #[derive(Clone, Debug)]
 pub enum EventKind {
-    /// Check that a written row has a parent, if the row still has these values.
+    /// A foreign key check: a written row must have a parent row, unless its foreign key values have changed again.
     Reference {
         /// The row's key. Empty for a row of a bulk load, which nothing can have changed.
         row_key: Bytes,
         /// The values of the foreign key's columns.
         values: Vec<Datum>,
     },
-    /// A referenced key was deleted or updated: check or change the rows that reference it.
+    /// A referenced key was deleted or updated, so the rows that reference it must be checked or changed.
     Removal {
         /// The id of the referencing table.
         child: u32,
@@ -43,7 +43,8 @@ pub enum EventKind {
         /// The new values of the referenced columns after an update. Empty after a delete.
         new: Vec<Datum>,
     },
-    /// Check that at most one row has these values in an index's columns. Empty values mean: check the whole index.
+    /// A deferrable uniqueness check: at most one row may have these values in the index's columns. With no values, the
+    /// whole index is checked.
     Unique(Vec<Datum>),
     /// Fire an AFTER trigger whose WHEN condition was true.
     Trigger(TriggerEvent),
@@ -54,11 +55,12 @@ pub enum EventKind {
 pub struct TriggerEvent {
     /// The operation that fired the trigger (`TG_OP`).
     pub operation: Operation,
-    /// The trigger's index in the running statement's list of triggers. It is meaningless once the event is deferred.
+    /// The trigger's index in the running statement's list of triggers. It is not valid for a deferred event, which
+    /// outlives that statement.
     pub slot: u32,
-    /// The row `OLD`.
+    /// The trigger's `OLD` row, if the operation has one.
     pub old: Option<Vec<Value>>,
-    /// The row `NEW`.
+    /// The trigger's `NEW` row, if the operation has one.
     pub new: Option<Vec<Value>>,
 }
 

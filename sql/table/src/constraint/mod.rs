@@ -32,19 +32,19 @@ pub struct ConstraintState {
     pub catalog: Arc<CatalogSnapshot>,
     /// The isolation level and lock timeout with which the checks lock rows.
     pub locking: RowLocking,
-    /// The transaction's deferred events.
+    /// The transaction's constraint checks and triggers that are deferred until COMMIT.
     pub deferred: Arc<Mutex<DeferredEvents>>,
-    /// `session_replication_role` is `replica`: foreign keys and ordinary triggers are off.
+    /// True if `session_replication_role` is `replica`, which turns off foreign keys and ordinary triggers.
     pub replica: bool,
     /// The memory pool and temporary files that hold queued events.
     pub spill: SpillSpace,
-    /// The bug that a test has injected into the gateway, if any, to check that the simulator finds it.
+    /// The bug that a test has injected into the SQL layer, if any, to check that the simulator finds it.
     pub plant: PlantedSlot,
 }
 
 /// Enforces foreign keys and deferrable unique constraints, for one statement or at COMMIT.
 pub struct ConstraintEnforcer<'a> {
-    /// Reads the tables with the transaction's newest writes.
+    /// The reader for the constraint checks. It sees all of the transaction's writes so far.
     pub reader: &'a Reader,
     /// The session's catalog, lock settings and deferred events.
     pub state: &'a ConstraintState,

@@ -28,8 +28,8 @@ use crate::{
 
 /// Maximum number of events in one batch.
 const BATCH_EVENTS: usize = 4096;
-/// A batch of up to this many events runs in queue order. A larger one is grouped by constraint, with actions before
-/// checks.
+/// The largest batch of constraint events that runs in queue order. In a larger batch, events are grouped by
+/// constraint, and referential actions run before checks.
 const ORDERED_EVENTS: usize = 32;
 
 /// A change of one row. Where there are two versions, the old one comes first.
@@ -41,12 +41,12 @@ pub enum RowChange<'a> {
     Update(&'a [Datum], &'a [Datum]),
     /// The row was deleted.
     Delete(&'a [Datum]),
-    /// An update moved the row to another partition, where it counts as inserted. Both versions have this table's
-    /// columns.
+    /// An UPDATE moved the row to another partition, where it counts as an insert. Holds the old and the new row, both
+    /// in the column layout of this table.
     Move(&'a [Datum], &'a [Datum]),
 }
 
-/// Work that [`ConstraintEnforcer::advance`] hands to its caller.
+/// Work that [`ConstraintEnforcer::advance`] cannot do itself, and asks its caller to do.
 pub enum Step {
     /// The caller must lock these tables (by id), and then continue with the catalog that is current after locking.
     LockTables(Vec<(u32, Mode)>),
@@ -68,11 +68,14 @@ pub struct EventQueue {
     records: RecordStore,
     /// The index in `records` of the next event to run.
     position: usize,
-    /// The queue position up to which the rows referenced by foreign key checks have been locked in advance.
+    /// The position in the event queue up to which the parent rows of foreign key checks have already been locked,
+    /// ahead of the checks.
     prefetched_to: usize,
-    /// The remaining groups of the current batch. The events of a group differ only in their values.
+    /// The events of the current batch that have not run yet, in groups. The events of a group are the same check or
+    /// action, for different row values.
     pub(super) groups: VecDeque<Vec<Event>>,
-    /// Statements of referential actions, which run before the remaining groups.
+    /// The SQL statements of pending referential actions, such as ON DELETE CASCADE. They run before the remaining
+    /// events.
     pub(super) actions: VecDeque<Statement>,
     /// The written tables, by id.
     tables: BTreeMap<u32, Arc<WrittenTable>>,
@@ -122,8 +125,8 @@ impl ConstraintEnforcer<'_> {
         for (child, key) in written.referrers.iter().filter(|_| has_foreign_keys) {
             let Some((event, old)) = foreign::removal(table, *child, key, change).zip(old) else { continue };
             queue.push(&event)?;
-            // The write must fail if a leader change has lost the row lock, because another transaction could have
-            // added a referencing row meanwhile.
+            // Make the write to this referenced row fail if a Raft leader change has lost its row lock. Another
+            // transaction could have added a referencing row meanwhile.
             if !self.reader.is_unpublished(table.storage_id) && !self.state.plant.has(Planted::UnguardedParent) {
                 self.reader.txn(table.storage_id).guard_rows([written.target.codec.key(old)?]);
             }
@@ -178,8 +181,8 @@ impl ConstraintEnforcer<'_> {
         Ok(())
     }
 
-    /// Runs or defers constraint events until one needs the caller: a table lock, a trigger or an action's SQL. Returns
-    /// `None` when the queue is empty. Fails with 23503 or 23505 on a violation.
+    /// Runs or defers queued constraint events, until the caller has to take a table lock, fire a trigger or run a
+    /// referential action's SQL. Returns `None` when the queue is empty. Fails with 23503 or 23505 on a violation.
     pub async fn advance(&self, queue: &mut EventQueue, settings: &FormatSettings) -> SqlResult<Option<Step>> {
         loop {
             if let Some(statement) = queue.actions.pop_front() {
@@ -256,8 +259,8 @@ impl ConstraintEnforcer<'_> {
         }
     }
 
-    /// Locks the referenced rows of several foreign key checks in one round trip. In a long queue, it also looks ahead
-    /// to the checks that are queued after the next trigger calls.
+    /// Locks the parent rows of several queued foreign key checks in one round trip. If the queue is long, it also
+    /// includes checks that will only run after the next triggers.
     async fn prefetch(&self, queue: &mut EventQueue) -> SqlResult<()> {
         let is_short = queue.groups.iter().map(Vec::len).sum::<usize>() <= ORDERED_EVENTS;
         let ahead = if is_short && queue.position > ORDERED_EVENTS { BATCH_EVENTS } else { 0 };

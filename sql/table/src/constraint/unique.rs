@@ -7,11 +7,13 @@
 //!   guard       value 7                 locked by the transaction that checks that only one row has the value 7
 //! ```
 //!
-//! A transaction that gives a row a value checks that value before it commits. It first locks the value's guard key, so
-//! that a second transaction with the same value waits for the first to end. Then it counts the rows with the value, at
-//! a snapshot taken under the lock. It also waits for the writers of conflicting rows, which may be about to remove
-//! them. The guard lock is also part of the commit, as a lock-only write. So if a leader change loses the lock and
-//! another transaction checks the value meanwhile, one of the two commits fails.
+//! Before a transaction commits, it checks each unique value that it has written:
+//! 1. It locks the value's guard key, so that another transaction with the same value has to wait.
+//! 2. It counts the rows with the value, at a snapshot taken under that lock. It waits for the writers of conflicting
+//!    rows, which may be about to remove them.
+//!
+//! The commit includes the guard key as a lock-only write. So if a Raft leader change loses the lock and another
+//! transaction checks the same value, one of the two commits fails.
 //!
 //! A transaction that only removes a value needs no check.
 
@@ -67,8 +69,8 @@ pub async fn all_distinct(txn: &Txn, table: &Table, index: &IndexDescriptor) -> 
     each_violation(txn, table, index, ControlFlow::Break).await?.map_or(Ok(()), Err)
 }
 
-/// Scans a whole unique index, and passes each violation that [`all_distinct`] would fail with to `report`. If `report`
-/// returns `Break`, stops and returns that value.
+/// Scans a whole unique index for duplicates, like [`all_distinct`], but passes each violation to `report` instead of
+/// failing. If `report` returns `Break`, stops and returns that value.
 pub async fn each_violation<B>(
     txn: &Txn,
     table: &Table,
@@ -136,7 +138,8 @@ async fn several(txn: &Txn, values: &[Bytes]) -> SqlResult<Option<[IndexEntry; 2
 }
 
 impl ConstraintEnforcer<'_> {
-    /// Checks a group of unique events. Fails with 23505 if several rows have one of their values.
+    /// Runs the queued checks of one deferrable unique constraint. Fails with 23505 if several rows share one of the
+    /// checked values.
     pub(super) async fn check_unique(&self, table: &Table, index: &IndexDescriptor, events: &[Event]) -> SqlResult<()> {
         let (codec, txn, mut keys) =
             (IndexCodec::new(table, index), self.reader.txn(table.storage_id), BTreeSet::new());
@@ -173,8 +176,8 @@ impl ConstraintEnforcer<'_> {
         Err(restless())
     }
 
-    /// Locks the guard key (a lock-only key derived from the value) of each unique value. No other transaction can then
-    /// check these values until this one ends.
+    /// Locks one key for each unique value. These guard keys are derived from the values and exist only to be locked.
+    /// No other transaction can then check the same values until this one ends.
     async fn meet(&self, txn: &Txn, guards: &[Bytes]) -> SqlResult<()> {
         if self.state.plant.has(Planted::UniqueCheckWithoutLock) {
             return Ok(());

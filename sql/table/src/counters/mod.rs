@@ -21,21 +21,21 @@ use proto::wire::{CounterStatus, CountersRequest, gateway_request::Body};
 pub enum Counter {
     /// For a table, the number of full scans. For an index, the number of index scans.
     Scans = 0,
-    /// Rows inserted into a table.
+    /// The number of rows inserted into a table.
     Inserted = 1,
-    /// Rows updated in a table.
+    /// The number of rows updated in a table.
     Updated = 2,
-    /// Rows deleted from a table.
+    /// The number of rows deleted from a table.
     Deleted = 3,
-    /// Rows inserted, updated or deleted since this gateway last analysed the table.
+    /// The number of rows inserted, updated or deleted since this SQL node last analysed the table.
     Unanalysed = 4,
-    /// Committed transactions of a database.
+    /// The number of committed transactions in a database.
     Commits = 5,
-    /// Rolled back transactions of a database.
+    /// The number of rolled back transactions in a database.
     Rollbacks = 6,
 }
 
-/// One gateway's counters.
+/// The cumulative statistics counters of one SQL node.
 #[derive(Debug, Default)]
 pub struct Counters(DashMap<(u32, u32), AtomicU64>);
 

@@ -1,9 +1,9 @@
 //! Admission control for memory. While the process is short of memory, large statements allocate one at a time. At the
 //! limit they fail with 53200.
 //!
-//! Operators and caches have their own memory budgets. Single values, function variables and write buffers have none,
-//! so an [`Account`] measures them: it sums the net allocations of threads while they work for one transaction. Small
-//! transactions never check the process's size, so they are never held up.
+//! Query operators and caches have their own memory budgets. Single values, function variables and write buffers have
+//! none, so an [`Account`] measures them. It sums what threads allocate and free while they work for one transaction.
+//! Small transactions are never checked, and so never delayed.
 
 mod queue;
 
@@ -23,8 +23,8 @@ use queue::MemoryQueue;
 
 /// A transaction checks the process's memory use each time it has allocated this many more bytes.
 const STEP_BYTES: i64 = 4 << 20;
-/// How much memory may grow before the next check, as a multiple of the last observed growth. A buffer that has just
-/// doubled will fill its new half (1×), and is then copied at its next doubling (2×).
+/// The factor by which memory use may grow before the next check, relative to the last observed growth. A buffer that
+/// has just doubled can still fill its new half (1×), and then be copied at its next doubling (2×).
 const UNSEEN_GROWTH: usize = 3;
 
 /// A statement counts as large, and may have to wait for memory, once it has grown by this many bytes.
@@ -55,8 +55,8 @@ pub fn thread_bytes() -> i64 {
     METER.get().map_or(0, |meter| meter.thread_bytes())
 }
 
-/// Runs `compute` on this thread, with memory and cancellation checks at the interrupt points of the crate `pg`. Fails
-/// with 53200 if the process would exceed its memory limit, and with 57014 once `stopped` is set.
+/// Runs `compute` on this thread, and checks for memory and cancellation wherever the crate `pg` checks for interrupts.
+/// Fails with 53200 if the process would exceed its memory limit, and with 57014 once `stopped` is set.
 pub fn bounded<T>(stopped: Option<Arc<AtomicBool>>, compute: impl FnOnce() -> pg::Result<T>) -> pg::Result<T> {
     let (account, mut known) = (Account::default(), thread_bytes());
     let check = move |more: usize| {
@@ -84,15 +84,15 @@ pub struct Account {
 impl Account {
     /// Adds the transaction's net allocation, which is negative if it has freed more than it allocated.
     pub fn add(&self, bytes: i64) {
-        // Clamp at 0, so that freeing memory allocated elsewhere earns no credit. A lost update only delays the next
-        // check.
+        // Clamp at 0, so that freeing memory which was allocated elsewhere does not offset later growth. If a
+        // concurrent update of the counter is lost, that only delays the next check.
         for growth in [&self.unchecked, &self.unrequested] {
             growth.store((growth.load(Relaxed) + bytes).max(0), Relaxed);
         }
     }
 
-    /// Charges this account with the calling thread's net allocation since the thread's previous call. The thread must
-    /// serve only one session. Returns an estimate of how many more bytes may become resident before the next call.
+    /// Charges to this account the net bytes that the calling thread has allocated since its previous call. The thread
+    /// must serve only one session. Returns an estimate of how much resident memory may grow before the next call.
     pub fn add_thread(&self) -> usize {
         thread_local! {
             static KNOWN: std::cell::Cell<i64> = const { std::cell::Cell::new(0) };

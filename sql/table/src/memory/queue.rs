@@ -1,25 +1,25 @@
 //! Decides which large statement may allocate while memory is short. Pure logic, without I/O.
 //!
-//! Statements that grow concurrently would all reach the limit before any of them ends. So under pressure only one
-//! statement has the turn to grow, and the others wait in arrival order. The turn passes on when that statement ends,
-//! or when the process stops growing, because the statement may stream for hours or wait for a row lock that a queued
-//! statement holds.
+//! Statements that grow concurrently would all reach the limit before any of them ends. So under pressure, only one
+//! statement at a time may grow, and the others wait in arrival order.
+//!
+//! The next statement gets its turn when the current one ends, or when the process stops growing. The latter is needed
+//! because a statement may stream results for hours, or wait for a row lock that a queued statement holds.
 
 use std::{
     collections::{BTreeSet, VecDeque},
     time::Duration,
 };
 
-/// Growth of less than this many bytes is ignored as noise.
+/// The least growth of the process's memory use, in bytes, that counts as growth. Anything less is ignored as noise.
 const LEAST_GROWTH: usize = 4 << 20;
-/// While memory is short, only one statement may allocate. That right passes to the next statement if the process's
-/// memory use has not grown for this long. The first duration applies under high pressure, the second under critical
-/// pressure.
+/// How long the process's memory use must stop growing before the next waiting statement may allocate: (under high
+/// memory pressure, under critical pressure). While memory is short, statements allocate one at a time.
 const LEVEL_FOR: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(12));
 /// A waiter that has not retried for this long is removed from the queue.
 const SILENT_FOR: Duration = Duration::from_secs(5);
-/// When the one statement that may allocate reaches the memory limit, it waits this long for other large statements to
-/// end before it fails.
+/// How long the statement whose turn it is to allocate waits at the memory limit for other large statements to end.
+/// After that it fails.
 const AT_LIMIT_FOR: Duration = Duration::from_secs(10);
 
 /// How close the process's memory use, excluding caches, is to its limit.
@@ -29,8 +29,8 @@ pub enum MemoryPressure {
     Low,
     /// Memory is short: only one large statement at a time may allocate.
     High,
-    /// Memory is nearly exhausted: only one large statement at a time may allocate, and the rest may be just enough for
-    /// that one.
+    /// Memory is nearly exhausted. Only one large statement at a time may allocate, and what is left may barely suffice
+    /// for it.
     Critical,
 }
 

@@ -13,22 +13,22 @@ pub const MAX_SPANS: usize = 1024;
 /// The keys that a scan reads: either single keys or key ranges.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Spans {
-    /// Single keys, sorted and without duplicates.
+    /// The read looks up these individual keys, which are sorted and distinct.
     Points(Vec<Bytes>),
-    /// Key ranges, sorted and not overlapping.
+    /// The read scans these key ranges, which are sorted and do not overlap.
     Ranges(Vec<KeyRange>),
 }
 
 /// The result of converting a comparison bound to a column's type. The bound may lie outside the type's range.
 #[derive(Clone, Debug, PartialEq)]
 pub enum FittedValue {
-    /// A value of the column's type.
+    /// The scan's bound, converted to a value of the column's type.
     Value(Datum),
-    /// The bound is greater than all values of the column's type.
+    /// The scan's bound is greater than all values of the column's type.
     Above,
-    /// The bound is less than all values of the column's type.
+    /// The scan's bound is less than all values of the column's type.
     Below,
-    /// The bound is NULL, so no row matches.
+    /// The scan's bound is NULL, so no row matches.
     Nothing,
 }
 

@@ -36,7 +36,7 @@ const GET_BYTES: usize = 4 << 20;
 pub enum Step<'a> {
     /// A key with its value.
     Row(&'a [u8], &'a [u8]),
-    /// No row is buffered: call [`IndexRead::fill`] first.
+    /// No row is buffered yet. The caller must fetch more with [`IndexRead::fill`].
     Pending,
     /// The cursor has returned all its rows.
     End,
@@ -45,14 +45,14 @@ pub enum Step<'a> {
 /// A cursor over some keys or ranges of an index. The default cursor has no rows.
 #[derive(Default)]
 pub struct IndexCursor {
-    /// The keys that have not been read yet, in scan order. `ranges` is the same for ranges.
+    /// The keys that have not been read yet, in scan order. Likewise, `ranges` holds the unread key ranges.
     keys: VecDeque<Bytes>,
     ranges: VecDeque<KeyRange>,
     /// The buffered scan responses (pages) of the ranges that have been started.
     pages: VecDeque<SpanPage>,
     /// The read position in the first buffered scan response, in bytes.
     offset: usize,
-    /// The rows that were fetched by key. `given` of them have been returned.
+    /// The rows that were fetched by key. The field `given` counts how many of them the cursor has returned.
     rows: SmallVec<[(Bytes, Bytes); 1]>,
     given: usize,
     /// Whether the scan returns index entries whose rows must still be fetched.
@@ -60,8 +60,8 @@ pub struct IndexCursor {
     batch_rows: usize,
     filters: Vec<KeyFilter>,
     merged: Shards,
-    /// Entries per scan request when there are filters. It grows independently of `batch_rows`, because the filters may
-    /// reject a whole response.
+    /// The number of index entries to request per scan call if the cursor has filters. It grows independently of
+    /// `batch_rows`, because the filters may reject a whole response.
     filtered_page_rows: usize,
     /// The read-ahead request for the next part of the scan.
     ahead: Option<BoxFuture<'static, Result<Vec<SpanPage>, kv::Error>>>,
@@ -144,8 +144,8 @@ impl IndexCursor {
         self.pages.front()?.rows.read(&mut self.offset)
     }
 
-    /// Buffers new scan responses, in front of those that are already buffered. Ranges at the end that have returned no
-    /// rows yet are put back into `ranges`, so that one later request reads them together.
+    /// Puts new scan responses at the front of the buffer. Trailing key ranges for which no rows were returned yet go
+    /// back into `ranges`, so that a later request reads them together.
     fn accept(&mut self, pages: impl DoubleEndedIterator<Item = SpanPage>) {
         self.offset = 0;
         for page in pages.rev() {
@@ -158,7 +158,7 @@ impl IndexCursor {
     }
 }
 
-/// The transaction and options with which the cursors of one scan are filled.
+/// The transaction and the options with which the cursors of one index scan fetch their rows.
 #[derive(Clone, Copy)]
 pub struct IndexRead<'a> {
     /// The transaction handle to read through. It determines which of the transaction's own writes the statement sees.
@@ -202,9 +202,9 @@ impl KeyBatch {
 }
 
 impl IndexRead<'_> {
-    /// Fetches more rows for the first cursor, which must have returned `Step::Pending`, and for as many other cursors
-    /// as fit into the same requests. `row_bytes` carries the average row width from call to call, and starts at 0.
-    /// Fails with XX001 for an index entry without a row.
+    /// Fetches more rows for the first cursor, which must have returned `Step::Pending`. Also fetches for as many other
+    /// cursors as fit into the same requests. The caller passes the average row width from call to call in `row_bytes`,
+    /// starting at 0. Fails with XX001 for an index entry without a row.
     pub async fn fill(self, cursors: &mut [IndexCursor], row_bytes: &mut usize) -> SqlResult<()> {
         let most_keys = GET_BYTES.checked_div(*row_bytes).map_or(FIRST_BATCH_ROWS, |keys| keys.clamp(1, MAX_KEYS));
         let mut batch = KeyBatch::default();
@@ -243,8 +243,8 @@ impl IndexRead<'_> {
                     cursors[owner].rows.push((key, value));
                 }
                 // An index entry without a row proves corruption only if this transaction has written nothing.
-                // Otherwise it may have deleted a newer version of the row, which leaves the old version's entry
-                // visible in its snapshot.
+                // Otherwise the transaction may have deleted a newer version of the row. Its snapshot then still shows
+                // the older version's index entry.
                 (None, Some(index)) if self.txn.write_count() == 0 && !index.calls_users() => {
                     return Err(index.dangling());
                 }
@@ -304,8 +304,8 @@ impl IndexRead<'_> {
     }
 }
 
-/// Collects in `batch` the keys of the rows to fetch next: for each cursor that has no buffered row, those that its
-/// next index entries point to.
+/// Collects in `batch` the keys of the table rows to fetch next. Each cursor without a buffered row contributes the
+/// keys that its next index entries point to.
 fn take_entries(
     cursors: &mut [IndexCursor],
     index: &IndexCodec,

@@ -1,8 +1,9 @@
-//! Conditions on index columns that follow the columns bounded by the scan's spans (PostgreSQL manual, 11.3). Pure
-//! logic, without I/O.
+//! Filters an index scan by conditions on the later index columns, which cannot narrow the scanned key ranges
+//! (PostgreSQL manual, 11.3). Pure logic, without I/O.
 //!
 //! The conditions are tested on the bytes of each key, so a rejected entry is not decoded and its row is not fetched.
-//! When a page ends with a rejected entry, the scan continues at the next key that may pass (a skip scan).
+//! When a scan response (a page) ends with a rejected entry, the next request starts at the next key that may pass (a
+//! skip scan).
 //!
 //! ```text
 //!   INDEX (priority, due)   due <= 5      (0, 4) (0, 7) (0, 8) │ (0, 9) … (0, 99999) │ (1, 2) …
@@ -16,7 +17,7 @@ use proto::{KeyRange, keyspace::PREFIX_LEN};
 use super::bounds::prefix_end;
 use crate::codec::key::{self, KeyColumn};
 
-/// The values that one column of a key may have.
+/// A filter on one column of an index key: the values that the column may have.
 #[derive(Clone, Debug)]
 pub struct KeyFilter {
     /// The encodings of the key columns that precede the filtered column.
@@ -26,8 +27,8 @@ pub struct KeyFilter {
 }
 
 impl KeyFilter {
-    /// Removes the entries that fail the filter from a scan response, and moves its resume range `page.rest` past keys
-    /// that cannot pass.
+    /// Removes the entries that fail the filter from a scan response. Also advances `page.rest`, the range that remains
+    /// to be scanned, past keys that cannot pass.
     pub(super) fn apply(&self, page: &mut SpanPage, reverse: bool) {
         if let Some(rest) = &page.rest
             && let Some((head, below)) = page.rows.iter().last().and_then(|(key, _)| self.rejection(key))
@@ -44,9 +45,9 @@ impl KeyFilter {
         page.rows = page.rows.filter(|key| self.rejection(key).is_none());
     }
 
-    /// Tests a key against the filter, and returns `None` if it passes. For a rejected key, returns its bytes before
-    /// the filtered column, and the number of allowed ranges that lie below it. A corrupt key passes, so that decoding
-    /// it reports the error.
+    /// Returns `None` if the key passes the filter. Otherwise returns the part of the key before the filtered column,
+    /// and how many of the filter's ranges lie below the column's value. A corrupt key passes, so that decoding it
+    /// reports the error.
     fn rejection<'k>(&self, key: &'k [u8]) -> Option<(&'k [u8], usize)> {
         let mut tail = key.get(PREFIX_LEN..)?;
         self.before.iter().try_for_each(|column| key::skip(&mut tail, *column)).ok()?;

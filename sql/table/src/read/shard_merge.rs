@@ -13,8 +13,8 @@ use proto::KeyRange;
 
 use crate::codec::Shards;
 
-/// Reads up to `options.limit` rows from the start of a range across all hash shards, in value order. The returned keys
-/// include their shard byte; the resume range `rest` does not.
+/// Reads the first rows of a range, up to `options.limit`, merged from all hash shards in value order. The returned
+/// keys include their shard byte. The returned range `rest`, where the next read resumes, does not.
 pub(super) async fn first_page(
     txn: &Txn,
     shards: Shards,
@@ -22,9 +22,11 @@ pub(super) async fn first_page(
     options: SpanOptions,
 ) -> SqlResult<SpanPage> {
     let spans = shards.spread(range);
-    // Values are spread evenly, so reading twice each shard's share usually yields enough rows.
+    // Hashing spreads the rows evenly over the shards. So reading twice the average share from each shard usually
+    // yields enough rows.
     let limit = options.limit.min(2 * options.limit.div_ceil(spans.len()) + 2);
-    // One call per shard, because a call with several spans guarantees progress only in the first.
+    // Send one request per hash shard, because a request with several key ranges may return rows only from its first
+    // range.
     let reads = Vec::from_iter(spans.chunks(1).map(|span| txn.scan_spans(span, SpanOptions { limit, ..options })));
     let pages = Vec::from_iter(try_join_all(reads).await?.into_iter().flatten());
     Ok(merge(shards, range, &pages, options))

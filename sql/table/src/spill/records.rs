@@ -10,16 +10,16 @@ use catalog::error::{SqlError, SqlResult, SqlState};
 
 use super::{Reservation, SpillFile, SpillSpace};
 
-/// Records are grouped into blocks of about this many bytes. That is large enough to need few system calls, and small
-/// enough to hold one block each of hundreds of sorted runs during a merge.
+/// The approximate size of a block of records, in bytes. It is large enough to need few system calls. It is small
+/// enough that a merge can hold one block of each of hundreds of sorted runs.
 const BLOCK_BYTES: usize = 64 << 10;
-/// Number of file blocks cached for random access. A window frame is read at its start, at its end and at the current
-/// row.
+/// The number of file blocks that are cached for random access. A window function needs several: it reads at the start
+/// of its frame, at the end, and at the current row.
 const CACHED_BLOCKS: usize = 4;
 const END_BYTES: usize = size_of::<u32>();
 
-/// A read position in a store. The default is the first record. A cursor at the end goes on to records that are pushed
-/// later.
+/// A read position in a `RecordStore`. The default is the first record. A cursor at the end also reads records that are
+/// pushed later.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RecordCursor(usize);
 
@@ -51,21 +51,23 @@ pub struct RecordStore {
     reservation: Reservation,
     is_on_disk: bool,
     blocks: Vec<Block>,
-    /// The block that is being filled: its records, and their end offsets.
+    /// The block that is being filled: the bytes of its records, and their end offsets.
     tail: (Vec<u8>, Vec<u8>),
     len: usize,
     block_bytes: usize,
     file: Option<SpillFile>,
-    /// The loaded blocks of the file, least recently used first.
+    /// The blocks of the temporary file that are currently loaded into memory, least recently used first.
     cached: Vec<usize>,
     /// The block that was read last.
     current: usize,
-    /// Whether a reader has gone back to an earlier block. Until then, one cached block is enough.
+    /// Whether a reader has gone back to an earlier block of the file. While reads are sequential, one cached block is
+    /// enough.
     is_random: bool,
 }
 
 impl RecordStore {
-    /// Creates an empty store that stays in memory as long as the pool grants its reservation.
+    /// Creates an empty record buffer that stays in memory as long as the memory pool allows, and then moves to a
+    /// temporary file.
     pub fn new(space: &SpillSpace) -> Self {
         RecordStore {
             reservation: space.reservation(),
@@ -81,7 +83,8 @@ impl RecordStore {
         }
     }
 
-    /// An empty store that writes every full block to a file: for sorted runs and hash partitions.
+    /// Creates an empty record buffer that writes every full block to a temporary file. Used for sorted runs and hash
+    /// partitions.
     pub fn on_disk(space: &SpillSpace) -> Self {
         RecordStore { is_on_disk: true, ..RecordStore::new(space) }
     }
@@ -142,7 +145,7 @@ impl RecordStore {
         self.len == 0
     }
 
-    /// Returns the size of the store's file in bytes, or 0 if it has not spilled.
+    /// Returns the size of the temporary file in bytes, or 0 if all records still fit into memory.
     pub fn spilled_bytes(&self) -> u64 {
         self.file.as_ref().map_or(0, SpillFile::bytes)
     }

@@ -14,12 +14,13 @@ use super::{RecordCursor, RecordStore, SpillSpace};
 pub struct RowStore(RecordStore);
 
 impl RowStore {
-    /// Creates an empty store that stays in memory as long as the pool allows, like [`RecordStore::new`].
+    /// Creates an empty row buffer that stays in memory as long as the pool allows, like [`RecordStore::new`].
     pub fn new(space: &SpillSpace) -> Self {
         RowStore(RecordStore::new(space))
     }
 
-    /// Creates an empty store that always writes its full blocks to a file, like [`RecordStore::on_disk`].
+    /// Creates an empty row buffer that always writes its full blocks to a temporary file, like
+    /// [`RecordStore::on_disk`].
     pub fn on_disk(space: &SpillSpace) -> Self {
         RowStore(RecordStore::on_disk(space))
     }
@@ -49,7 +50,7 @@ impl RowStore {
         self.0.is_empty()
     }
 
-    /// Returns the size of the store's file in bytes, or 0 if it has not spilled.
+    /// Returns the size of the temporary file in bytes, or 0 if all rows still fit into memory.
     pub fn spilled_bytes(&self) -> u64 {
         self.0.spilled_bytes()
     }

@@ -12,13 +12,13 @@ use catalog::error::{SqlError, SqlResult, SqlState};
 
 use super::driver::{FileDriver, TemporaryFile};
 
-/// Bytes that every reservation may use without asking the pool, so that each operator can make progress and a short
-/// statement touches no shared counter. Reservations also grow in steps of this size.
+/// The memory, in bytes, that each query operator may use without asking the shared pool. It lets every operator make
+/// progress, and spares short statements the shared counter. Reservations also grow in steps of this size.
 const FLOOR_BYTES: usize = 256 << 10;
-/// Limits the bytes that a reservation may use without asking the pool to the pool's size divided by this number. This
-/// makes the small pools of tests cause spills.
+/// Caps the memory that an operator may use without asking the pool: at most the pool's size divided by this number.
+/// Without the cap, the tiny pools of tests would never make operators spill to disk.
 const FLOORS_IN_POOL: usize = 16;
-/// The pool size of a gateway without configured limits.
+/// The default size of a SQL node's memory pool for queries, in bytes. It applies if no limit is configured.
 const DEFAULT_MEMORY_BYTES: usize = 512 << 20;
 /// Temporary files stop growing when their disk has fewer free bytes than this. The KV store shares that disk, and
 /// gives up its Raft leaderships when the free space falls to half of this amount.
@@ -116,14 +116,15 @@ impl SpillSpace {
 pub struct Reservation {
     space: SpillSpace,
     floor: usize,
-    /// Bytes taken from the pool, beyond the allowance that every reservation has for free.
+    /// The bytes that this reservation has taken from the pool. They exclude the small allowance that it may use
+    /// without asking.
     granted: usize,
 }
 
 impl Reservation {
-    /// Resizes the reservation to `bytes` in total. If it returns false, the reservation is unchanged and the caller
-    /// must spill to disk. Shrinking always succeeds. One reservation gets at most half of the memory that all other
-    /// reservations leave free.
+    /// Resizes the reservation to `bytes` in total. Shrinking always succeeds. Growing fails if the reservation would
+    /// get more than half of the memory that the others leave free. It then returns false, and the caller must spill to
+    /// disk.
     #[inline]
     pub fn try_resize(&mut self, bytes: usize) -> bool {
         let needed = bytes.saturating_sub(self.floor);

@@ -48,17 +48,18 @@ use crate::{
     read::scan_spec::ScanSpec,
 };
 
-/// A table with fewer rows than this counts as small: every plan for it is fast. The planner normally ignores the
-/// automatic statistics of a small table, so that an automatic analysis does not change the order of results.
+/// The row count below which a table counts as small, so that any plan for it is fast. The planner normally ignores
+/// automatic statistics of small tables, so that auto-analyze does not change the order of their results.
 pub const LEAST_ROWS: u64 = 1000;
 /// A table that has at least doubled, and has grown by this many rows, is analysed as soon as a plan needs it.
 const URGENT_ROWS: u64 = 10_000;
 
-/// How long cached statistics are used. After this time a gateway sees the analyses of other gateways.
+/// How long a SQL node uses its cached statistics. After this time it reloads them, and sees the results of ANALYZE on
+/// other nodes.
 const CACHED_FOR: Duration = Duration::from_secs(10);
 /// Maximum total size of the samples that a gateway caches, not counting their decoded columns.
 const CACHED_BYTES: usize = 64 << 20;
-/// The bytes charged for each cached table in addition to its sample.
+/// The estimated memory use of a table's entry in the statistics cache, in bytes, not counting its row sample.
 const ENTRY_BYTES: usize = 1 << 10;
 /// The interval between checks for changed tables, like PostgreSQL's `autovacuum_naptime`.
 const NAP: Duration = Duration::from_secs(60);
@@ -67,13 +68,13 @@ const LEAST_CHANGES: u64 = 50;
 /// Bytes per scan request during ANALYZE. Sessions on the same thread wait while a response is processed.
 const PAGE_BYTES: u64 = 256 << 10;
 
-/// ANALYZE has the stores prebuild their columnar cache for columns of at most this average width, in bytes.
+/// The maximum average width, in bytes, of a column that ANALYZE asks the stores to preload into their columnar cache.
 pub const NARROW_BYTES: u32 = 16;
-/// ANALYZE has the stores prebuild their columnar cache only for tables with at least this many rows. Smaller ones are
-/// scanned in milliseconds.
+/// The minimum number of rows of a table for which ANALYZE asks the stores to preload their columnar cache. Smaller
+/// tables are scanned in milliseconds anyway.
 pub const BLOCKS_FROM_ROWS: u64 = 50_000;
 
-/// Minimum number of rows in one part of a parallel scan: two blocks of the columnar cache.
+/// The minimum number of rows in one part of a parallel scan. It equals two blocks of the stores' columnar cache.
 const PART_ROWS: u64 = 32_768;
 /// Maximum number of parts into which a table is cut for parallel scans. It is high enough that a scan of only a
 /// quarter of the table still has one part for each parallel task.
@@ -140,7 +141,8 @@ impl TableStatistics {
         let mut summary = Summary { rows, ..before.summary.clone() };
         let factor = rows as f64 / before.summary.rows.max(1) as f64;
         summary.bytes = (summary.bytes as f64 * factor) as u64;
-        // As in PostgreSQL, a column's distinct count scales with the table if it exceeds a tenth of the rows.
+        // As in PostgreSQL, a column's number of distinct values is assumed to grow with the table if that number
+        // exceeds a tenth of the row count.
         for column in summary.columns.values_mut().filter(|column| column.distinct * 10.0 > before.summary.rows as f64)
         {
             column.distinct *= factor;
@@ -155,8 +157,8 @@ pub type StatementStatistics = BTreeMap<u32, Arc<TableStatistics>>;
 struct CacheEntry {
     read_at: Instant,
     statistics: Option<Arc<TableStatistics>>,
-    /// The value of [`Statistics::net_rows`] when the cached row count was taken. The difference to the current value
-    /// is the table's growth since then.
+    /// This node's count of net inserted rows ([`Statistics::net_rows`]) when the cached row count was taken.
+    /// Subtracting it from the current count gives the table's growth since then.
     net_rows: u64,
 }
 
@@ -177,7 +179,7 @@ struct Cache {
 pub struct Statistics {
     client: Client,
     clock: Arc<dyn Clock>,
-    /// Runs automatic analyses at low priority.
+    /// The low-priority tokio runtime on which automatic ANALYZE runs.
     background: Option<Handle>,
     cache: Mutex<Cache>,
     counters: Arc<Counters>,
@@ -214,8 +216,8 @@ pub async fn summaries(client: &Client) -> SqlResult<BTreeMap<u32, Summary>> {
     Ok(all)
 }
 
-/// Returns the positions of the narrow columns, for which ANALYZE has the stores prebuild their columnar cache. Empty
-/// for a small table.
+/// Returns the positions of the columns that ANALYZE asks the stores to preload into their columnar cache: those with
+/// short values. Empty for a small table.
 fn narrow_columns(table: &Table, summary: &Summary) -> Vec<usize> {
     let is_narrow = |(_, column): &(usize, &ColumnDescriptor)| {
         summary.rows >= BLOCKS_FROM_ROWS
@@ -224,8 +226,8 @@ fn narrow_columns(table: &Table, summary: &Summary) -> Vec<usize> {
     table.visible().filter(is_narrow).map(|(at, _)| at).collect()
 }
 
-/// Reads the next rows of a scan. If the scan belongs to a background `job`, the read runs as one batch of that job,
-/// and advances the job's progress by the result of `units`.
+/// Reads the next rows of a scan. If the scan belongs to a background `job`, the read runs as one batch of that job.
+/// The callback `units` then says how far it advances the job's progress.
 async fn next_page(
     scan: &mut kv::Scan,
     job: Option<&Job>,
@@ -258,7 +260,8 @@ impl Statistics {
         Statistics { client, clock, background, cache, counters, missing: Mutex::default(), wanted: Notify::new() }
     }
 
-    /// The rows that this gateway has inserted, less those that it has deleted, modulo 2⁶⁴.
+    /// Returns the number of rows that this SQL node has inserted into the table, less those that it has deleted,
+    /// modulo 2⁶⁴.
     fn net_rows(&self, table: &Table) -> u64 {
         let oid = pg::oids::oid_of(table.id);
         self.counters.get(Counter::Inserted, oid).wrapping_sub(self.counters.get(Counter::Deleted, oid))
@@ -320,7 +323,7 @@ impl Statistics {
     }
 
     /// Runs ANALYZE: reads all committed rows of a table, and stores its statistics. If `automatic` is true, the work
-    /// is registered as background jobs.
+    /// is listed among the node's background jobs.
     pub async fn analyze(&self, table: &Table, automatic: bool) -> SqlResult<()> {
         let start = |kind| automatic.then(|| self.client.jobs().start(kind, table.rows().start, 0));
         let job = start(JobKind::Statistics);

@@ -49,10 +49,10 @@ pub struct ColumnSummary {
     /// The share of NULLs, 0 to 1.
     #[prost(double, tag = "1")]
     pub null_share: f64,
-    /// Distinct values in the table, without NULL.
+    /// The estimated number of distinct values of the column in the whole table, not counting NULL.
     #[prost(double, tag = "2")]
     pub distinct: f64,
-    /// Average stored bytes of a value.
+    /// The average stored size of the column's values, in bytes.
     #[prost(uint32, tag = "3")]
     pub width: u32,
 }
@@ -62,7 +62,7 @@ pub(super) struct Sampler {
     summary: Summary,
     drawn: BinaryHeap<(u64, Vec<u8>, Bytes)>,
     drawn_bytes: usize,
-    /// The smallest hash that has been dropped from the sample. Rows with this or a greater hash are skipped.
+    /// The smallest key hash that has been dropped from the sample. Rows with this or a greater hash are skipped.
     bound: Option<u64>,
 }
 

@@ -1,5 +1,5 @@
-//! Writes batches of rows that are already in memory and fire no trigger. Used by the fast path for simple statements,
-//! by COPY and by foreign key actions.
+//! Writes batches of rows that are already in memory and fire no trigger. Used by COPY, by foreign key actions, and by
+//! simple statements that bypass the general executor.
 
 use catalog::{
     error::SqlResult,
@@ -10,10 +10,11 @@ use kv::{RowLockMode, Txn};
 
 use super::{ConflictCheck, PendingKeys, RowWriter, Target, sequential_order, target::Change};
 
-/// After this many rows, their keys are checked for duplicates and the transaction's write buffer may spill.
+/// The number of written rows after which their keys are checked for duplicates. At that point the transaction may also
+/// flush its write buffer to the stores.
 const FLUSH_ROWS: usize = 1024;
-/// Like `FLUSH_ROWS`, but counts the bytes of the rows' values. The write buffer can overshoot its limit by this much
-/// between checks, which is far less than a transaction tolerates.
+/// The number of written row bytes after which keys are checked and the write buffer may be flushed, as with
+/// `FLUSH_ROWS`. The buffer can overshoot its limit by this much, which is harmless.
 const FLUSH_BYTES: usize = 4 << 20;
 
 /// How a batch of rows is written.
@@ -23,7 +24,7 @@ pub struct WriteOptions<'a> {
     pub conflict_check: ConflictCheck<'a>,
     /// The session's settings and time, for checks and index keys.
     pub settings: &'a FormatSettings,
-    /// The bug that a test has injected into the gateway, if any, to check that the simulator finds it.
+    /// The bug that a test has injected into the SQL layer, if any, to check that the simulator finds it.
     pub plant: PlantedSlot,
 }
 
@@ -37,8 +38,8 @@ impl Target {
         self.write_each(txn, rows.len(), options, insert).await
     }
 
-    /// Updates rows. One row may take a key that another row of the batch gives up. Returns an order in which the
-    /// updates could have run one by one ([`sequential_order`]).
+    /// Updates rows. One row may take a unique key that another row of the batch gives up. Returns an order in which
+    /// the updates could have run one by one without a duplicate key ([`sequential_order`]).
     pub async fn update(&self, txn: &Txn, changes: &[Change], options: WriteOptions<'_>) -> SqlResult<Vec<usize>> {
         if let ConflictCheck::Locked(locking) = options.conflict_check {
             let is_weak =
@@ -78,8 +79,8 @@ impl Target {
         self.write_each(txn, gone.len(), options, delete).await
     }
 
-    /// Calls `write` for each step, and at intervals checks the written keys for duplicates. `write` returns the
-    /// approximate number of bytes that it wrote.
+    /// Calls `write` for each step of a batch, and periodically checks the unique keys written so far for duplicates.
+    /// `write` returns the approximate number of bytes that it wrote.
     async fn write_each(
         &self,
         txn: &Txn,
@@ -95,7 +96,8 @@ impl Target {
             );
             bytes += written.as_ref().unwrap_or(&FLUSH_BYTES);
             if step == steps || step.is_multiple_of(FLUSH_ROWS) || bytes >= FLUSH_BYTES || pending.is_full() {
-                // A duplicate among the earlier rows is reported before the error of this row.
+                // This row has failed. Check the earlier rows for duplicate keys first, because their error takes
+                // precedence.
                 pending.verify(self, txn, conflict_check).await?;
                 written?;
                 self.make_room(txn).await?;

@@ -24,17 +24,17 @@ use crate::{
     statistics::{BLOCKS_FROM_ROWS, NARROW_BYTES},
 };
 
-/// The total size, in bytes, of the buffers (chunks) in which the loaders of all secondary indexes collect entries.
+/// The total size, in bytes, of the buffers in which the bulk loaders of all secondary indexes collect entries.
 const ENTRY_BYTES: usize = 3 * CHUNK_BYTES;
 
 /// Asks the stores to build their columnar cache for the rows loaded so far, while the bulk load continues. This speeds
 /// up the first scan of the table.
 struct BlockBuilder {
-    /// The columnar cache is built, or being built, for all rows below this key.
+    /// The key below which the stores have built, or are building, their columnar cache for the loaded rows.
     built_to: Bytes,
-    /// The end key of the chunk of rows that is currently being ingested.
+    /// The end key of the chunk of rows that the stores are currently ingesting, if any.
     loading_to: Option<Bytes>,
-    /// The number of rows sampled so far, and each column's total bytes in them.
+    /// A sample for estimating column widths: the number of rows sampled so far, and each column's total bytes in them.
     sample: (u64, Vec<u64>),
     building: Option<BoxFuture<'static, Result<(), kv::Error>>>,
 }
@@ -52,9 +52,11 @@ impl BlockBuilder {
         }
     }
 
-    /// Starts building the columnar cache for the chunk of rows that has just been ingested. Called when the next
-    /// chunk's ingestion has started. `last_key` is `None` if keys have arrived out of order. Nothing is built in that
-    /// case, because later chunks would invalidate the cache.
+    /// Asks the stores to build their columnar cache for the chunk of rows that they have just ingested. Called when
+    /// the next chunk's ingestion has started.
+    ///
+    /// `last_key` is `None` if keys have arrived out of order. Nothing is built then, because later chunks would
+    /// invalidate the cache.
     async fn advance(&mut self, client: &Client, table: &Table, last_key: Option<&[u8]>) {
         if let Some(building) = self.building.take()
             && let Err(error) = building.await
@@ -72,19 +74,19 @@ impl BlockBuilder {
     }
 }
 
-/// Bulk-loads rows into a new table storage (key range) that no other transaction knows. After a failure the written
-/// rows remain, and the storage must be garbage collected.
+/// Bulk-loads rows into a table's new key range, which no other transaction knows yet. After a failure the written rows
+/// remain, so the range must be garbage collected.
 pub struct BulkWriter {
     client: Client,
     target: Arc<Target>,
     rows: Loader,
-    /// One loader for each of the target's indexes, in their order.
+    /// One bulk loader for each index of the table being loaded, in the order of the indexes.
     indexes: Vec<Loader>,
     blocks: BlockBuilder,
 }
 
 impl BulkWriter {
-    /// Creates a writer that fills the storage of `target`.
+    /// Creates a writer that bulk-loads rows into the key range of the table `target`.
     pub fn new(client: Client, target: Target, space: &SpillSpace) -> Self {
         tracing::trace!(write_path = "bulk load");
         let target = Arc::new(target);

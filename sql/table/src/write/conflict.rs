@@ -1,8 +1,7 @@
 //! INSERT … ON CONFLICT: finds the row that has one of a new row's unique keys, or reserves these keys.
 //!
-//! Conflicts are searched among the latest row versions, regardless of the snapshot. An existing index entry is only
-//! probed and never locked: the writer of its row locks the row first and the entry later, so locking it here could
-//! deadlock.
+//! Conflicts are searched among the latest row versions, regardless of the snapshot. An existing index entry is never
+//! locked here. Other writers lock a row first and its index entries later, so locking an entry first could deadlock.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,15 +22,15 @@ pub struct Arbiters {
     key: bool,
     /// The ids of the unique secondary indexes on which conflicts are handled.
     indexes: Vec<u32>,
-    /// Whether a deferrable constraint is among the arbiters. If so, `indexes` holds only the indexes with lower ids
+    /// Whether ON CONFLICT also targets a deferrable constraint. If so, `indexes` holds only the indexes with lower ids
     /// than that constraint's.
     has_deferrable: bool,
 }
 
 impl Arbiters {
-    /// Selects the ON CONFLICT arbiters of `table`. `names` lists constraints of the table `named`, which is `table` or
-    /// one of its partitioned ancestors, and the corresponding constraints of `table` are selected. If `names` is
-    /// `None`, all unique constraints are.
+    /// Selects the arbiters of `table`: the unique constraints on which ON CONFLICT detects conflicts. If `names` is
+    /// `None`, all of them are arbiters. Otherwise `names` are constraints of the table `named`. If that is a
+    /// partitioned ancestor of `table`, the matching constraints of `table` are selected.
     pub fn new(named: &TableDescriptor, names: Option<&[String]>, table: &TableDescriptor) -> Self {
         let is_named = |name: &String| names.is_none_or(|names| names.contains(name));
         let columns = |table: &TableDescriptor, positions: &mut dyn Iterator<Item = usize>| {
@@ -102,13 +101,13 @@ pub struct ConflictingRow {
     pub is_own: bool,
 }
 
-/// The results of locking, in advance, the unique keys of the next rows to insert. A key that has no row is locked too,
-/// which reserves it for the insert.
+/// A cache for INSERT … ON CONFLICT: the results of locking the unique keys of the next rows in advance. A key that has
+/// no row is locked too, which reserves it for the insert.
 #[derive(Default)]
 pub struct ConflictCache {
     answers: BTreeMap<Bytes, LockedRow>,
-    /// The value of [`Txn::spill_count`] at the time of the prefetch. The cached results are valid only together with
-    /// the newer writes in the transaction's buffer. A later spill empties that buffer, and so invalidates them.
+    /// How many times the transaction had flushed its write buffer to the stores ([`Txn::spill_count`]) when the cache
+    /// was filled. A later flush invalidates the cache, because lookups rely on that buffer for newer writes.
     spills: u64,
 }
 

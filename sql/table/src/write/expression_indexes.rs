@@ -1,4 +1,5 @@
-//! The compiled expression, partial and inverted indexes of tables. Each descriptor's expressions are compiled once.
+//! A cache of each table's compiled expression, partial and inverted indexes, so that a table descriptor's expressions
+//! are compiled only once.
 
 use std::sync::{Arc, LazyLock};
 

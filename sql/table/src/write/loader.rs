@@ -5,9 +5,8 @@
 //!   any other order   chunk ─► sorted run in a temporary file;  at the end: merged ─► chunks ─► ingested
 //! ```
 //!
-//! Every replica would have to compact overlapping files repeatedly, so the gateway sorts once, by an external merge
-//! sort.
-//! The merge reads the runs in pieces, in the order of the pieces' first keys (Knuth, vol. 3, 5.4.6: forecasting).
+//! Overlapping SST files would make every replica compact them repeatedly. So the SQL node sorts the keys once, with an
+//! external merge sort. The merge reads its input by forecasting (Knuth, vol. 3, 5.4.6).
 
 use std::sync::Arc;
 
@@ -19,7 +18,8 @@ use kv::{Client, SortedRun, SortedRunBuilder};
 use super::Target;
 use crate::spill::{SpillFile, SpillSpace};
 
-/// Maximum size of a chunk, in bytes. A cancellation has to wait while a chunk is sorted.
+/// The maximum size, in bytes, of a chunk of keys that is sorted in memory. It is limited because the statement cannot
+/// be cancelled during that sort.
 pub const CHUNK_BYTES: usize = 12 << 20;
 /// Number of pieces into which each sorted run of the external sort is cut. The merge holds one piece of each run in
 /// memory, so about this many runs can be merged at a time.
@@ -36,7 +36,8 @@ pub struct Loader {
     /// The last key pushed, or `None` once a key has arrived out of order.
     last_key: Option<Vec<u8>>,
     runs: Option<Runs>,
-    /// The running load. There is only one at a time, so that each load can detect duplicates of all earlier keys.
+    /// The request that is ingesting a chunk of keys. Only one runs at a time, so that each can detect duplicates of
+    /// all earlier keys.
     loading: Option<BoxFuture<'static, Result<(), kv::Error>>>,
 }
 
@@ -110,7 +111,8 @@ impl Loader {
         Ok(())
     }
 
-    /// Waits for the load under way, and starts the next one unless `chunk` is empty.
+    /// Waits until the stores have ingested the previous chunk of keys, then starts ingesting `chunk` unless it is
+    /// empty.
     async fn load(&mut self, chunk: SortedRunBuilder) -> SqlResult<()> {
         if let Some(loading) = self.loading.take() {
             loading.await.map_err(|error| refusal(&self.target, error))?;
@@ -131,8 +133,8 @@ struct Piece {
 struct Runs {
     file: SpillFile,
     pieces: Vec<Piece>,
-    /// The sum of the sizes of each sorted run's largest piece. It is an upper bound for the bytes that the merge holds
-    /// back from one output chunk to the next.
+    /// An upper bound, in bytes, for the data that the merge carries over from one output chunk to the next. Runs are
+    /// read in pieces, and this is the sum of each run's largest piece.
     merge_bytes: usize,
 }
 
@@ -160,12 +162,13 @@ impl Runs {
     }
 }
 
-/// The rows of all runs, in key order.
+/// The state of an external merge sort's last phase, which yields the rows of all sorted runs in key order.
 struct Merge {
     file: SpillFile,
-    /// The unread pieces, sorted by descending first key.
+    /// The pieces of the sorted runs that the merge has not read yet, sorted by descending first key.
     unread: Vec<Piece>,
-    /// Rows that were read but cannot be output yet, because an unread piece of a sorted run may have smaller keys.
+    /// Rows that the merge has read but cannot output yet, because the unread part of some sorted run may have smaller
+    /// keys.
     held: SortedRunBuilder,
 }
 

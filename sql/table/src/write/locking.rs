@@ -84,11 +84,13 @@ pub struct RowLocking {
 /// How a statement detects duplicate keys and write conflicts.
 #[derive(Clone, Copy, Debug)]
 pub enum ConflictCheck<'a> {
-    /// No locks are taken. The commit, which follows immediately, checks whether the keys exist or have changed.
+    /// Checks unique keys optimistically, without locks. The commit, which follows immediately, detects whether the
+    /// keys exist or have changed.
     AtCommit,
-    /// The keys are checked by plain reads without locks, because no other transaction writes to the table.
+    /// Checks unique keys by plain reads, without locks. Used when no other transaction can write to the table.
     Read,
-    /// The keys are locked, and the lock request reports whether they exist or have changed.
+    /// Checks unique keys pessimistically: the keys are locked, and the lock request reports whether they exist or have
+    /// changed.
     Locked(&'a RowLocking),
 }
 
@@ -108,7 +110,7 @@ pub enum RowVersion {
     Unchanged,
     /// Another transaction has updated the row. Holds its current key and stored value.
     Updated(Bytes, Bytes),
-    /// Another transaction has deleted the row, or SKIP LOCKED skips it.
+    /// The row is not returned: another transaction has deleted it, or SKIP LOCKED skips it.
     Absent,
     /// This transaction has changed the row since the statement began.
     SelfModified(OwnChange),
@@ -151,9 +153,9 @@ impl RowLocking {
         }
     }
 
-    /// Locks and reads a row in one request, without waiting. Returns the row's value if the locked version is the one
-    /// that the statement's snapshot sees, or if no snapshot has been taken yet. Otherwise returns `None` and keeps no
-    /// new lock.
+    /// Locks and reads a row in one request, without waiting. Returns the row's value if the statement's snapshot sees
+    /// the locked version, or if the statement has no snapshot yet. Otherwise returns `None`, and does not keep the new
+    /// lock.
     pub async fn lock_and_read(&self, txn: &Txn, key: &Bytes, mode: RowLockMode) -> SqlResult<Option<Bytes>> {
         if txn.has_spilled()
             || txn.holds_row(key, RowLockMode::KeyShare)
@@ -223,9 +225,9 @@ impl RowLocking {
         Ok(rows)
     }
 
-    /// Like [`Self::lock`], but never waits. The inner `Err` has the key of the first row that another transaction has
-    /// locked, or has changed since a REPEATABLE READ snapshot. The caller can then check that row's new values before
-    /// it waits or fails, as PostgreSQL does.
+    /// Like [`Self::lock`], but never waits. On a conflict, the inner `Err` has the key of the first row that another
+    /// transaction has locked, or has changed since a REPEATABLE READ snapshot. As in PostgreSQL, the caller can then
+    /// recheck that row before it waits or fails.
     pub async fn try_lock(
         &self,
         txn: &Txn,
@@ -276,8 +278,8 @@ impl RowLocking {
     }
 }
 
-/// Classifies a locked row like [`RowLocking::version`], but without any request. Returns `None` if another transaction
-/// has changed the row since `snapshot`.
+/// Determines whether a locked row is unchanged, updated or deleted, like [`RowLocking::version`], but without a
+/// request to a store. Returns `None` if another transaction has changed the row since `snapshot`.
 pub fn known_version(snapshot: Timestamp, row: &LockedRow) -> Option<RowVersion> {
     match row {
         LockedRow { skipped: true, .. } => Some(RowVersion::Absent),
@@ -295,7 +297,7 @@ pub fn lock_error(table: &TableDescriptor, error: kv::Error) -> SqlError {
     SqlError::new(SqlState::LOCK_NOT_AVAILABLE, format!("could not obtain lock on row in relation \"{}\"", table.name))
 }
 
-/// Returns error 40001 for a row that is [`RowStatus::Untraceable`]: it has moved to another partition.
+/// Returns error 40001 for a row that a concurrent update has moved to another partition ([`RowStatus::Untraceable`]).
 pub fn moved_away() -> SqlError {
     let message = "tuple to be locked was already moved to another partition due to concurrent update";
     SqlError::new(SqlState::SERIALIZATION_FAILURE, message)
@@ -306,7 +308,8 @@ pub fn concurrent_change() -> SqlError {
     SqlError::serialization("Another transaction changed a row since this one began.")
 }
 
-/// Returns the serialization failure (40001) that [`check_duplicate`] reports.
+/// Returns the serialization failure (40001) for a duplicate key that the transaction had earlier read as absent; see
+/// [`check_duplicate`].
 pub(crate) fn read_as_absent() -> SqlError {
     SqlError::serialization("Another transaction inserted a key that this one has read as absent.")
 }
@@ -320,8 +323,8 @@ pub fn check_duplicate(txn: &Txn, key: &Bytes, found: &LockedRow) -> SqlResult<(
     }
 }
 
-/// For each row that another transaction has updated without changing a key, replaces the locked version in `rows` with
-/// the snapshot's version. FOR KEY SHARE does not conflict with such updates.
+/// Applies FOR KEY SHARE's rule that it does not conflict with updates of non-key columns. Where another transaction
+/// has made such an update, replaces the row in `rows` with the version in this transaction's snapshot.
 async fn ignore_non_key_updates(
     txn: &Txn,
     table: &TableDescriptor,

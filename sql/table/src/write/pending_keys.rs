@@ -7,8 +7,8 @@ use kv::{OnLocked, RowLock, RowLockMode, Txn};
 
 use super::{ConflictCheck, RowLocking, Target, locking::check_duplicate, row_writer::duplicate_of};
 
-/// After this many index entries, the transaction must get a chance to spill its write buffer. Counting rows is not
-/// enough, because an inverted index can have thousands of entries for one row.
+/// The number of written index entries after which the transaction must get a chance to flush its write buffer to the
+/// stores. Counting rows is not enough, because an inverted index can have thousands of entries for one row.
 const MAX_ENTRIES: usize = 200_000;
 
 /// The keys written to one table that have not been locked or checked for duplicates yet.
@@ -18,10 +18,10 @@ pub struct PendingKeys {
     new: Vec<(Bytes, Bytes)>,
     /// The keys of index entries that must be locked, but need no duplicate check.
     locks: Vec<Bytes>,
-    /// Whether the keys will be verified by [`ConflictCheck::Read`].
+    /// Whether the pending unique keys will be checked by reading them ([`ConflictCheck::Read`]), not by locking them.
     is_read: bool,
-    /// With `ConflictCheck::Read`, the handle through which the keys in `new` are looked up. It sees the transaction's
-    /// state from before the first of them was written.
+    /// A transaction handle that does not see the pending unique keys in `new`, so that it can check whether they
+    /// existed before. Used only with `ConflictCheck::Read`.
     before: Option<Txn>,
     /// The number of index entries written or removed, including those that need no check.
     pub(super) entries: usize,
@@ -45,7 +45,8 @@ impl PendingKeys {
         self.entries >= MAX_ENTRIES
     }
 
-    /// Takes over the unchecked keys of a later statement. Both lists must be for [`ConflictCheck::Locked`].
+    /// Adds the unchecked unique keys of a later statement to this list. Both lists must use the checking mode
+    /// [`ConflictCheck::Locked`].
     pub fn append(&mut self, later: PendingKeys) {
         self.new.extend(later.new);
         self.locks.extend(later.locks);

@@ -5,8 +5,8 @@ use std::{ops::Range, sync::Arc};
 use catalog::error::SqlResult;
 use parking_lot::Mutex;
 
-/// Number of row ids that a gateway takes from PD at a time. One call serves many rows, and few ids are lost when the
-/// gateway stops.
+/// The number of hidden row ids that a SQL node reserves from PD at a time. It is large enough to make calls rare, and
+/// small enough that few ids are lost when the node stops.
 const ROW_ID_BLOCK: u32 = 10_000;
 
 /// Hands out hidden row ids, unique in the cluster.
@@ -21,11 +21,11 @@ impl RowIds {
     pub fn new(pd: Arc<dyn kv::Pd>) -> Self {
         RowIds { pd, block: Mutex::new(0..0), refill: tokio::sync::Mutex::new(()) }
     }
-    /// Returns the next id of the cached block, or `None` if the block is used up.
+    /// Returns the next row id from the range that this node has reserved, or `None` if the range is used up.
     pub fn take(&self) -> Option<i64> {
         self.block.lock().next()
     }
-    /// Returns the next id, and fetches a new block from PD if necessary.
+    /// Returns the next hidden row id. Reserves a new range of ids from PD if the current one is used up.
     pub async fn next(&self) -> SqlResult<i64> {
         loop {
             if let Some(id) = self.take() {

@@ -34,15 +34,17 @@ pub struct RowWriter<'a> {
     pub pending: &'a mut PendingKeys,
     /// Computes the keys of indexes over expressions.
     pub evaluator: &'a dyn Evaluator,
-    /// The bug that a test has injected into the gateway, if any, to check that the simulator finds it.
+    /// The bug that a test has injected into the SQL layer, if any, to check that the simulator finds it.
     pub plant: PlantedSlot,
 }
 
-/// The second half of an update: the keys to write after the old ones have been removed.
+/// The state between the two halves of a row update: the new keys, which are written after the old ones have been
+/// removed.
 pub struct NewVersion {
     /// The row's key.
     pub key: Bytes,
-    /// The row's encoded value, if the update changes its key. `None` if the row has already been overwritten in place.
+    /// The encoded row that still has to be written under its new key. `None` if the update kept the key, and has
+    /// already overwritten the row in place.
     value: Option<Bytes>,
     /// The new index entries, each with the position of its index in [`Target::indexes`].
     entries: Vec<(usize, Entry)>,
@@ -51,7 +53,7 @@ pub struct NewVersion {
 }
 
 impl NewVersion {
-    /// Returns the unique keys that the new version takes.
+    /// Returns the unique keys that the new version of the row will occupy.
     pub fn unique_keys(&self) -> impl Iterator<Item = &Bytes> {
         let entries = self.entries.iter().filter(|(_, entry)| entry.unique).map(|(_, entry)| &entry.key);
         self.value.iter().map(|_| &self.key).chain(entries)
@@ -59,8 +61,8 @@ impl NewVersion {
 }
 
 impl RowWriter<'_> {
-    /// Inserts a row and returns its key. The keys in `reserved` are locked and known to be free. Fails with 23505 for
-    /// a duplicate in the transaction's buffer.
+    /// Inserts a row and returns its key. `reserved` lists unique keys that the caller has already locked and found
+    /// unused, so they need no check. Fails with 23505 if the transaction's write buffer holds a duplicate.
     pub fn insert(&mut self, row: &[Datum], reserved: &[Bytes]) -> SqlResult<Bytes> {
         let target = self.target;
         let (key, value) = (target.codec.key(row)?, target.codec.value(row)?);
@@ -94,8 +96,8 @@ impl RowWriter<'_> {
         Ok(())
     }
 
-    /// Performs the first half of an update: removes the row key and index entries that the row no longer has. Rows can
-    /// take over each other's keys if this is called for all of them before `finish_update` is called for any.
+    /// Performs the first half of an update: removes the row key and index entries that the row no longer has. Call
+    /// this for all rows before calling `finish_update` for any, so that rows can take over each other's keys.
     pub fn begin_update(&mut self, change: &Change) -> SqlResult<NewVersion> {
         let (target, Change { old_key, old, row }) = (self.target, change);
         let (key, value) = (target.codec.key(row)?, target.codec.value(row)?);
@@ -175,8 +177,8 @@ impl RowWriter<'_> {
     }
 }
 
-/// Returns error 23505 for one of a row's unique keys. The message shows the row's own values, not their canonical form
-/// in the key.
+/// Returns the unique violation (23505) for one of a row's unique keys. The message shows the values as the row has
+/// them, not as they are normalised in the key.
 pub(super) fn duplicate_of(target: &Target, key: &Bytes, row: &[Datum]) -> SqlError {
     target.index_of(key).map_or_else(|| target.duplicate(row), |index| target.duplicate_in(index, key, row))
 }
@@ -184,9 +186,9 @@ pub(super) fn duplicate_of(target: &Target, key: &Bytes, row: &[Datum]) -> SqlEr
 /// Orders `updates` so that a row takes a unique key only after the row that held it has given it up. Returns their
 /// positions in that order.
 ///
-/// PostgreSQL accepts `SET id = id + 1` only if the heap happens to have such an order. FlareDB has no heap order, so
-/// it computes one: the statement succeeds, and foreign keys see the rows in the returned order. Rows that take each
-/// other's keys in a cycle have no such order. That fails with 23505 if a foreign key references their table.
+/// This lets `SET id = id + 1` succeed, which PostgreSQL accepts only if its heap happens to be in such an order.
+/// Foreign keys see the rows in the returned order. Rows that take each other's keys in a cycle cannot be ordered; that
+/// fails with 23505 if a foreign key references their table.
 pub fn sequential_order(updates: &[(&Target, &NewVersion)]) -> SqlResult<Vec<usize>> {
     #[derive(Clone, Copy, PartialEq)]
     enum Visit {

@@ -1,5 +1,5 @@
-//! The target table of writes, with its row checks and their errors. Every new row passes [`Target::check_row`] before
-//! it enters a transaction or a bulk load.
+//! The table that a statement writes to, with the checks on its rows and their errors. Every new row passes
+//! [`Target::check_row`] before it enters a transaction or a bulk load.
 
 use std::sync::{Arc, LazyLock};
 
@@ -58,7 +58,7 @@ pub struct Change {
     pub old_key: Bytes,
     /// The old row. Empty if the table has no secondary index and takes part in no foreign key.
     pub old: Vec<Datum>,
-    /// The new row.
+    /// The row after the update.
     pub row: Vec<Datum>,
 }
 
@@ -84,7 +84,8 @@ impl Target {
         Target { checks, partition: None, is_rewrite: true, ..Target::new(table) }
     }
 
-    /// Spills the transaction's write buffer if it is full. Fails with 23505 if a new key turns out to exist.
+    /// Flushes the transaction's write buffer to the stores if it is full. Fails with 23505 if the flush finds that a
+    /// newly inserted key already exists.
     pub async fn make_room(&self, txn: &Txn) -> SqlResult<()> {
         match txn.make_room().await {
             Err(kv::Error::AlreadyExists { key }) => Err(self.duplicate_key(&key)),
@@ -92,7 +93,8 @@ impl Target {
         }
     }
 
-    /// Returns a copy of the old row for [`Change::old`], or an empty row if no index or foreign key needs it.
+    /// Returns the value for [`Change::old`]: a copy of the row before the update, or an empty row if no index or
+    /// foreign key needs it.
     pub fn kept(&self, row: &[Datum]) -> Vec<Datum> {
         if self.indexes.is_empty() && !self.table.is_linked() { Vec::new() } else { row.to_vec() }
     }

@@ -64,7 +64,7 @@ impl RegionChanger {
         comparison
     }
 
-    /// Proposes a log entry (a mark) at which each replica of a region hashes its state, and collects each store's hash
+    /// Proposes a Raft log entry that makes each replica of a region hash its data. Then collects each store's hash
     /// tree.
     async fn verify_one(&self, led: &LedRegion, id: u64) -> BTreeMap<StoreId, HashedReplica> {
         let (store, target): (StoreHandle, _) = (led.store.clone(), led.target());

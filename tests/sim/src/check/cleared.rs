@@ -6,9 +6,9 @@
 //! - An element that was added before a clear began is in no read that began after the clear was acknowledged.
 //! - No read contains an element whose insert had not begun, or was refused.
 //!
-//! Each insert also writes to a journal in the same transaction, and the journal is never cleared. This narrows down
-//! when a slow insert took effect: after every read whose journal lacks the element. So a clear that came before such a
-//! read cannot explain why the element is later in the journal but not in the set.
+//! Each insert also writes its element to a journal table, in the same transaction. The journal is never cleared. If a
+//! read finds an element missing from the journal, its insert took effect after that read, and so also after any clear
+//! that preceded the read.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,7 +28,7 @@ pub struct Span {
 /// The inserts, clears and reads that clients performed.
 #[derive(Debug, Default)]
 pub struct History {
-    /// For each element, when its insert was called and answered.
+    /// For each inserted element, when the insert was sent and when it was answered.
     pub added: BTreeMap<u64, Span>,
     /// Elements that certainly were not added.
     pub refused: BTreeSet<u64>,
@@ -46,9 +46,9 @@ pub struct Observation {
     pub span: Span,
     /// The elements found in the set.
     pub seen: BTreeSet<u64>,
-    /// The elements found in the journal, from `journal_from` on.
+    /// The elements that this read found in the journal table, from `journal_from` on.
     pub journal: BTreeSet<u64>,
-    /// The lowest element from which the journal was read.
+    /// The smallest element that this read's scan of the journal table covered.
     pub journal_from: u64,
 }
 
@@ -56,26 +56,27 @@ impl Observation {
     fn answered(&self) -> Duration {
         self.span.answered.unwrap_or(Duration::MAX)
     }
-    /// Returns whether this read came before the insert of `element`. That is proven if the read covered the element's
-    /// part of the journal (the record of all inserts) and did not find it.
+    /// Returns whether this read provably came before the insert of `element`. Every insert is also recorded in a
+    /// journal table, so the proof is that the read scanned the matching part of the journal and did not find the
+    /// element.
     fn was_before(&self, element: u64) -> bool {
         element >= self.journal_from && !self.journal.contains(&element)
     }
 }
 
-/// The time bounds within which an element must be present or absent.
+/// The time bounds within which an element must be present in the set, or absent from it.
 struct ElementLifetime {
-    /// Whether the element was inserted in the same transaction that cleared the set. It then appears in the journal at
-    /// the commit, but in the set only once every SQL gateway has loaded the new schema.
+    /// Whether the element was inserted in the same transaction that cleared the set. It then appears in the journal
+    /// table at the commit, but in the set's table only once every SQL node has loaded the new schema.
     with_emptying: bool,
     /// The earliest time at which the element's insert may have taken effect.
     after: Duration,
     /// The time at which the element's insert was acknowledged. From then on it must be in the set, until a clear
     /// removes it.
     from: Duration,
-    /// From this time on, a clear may have removed the element.
+    /// The time from which the element may be gone, because the set may have been cleared.
     shaky: Duration,
-    /// From this time on, a clear has certainly removed the element.
+    /// The time from which the element is certainly gone, because the set was cleared.
     gone: Duration,
 }
 
@@ -118,7 +119,7 @@ fn life(history: &History, element: u64, span: Span) -> ElementLifetime {
     let after = before.chain([span.called]).max().unwrap_or_default();
     let with_emptying = history.cleared.iter().any(|(_, with)| *with == Some(element));
     let mut life = ElementLifetime { with_emptying, after, from, shaky: Duration::MAX, gone: Duration::MAX };
-    // An element that is inserted together with a clear survives that clear.
+    // If one transaction both clears the set and inserts an element, that element survives the clearing.
     for (clear, _) in history.cleared.iter().filter(|(_, with)| *with != Some(element)) {
         let answered = clear.answered.unwrap_or(Duration::MAX);
         if answered >= life.after {
@@ -202,8 +203,8 @@ mod tests {
         let gone = look(span(31, 32), &[], &[1], 0);
         with(std::slice::from_ref(&gone)).unwrap();
         with(&[look(span(12, 13), &[], &[], 0), gone.clone()]).unwrap();
-        // A read after the clear finds the journal empty. So the insert came after the clear, and the element must
-        // survive.
+        // A read after the table was cleared finds no insert in the journal table. So the insert came after the
+        // clearing, and its element must survive.
         with(&[look(span(20, 21), &[], &[], 0), gone.clone()]).unwrap_err();
         with(&[look(span(20, 21), &[], &[], 0), look(span(31, 32), &[1], &[1], 0)]).unwrap();
         // This read starts at element 2 of the journal, so it does not show whether element 1 had been inserted.

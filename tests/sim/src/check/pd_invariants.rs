@@ -1,7 +1,7 @@
 //! Checks that PD never orders a membership change that would leave fewer live voters than a quorum.
 //!
-//! The check uses only what that PD can know: which stores it has heard from recently, and the region as its leader
-//! reported it.
+//! The check uses only what the PD leader can know: which stores have recently sent it heartbeats, and the region's
+//! membership as the region's leader reported it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,7 +16,8 @@ use proto::{
 
 use crate::runtime::World;
 
-/// PD considers a store disconnected after 5 s of silence. The extra 500 ms allow for steps already in flight.
+/// How recently PD must have heard from a store for it to count as alive. PD itself uses 5 s; the extra 500 ms allow
+/// for region changes that are already in flight.
 const HEARD_WITHIN: Duration = Duration::from_millis(5_500);
 
 #[derive(Default)]

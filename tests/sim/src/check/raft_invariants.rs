@@ -56,21 +56,21 @@ impl RaftInvariantChecker {
         }
     }
 
-    /// Returns a receiver for the store that wins the next election, in any region.
+    /// Returns a channel that receives the id of the next store to win a Raft election, in any region.
     pub fn next_election(&self) -> oneshot::Receiver<StoreId> {
         let (asker, answer) = oneshot::channel();
         self.0.lock().curious.push(asker);
         answer
     }
 
-    /// Returns a receiver for the store that next starts to apply a snapshot, in any region.
+    /// Returns a channel that receives the id of the next store that starts to apply a Raft snapshot, in any region.
     pub fn next_snapshot(&self) -> oneshot::Receiver<StoreId> {
         let (asker, answer) = oneshot::channel();
         self.0.lock().hungry.push(asker);
         answer
     }
 
-    /// Returns a receiver for the store that next applies a region merge.
+    /// Returns a channel that receives the id of the next store to apply a region merge.
     pub fn next_merge(&self) -> oneshot::Receiver<StoreId> {
         let (asker, answer) = oneshot::channel();
         self.0.lock().greedy.push(asker);

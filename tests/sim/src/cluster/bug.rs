@@ -1,7 +1,7 @@
 //! The bugs that can be planted (deliberately injected), and the settings of a simulated cluster.
 
-/// A bug to plant. Those of `kv`, `pd` and `sql` exist only with the feature `planted-bugs`; those of `raftstore` have no
-/// effect without it.
+/// A bug to inject on purpose, which the simulator must then find. Injection needs the Cargo feature `planted-bugs`.
+/// Without it, the `raftstore` variant has no effect, and the other variants do not exist.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Bug {
     /// No bug.
@@ -41,9 +41,10 @@ impl Bug {
             _ => None,
         }
     }
-    /// Adjusts a cluster's rules so that this injected bug can be detected. For `TsoWindowNotPersisted`, GC retention
-    /// is raised to an hour. Otherwise the GC safe point would refuse the old timestamps that PD hands out again, and
-    /// hide the bug.
+    /// Adjusts PD's settings so that this injected bug can be detected.
+    ///
+    /// The bug `TsoWindowNotPersisted` makes PD hand out old timestamps again. It needs an hour of GC retention,
+    /// because otherwise those timestamps would be refused as too old, which would hide the bug.
     pub(super) fn rules(self, rules: node::Rules) -> node::Rules {
         match self {
             #[cfg(feature = "planted-bugs")]

@@ -161,8 +161,8 @@ impl<S: SystemUnderTest> Cluster<S> {
         }
     }
 
-    /// Sends Raft messages over the simulated network. On arrival, `deliver` is called with the receiving node as it
-    /// runs then, which may be after a restart.
+    /// Sends Raft messages over the simulated network. On arrival, `deliver` is called with the receiving node's
+    /// current incarnation, which may have restarted since the messages were sent.
     fn send_raft(
         self: &Arc<Self>,
         (from, to): (NodeIndex, NodeIndex),
@@ -180,7 +180,7 @@ impl<S: SystemUnderTest> Cluster<S> {
     }
 
     /// Transfers a Raft snapshot over the simulated network. When the transfer starts, `begin` is called with the
-    /// receiving node as it runs then.
+    /// receiving node's current incarnation.
     fn send_snapshot(
         self: &Arc<Self>,
         (from, to): (NodeIndex, NodeIndex),
@@ -194,8 +194,8 @@ impl<S: SystemUnderTest> Cluster<S> {
         });
     }
 
-    /// Makes an RPC from the incarnation `owner` of `from`. `serve` runs on the callee's incarnation at the time of
-    /// arrival. A paused node does not break connections, so the answer counts as lost after `limit`.
+    /// Makes an RPC from the node `from`, on behalf of its boot `owner`. `serve` runs on the callee when the request
+    /// arrives. The answer counts as lost after `limit`, because a paused callee would never break the connection.
     async fn call<Answer, Serving>(
         self: &Arc<Self>,
         (from, owner): (NodeIndex, Owner),

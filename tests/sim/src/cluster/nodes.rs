@@ -59,7 +59,7 @@ pub trait Application: Send + Sync + 'static {
     fn zone(&self, _: NodeIndex) -> Option<&'static str> {
         None
     }
-    /// Starts the layer on a started node, and returns its client once it serves.
+    /// Starts the layer under test, such as SQL, on a running node. Returns a client once that layer serves requests.
     fn move_in(&self, floor: StartedNode) -> BoxFuture<'static, Result<Self::Client, String>>;
 }
 
@@ -93,7 +93,7 @@ pub struct Nodes<T: Application> {
     application: T,
     /// The scheduling and GC rules of the cluster's PD.
     rules: node::Rules,
-    /// Checks the steps that PD sends to stores.
+    /// Checks that the membership changes which PD orders from the stores are safe.
     pd_checker: PdInvariantChecker,
 }
 
@@ -109,9 +109,8 @@ fn address(node: NodeIndex) -> String {
 }
 
 impl<T: Application> Nodes<T> {
-    /// Creates a cluster of `nodes` nodes, all down, with PD's scheduling disabled. PD must not interfere because the
-    /// test harness changes regions with peer ids of its own, and a store rejects a peer whose id is lower than that of
-    /// one it has destroyed.
+    /// Creates a cluster of `nodes` nodes, none of them started yet. PD's scheduling is disabled, because the test
+    /// harness changes regions itself, and the peer ids that it picks would clash with PD's.
     pub fn cluster(world: World, nodes: usize, settings: Settings, application: T) -> Arc<Cluster<Self>> {
         let mut rules = node::Rules { gc: HASTY_GC, ..node::Rules::default() };
         rules.limits.operators = 0;
@@ -226,7 +225,7 @@ impl StoreRunner for Runner {
             raft_checker: self.raft_checker.clone(),
             rng: rand::SeedableRng::seed_from_u64(self.seed),
         };
-        // The result can be dropped: the host's own tick task keeps it alive.
+        // The returned `StoreHost` can be dropped: its own tick task keeps it alive.
         StoreHost::start(core, handle, drivers);
         Ok(())
     }
@@ -338,7 +337,7 @@ impl<T: Application> NodeRpc for SimRpc<T> {
 /// How often a node's counters of GC work and of historical reads are sampled.
 const COUNT_EVERY: Duration = Duration::from_secs(1);
 
-/// Spawns a task that adds the node's GC counts and its reads of past timestamps to the coverage report.
+/// Spawns a task that adds the node's counters of garbage collection and of historical reads to the coverage report.
 fn count_collected(world: &World, node: &Arc<Node>, owner: Owner) {
     let Some(counts) = node.gc_counts() else { return };
     let (world, counted, node) = (world.clone(), world.clone(), Arc::downgrade(node));

@@ -64,7 +64,7 @@ fn config(node: NodeIndex, bug: Bug, seed: u64) -> StoreConfig {
     }
 }
 
-/// Region n holds the keys that start with byte n.
+/// Returns the initial regions. Region n holds the keys that start with byte n.
 fn regions(nodes: usize) -> Vec<Region> {
     let peer = |region: u64, node: usize| Peer {
         id: PeerId(region * 100 + node as u64 + 1),
@@ -200,7 +200,7 @@ impl StoresClient {
         found
     }
 
-    /// Drops a register's cached region after a failed request, and pauses before the next attempt.
+    /// After a failed request, forgets which region holds the register, and pauses before the next attempt.
     async fn look_again(&mut self, register: usize) {
         self.known.remove(&register);
         self.cluster.world.sleep(self.owner, RETRY_PAUSE).await;

@@ -10,10 +10,13 @@
 //!     └── sleeps, messages, disk completions, faults (all of them events)
 //! ```
 //!
-//! The executor is ours, not tokio's with paused time: ready tasks run in a seeded order instead of first
-//! in, first out, a panic of a task fails the seed with its message, and tokio's `test-util` feature
-//! stays out of the binaries of a workspace build. Code that runs here may use `tokio::sync` and futures, and
-//! nothing of tokio that needs a runtime (tidy bans it there).
+//! The simulator has its own executor instead of using tokio with paused time, for three reasons:
+//! - Ready tasks run in a seeded order, not first in, first out.
+//! - A task's panic fails the run with its message.
+//! - tokio's `test-util` feature stays out of the binaries of a workspace build.
+//!
+//! Code that runs here may use `tokio::sync` and futures, but nothing that needs a tokio runtime. The `tidy` tests
+//! enforce this.
 //!
 //! All fired events are hashed into a trace. Two runs of one seed must give the same hash.
 

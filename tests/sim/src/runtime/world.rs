@@ -200,7 +200,8 @@ impl World {
         self.0.state.lock().coverage.clone()
     }
 
-    /// Returns the hash of all events so far, and their number. Both must be equal in two runs of the same seed.
+    /// Returns the hash of all simulation events so far, and the number of events. Two runs of a seed must agree on
+    /// both.
     pub fn trace_hash(&self) -> (u64, u64) {
         let state = self.0.state.lock();
         (state.trace.hash(), state.fired)

@@ -28,8 +28,8 @@ use crate::{
 const NAMES: i64 = 2;
 /// The maximum time for which a lock is normally held: long enough for a leader change.
 const HELD_MAX: Duration = Duration::from_secs(3);
-/// A time to hold a lock that outlasts the lock's lease, so that a holder that is cut off has to notice that it lost
-/// the lock.
+/// An occasional, very long time for which a session holds its advisory lock. It exceeds the lock's lease, so a holder
+/// that is cut off from the cluster has to notice that it lost the lock.
 const HELD_LONG: Duration = Duration::from_secs(20);
 /// How long a session waits for a lock before it gives up.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -58,7 +58,8 @@ impl LockHolder {
 }
 
 impl AdvisoryLocks {
-    /// Records that a session has acquired a lock. Fails the run if another believes it holds a conflicting one.
+    /// Records that a session has acquired an advisory lock. Fails the simulation if another session believes that it
+    /// holds a conflicting lock.
     fn enter(
         &self,
         world: &World,
@@ -110,7 +111,7 @@ impl AdvisoryLocks {
 }
 
 impl SessionActions for AdvisoryLocks {
-    // A short pause, so that a session that is refused at once does not spin.
+    // A short pause between two operations, so that a session whose lock requests are refused at once does not spin.
     const PAUSE_MAX: Duration = Duration::from_millis(100);
 
     async fn prepare(&self, client: &mut SqlClient) -> Result<(), SqlError> {
@@ -146,7 +147,7 @@ impl SessionActions for AdvisoryLocks {
         world.sleep(Owner::Harness, PATIENCE + HELD_LONG).await;
         let connection = client.connection()?;
         let locks = Arc::clone(connection.session().backend().advisory());
-        // Whatever happened to its holders, every lock must be available again.
+        // Check that no advisory lock has leaked: even if its holder crashed, every lock must be available again.
         for name in 0..NAMES {
             let (name, scope) = (Name::One(name), Scope::Session);
             locks.take(AdvisoryRequest { name, shared: false, scope, wait: true, label: Bytes::new() }).await?;

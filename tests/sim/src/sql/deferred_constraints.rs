@@ -14,8 +14,8 @@ use session::SqlError;
 use super::{Connection, SessionActions, SqlClient, connection::is_unknown};
 use crate::{runtime::World, workload::SessionEnvironment};
 
-/// The number of rows, and below it the number of possible values. There are only a few more values than rows, so some
-/// are always free but sessions often compete for them.
+/// The number of rows. `VALUES`, the number of possible values, is only slightly larger, so some values are always free
+/// but sessions often compete for them.
 const ROWS: i64 = 10;
 const VALUES: i64 = 14;
 /// The maximum think time before a commit: long enough for a leader change.
@@ -156,7 +156,7 @@ impl SessionActions for DeferredConstraintWorkload {
 
     async fn judge(&self, client: &mut SqlClient, world: &World) -> Result<Result<(), String>, SqlError> {
         look(client, world).await?;
-        // Whatever happened to earlier lock holders, all rows must be lockable again.
+        // Check that no row lock has leaked: even if its holder crashed, every row must be lockable again.
         for id in 0..ROWS {
             client.connection()?.run(LOCK, &[id]).await?;
         }

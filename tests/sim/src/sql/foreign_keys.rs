@@ -80,7 +80,8 @@ enum Action {
 
 fn next(rng: &mut impl Rng) -> Action {
     let (parent, other) = (rng.random_range(0..PARENTS), rng.random_range(0..PARENTS));
-    // Half of the parents have mostly cascading children, so deleting them succeeds and races with new children.
+    // Half of the parent rows get mostly ON DELETE CASCADE children. Deleting such a parent then succeeds, and races
+    // with inserts of new children.
     let prefers_heirs = parent >= PARENTS / 2 && rng.random_bool(0.9);
     let table = &CHILD[if prefers_heirs { HEIR } else { rng.random_range(0..CHILD.len()) }];
     let child = rng.random_range(0..CHILDREN);
@@ -224,7 +225,7 @@ impl SessionActions for ForeignKeyWorkload {
 
     async fn judge(&self, client: &mut SqlClient, world: &World) -> Result<Result<(), String>, SqlError> {
         look(client, world).await?;
-        // Whatever happened to earlier lock holders, all rows must be lockable again.
+        // Check that no row lock has leaked: even if its holder crashed, every parent row must be lockable again.
         client.connection()?.lock_parents().await.map(Ok)
     }
 }

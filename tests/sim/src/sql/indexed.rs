@@ -56,8 +56,8 @@ const REMOVE: &str = "DELETE FROM item WHERE id = $1";
 const BY_KEY: &str = "SELECT id, v FROM item WHERE id >= $1 AND id < $2";
 const BY_INDEX: &str = "SELECT id, v FROM item WHERE shelf = 0 AND v >= $1 AND v < $2";
 
-/// How long GC keeps old versions. It outlasts the transactions of a paused or isolated node, which would otherwise be
-/// refused just for their age.
+/// How long GC keeps old row versions, in milliseconds. This is longer than any transaction on a paused or isolated
+/// node, so that such a transaction does not fail merely because its snapshot is too old.
 const RETENTION_MS: u64 = 60_000;
 
 /// Returns PD rules with a long GC retention and without scheduling.
@@ -87,7 +87,7 @@ type Write = (&'static str, [i64; 2], usize);
 /// A set of rows of the table `item`, each as (id, v).
 type Items = BTreeSet<Vec<i64>>;
 
-/// The index rebuild workload.
+/// The index rebuild workload: an index is dropped and rebuilt while other sessions write.
 #[derive(Default)]
 pub struct IndexWorkload {
     last_value: AtomicI64,

@@ -24,7 +24,8 @@ use crate::{runtime::World, workload::SessionEnvironment};
 const THINK_MAX: Duration = Duration::from_millis(200);
 /// The number of keys in one partition.
 const PARTITION_KEYS: i64 = 16;
-/// A predefined role. CREATE ROLE cannot be used: the first one draws a secret from the OS, which breaks determinism.
+/// The role that the workload grants privileges to. It is a predefined one, because the first CREATE ROLE draws a
+/// random secret from the OS, which would break determinism.
 const READER: &str = "pg_signal_backend";
 
 const CREATE: [&str; 7] = [
@@ -48,13 +49,14 @@ const MIRROR_OFF: &str = "DROP TRIGGER reflect ON ledger; DELETE FROM mirror; UP
 struct WorkloadState {
     /// A counter for unique keys and names.
     next: i64,
-    /// The amounts that each row may have (`None`: absent). A write of unknown outcome leaves two possibilities, and
-    /// that row is never written again.
+    /// For each row, the values that its amount may have (`None`: the row is absent). A write of unknown outcome leaves
+    /// two possibilities, and that row is never written again.
     rows: BTreeMap<i64, Vec<Option<i64>>>,
     /// The columns whose ADD COLUMN was acknowledged, so that every node must know them. Each is identified by its
     /// default value.
     columns: BTreeSet<i64>,
-    /// Whether [`READER`] may read the table `g<number>`. A table has no entry while that is uncertain.
+    /// Whether the role [`READER`] may read the table `g<number>`, by table number. A table has no entry while that is
+    /// uncertain.
     readers: BTreeMap<i64, bool>,
     partitions: i64,
 }
@@ -80,8 +82,9 @@ impl Connection {
         self.block(statements, async {}).await.map(|()| !self.was_warned())
     }
 
-    /// Runs several queries in one REPEATABLE READ transaction, and returns the rows of each. An older snapshot would
-    /// see a rewritten table as empty (PostgreSQL manual, 13.6), so callers that read the table `ledger` lock it first.
+    /// Runs several queries in one REPEATABLE READ transaction, and returns the rows of each. Callers that read the
+    /// table `ledger` must lock it first: a table that is rewritten after the snapshot was taken appears empty
+    /// (PostgreSQL manual, 13.6).
     async fn read_together<const N: usize>(&mut self, queries: [&str; N]) -> Result<[Vec<Vec<i64>>; N], SqlError> {
         self.query("BEGIN ISOLATION LEVEL REPEATABLE READ").await?;
         let read = async {

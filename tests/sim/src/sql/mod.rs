@@ -56,15 +56,15 @@ use crate::{
 
 /// Pause between two attempts of a gateway to start.
 const START_AGAIN: Duration = Duration::from_millis(200);
-/// A short timeout for kv operations, which a node uses after half of its boots. Faults then last longer than a commit
-/// waits, which leaves the commit's outcome unknown.
+/// A short timeout for KV operations, which a node uses in half of its boots. Faults can outlast it, so that commits
+/// end with an unknown outcome.
 const IMPATIENT: Duration = Duration::from_millis(800);
-/// After a commit has hit the short timeout `IMPATIENT`, the kv client tries for this long to learn its outcome.
+/// How long the KV client tries to learn the outcome of a commit that has exceeded the short timeout `IMPATIENT`.
 const IMPATIENT_GRACE: Duration = Duration::from_millis(300);
 
 /// The working memory for a node's sorts, joins and aggregates, in bytes. It is so small that a few hundred rows spill.
 const WORKING_MEMORY_BYTES: usize = 32 << 10;
-/// The table ids that the catalog is likely to assign during a run, for drawing split keys.
+/// The range of table ids from which random region split keys are drawn: those that a run is likely to create.
 const TABLE_IDS: std::ops::Range<u32> = FIRST_USER_TABLE..FIRST_USER_TABLE + 24;
 /// The primary key values at which regions may be split.
 const ROWS: std::ops::Range<i64> = 0..64;
@@ -80,7 +80,7 @@ fn border(rng: &mut ChaCha8Rng) -> Bytes {
 /// An `Application` that starts a SQL gateway at every boot of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gateways {
-    /// At each boot, a node has a 50 % chance of getting a kv client with a short timeout.
+    /// At each boot, a node has a 50 % chance that its KV client uses a short timeout.
     Mixed,
     /// All kv clients have the default timeouts.
     Patient,

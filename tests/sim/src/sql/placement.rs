@@ -38,7 +38,7 @@ const CLUSTER: usize = TABLES;
 /// minute after a failed transfer, and SQL nodes resend policies that did not reach PD only once a minute.
 const CONVERGE: Duration = Duration::from_secs(150);
 
-/// A policy: replicas, allowed zones (none: all) and the leaders' zone.
+/// A placement policy: the number of replicas, the allowed zones (empty means all), and the preferred zone of leaders.
 #[derive(Clone, Copy, Debug)]
 struct Policy(usize, &'static [&'static str], Option<&'static str>);
 
@@ -51,8 +51,8 @@ const POLICIES: [Policy; 6] = [
     Policy(3, &["a", "b"], Some("b")),
     Policy(3, &["b", "c"], None),
 ];
-/// The first this many [`POLICIES`] allow all zones. Only they are used as the cluster-wide policy, so that the system
-/// tables have enough stores for five replicas.
+/// How many of the first [`POLICIES`] allow all zones. Only those are used as the cluster-wide policy, so that the
+/// system tables have enough stores for five replicas.
 const CLUSTER_POLICIES: usize = 4;
 
 impl Policy {
@@ -76,12 +76,13 @@ impl Policy {
     }
 }
 
-/// The placement workload.
+/// The placement workload: replica placement policies change while sessions write.
 #[derive(Default)]
 pub struct Placement {
-    /// The acknowledged rows of the tables that are never truncated.
+    /// The rows whose insert was acknowledged, as (table number, row id). Only tables that are never truncated count.
     acknowledged: Mutex<BTreeSet<(usize, i64)>>,
-    /// Each running action holds a clone, so the reference count shows when all have ended.
+    /// A counter of the operations that sessions are running: each holds a clone of this `Arc`, so its reference count
+    /// shows when all have ended.
     running: Arc<()>,
 }
 
@@ -116,8 +117,8 @@ impl Connection {
     }
 }
 
-/// Describes the first key range whose regions violate the policy recorded in the table `intent`. `cluster` overrides
-/// the recorded policy of the cluster.
+/// Describes the first key range whose regions violate its placement policy. The workload records the intended policies
+/// in the table `intent`. `cluster` overrides the recorded cluster-wide policy.
 async fn misplaced(client: &mut SqlClient, cluster: Option<usize>) -> Result<Option<String>, SqlError> {
     let intents = client.connection()?.query("SELECT policy FROM intent ORDER BY subject").await?.rows;
     let intents = Vec::from_iter(intents.iter().map(|row| row[0] as usize));
@@ -159,7 +160,7 @@ async fn commit_unpublished(client: &mut SqlClient, policy: Policy) -> Result<()
 }
 
 impl Placement {
-    /// Waits until no action is running and all regions are placed correctly.
+    /// Waits until no workload session is still running an operation, and all regions satisfy their placement policies.
     async fn converge(&self, client: &mut SqlClient, world: &World, cluster: Option<usize>) -> Result<(), String> {
         let deadline = world.now() + CONVERGE;
         loop {

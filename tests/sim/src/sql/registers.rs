@@ -1,5 +1,5 @@
-//! The register workload in SQL. Each register is a row in its own table, and is written in several ways. Half of them
-//! are also read through a secondary index.
+//! The register workload (linearizable reads and writes of single values), run through SQL. Each register is a row in
+//! its own table, and is written in several ways. Half of the registers are also read through a secondary index.
 
 use async_trait::async_trait;
 use bytes::Bytes;

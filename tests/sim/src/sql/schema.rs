@@ -1,10 +1,12 @@
-//! The schema change workload. Some sessions insert the same elements into two tables and a journal. Others clear both
-//! tables, by TRUNCATE or by dropping and recreating them. Others lock both against writers and read them twice.
+//! The schema change workload. Some sessions insert the same elements into two tables and a journal table. Others clear
+//! both tables, by TRUNCATE or by dropping and recreating them. Others lock both against writers and read them twice.
 //!
-//! A transaction must find the same rows in both tables, whatever schema change is in progress: it must never use the
-//! old catalog for one table and the new one for the other. That also holds for slightly stale reads from the nearest
-//! replica. Nothing may commit in either table while they are locked. A change that all gateways have acknowledged is
-//! final (`check::cleared`): no insert goes into a table that was cleared meanwhile, and no read sees cleared rows.
+//! The workload checks that:
+//! - A transaction finds the same rows in both tables, so it never mixes an old catalog with a new one. That also holds
+//!   for slightly stale reads from the nearest replica.
+//! - Nothing commits in either table while they are locked.
+//! - Once all SQL nodes have acknowledged that the tables were cleared, no insert goes into the old tables, and no read
+//!   sees their rows (`check::cleared`).
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -28,12 +30,12 @@ use crate::{
 const PAUSE_MAX: Duration = Duration::from_millis(150);
 /// The maximum think time of an inserting transaction.
 const THINK_MAX: Duration = Duration::from_millis(400);
-/// The number of recent rows of the journal table that a read covers. About as many are inserted while the longest
-/// `Fault::Exile` keeps a node away.
+/// How many of the latest rows a read of the workload's journal table covers. About as many are inserted during the
+/// longest isolation of a node (`Fault::Exile`).
 const JOURNAL_READ: u64 = 600;
 /// A generous time limit for deleting the obsolete table data that a crashed gateway's schema changes left behind.
 const GARBAGE_GOES: Duration = Duration::from_secs(300);
-/// The pause between two checks for leftover garbage.
+/// The pause between two checks whether the data of dropped tables has been deleted.
 const LOOK_PAUSE: Duration = Duration::from_secs(5);
 /// All values that sessions insert into the tables are below this number.
 const ELEMENTS_MAX: i64 = 1 << 40;
@@ -125,7 +127,7 @@ impl Connection {
         Ok(all)
     }
 
-    /// Locks both tables, then reads the left one, thinks, and reads the right one and the left one again.
+    /// Locks both tables and reads the left one. After a pause (`think`), reads the right one, and the left one again.
     async fn locked_look(&mut self, think: impl Future<Output = ()>) -> Result<[BTreeSet<u64>; 3], SqlError> {
         self.query("BEGIN").await?;
         let seen = async {
@@ -252,8 +254,8 @@ impl Schema {
             notes.history.cleared.len() - 1
         };
         let cleared = connection.clear(way, element.unwrap_or_default() as i64).await;
-        // A warning means that some gateway has not confirmed loading the schema change, so the clear may become
-        // visible there late.
+        // A warning means that some SQL node has not confirmed loading the schema change. The emptied tables may then
+        // become visible late on that node.
         let late = connection.was_warned();
         let mut notes = self.0.lock();
         match cleared {
@@ -269,8 +271,8 @@ impl Schema {
             Err(error) => {
                 refused(world, &error, &format!("{way:?} with {element:?}"));
                 notes.history.refused.extend(element);
-                // The clear was refused. Other sessions hold positions in this list, so do not remove its entry, but
-                // move it to the end of time.
+                // The statement that clears the table failed. Other sessions hold indexes into this list, so its entry
+                // cannot be removed. Setting its start time to infinity makes the checker ignore it.
                 notes.history.cleared[at].0.called = Duration::MAX;
             }
         }

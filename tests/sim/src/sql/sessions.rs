@@ -1,5 +1,5 @@
-//! A generic SQL workload whose sessions perform one action ("deed") after the other. Errors and unknown outcomes are
-//! only counted; correctness is checked on the data that the workload reads.
+//! A generic SQL workload whose sessions perform random actions one after another. Errors and unknown outcomes are only
+//! counted. Correctness is checked on the data that the sessions read.
 
 use std::{
     sync::{
@@ -44,7 +44,8 @@ pub trait SessionActions: Default + Send + Sync + 'static {
         super::border(rng)
     }
 
-    /// Checks the final state after the sessions have stopped. The outer error means that the check must be retried.
+    /// Checks the final state after the sessions have stopped. The inner `Result` is the verdict. The outer one is an
+    /// SQL failure, after which the check must be retried.
     fn judge(
         &self,
         client: &mut SqlClient,

@@ -1,11 +1,12 @@
-//! The executor workload: stock moves between bins by joins, WITH, MERGE and triggers, with rechecks after lock waits.
+//! The workload that tests the SQL executor: stock moves between bins by joins, WITH, MERGE and triggers.
 //!
 //! ```text
 //!   bin (id, label, amount)     the label stays and the key changes; all amounts together stay the same
 //!   tally (label, change)       an AFTER trigger adds each change of an amount
 //! ```
 //!
-//! No statement checks that it has found its rows. So a re-check that loses a row, or uses its old version, changes the total.
+//! After waiting for a row lock, a statement must recheck the row's newest version. If that recheck loses the row or
+//! uses its old version, the total amount changes, which the workload detects.
 
 use std::time::Duration;
 
@@ -150,7 +151,7 @@ impl SessionActions for Warehouse {
 
     async fn judge(&self, client: &mut SqlClient, _: &World) -> Result<Result<(), String>, SqlError> {
         let connection = client.connection()?;
-        // Whatever happened to earlier lock holders, all rows must be lockable again.
+        // Check that no row lock has leaked: even if its holder crashed, every row must be lockable again.
         connection.query("SELECT 1 FROM bin JOIN tally USING (label) FOR UPDATE").await?;
         Ok(connection.check_stock(INVARIANTS[0]).await?.and(connection.check_stock(INVARIANTS[1]).await?))
     }

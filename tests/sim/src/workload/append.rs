@@ -366,7 +366,8 @@ impl Workload<Client> for Append {
                 };
                 seat.world.count(told(&result), 1);
                 if let Err(Error::CommitUnknown(_)) = result {
-                    // The commit may still take effect at any time, so continue as a new session.
+                    // The outcome of the commit is unknown, and it may take effect at any later time. So the history
+                    // records further transactions under a new session number.
                     session = self.new_session();
                 }
                 self.rest(&mut seat).await;

@@ -34,7 +34,7 @@ pub const TABLES: u64 = 3;
 pub const COUNTERS: u64 = TABLES;
 /// The maximum amount of one transfer, so that a few transfers can empty an account.
 const AMOUNT_MAX: u64 = INITIAL / 2;
-/// The fraction of readers that pause midway, and their maximum pause. GC runs meanwhile.
+/// The fraction of reading transactions that pause midway, and their maximum pause. GC runs during the pause.
 const SLOW_READERS: f64 = 0.04;
 const SLOW_MAX: Duration = Duration::from_secs(12);
 /// The maximum pause between two operations of a session.
@@ -42,10 +42,10 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// The size in bytes of each page of results when scanning transfer records and counters.
 const PAGE_BYTES: u64 = 64 << 10;
 
-/// A future that a reader awaits midway through its reads.
+/// A future that a reading transaction awaits midway through its reads, to simulate a pause.
 pub type Pause = BoxFuture<'static, ()>;
 
-/// How a change ended.
+/// The outcome of a bank transaction, as its client saw it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome<T> {
     /// The commit was acknowledged, with this result.
@@ -368,8 +368,8 @@ pub(super) fn counter_key(counter: u64, value: u64) -> Bytes {
     key(counter, 3, value)
 }
 
-/// Returns a counter's value. If a deleted old key has wrongly reappeared next to the newest, returns the old value,
-/// which the checker then reports.
+/// Returns a counter's value: the lowest value in the counter's key range. Normally only the newest key exists there.
+/// If a deleted key has wrongly reappeared, its lower value makes the checker fail.
 pub(super) async fn counted(txn: &kv::Txn, counter: u64) -> Result<Option<u64>, kv::Error> {
     let range = index_range(counter, 3);
     let mut scan = txn.scan(kv::ScanOptions { range, page_bytes: PAGE_BYTES, ..Default::default() });
@@ -381,7 +381,8 @@ pub(super) async fn counted(txn: &kv::Txn, counter: u64) -> Result<Option<u64>, 
     Ok(lowest)
 }
 
-/// Returns the key range of index number `index` in the table that holds the account or counter with the number `of`.
+/// Returns the key range of an index. `of` is the number of an account or counter, which selects the table, and `index`
+/// is the index's id in that table.
 pub(super) fn index_range(of: u64, index: u32) -> KeyRange {
     keyspace::index_range(keyspace::SQL_KEYSPACE, keyspace::FIRST_USER_TABLE + (of % TABLES) as u32, index)
 }

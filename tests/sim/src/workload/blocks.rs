@@ -2,9 +2,8 @@
 //! They read each snapshot twice, from the column blocks and through the row cache, and both reads must be equal. Every
 //! acknowledged load must be complete.
 //!
-//! Some snapshots are read from followers, which also build blocks in advance. A third scan asks only for the newest
-//! rows, so that blocks are skipped by their statistics. A fourth pushes an aggregate down, so that remote stores send
-//! only a count and a sum per response.
+//! The workload also tests three variants: reading from followers, scanning only the newest rows (so that the cache
+//! skips blocks by their statistics), and pushing a count and a sum down to remote stores.
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
@@ -31,8 +30,8 @@ const LOAD_ROWS: u64 = 5;
 /// The maximum pause between two operations of a session.
 const PAUSE_MAX: Duration = Duration::from_millis(80);
 
-/// The age of a follower read's timestamp. It exceeds the lag of the closed timestamp, up to which followers may serve
-/// reads.
+/// How far in the past a follower read's timestamp lies, in milliseconds. It must be older than the closed timestamp,
+/// up to which followers may serve reads.
 const FOLLOWER_LAG_MS: u64 = 1_800;
 
 /// Limits for the columnar cache and the row cache. They are so small that entries are constantly merged, evicted and
@@ -43,11 +42,11 @@ pub const LIMITS: kv::CacheLimits = kv::CacheLimits {
 };
 /// The payload of a scan request that makes the store's test scanner (`PairScan`) return keys without values.
 const ONLY_KEYS: Bytes = Bytes::from_static(b"keys");
-/// The scan request payload that asks the store for keys and values.
+/// The scan specification that asks the store for whole rows, as keys and values.
 const WHOLE_ROWS: Bytes = Bytes::from_static(b"rows");
 
-/// A pushed-down aggregate: the store replaces the rows of each scan response by their [`Total`]. The store on the
-/// reader's own node does not do that, and single rows are sent unchanged.
+/// The scan specification that requests a pushed-down aggregate: a remote store then returns one [`Total`] instead of
+/// the rows of each response. Local scans and single rows are not aggregated.
 const TOTAL: Bytes = Bytes::from_static(b"total");
 
 /// A partial aggregate of rows. In a scan response it is encoded as a key-value pair with an empty key.
@@ -87,7 +86,7 @@ fn pair(spec: &Bytes, key: &[u8], value: &[u8]) -> KeyValue {
     KeyValue { key: key.to_vec().into(), value: if *spec == ONLY_KEYS { Bytes::new() } else { value.to_vec().into() } }
 }
 
-/// The start timestamp of the transaction that has written a row; 0 for a loaded row.
+/// Returns the start timestamp of the transaction that wrote a row, or 0 for a bulk-loaded row.
 fn written_at(row: &KeyValue) -> i64 {
     row.value[..].try_into().map_or(0, i64::from_be_bytes)
 }
@@ -127,7 +126,7 @@ impl StoreScan for PairScan {
             rows if *fragment == TOTAL && rows.len() > 1 => vec![Total::of(rows).into_pair()],
             rows => rows.clone(),
         };
-        // The length prefix makes the encoding non-empty, like a real Arrow stream.
+        // Add a length prefix, so that the encoding is never empty, just as a real Arrow stream never is.
         Ok(GetResponse { pairs, ..Default::default() }.encode_length_delimited_to_vec().into())
     }
     fn decode(&self, bytes: Bytes) -> Result<ScanChunk, String> {
@@ -143,7 +142,7 @@ struct WorkloadState {
     loaded: Vec<Range<u64>>,
 }
 
-/// The workload for column blocks and bulk loads.
+/// The workload that tests the stores' columnar cache and bulk loads.
 #[derive(Default)]
 pub struct Blocks(Mutex<WorkloadState>);
 
@@ -192,7 +191,7 @@ async fn compare(client: &kv::Client, seat: &mut SessionEnvironment) -> Result<&
     if seat.rng.random_bool(0.25) {
         txn = client.begin_near(Timestamp::new(txn.start_ts().physical_ms().saturating_sub(FOLLOWER_LAG_MS), 0));
     }
-    // Sometimes wait, so that other sessions write and build blocks at later timestamps.
+    // Sometimes wait, so that other sessions write and fill the columnar cache at later timestamps in the meantime.
     if seat.rng.random_bool(0.3) {
         seat.world.sleep(seat.owner, 3 * PAUSE_MAX).await;
     }

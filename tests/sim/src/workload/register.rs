@@ -37,7 +37,7 @@ pub enum ReadMethod {
 pub enum WriteOutcome {
     /// The write was acknowledged.
     Done,
-    /// Certainly not written, now or later.
+    /// The write failed, and is certain never to take effect.
     Refused,
     /// The write may or may not have happened.
     Unknown,
@@ -50,7 +50,8 @@ pub trait Registers: Clone + Send + 'static {
     async fn write(&mut self, register: usize, value: u64) -> WriteOutcome;
     /// Reads a register: 0 if it was never written, `None` without an answer.
     async fn read(&mut self, register: usize, way: ReadMethod) -> Option<u64>;
-    /// Draws a split key near a register; `None` to leave the regions unsplit.
+    /// Draws a random key, near a register's key, at which to split a region. Returns `None` if regions are not to be
+    /// split.
     fn border(_: usize, _: &mut ChaCha8Rng) -> Option<Bytes> {
         None
     }
@@ -67,7 +68,7 @@ struct WorkloadState {
     refused: BTreeSet<u64>,
 }
 
-/// The register workload.
+/// The register workload: concurrent reads and writes of single values, checked for linearizability.
 #[derive(Default)]
 pub struct Register(Mutex<WorkloadState>);
 
@@ -193,7 +194,7 @@ impl Registers for kv::Client {
     fn border(register: usize, rng: &mut ChaCha8Rng) -> Option<Bytes> {
         let key = register_key(register);
         let mut border = key[..keyspace::PREFIX_LEN].to_vec();
-        // End the split key with a single letter. It is then too short for a register's key to be a prefix of it.
+        // End the split key with a single letter, which keeps it too short to start with a whole register key.
         border.push(rng.random_range(b'a'..=b'z'));
         Some(border.into())
     }

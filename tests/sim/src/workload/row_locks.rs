@@ -123,7 +123,8 @@ async fn take(
     locked(&txn, key(0, pair), RowLockMode::Update).await?;
     let there = locked(&txn, key(own as u32, pair), RowLockMode::NoKeyUpdate).await?;
     let beside = amount(txn.at_fresh_snapshot().get(&key(other as u32, pair)).await?);
-    // Often withdraw everything, so that the pair goes into debt if a second transaction wrongly holds the same lock.
+    // Often withdraw the pair's whole balance. If a second transaction wrongly holds the same row lock, the pair's sum
+    // then becomes negative.
     let wanted = match seat.rng.random_bool(0.6) {
         true => (there + beside).max(1),
         false => seat.rng.random_range(1..=AMOUNT_MAX),
@@ -141,8 +142,8 @@ async fn take(
 async fn give(guard: &RowLockWorkload, client: &Client, seat: &mut SessionEnvironment, pair: u64) -> Result<(), Error> {
     let txn = client.begin().await?;
     let side = if seat.rng.random() { Side::Left } else { Side::Right };
-    // A deposit need not lock the pair's guard row. Some lock it in KEY SHARE mode, which blocks withdrawals but not
-    // other deposits.
+    // A deposit does not need the row lock that guards this pair of accounts. Some deposits take it in KEY SHARE mode
+    // anyway, which blocks withdrawals but not other deposits.
     if seat.rng.random_bool(0.3) {
         locked(&txn, key(0, pair), RowLockMode::KeyShare).await?;
     }
@@ -230,7 +231,8 @@ impl Workload<Client> for RowLockWorkload {
                     return Ok(Err(format!("pair {pair} has {sum}, should have {known}, give or take {unknown:?}")));
                 }
             }
-            // Whatever happened to earlier lock holders, every pair's guard row must be lockable again.
+            // Check that no row lock has leaked: even if its holder crashed, the row that guards each pair of accounts
+            // must be lockable again.
             let txn = client.begin().await.map_err(|error| error.to_string())?;
             for pair in 0..PAIRS {
                 locked(&txn, key(0, pair), RowLockMode::Update).await.map_err(|error| error.to_string())?;

@@ -31,7 +31,7 @@ const NAME: &str = "registers";
 #[derive(Default)]
 pub struct PublicKvApplication(SwapHistory);
 
-/// The register and the old value of each acknowledged compare-and-swap.
+/// For each acknowledged compare-and-swap: the register, and the old value that it replaced.
 type SwapHistory = Arc<Mutex<BTreeSet<(usize, Option<Bytes>)>>>;
 
 impl Application for PublicKvApplication {
@@ -108,7 +108,7 @@ impl Registers for PublicKvClient {
     }
 
     fn border(_: usize, rng: &mut ChaCha8Rng) -> Option<Bytes> {
-        // The namespace is the first object created, so it has the first user table id.
+        // The KV namespace is the first object that the workload creates, so its keys have the first user table id.
         let letter = rng.random_range(b'a'..=b'z');
         Some(keys::encode(FIRST_USER_TABLE, &[letter]))
     }

@@ -36,7 +36,7 @@ const AGE_MAX: Duration = Duration::from_secs(7);
 /// Half of the reads use a timestamp that is at most this old. Followers may not be able to serve such a recent one
 /// yet.
 const YOUNG: Duration = Duration::from_millis(2_000);
-/// The GC retention, in milliseconds.
+/// How long GC keeps old row versions, in milliseconds.
 const RETENTION_MS: u64 = 10_000;
 /// The number of recently acknowledged transfers that each read must find.
 const SOUGHT: usize = 3;
@@ -45,7 +45,8 @@ const PAUSE_MAX: Duration = Duration::from_millis(60);
 /// A limit on the bytes per scan response, so small that a scan takes several requests.
 const PAGE_BYTES: u64 = 60;
 
-/// Returns PD rules without scheduling, and with a GC retention that outlasts the timestamps being read.
+/// Returns PD's configuration for this workload: scheduling is disabled, and GC keeps old versions long enough for the
+/// past timestamps that the workload reads.
 pub fn rules() -> node::Rules {
     let mut rules =
         node::Rules { gc: node::GcRules { retention_ms: RETENTION_MS, ..HASTY_GC }, ..node::Rules::default() };
@@ -73,7 +74,7 @@ struct WorkloadState {
     moments: VecDeque<PastSnapshot>,
 }
 
-/// The historical read workload.
+/// The historical read workload: reads at a past timestamp must give the same result on any replica at any time.
 #[derive(Default)]
 pub struct StaleReadWorkload(Mutex<WorkloadState>);
 
@@ -145,7 +146,7 @@ impl StaleReadWorkload {
         notes.moments.push_back(PastSnapshot { ts, taken, acknowledged, seen: None });
     }
 
-    /// Picks a recorded timestamp, and some transfers that must be visible at it.
+    /// Picks a previously recorded snapshot timestamp, and some bank transfers that a read at that timestamp must see.
     fn pick(&self, seat: &mut SessionEnvironment) -> Option<(PastSnapshot, Vec<(u64, u64)>)> {
         let (now, young) = (seat.world.now(), seat.rng.random_bool(0.5));
         let age = if young { YOUNG } else { AGE_MAX };
@@ -182,7 +183,7 @@ impl StaleReadWorkload {
         }
     }
 
-    /// Checks that `seen` equals what the first read at this timestamp saw.
+    /// Checks that the balances `seen` equal those that the first read at the same timestamp returned.
     fn agrees(&self, moment: &PastSnapshot, seen: BTreeMap<u64, u64>, world: &World) -> Result<(), String> {
         let mut notes = self.0.lock();
         let Some(known) = notes.moments.iter_mut().find(|known| known.ts == moment.ts) else { return Ok(()) };

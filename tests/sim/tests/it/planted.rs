@@ -2,9 +2,10 @@
 //!
 //! If a bug is not found, either a kind of fault is missing or a checker overlooks the anomaly.
 //!
-//! Four bugs only show in a narrow window between two messages, which few seeds hit. They have their own tests: `kv`'s
-//! `SkipMinCommitTsPush` in `local::spill` and `CheckLocksBeforeTimestamp` in `local::row_locks`, and `raftstore`'s `ResolveMerging`
-//! and `ReadRestoring` in golden scripts.
+//! Four bugs need a timing that few seeds hit, so they are tested elsewhere:
+//! - `SkipMinCommitTsPush` in `kv`'s test `local::spill`
+//! - `CheckLocksBeforeTimestamp` in `kv`'s test `local::row_locks`
+//! - `ResolveMerging` and `ReadRestoring` in `raftstore`'s golden scripts
 
 use kv::planted::Planted as Kv;
 use pd::Planted as Pd;

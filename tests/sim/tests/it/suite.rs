@@ -8,7 +8,7 @@ use sim::{
 
 /// The number of seeds per workload that run twice, to check determinism. `FLAREDB_SIM_SEEDS` overrides it.
 const SEEDS: u64 = 1;
-/// The maximum number of further seeds that run, once each, while a wanted event is not covered yet.
+/// The maximum number of extra seeds that a suite runs while some event that it must cover has not occurred yet.
 const EXTRA_SEEDS_MAX: u64 = 30;
 
 /// The faults and region changes that a suite must cover.

@@ -17,8 +17,8 @@ pub enum Symptom {
     Rows,
     /// The contents of a table or sequence differ after the program has ended.
     Contents,
-    /// A statement ends differently. Holds PostgreSQL's outcome, then FlareDB's: each is a SQLSTATE, `success` or `a
-    /// wait`.
+    /// A statement has different outcomes on the two servers. Holds PostgreSQL's outcome, then FlareDB's. Each is a
+    /// SQLSTATE, `success` or `a wait`.
     Outcome(String, String),
     /// FlareDB raises an internal error (SQLSTATE class XX), loses the connection or hangs.
     Internal,
@@ -43,7 +43,8 @@ impl fmt::Display for Symptom {
 pub enum Verdict {
     /// Both servers behave the same throughout the program.
     Equal,
-    /// The runs diverge where both are correct. Holds the reason and the index of the step that causes it.
+    /// The two servers behave differently, but both behaviours are allowed. Holds the reason, and the index of the step
+    /// that causes the difference.
     Unspecified(&'static str, usize),
     /// FlareDB is wrong at the step with this index.
     Different(Symptom, usize),
@@ -52,19 +53,20 @@ pub enum Verdict {
 /// Prefixes of the SQLSTATEs that the data of a single row can cause. If several rows of a statement would fail, either
 /// server may report any of their errors.
 const ROW_ERRORS: [&str; 9] = ["21", "22", "23", "27", "44", "P0", "42501", "40001", "55P03"];
-/// Prefixes of the SQLSTATEs that a statement can raise before it reads a row. Their order is unspecified too.
+/// The SQLSTATE prefixes of the errors that a statement can raise before it reads a row. If several apply, it is
+/// unspecified which one is reported.
 const STATEMENT_ERRORS: [&str; 5] = ["42", "2B", "3F", "55", "25006"];
 
 fn is_in(group: &[&str], state: &str) -> bool {
     group.iter().any(|prefix| state.starts_with(prefix))
 }
 
-/// Returns whether PostgreSQL's answer (`theirs`) and FlareDB's (`ours`) are equivalent. Two different errors are, if
-/// the statement could raise either one first. `None` stands for a statement that waits for a lock.
+/// Returns whether PostgreSQL's answer (`theirs`) and FlareDB's (`ours`) are equivalent. Two different errors count as
+/// equivalent if the statement could raise either one first. `None` means that the statement waits for a lock.
 pub fn answers_agree(theirs: Option<&Answer>, ours: Option<&Answer>) -> bool {
     let (Some(Answer::Refused(a, _)), Some(Answer::Refused(b, _))) = (theirs, ours) else { return theirs == ours };
-    // PostgreSQL's 55006 (the table has an open cursor) may match another error, because FlareDB makes that check only
-    // after the DDL has read the table's rows.
+    // PostgreSQL's 55006 (the table has an open cursor) may correspond to a different error on FlareDB. FlareDB checks
+    // for open cursors only after the DDL has read the table's rows, which may fail first.
     let both_in = |group: &[&str]| (a == "0A000" || a == "55006" || is_in(group, a)) && is_in(group, b);
     a == b || missing_feature(ours).is_some() || both_in(&ROW_ERRORS[..]) || both_in(&STATEMENT_ERRORS[..])
 }
@@ -106,7 +108,8 @@ impl Comparison {
         let (Some(theirs), Some(ours)) = (self.postgres.events.get(at), self.flaredb.events.get(at)) else {
             return Verdict::Equal;
         };
-        // If the two events belong to different steps, a step that waited for a lock has finished on one server only.
+        // If the two servers' events are for different steps, then a step that waited for a lock has finished on one
+        // server only.
         let step = if self.waiters(at).contains(&ours.step) { ours.step } else { theirs.step };
         let outcomes = [theirs, ours].map(|event| match event.answer.as_ref().filter(|_| event.step == step) {
             None => WAIT,
@@ -193,7 +196,8 @@ impl Comparison {
         (is_definition && fails_next).then_some("whether PREPARE or EXECUTE rejects a statement")
     }
 
-    /// Returns whether a step names a partition while another session's open transaction has detached a different one.
+    /// Returns whether a step's statement names one partition while another session's open transaction has detached a
+    /// different partition.
     fn names_sibling_of_detached(&self, step: usize) -> bool {
         let (own, others) = (self.flaredb.steps[step].tree.facts(), self.facts_of_open_blocks(step));
         own.contains(&&Fact::NamesPartition)
@@ -202,8 +206,8 @@ impl Comparison {
                 .any(|fact| matches!(fact, Fact::Detaches(name) if !own.contains(&&Fact::Uses(name.clone()))))
     }
 
-    /// Returns whether one side reindexes a table that the other side does not write. The two sides are the statement
-    /// at `step` and the transactions that other sessions have open.
+    /// Returns whether one session reindexes a table that a concurrent session does not write. It compares the
+    /// statement at `step` with the open transactions of the other sessions, in both directions.
     fn is_reader_beside_reindex(&self, step: usize) -> bool {
         let (own, others) = (self.flaredb.steps[step].tree.facts(), self.facts_of_open_blocks(step));
         [(&own, &others), (&others, &own)].into_iter().any(|(rebuilder, reader)| {
@@ -222,8 +226,8 @@ impl Comparison {
         (0..step).filter(is_open).flat_map(|at| steps[at].tree.facts()).collect()
     }
 
-    /// Detects a serialization failure (40001) that either server may rightly raise or not: the transaction is
-    /// SERIALIZABLE, and another session has committed since it began. Returns the position of the transaction's BEGIN.
+    /// Detects a serialization failure (40001) that is allowed but not required: the transaction is SERIALIZABLE, and
+    /// another session has committed since it began. Returns the position of the transaction's BEGIN.
     fn serializable_conflict(&self, at: usize, step: usize, outcomes: [&str; 2]) -> Option<usize> {
         let steps = &self.flaredb.steps;
         let (begin, level) = block_of(steps, step)?;
@@ -263,7 +267,7 @@ impl Comparison {
     }
 }
 
-/// The outcome of a statement that waits for a lock.
+/// The outcome that reports show for a statement that waits for a lock.
 pub const WAIT: &str = "a wait";
 const SUCCESS: &str = "success";
 /// The possible outcomes of a statement that needs a lock held by another session: a wait, "lock not available", or a

@@ -1,30 +1,30 @@
 //! Facts about the effects of a statement's parts. The generator records them, so that SQL text need not be parsed.
 
-/// The number of a generated table. Its partitions, inheritance children, views, and later tables of the same name all
-/// share this number.
+/// The number of a generated table. The same number stands for the table's partitions, inheritance children and views,
+/// and for later tables with its name.
 pub type TableId = usize;
 
 /// Something that a part of a generated statement does, such as writing a table. The comparison uses these facts to
 /// recognise known failures and unspecified outcomes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fact {
-    /// Creates the function, view, cursor or prepared statement of this name.
+    /// The statement creates the function, view, cursor or prepared statement with this name.
     Defines(String),
     /// The statement uses the function, view, cursor or prepared statement of this name.
     Uses(String),
-    /// Creates a trigger, default, policy or rule, which runs when the table is written.
+    /// The statement creates a trigger, default, policy or rule on this table, which runs when the table is written.
     AttachesTo(TableId),
-    /// Reads the table, other than as the target of a write.
+    /// The statement reads this table, other than as the target of a write.
     Reads(TableId),
-    /// Writes the table.
+    /// The statement writes to this table.
     Writes(TableId),
     /// The statement rewrites a table: it is TRUNCATE or ALTER COLUMN TYPE.
     Rewrites,
-    /// REINDEX of the table.
+    /// The statement runs REINDEX on this table.
     Reindexes(TableId),
     /// The statement names a partition directly, instead of its parent table.
     NamesPartition,
-    /// DETACH PARTITION of the partition with this name.
+    /// The statement runs DETACH PARTITION on the partition with this name.
     Detaches(String),
     /// The statement is RELEASE SAVEPOINT.
     ReleasesSavepoint,
@@ -34,7 +34,7 @@ pub enum Fact {
     SkipsLocked(TableId),
     /// Only the first row of a query is needed, as in EXISTS or in SELECT INTO without LIMIT.
     FirstRowOnly,
-    /// A function body in PL/pgSQL.
+    /// This part of the statement is a function body in PL/pgSQL.
     PlPgSql,
     /// The statement changes what a name or literal means in later statements, without changing the search path.
     ChangesResolution,

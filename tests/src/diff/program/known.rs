@@ -41,7 +41,8 @@ struct Statement<'a> {
     comparison: &'a Comparison,
     position: usize,
     steps: &'a [Step],
-    /// The statement's recorded effects, including those of the functions, views and prepared statements that it uses.
+    /// Notes on what the statement does, such as which tables it writes. They include the notes of the functions, views
+    /// and prepared statements that it uses.
     facts: Vec<&'a Fact>,
 }
 
@@ -105,7 +106,8 @@ fn function_plan_cache(statement: &Statement, _: TableId) -> bool {
         let is_own = steps[at].session == steps[position].session && !steps[at].is_definition();
         is_own && Statement::new(comparison, at).with_attachments().contains(&&Fact::PlPgSql)
     };
-    // 42804 on PostgreSQL means that its cached plan has rejected a field of NEW whose type was altered.
+    // Error 42804 on PostgreSQL means that a trigger's cached plan has rejected a field of NEW, because the column's
+    // type was altered.
     let has_stale_type = statement.outcomes().is_some_and(|(theirs, _)| theirs == "42804");
     let cause = if has_stale_type { Fact::Rewrites } else { Fact::ChangesResolution };
     let change = steps[..position].iter().rposition(|step| step.tree.facts().contains(&&cause));

@@ -53,9 +53,9 @@ pub struct Summary {
     pub errors: usize,
     /// The number of statements that waited for a lock, and on which both servers agreed.
     pub waits: usize,
-    /// The scripts of the differences that are not known failures.
+    /// An SQL script for each difference between the two servers that is not listed as a known failure.
     pub failures: Vec<String>,
-    /// The number of differences that a second run did not reproduce.
+    /// The number of mismatches between the servers that a second run did not reproduce.
     pub races: usize,
     seeds: BTreeMap<String, Vec<u64>>,
 }
@@ -202,8 +202,9 @@ impl Run<'_> {
             self.accept(seed, format!("known: {kind}"), &comparison);
             return Ok(Some(cause));
         }
-        // The program calls a function that returns 1, 2, 3, … in turn, so the row order decides which row gets which
-        // number. Rerunning PostgreSQL cannot try every order, so tolerate answers that are permutations of each other.
+        // The program calls a counter function (1, 2, 3, …), so the order in which rows are visited decides which row
+        // gets which number. Not every order can be tried on PostgreSQL, so accept answers that are permutations of
+        // each other.
         if let Some(at) = program.iter().rposition(|step| step.tree.facts().contains(&&Fact::DrawsNumber))
             && comparison.differs_by_permutation()
             && tester.depends_on_order(&program, &comparison).await?
@@ -244,8 +245,8 @@ fn command(seed: u64, columnar: &str) -> String {
     format!("./dev compat diff --programs 1 --seed {seed} --columnar {columnar}")
 }
 
-/// Runs the programs in `text`, one per paragraph, and returns those on which the servers differ. Known failures are
-/// returned too, because only generated programs carry the `Fact`s needed to recognise them.
+/// Runs the test programs in `text`, one per paragraph, and returns those on which the servers differ. That includes
+/// known failures: recognising them needs the generator's notes (`Fact`s), which a text does not have.
 pub async fn replay_programs(text: &str, checks_integrity: bool) -> Result<Vec<String>> {
     let postgres = start_postgres().await?;
     let mut tester = Tester::new(&postgres, 0).await?;

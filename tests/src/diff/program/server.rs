@@ -22,8 +22,8 @@ use crate::{
 const PATIENCE: Duration = Duration::from_secs(60);
 /// How to poll for a lock wait that is expected: the interval, and how many consecutive polls must show the wait.
 const EAGER_POLL: (Duration, usize) = (Duration::from_millis(8), 2);
-/// The interval and number of polls that confirm a lock wait on FlareDB at a step where PostgreSQL did not wait.
-/// Together they last longer than FlareDB needs to detect a deadlock.
+/// How to poll for a lock wait that is unexpected, because PostgreSQL did not wait at this step: the interval, and how
+/// many polls must show the wait. Together they last longer than FlareDB needs to detect a deadlock.
 const LAZY_POLL: (Duration, usize) = (Duration::from_millis(150), 3);
 
 /// Creates the roles that programs use. Run once per server.
@@ -48,7 +48,8 @@ pub struct Trace {
     pub steps: Vec<Step>,
     /// The completions and lock waits of the steps, in the order in which they happened.
     pub events: Vec<Event>,
-    /// Qualified names of the tables and sequences at the end, and whether each is a table.
+    /// The qualified names of the tables and sequences that exist when the program ends, each with whether it is a
+    /// table.
     pub relations: Vec<(String, bool)>,
 }
 
@@ -86,7 +87,7 @@ pub struct Variant {
     pub disabled_methods: &'static [&'static str],
 }
 
-/// A database for programs, on PostgreSQL or FlareDB.
+/// A database in which test programs run, on PostgreSQL or on FlareDB, with the connections to it.
 pub struct Server {
     dialect: Dialect,
     config: Config,
@@ -132,10 +133,10 @@ impl Server {
         Ok(())
     }
 
-    /// Runs a program in an empty database. Fails if the server cannot be reached or reset.
+    /// Runs a test program in an empty database. Fails if the server cannot be reached or reset.
     ///
-    /// `reference` is an earlier run on PostgreSQL. It supplies the relations to read at the end, and shows where waits
-    /// are likely.
+    /// `reference` is an earlier run of the program on PostgreSQL. It tells which relations to read at the end, and
+    /// which statements are likely to wait for a lock.
     pub async fn run(
         &mut self,
         program: &[Step],
@@ -233,9 +234,10 @@ impl Scheduler<'_> {
         Ok(())
     }
 
-    /// Physically reorders the tables' rows before `step`, as `variant` specifies. That locks the tables. So inside a
-    /// transaction, the step's own session does it only if no other session runs before the transaction ends. Otherwise
-    /// the `INSPECTOR` session does it.
+    /// Changes the physical order of the tables' rows before `step`, as `variant` specifies.
+    ///
+    /// The step's own session does this, unless it is in a transaction during which another session runs. Then the
+    /// separate `INSPECTOR` session does it, because the table locks taken for sorting would block that session.
     async fn sort_rows(&self, step: usize, variant: Variant) {
         let steps = &self.trace.steps;
         let boundary = steps[step..].iter().find(|later| later.ends_block() || later.session != steps[step].session);

@@ -29,7 +29,7 @@ pub struct Shrinker<'a> {
 }
 
 impl<'a> Shrinker<'a> {
-    /// Starts from a program whose comparison has found a difference.
+    /// Creates a shrinker for a test program on which the two servers have disagreed.
     pub fn new(tester: &'a mut Tester, program: Vec<Step>, comparison: Comparison) -> Shrinker<'a> {
         Shrinker { tester, watch: Stopwatch::start(), origins: (0..program.len()).collect(), program, comparison }
     }
@@ -41,10 +41,10 @@ impl<'a> Shrinker<'a> {
         Ok(again.verdict() == self.comparison.verdict())
     }
 
-    /// Shrinks the program until every remaining step and recorded effect (`Fact`) is needed for the difference. That
-    /// is enough to recognise a known failure.
+    /// Shrinks the test program until every remaining step, and every noted effect of a step (`Fact`), is needed to
+    /// reproduce the mismatch between the servers. That is enough to recognise a known failure.
     ///
-    /// `suspects` are the positions of the likely causes. A good guess saves most attempts.
+    /// `suspects` are the positions of the steps that probably cause it. A good guess saves most attempts.
     pub async fn isolate(&mut self, suspects: &[usize]) -> Result<()> {
         let Verdict::Different(_, last) = self.comparison.verdict() else { return Ok(()) };
         self.remove(|at| at > last).await?;
@@ -65,8 +65,8 @@ impl<'a> Shrinker<'a> {
         Ok(())
     }
 
-    /// Returns the first known failure in `listed` that explains the difference, and the position that the responsible
-    /// statement had before shrinking.
+    /// Returns the first known failure in `listed` that explains the mismatch between the servers. Also returns the
+    /// position of the responsible statement in the program before shrinking.
     pub async fn known_kind(&mut self, listed: &[String]) -> Result<Option<(&'static str, usize)>> {
         let causes = known::causes(&self.comparison, listed);
         Ok(causes.into_iter().find_map(|(kind, at)| Some((kind, *self.origins.get(at)?))))
@@ -90,8 +90,8 @@ impl<'a> Shrinker<'a> {
         Ok(progress)
     }
 
-    /// Removes the steps that `is_removed` selects, if the servers still differ without them, and returns whether it
-    /// did. A COMMIT or ROLLBACK is removed exactly when its BEGIN is.
+    /// Removes the steps that `is_removed` selects, provided that the two servers still disagree without them. Returns
+    /// whether it did. A COMMIT or ROLLBACK is removed together with its BEGIN.
     async fn remove(&mut self, is_removed: impl Fn(usize) -> bool) -> Result<bool> {
         let mut open = Vec::new();
         let mut kept: Vec<usize> = Vec::new();
@@ -112,8 +112,9 @@ impl<'a> Shrinker<'a> {
         Ok(is_smaller)
     }
 
-    /// Tries to simplify each statement, and returns whether any got smaller. With `removes_facts`, it tries only
-    /// simplifications that remove one of the statement's `Fact`s; otherwise only those that remove none.
+    /// Tries to simplify each statement, and returns whether any got smaller. `removes_facts` selects the
+    /// simplifications to try: those that remove a `Fact` (a noted effect, such as writing a table), or those that do
+    /// not.
     async fn cut_statements(&mut self, removes_facts: bool) -> Result<bool> {
         let mut progress = false;
         for at in (0..self.program.len()).rev() {
@@ -146,8 +147,8 @@ impl<'a> Shrinker<'a> {
         }
         let comparison = self.tester.compare(&candidate, reference, self.comparison.corruption.is_some()).await?;
         let is_kept = match (self.comparison.verdict(), comparison.verdict()) {
-            // Accept a change from a wrong answer to wrong table contents, since an earlier wrong write may have caused
-            // that answer.
+            // While shrinking, accept that the symptom changes from a wrong query result to wrong table contents: an
+            // earlier wrong write may have caused that result.
             (Verdict::Different(Symptom::Rows | Symptom::Outcome(..), _), Verdict::Different(Symptom::Contents, _)) => {
                 true
             }

@@ -10,8 +10,8 @@ use super::{
 };
 use crate::{cluster::Cluster, lock_waits::Dialect, postgres::Postgres};
 
-/// FlareDB is restarted after this many program runs, so that leftovers of dropped databases do not slow later
-/// programs.
+/// The number of test programs after which FlareDB is restarted, so that leftovers of dropped databases do not slow
+/// later programs.
 const RUNS_PER_PROCESS: usize = 200;
 
 const VARIANTS: [Variant; 6] = [

@@ -36,7 +36,7 @@ async fn the_sums_agree_after_all_scripts_in_all_modes() {
     let history = sum("SELECT sum(delta) FROM pgbench_history").await;
     assert_eq!(sum("SELECT sum(abalance) FROM pgbench_accounts").await, history);
     assert_eq!(sum("SELECT count(*) FROM pgbench_history").await, 480);
-    // The simple-update script does not change tellers and branches.
+    // pgbench's simple-update script does not change the tables of tellers and branches.
     let tellers = sum("SELECT sum(tbalance) FROM pgbench_tellers").await;
     assert_eq!(tellers, sum("SELECT sum(bbalance) FROM pgbench_branches").await);
 }

@@ -49,7 +49,7 @@ fn crates_open_with_an_essay() {
 
 #[test]
 fn every_crate_takes_the_workspace_lints() {
-    // The fuzzers and the Rust clients are workspaces of their own.
+    // Skip the fuzzers and the Rust client tests, which are separate Cargo workspaces.
     let manifests =
         source::files().into_iter().filter(|f| f.path.ends_with("/Cargo.toml") && !f.text.contains("\n[workspace]\n"));
     none(

@@ -43,7 +43,7 @@ fn nothing_is_left_over() {
 
 #[test]
 fn no_machine_is_named() {
-    // Paths of a development machine, and hosts of package registries.
+    // Forbidden strings: paths of a development machine, and hosts of package registries.
     let places = [
         concat!("/wo", "rk/"),
         concat!("/ro", "ot/"),

@@ -79,7 +79,7 @@ impl Lists {
     }
 }
 
-/// The `append` and `glance` workloads.
+/// The list-append workload. It also implements the variant `glance`, which adds single autocommit reads.
 pub(super) struct Append {
     table: &'static Table,
     lists: Mutex<Lists>,

@@ -19,7 +19,7 @@ const TAKE: &str = "UPDATE workload_accounts SET balance = balance - $2 WHERE id
 const GIVE: &str = "UPDATE workload_accounts SET balance = balance + $2 WHERE id = $1";
 const RECORD: &str = "INSERT INTO workload_transfers (id, source, target, amount) VALUES ($1, $2, $3, $4)";
 
-/// The `bank` workload, with the id of the next transfer.
+/// The `bank` workload, which transfers money between accounts. Holds the id of the next transfer.
 #[derive(Default)]
 pub(super) struct Bank(AtomicU64);
 

@@ -17,7 +17,7 @@ const WRITE: &str = "INSERT INTO workload_register (k, v) VALUES ($1, $2) ON CON
 const UPDATE: &str = "UPDATE workload_register SET v = $2 WHERE k = $1";
 const READ: &str = "SELECT v FROM workload_register WHERE k = $1";
 
-/// The `register` workload, with a counter that makes each written value unique.
+/// The `register` workload: reads and writes of single rows. Holds a counter that makes each written value unique.
 #[derive(Default)]
 pub(super) struct Register(AtomicU64);
 

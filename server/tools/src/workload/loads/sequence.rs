@@ -13,7 +13,7 @@ const DRAWS_MAX: usize = 3;
 
 const DRAW: &str = "SELECT nextval('workload_sequence')";
 
-/// The `sequence` workload.
+/// The `sequence` workload: sessions call `nextval`, and no value may be returned twice.
 pub(super) struct Sequence;
 
 fn drawn(rows: &[tokio_postgres::Row]) -> Result<Option<Operation>, Error> {

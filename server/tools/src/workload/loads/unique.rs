@@ -18,7 +18,7 @@ const INSERT: &str = "INSERT INTO workload_unique (id, value) VALUES ($1, $2)";
 const ROWS: &str = "SELECT value FROM workload_unique";
 const ROWS_BY_INDEX: &str = "SELECT value FROM workload_unique WHERE value >= 0 ORDER BY value";
 
-/// The `unique` workload, with the next row id.
+/// The `unique` workload, in which sessions race to insert the same values. Holds the next row id.
 #[derive(Default)]
 pub(super) struct Unique(AtomicU64);
 

@@ -15,7 +15,7 @@ const LOOK: &str = "SELECT who, on_call FROM workload_on_call WHERE pair = $1";
 const LOOK_AT_ALL: &str = "SELECT pair, who, on_call FROM workload_on_call";
 const SET: &str = "UPDATE workload_on_call SET on_call = $3 WHERE pair = $1 AND who = $2";
 
-/// The `write-skew` workload.
+/// The `write-skew` workload: of each pair of people, at least one must stay on call.
 pub(super) struct WriteSkew;
 
 #[async_trait]

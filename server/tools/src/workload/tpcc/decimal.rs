@@ -7,7 +7,7 @@ use tokio_postgres::types::{FromSql, IsNull, ToSql, Type, accepts, to_sql_checke
 
 /// The base of the digits in the binary `numeric` format.
 const BASE: u64 = 10_000;
-/// The value of one cent in the first base-10,000 digit after the decimal point.
+/// One cent, in units of the first base-10,000 digit after the decimal point (0.01 = 100 / 10,000).
 const CENT: u64 = BASE / 100;
 /// How many base-10,000 digits before the decimal point are needed to hold any `u64` of cents.
 const WHOLE_DIGITS: u32 = 5;

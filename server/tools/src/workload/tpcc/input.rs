@@ -104,7 +104,8 @@ impl InputGenerator {
     pub(super) fn new(size: Size, seed: u64, seat: u64) -> InputGenerator {
         let warehouses = size.warehouses as u64;
         let (warehouse, district) = ((seat % warehouses) as i32 + 1, (seat / warehouses) as i32 % DISTRICTS + 1);
-        // Stream numbers count down from `u64::MAX`, because those of the initial data count up from 0.
+        // Terminals number their random streams down from `u64::MAX`, to avoid those of the initial data, which count
+        // up from 0.
         InputGenerator { random: Random::new(seed, u64::MAX - seat), warehouse, district, size }
     }
 

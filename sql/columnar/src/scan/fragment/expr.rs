@@ -56,7 +56,7 @@ const OPERATORS: [Operator; 15] = [
 enum Kind {
     /// A column reference. `detail` is the column's index in the scanned batch.
     Column = 0,
-    /// A constant. `detail` is its index among the fragment's constants.
+    /// A constant. `detail` is its index in the list of constants that is sent with the pushed-down operators.
     Constant = 1,
     /// A cast. `detail` is the index of a NULL constant that carries the target type.
     Cast = 2,

@@ -25,8 +25,8 @@ use super::{
 };
 use crate::scan::exec::RegionScan;
 
-/// An aggregate or top-N sort is pushed down to the stores only if it yields at most this many groups or rows. That is
-/// a quarter of the rows that a store scans as one column block; more would barely shrink the responses.
+/// The maximum number of groups or rows that an aggregate or top-N sort may yield to be pushed down to the stores. It
+/// is a quarter of the rows that a store scans in one batch; with more, the responses would barely shrink.
 const MOST_ROWS: usize = 4096;
 
 type Expr = Arc<dyn PhysicalExpr>;

@@ -212,8 +212,9 @@ pub fn has_states(page: &RecordBatch) -> bool {
     page.schema_ref().metadata().contains_key(STATES)
 }
 
-/// Turns the responses of a scan with a pushed-down aggregate into batches of partial aggregate states with `schema`. A
-/// response with states is merged. A response with plain rows is filtered and aggregated here.
+/// Converts the stores' responses to a scan with a pushed-down aggregate into batches of partial aggregate states. A
+/// store may have aggregated its rows itself, and those states are merged. If it sent plain rows, they are filtered and
+/// aggregated here.
 pub fn aggregated(
     fragment: Arc<Fragment>,
     pages: impl Stream<Item = Result<RecordBatch>> + Send + Unpin,

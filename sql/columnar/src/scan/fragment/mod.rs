@@ -53,7 +53,8 @@ struct FragmentSpec {
     conditions: Vec<Node>,
     #[prost(message, optional, tag = "3")]
     grouping: Option<GroupingSpec>,
-    /// The sort keys. If there are any, only the first `fetch` rows in this order are needed.
+    /// The sort keys of a pushed-down ORDER BY … LIMIT; empty if there is none. A store sends only the first `fetch`
+    /// rows in this order.
     #[prost(message, repeated, tag = "4")]
     order: Vec<SortSpec>,
     #[prost(uint64, tag = "5")]
@@ -72,7 +73,7 @@ struct SortSpec {
 
 /// A compiled fragment: the filter, top-N sort or partial aggregate that a store runs on each batch of scanned rows.
 pub struct Fragment {
-    /// The encoded fragment, as sent in `ScanRequest.fragment`.
+    /// The pushed-down operators in their wire format, as sent to the stores in `ScanRequest.fragment`.
     pub encoded: Bytes,
     /// The schema of the scanned batches that the fragment was compiled for.
     pub schema: SchemaRef,

@@ -20,7 +20,7 @@ pub(super) struct GroupTable {
     groups: Groups,
     reservation: Reservation,
     overflow: Option<Sorter>,
-    /// How many of `groups` have been handed out.
+    /// The number of groups that have already been returned.
     position: usize,
     key: Vec<u8>,
     record: Vec<u8>,
@@ -70,7 +70,7 @@ impl GroupTable {
         Ok(())
     }
 
-    /// Returns the next complete group; `None` at the end. May overwrite the input's registers.
+    /// Returns the next complete group; `None` at the end. May overwrite the input's registers (value slots).
     pub fn next(
         &mut self,
         node: NodeRef<Aggregate>,

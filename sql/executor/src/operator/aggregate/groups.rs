@@ -24,7 +24,7 @@ const ACCUMULATOR_HEAP_BYTES: usize = 96;
 
 /// The parts of the current input row that aggregation needs: the aggregates' arguments, and the columns to output.
 pub(super) struct InputRow {
-    /// The registers that a group keeps from its first row.
+    /// The input columns whose values each group saves from its first row.
     columns: Vec<ColumnId>,
     /// The evaluated arguments of each aggregate call.
     inputs: Vec<AggregateInput>,
@@ -90,7 +90,8 @@ pub(super) struct Groups {
     /// Whether the hash table has run out of memory. The inputs of aggregates with a growing state, such as
     /// `array_agg`, are then buffered in `sorters` instead of being accumulated.
     pub is_full: bool,
-    /// The values of `InputRow::columns` in the first row of each group, one group after another.
+    /// The first input row of each group (only the columns `InputRow::columns`), flattened into one vector in group
+    /// order.
     first_rows: Vec<Value>,
     slots: Vec<Slot>,
     /// For each aggregate call, the sorter that buffers its inputs, if it needs one.
@@ -161,15 +162,15 @@ impl Groups {
         Ok(())
     }
 
-    /// Swaps the values in the input registers with the saved first row of `group`.
+    /// Swaps the values in the input registers (value slots) with the saved first row of `group`.
     pub fn swap_first_row(&mut self, group: usize, row: &InputRow, execution: &mut Execution) {
         for (column, value) in row.columns.iter().zip(&mut self.first_rows[group * row.columns.len()..]) {
             std::mem::swap(&mut execution.state.registers[column.index()], value);
         }
     }
 
-    /// Finishes a group and assigns its aggregate results. Its first row must be in the registers, and groups must be
-    /// finished in the order of their numbers.
+    /// Computes a group's final aggregate values, and stores them in their output registers (value slots). The group's
+    /// first row must already be loaded. Groups must be finished in the order of their numbers.
     pub fn finish(&mut self, group: usize, node: NodeRef<Aggregate>, execution: &mut Execution) -> SqlResult<()> {
         let runtime = execution.runtime;
         for (at, (column, call)) in node.calls.iter().enumerate() {

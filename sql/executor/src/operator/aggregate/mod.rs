@@ -23,8 +23,8 @@ pub(super) struct AggregateState {
     group: Groups,
     key: Vec<u8>,
     last_key: Option<Vec<u8>>,
-    /// Whether the input has already delivered the first row of the next group. Returning the previous group overwrote
-    /// that row's registers, so `group` holds a copy.
+    /// Whether the first row of the next group has already been read from the input. That row is saved in `group`,
+    /// because returning the previous group has overwritten the current row.
     has_next_group: bool,
     is_started: bool,
     /// The hash tables whose groups are not all returned yet, each with the index of its grouping set. The next one to

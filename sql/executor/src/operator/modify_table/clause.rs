@@ -17,7 +17,7 @@ use crate::trigger::{self, TriggerRows};
 /// which user triggers fire before the constraint checks and which after.
 const CONSTRAINT_TRIGGERS: &str = "RI_ConstraintTrigger";
 
-/// A written row.
+/// A row that the statement has written to a table or view, for clauses such as RETURNING to read.
 #[derive(Clone, Copy)]
 pub(super) enum Row<'a> {
     /// A row of a table, in that table's column order.
@@ -87,9 +87,9 @@ impl<'a> ModifyTableCall<'a, '_> {
         Ok(true)
     }
 
-    /// Adds a written row to the transition tables, and queues its AFTER triggers and constraint checks. `moves` is set
-    /// for the delete and the insert that move a row to another partition. The caller then queues the constraint checks
-    /// for the old row itself.
+    /// Adds a written row to the transition tables, and queues its AFTER triggers and constraint checks. `moves` is
+    /// true for the delete and the insert by which an UPDATE puts a row into another partition. In that case the caller
+    /// must queue the old row's constraint checks.
     pub(super) fn queue_events(
         &mut self,
         table: &ResultTable,
@@ -143,7 +143,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         Ok(())
     }
 
-    /// Loads a written row into the registers that a clause, such as RETURNING or a policy, reads.
+    /// Loads a written row into the registers (value slots) that a clause, such as RETURNING or a policy, reads.
     pub(super) fn assign_row(&mut self, registers: &RowRegisters, row: Row<'_>, xmax: bool) -> SqlResult<()> {
         for (register, column) in registers {
             let value = match (*column, row) {
@@ -162,8 +162,8 @@ impl<'a> ModifyTableCall<'a, '_> {
         Ok(())
     }
 
-    /// Returns a row's `ctid`. For DELETE it uses the stored bytes, since re-encoding with the current columns may
-    /// differ.
+    /// Returns a row's `ctid`, which is a hash of its key and encoded value. For DELETE it hashes the bytes as stored,
+    /// because encoding the row again could give other bytes after the table's columns have changed.
     fn ctid(&self, table: &ResultTable, row: &[Datum]) -> SqlResult<Value> {
         let codec = &table.target.codec;
         let value = match (&self.node.old_row, self.node.kind) {

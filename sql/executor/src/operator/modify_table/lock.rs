@@ -26,8 +26,8 @@ pub(super) struct RowLocks {
     pub ahead: VecDeque<LockState>,
     /// The maximum number of rows in the next batched lock request: twice the number in the previous batch.
     window: Option<usize>,
-    /// The transaction of the last lock request, and its [`Txn::spill_count`] at that time. If the count changes, the
-    /// write buffer was flushed to the stores since, and that request's results may be out of date.
+    /// The transaction that made the last lock request, and how often it had flushed its write buffer to the stores by
+    /// then ([`Txn::spill_count`]). After another flush, the results of that request may be out of date.
     asked: Option<(Txn, u64)>,
     /// The keys of rows that were locked for a write but not written.
     pub unwritten: Vec<Bytes>,
@@ -41,9 +41,9 @@ pub(super) struct RowLocks {
 pub(super) enum LockState {
     #[default]
     None,
-    /// A batch has locked the row, but its version has not been compared with the snapshot yet.
+    /// The row was locked by a batched request. It has not yet been checked for changes since the snapshot.
     Granted(RowLockMode, LockedRow),
-    /// The row is locked, and the registers hold its newest version.
+    /// The row is locked, and the current input row has been updated to its newest version.
     Current(RowLockMode),
 }
 
@@ -70,8 +70,8 @@ pub(super) fn locking_read(node: &ModifyTable, plan: &Plan) -> LockingRead {
         WriteKind::Delete => RowLockMode::KeyWrite,
         _ => return LockingRead::None,
     };
-    // Do not lock early if the statement has subqueries, or volatile or user-defined functions. They must run before
-    // the row is locked, so that other transactions can still change the row while they wait.
+    // Lock during the read only if the statement has no subqueries, and no volatile or user-defined functions. Those
+    // may block, so they must run before the row is locked, as in PostgreSQL.
     let is_pure =
         !node.effects.is_volatile && !node.effects.calls_users && plan.subplans.is_empty() && plan.ctes.is_empty();
     match &*node.input.kind {
@@ -121,8 +121,8 @@ impl ModifyTableCall<'_, '_> {
             && (node.input.is_repeatable || !effects.is_volatile || !interleaves())
     }
 
-    /// Returns whether only the stores can tell if this statement has already changed a row. That is so if a row can be
-    /// reached twice, and the transaction has flushed its write buffer to the stores.
+    /// Returns whether the stores must be asked if this statement has already changed a row. That is needed when the
+    /// statement can reach a row twice, and its earlier writes have been flushed from the transaction's local buffer.
     fn needs_store(&self, txn: &Txn) -> bool {
         let may_repeat = matches!(self.node.old_row, OldRow::Stored { may_repeat: true, .. });
         (may_repeat || self.node.effects.is_observed || !self.state.is_only_write) && txn.has_spilled()
@@ -133,7 +133,7 @@ impl ModifyTableCall<'_, '_> {
         !(self.state.is_optimistic || reader.is_unpublished(storage_id)) || self.needs_store(reader.txn(storage_id))
     }
 
-    /// Locks the read-ahead rows, up to the first one that requires a wait.
+    /// Locks the buffered input rows in one request. Stops at the first row that another transaction has locked.
     fn lock_batch(&mut self, identity: &RowIdentity, value: ColumnId) -> SqlResult<()> {
         let (reader, input) = (&self.session.reader, &self.node.input);
         let mut count = self.state.rows.len().min(self.state.locks.window.unwrap_or(BATCH_ROWS));
@@ -166,8 +166,8 @@ impl ModifyTableCall<'_, '_> {
         Ok(())
     }
 
-    /// Returns the lock mode that a read-ahead row will need first; `None` if it needs no lock, or if finding out would
-    /// have side effects.
+    /// Predicts the lock mode that a buffered input row will need, so that it can be locked in a batch. Returns `None`
+    /// if the row needs no lock, or if the prediction would have to run functions with side effects.
     fn expected_mode(
         &mut self,
         table: &ResultTable,
@@ -192,8 +192,8 @@ impl ModifyTableCall<'_, '_> {
                 let change = self.assign(table, key.clone(), self.stored_row(table, key, value)?, assignments)?;
                 Some(table.target.update_lock(&[change]))
             }
-            // The new values cannot be computed in advance. Assume that a key column changes if its new value is
-            // volatile.
+            // The new values cannot be computed in advance here. To choose the lock mode, assume that a key column
+            // changes if it is assigned a volatile expression.
             Some(WriteCommand::Update(assignments)) if table.assigns_key => {
                 let descriptor = table.table();
                 let keys = || descriptor.key.iter().copied().chain(table::write::locking::unique_columns(descriptor));
@@ -207,8 +207,8 @@ impl ModifyTableCall<'_, '_> {
         })
     }
 
-    /// Records a row that is processed without a lock, because the commit will detect conflicts (optimistic mode). Call
-    /// it before evaluating anything on the row.
+    /// Remembers a row that an optimistic transaction processes without locking it; conflicts are detected at commit.
+    /// Call it before evaluating any expression on the row.
     pub(super) fn note_unlocked(&mut self, key: &Bytes) {
         if self.state.is_optimistic {
             self.state.locks.unlocked.truncate(BATCH_ROWS);
@@ -280,8 +280,10 @@ impl ModifyTableCall<'_, '_> {
     }
 
     /// Returns whether the transaction already holds a sufficient lock on the row, and the row is unchanged since the
-    /// snapshot. A lock from SELECT FOR UPDATE suffices only if the commit follows at once. Otherwise a write lock is
-    /// needed, so that another transaction's ON CONFLICT DO NOTHING waits for the write.
+    /// snapshot.
+    ///
+    /// A write normally needs a write lock, on which another transaction's ON CONFLICT DO NOTHING waits. The weaker
+    /// lock of SELECT FOR UPDATE suffices only if the transaction commits right after this statement.
     fn is_locked_unchanged(&self, txn: &Txn, key: &Bytes, mode: RowLockMode) -> bool {
         let needed = match (self.execution.state.writes.commit_follows, mode) {
             (true, RowLockMode::NoKeyWrite) => RowLockMode::NoKeyUpdate,
@@ -301,8 +303,8 @@ impl ModifyTableCall<'_, '_> {
         Ok(self.execution.wait(txn.lock_rows(std::slice::from_ref(key), &lock))?.pop().unwrap_or_default())
     }
 
-    /// Records a row that was locked but not written. Its lock is later downgraded, so that ON CONFLICT DO NOTHING in
-    /// other transactions need not wait for it.
+    /// Records a row that was locked for a write but then left unchanged. Its lock is later downgraded, so that another
+    /// transaction's ON CONFLICT DO NOTHING need not wait for it.
     pub(super) fn leave_unwritten(&mut self, key: Bytes) {
         self.state.unverified.0 += 1;
         if !self.execution.state.writes.commit_follows {

@@ -77,11 +77,11 @@ impl Operator for ModifyTableState {
                 _ if effects.is_volatile || effects.calls_users || effects.has_triggers || effects.queues_events => {
                     false
                 }
-                // Take locks if the table has several partitions. A row that moves between them may claim a unique key
-                // before another row releases it, and the commit would miss that duplicate.
+                // An UPDATE of several partitions cannot skip row locks. A row that changes partition may claim a
+                // unique key before another row frees it, and the check at commit would miss that duplicate.
                 WriteKind::Update if node.relation.tables().nth(1).is_some() => false,
-                // Take locks if a key may change: that must wait for FOR KEY SHARE locks, which the commit does not
-                // check.
+                // An UPDATE that may change a key column cannot skip row locks. It must wait for FOR KEY SHARE locks,
+                // which the conflict check at commit does not see.
                 WriteKind::Update if assigns_key(&node)? => false,
                 _ => is_root && self.is_only_write && !effects.is_observed && takes_no_locks(&node, execution.plan),
             };
@@ -122,8 +122,8 @@ fn assigns_key(node: &ModifyTable) -> SqlResult<bool> {
     relation.tables().next().map_or(Ok(false), |table| Ok(relation.member(pg::oids::oid_of(table.id))?.assigns_key))
 }
 
-/// Returns whether neither the input nor any subquery may lock a row, as optimistic execution requires. For a locked
-/// row the commit only detects changes made after the lock, and would miss one between the snapshot and the lock.
+/// Returns whether the statement's input and subqueries take no row locks. The write may skip its own locks (optimistic
+/// execution) only then: for a locked row, the commit would miss a change made between the snapshot and the lock.
 fn takes_no_locks(node: &ModifyTable, plan: &Plan) -> bool {
     let subqueries = plan.subplans.iter().map(|subplan| &subplan.root).chain(plan.ctes.iter().map(|cte| &cte.root));
     subqueries.chain([&node.input]).all(|root| root.is_repeatable)
@@ -191,14 +191,16 @@ impl ModifyTableCall<'_, '_> {
         self.execution.verify_keys(at_commit)
     }
 
-    /// Finishes the deferred updates and key checks of all earlier rows, which PostgreSQL would have done by now.
+    /// Does the work that was postponed for earlier rows: writes their new unique keys and checks them for duplicates.
+    /// PostgreSQL would have done that by now.
     fn settle(&mut self) -> SqlResult<()> {
         self.finish_updates()?;
         self.verify_keys(false)
     }
 
     /// Chooses the error to report after a row has failed with `error`. The postponed checks of earlier rows run first,
-    /// and their error wins. A write conflict on a row that was processed without a lock wins over both.
+    /// and an error from them takes precedence. A write conflict on a row that was read without a lock takes precedence
+    /// over both.
     #[cold]
     fn earliest_error(&mut self, mut error: SqlError) -> SqlError {
         // Conflicts, lack of resources, cancellations and internal errors are not caused by a particular row.
@@ -220,8 +222,9 @@ impl ModifyTableCall<'_, '_> {
             error = earlier;
         }
         match self.execution.verify_keys(false) {
-            // Prefer the earlier row's error, with one exception. If `error` is a duplicate key found while flushing
-            // the write buffer, it has aborted the transaction, and this check's 40001 is only a consequence.
+            // The deferred uniqueness check of an earlier row has failed, so report that error instead. The exception
+            // is a 40001 after a duplicate key `error`: the duplicate aborted the transaction, and the 40001 only
+            // follows from that.
             Err(earlier)
                 if earlier.sqlstate != SqlState::SERIALIZATION_FAILURE
                     || error.sqlstate != SqlState::UNIQUE_VIOLATION =>
@@ -232,7 +235,7 @@ impl ModifyTableCall<'_, '_> {
         }
     }
 
-    /// Returns the result table with this OID. A partition or inheritance child is locked on first use.
+    /// Returns the table with this OID, prepared for writing. A partition or inheritance child is locked on first use.
     fn table(&mut self, oid: u32) -> SqlResult<Arc<ResultTable>> {
         if let Some((table, _)) = self.state.tables.get(&oid) {
             return Ok(Arc::clone(table));
@@ -257,8 +260,8 @@ impl ModifyTableCall<'_, '_> {
         Ok(table)
     }
 
-    /// Adds a written row to the statistics and to the batch size. If a function can observe the writes, checks the
-    /// unique keys of the first `UNBATCHED_ROWS` rows immediately.
+    /// Counts a written row, for the table's statistics and for the batch of pending uniqueness checks. If a function
+    /// can observe the writes, the first `UNBATCHED_ROWS` rows are checked at once instead of in a batch.
     fn count(&mut self, table: &ResultTable, operation: Operation, bytes: usize) -> SqlResult<()> {
         if let Some((_, [inserted, updated, deleted])) = self.state.tables.get_mut(&table.oid) {
             *match operation {

@@ -33,12 +33,12 @@ use super::{
 };
 use crate::operator::row_buffer::{recheck, row_address};
 
-/// The maximum size of [`UnfinishedUpdates`], in bytes. An UPDATE such as `SET id = id + 1` lets a row take a unique
-/// key that a later row releases. That works only if both rows are in this buffer together.
+/// The memory limit, in bytes, for updated rows whose new unique keys are not written yet ([`UnfinishedUpdates`]). In
+/// `SET id = id + 1`, a row takes a key that a later row frees. That succeeds only if both rows fit in this buffer.
 const MAX_UNFINISHED_BYTES: usize = 16 << 20;
 
-/// Updated rows whose new unique keys are written only after later rows have released their old keys; see
-/// [`sequential_order`].
+/// Updated rows whose new unique keys are not written yet. Postponing that lets a row take a key that a later row
+/// frees, as in `SET id = id + 1`; see [`sequential_order`].
 #[derive(Default)]
 pub(super) struct UnfinishedUpdates {
     rows: Vec<(Arc<ResultTable>, Change, NewVersion)>,
@@ -337,7 +337,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         self.queue_events(table, Operation::Update, [Some(&change.old), Some(&change.row)], false)
     }
 
-    /// Writes the new unique keys of all [`UnfinishedUpdates`].
+    /// Writes the new unique keys of the updated rows for which that step was postponed ([`UnfinishedUpdates`]).
     pub(super) fn finish_updates(&mut self) -> SqlResult<()> {
         if self.state.unfinished.is_empty() {
             return Ok(());
@@ -351,7 +351,8 @@ impl<'a> ModifyTableCall<'a, '_> {
             .try_for_each(|(table, change, new)| self.finish_update(&table, &change, new))
     }
 
-    /// An update whose row leaves its partition is a delete and an insert, with their row triggers (manual, 39.1).
+    /// An update whose row leaves its partition is a delete and an insert, with their row triggers (PostgreSQL manual,
+    /// 39.1).
     fn move_row(&mut self, table: &ResultTable, change: &Change) -> SqlResult<Outcome> {
         if self.node.on_conflict.is_some() {
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "invalid ON UPDATE specification")

@@ -26,10 +26,11 @@ pub(super) struct OrderedRow {
 pub(super) struct CorrectionMerge {
     corrections: RowCorrections,
     target: Arc<Target>,
-    /// The extra rows: those that the snapshot must see but the cursor will not return. Sorted by index key.
+    /// The rows to merge into the scan, sorted by index key. The snapshot must see them, but storage no longer returns
+    /// them.
     extra: Vec<OrderedRow>,
-    /// The spans that the cursor has not finished, in scan order, each with its extra rows that are not in `ready` yet.
-    /// Spans over an enum are in label order, not in byte order.
+    /// The key ranges that the scan has not finished, in scan order. Each comes with the rows to be merged into it that
+    /// are not in `ready` yet. For an enum column the scan order is that of the labels, not of the key bytes.
     spans: VecDeque<(KeyRange, VecDeque<OrderedRow>)>,
     /// The merged rows whose position is settled, in output order. No later row of the cursor can sort before them.
     ready: VecDeque<OrderedRow>,
@@ -62,8 +63,8 @@ impl CorrectionMerge {
         })))
     }
 
-    /// Prepares for a rescan by selecting the extra rows within the scan's key ranges. A bitmap scan gets all of them,
-    /// because its filter rechecks all conditions.
+    /// Prepares for a rescan: selects those rows to merge in that lie within the scan's key ranges. A bitmap scan gets
+    /// all of them, because its filter rechecks all conditions.
     pub(super) fn rescan(&mut self, node: &Scan, execution: &mut Execution) -> SqlResult<()> {
         let mut ranges = match &node.access {
             Access::Index(scan) => match scan.spans(execution).map_err(|error| execution.whole_error(error))? {
@@ -87,7 +88,7 @@ impl CorrectionMerge {
         Ok(())
     }
 
-    /// Merges in the index cursor's next row: queues the extra rows that sort before it, and then the row itself.
+    /// Adds the index cursor's next row to the merged output, after any rows of `extra` that sort before it.
     pub(super) fn push(&mut self, node: &Scan, key: &[u8], value: &[u8], execution: &Execution) -> SqlResult<()> {
         if self.corrections.hides(key) {
             return Ok(());
@@ -107,14 +108,15 @@ impl CorrectionMerge {
         Ok(())
     }
 
-    /// Makes all remaining extra rows ready, after the cursor has ended. Returns whether any rows are left.
+    /// Called when the index cursor has ended: queues all rows that are still to be merged in. Returns whether any rows
+    /// are left to output.
     pub(super) fn finish(&mut self) -> bool {
         self.ready.extend(self.spans.drain(..).flat_map(|(_, rows)| rows));
         !self.ready.is_empty()
     }
 
-    /// Returns the next row that is ready; `None` if the index cursor must first advance, as its next row may sort
-    /// earlier.
+    /// Returns the next row of the merged output. Returns `None` if the index cursor must advance first, because the
+    /// cursor's next row may sort earlier.
     pub(super) fn pop(&mut self) -> Option<OrderedRow> {
         self.ready.pop_front()
     }

@@ -1,7 +1,7 @@
 //! Combines several indexes into one ascending set of distinct row keys (PostgreSQL's BitmapAnd and BitmapOr).
 //!
-//! The scan's filter rechecks every row, so an intersection may skip its large inputs. A union is sorted, and can
-//! spill.
+//! The scan's filter rechecks every row, so an intersection may skip its large inputs. A union sorts its keys, on disk
+//! if they do not fit in memory.
 
 use std::collections::BTreeSet;
 
@@ -19,8 +19,8 @@ use crate::{
     sorter::Sorter,
 };
 
-/// The growing limits with which an intersection searches for a small input. Each round reads every input up to the
-/// limit (in keys), and the search ends at the first input that has fewer keys.
+/// The key count limits with which an index intersection looks for a selective input, in successive rounds. Each round
+/// reads every input up to the limit, and the search ends at the first input that has fewer keys.
 const INTERSECTION_LIMITS: [usize; 3] = [FIRST_BATCH_ROWS - 1, 4_000, 100_000];
 /// Fetching a row costs about as much as reading this many index entries.
 const ENTRIES_PER_ROW: usize = 8;
@@ -135,8 +135,8 @@ fn visit_index(
     }
 }
 
-/// Finds the row keys for hashed `ctid`s, and passes them to `sink`. A `ctid` that this statement has not computed
-/// itself needs a full table scan. The second such scan caches every row's `ctid`, so there is never a third.
+/// Finds the storage keys of the rows with the given `ctid`s, and passes them to `sink`. A `ctid` is a hash, so one
+/// that this statement has not produced itself needs a full table scan. The second such scan caches all rows' `ctid`s.
 fn visit_locators(
     node: NodeRef<Scan>,
     locators: &[Locator],
@@ -180,8 +180,9 @@ fn visit_locators(
     Ok(true)
 }
 
-/// Finds an input in `parts` with few row keys, and intersects it with the other inputs that are cheap to read. The
-/// result may be a superset of the true intersection. Returns `None` if all inputs are large.
+/// Intersects the index searches `parts`: starts from one that finds few rows, and narrows it by the others that are
+/// cheap to read. The result may be a superset of the true intersection. Returns `None` if every search finds many
+/// rows.
 fn intersect(
     node: NodeRef<Scan>,
     parts: &[KeySpans],

@@ -47,7 +47,7 @@ pub(super) struct ScanState {
     /// Whether a rescan has consulted the prefetch queue. The next `prefetch` call then clears it for a new batch.
     is_queue_used: bool,
     outer: Vec<u8>,
-    /// For a key-set scan: the row keys not yet passed to `cursor`.
+    /// For a scan that combines several indexes (a bitmap scan): the collected row keys that have not been fetched yet.
     row_keys: Option<Box<RowKeys>>,
     /// Whether the filter's last condition is skipped, because the inverted index search already guarantees it; see
     /// [`Scan::proves_last_condition`].
@@ -152,8 +152,8 @@ impl Operator for ScanState {
 }
 
 impl ScanState {
-    /// Loads the next row that passes the filter, for a scan that merges in rows which only its snapshot still sees
-    /// (`corrections`). Returns `false` if the merge needs more input first.
+    /// Loads the next row that passes the filter, for a scan that must merge in deleted rows which its snapshot still
+    /// sees (`corrections`). Returns `false` if the merge needs more rows from the index first.
     #[cold]
     fn next_merged(&mut self, node: &Scan, execution: &mut Execution) -> SqlResult<bool> {
         let (Some(merge), Some(output)) = (&mut self.corrections, &mut self.output) else { return Ok(false) };
@@ -167,8 +167,8 @@ impl ScanState {
         Ok(false)
     }
 
-    /// Returns the prefetched cursor for the rescan that is starting, if `prefetch` announced it. Any earlier
-    /// announcements in the queue are dropped, because the join has skipped those rescans.
+    /// Returns the cursor that `prefetch` queued for the rescan that is now starting; `None` if it queued none. Cursors
+    /// queued before that one are dropped, because the join has skipped those rescans.
     fn announced(&mut self, node: NodeRef<Scan>, execution: &Execution) -> Option<SqlResult<IndexCursor>> {
         self.announcements.front()?;
         self.is_queue_used = true;

@@ -1,4 +1,4 @@
-//! Decodes stored rows or index entries into the scan's registers, and applies the scan's filter.
+//! Decodes stored rows or index entries into the scan's registers (value slots), and applies the scan's filter.
 
 use bytes::BytesMut;
 use catalog::{error::SqlResult, system::oids};
@@ -11,8 +11,9 @@ use table::codec::{
 
 use crate::{execution::Execution, hash_table::KeySet};
 
-/// After this many rows, a scan starts to decode the filter's columns first and the others only for matching rows. It
-/// also samples one row in this many to learn enum labels, which is why the number is prime.
+/// The interval, in rows, at which a scan tunes its decoding. The first time, it switches to decoding the filter's
+/// columns first, and the others only for matching rows. Each time, it learns enum labels from the row. The number is
+/// prime so that periodic data does not bias that sample.
 const LONG_SCAN_ROWS: u64 = 61;
 
 pub(super) struct Output {
@@ -35,7 +36,7 @@ struct Locators {
     given: Option<KeySet>,
 }
 
-/// Returns the table columns that the scan outputs, as pairs of column position and register index.
+/// Returns the table columns that the scan outputs, as pairs of column position and register (value slot) index.
 fn stored_columns(node: &Scan) -> impl Iterator<Item = (usize, usize)> {
     node.columns.iter().filter_map(|(register, column)| match column {
         ScanColumn::Column(at) => Some((*at, register.index())),
@@ -74,8 +75,8 @@ impl Output {
         self.locators.iter_mut().for_each(|locators| locators.given = None);
     }
 
-    /// Decodes a row into the registers, and returns whether it passes the filter. Fails with 54000 if its `ctid`
-    /// collides with that of an earlier row.
+    /// Decodes a row into the registers (value slots), and returns whether it passes the filter. Fails with 54000 if
+    /// its `ctid` collides with that of an earlier row.
     #[inline]
     pub(super) fn offer(
         &mut self,
@@ -134,7 +135,8 @@ impl Output {
     }
 }
 
-/// Returns whether the scan's filter may read `register`. A subquery is assumed to read every register.
+/// Returns whether the scan's filter may read the column in `register` (a value slot). A subquery is assumed to read
+/// all columns.
 fn filter_reads(node: &Scan, register: usize) -> bool {
     node.filter.iter().any(|condition| {
         let reader = condition.expr().find(0, &mut |part, _| {

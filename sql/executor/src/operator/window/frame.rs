@@ -7,7 +7,7 @@ use pg::{tree::FrameExclusion, window::FrameEdge};
 
 use super::partition::PartitionReader;
 
-/// The rows of a frame, in order. Only EXCLUDE needs more than the first range.
+/// The row positions of a window frame, as up to three ascending ranges. A frame is one range unless EXCLUDE cuts it.
 pub(super) type FrameRows = [Range<usize>; 3];
 
 #[derive(Default)]
@@ -18,7 +18,8 @@ pub(super) struct Frame {
     /// The number of the current row's peer group, from 0.
     pub group: i64,
     pub first_peer: usize,
-    /// The last positions found for the end of the peer group and for both frame edges. Searches resume from them.
+    /// The end of the peer group as last found. Like the frame edges in `positions`, it only moves forward, so the next
+    /// search starts here.
     peers_end: usize,
     positions: [usize; 2],
 }
@@ -56,8 +57,9 @@ impl Frame {
 
     /// Returns the position of the window frame's row at offset `skipped`, or of its last row if `skipped` is `None`.
     ///
-    /// This copies a quirk of PostgreSQL 15 (`WinGetFuncArgInFrame`). Under EXCLUDE TIES, the current row takes the
-    /// place of its excluded peers even if it lies outside the frame. Selecting that place then finds no row.
+    /// Under EXCLUDE TIES it may return `None` although the frame has such a row. That happens when the offset falls on
+    /// the current row's peers while the current row is outside the frame, as in PostgreSQL 15
+    /// (`WinGetFuncArgInFrame`).
     pub fn select(&mut self, skipped: Option<usize>, rows: &mut PartitionReader) -> SqlResult<Option<usize>> {
         let mut parts = self.rows(rows)?;
         if rows.node.frame.frame().exclusion() == FrameExclusion::Ties && parts[0].end < parts[2].start {

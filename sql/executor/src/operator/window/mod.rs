@@ -81,7 +81,8 @@ struct CallState {
     /// The previous row's frame and aggregate result. The result is reused if the next frame is the same.
     last: Option<(FrameRows, Value)>,
     input: AggregateInput,
-    /// The argument of `ntile`, and the first row for which it was not NULL.
+    /// For `ntile`: the number of buckets, and the position of the row from which it was read (the first with a
+    /// non-NULL argument).
     buckets: Option<(usize, usize)>,
 }
 

@@ -32,8 +32,8 @@ pub(super) struct Partition {
     length: usize,
     /// The peer group of the newest row.
     last_group: i64,
-    /// The position of the buffered row that is loaded into the registers, if any. While one is loaded, the input's
-    /// current row is saved in `input_row`.
+    /// The position of the buffered row that is loaded into the registers (value slots), if any. While one is loaded,
+    /// the input's current row is saved in `input_row`.
     loaded: Option<usize>,
     input_row: Vec<Value>,
     key: Vec<u8>,
@@ -124,7 +124,8 @@ impl PartitionReader<'_, '_> {
         Ok(row)
     }
 
-    /// Loads a row of the partition, which must already have been read from the input, into the registers.
+    /// Loads a row of the partition, which must already have been read from the input, into the registers (value
+    /// slots).
     pub fn load(&mut self, row: usize) -> SqlResult<()> {
         self.execution.tick()?;
         if row + 1 == self.partition.length && self.partition.input_position == InputPosition::Inside {
@@ -144,7 +145,7 @@ impl PartitionReader<'_, '_> {
         self.execution.eval(scalar)
     }
 
-    /// A row's value of the first item of ORDER BY.
+    /// Returns the value of the window's first ORDER BY key in the partition's row at position `row`.
     pub fn sort_key(&mut self, row: usize) -> SqlResult<&Value> {
         self.load(row)?;
         let key = self.node.order.first().ok_or_else(|| SqlError::internal("a RANGE offset has no ORDER BY"))?;

@@ -39,13 +39,15 @@ impl<'a> Rewriter<'a> {
         renamed.chain(self.added_columns(relation)).collect()
     }
 
-    /// Returns true if the unqualified `name` could resolve to a new or renamed column of a relation other than `own`.
+    /// Returns true if a relation other than the one with the oid `own` has gained a column called `name`, by ADD or
+    /// RENAME COLUMN. An unqualified `name` could then resolve to the wrong column.
     fn is_contested(&self, name: &str, own: u32) -> bool {
         let mut others = self.references.addresses.iter().filter(|used| used.column == 0 && used.oid != own);
         others.any(|used| self.new_column_names(used.oid).contains(&name))
     }
 
-    /// Returns the new qualifier and column name for `name`, one of the ways in which the text refers to `column`.
+    /// Returns the qualifier and the column name that refer to `column` after a rename. `name` holds the qualifier and
+    /// the column name that the stored text has used so far.
     fn new_names(&self, column: &ColumnUse, name: &ColumnName) -> (String, String) {
         let follows = column.is_target || !self.aliased_items.contains(&column.names[0].qualifier);
         let is_table_name = |old: &rupg_catalog::Relation| follows && name.is_table_name && old.name == name.qualifier;
@@ -82,7 +84,8 @@ impl<'a> Rewriter<'a> {
             let is_captured = first == last && self.is_contested(source.word(first), 0);
             return if is_captured { self.rename(first, "", &format!("${number}")) } else { None };
         }
-        // The analyser merges equal expressions of the select list, GROUP BY and ORDER BY, so also match by text.
+        // A column reference may be missing from the analysed tree, because the analyser merges equal expressions of
+        // the select list, GROUP BY and ORDER BY. In that case use another reference with the same text.
         let is_equal = |own: &&ColumnUse| {
             source.at(own.location).is_some_and(|at| source.slice(at, source.name_end(at)) == source.slice(first, last))
         };
@@ -161,8 +164,9 @@ impl<'a> Rewriter<'a> {
         Some(())
     }
 
-    /// Rewrites the references to a renamed field of a row value. The parse tree has no location for fields, so they
-    /// are found as the tokens after a bracket, a parameter or an assigned column.
+    /// Rewrites the references to a renamed field of a composite type, such as the `f` in `(row).f`. The parse tree has
+    /// no source location for a field, so the tokens are searched for `.f` after `)`, `]`, a parameter or an assigned
+    /// column.
     pub(super) fn field(&mut self, origin: Origin, sites: &NameLocations) -> Option<()> {
         let new = quoted(self.new_column_name(origin)?);
         let (source, old) = (&self.source, self.old.relation(origin.0)?.column(origin.1)?.name.clone());

@@ -177,11 +177,11 @@ impl AnalyzerCatalog {
         Ok(Rewrite { text: bound.split_off(kind.prefix().len()), references, trees })
     }
 
-    /// Binds a stored expression of the table with id `table`, or of a domain: rewrites its names and constants so that
-    /// they depend on no session setting. The names are resolved in `self` and `facts`, and written as spelled in
-    /// `new`.
+    /// Rewrites the names and constants of a stored expression so that they depend on no session setting. The
+    /// expression belongs to the table with the id `table`, or to a domain.
     ///
-    /// Returns any analysis error, or 0A000 if no bound text with the same meaning can be produced.
+    /// Names are looked up in `self` under the session settings `facts`, and replaced by the objects' names in the
+    /// catalog `new`. Fails with any analysis error, or with 0A000 if no rewritten text has the same meaning.
     pub fn bind_text(
         &self,
         table: Option<u32>,
@@ -194,8 +194,8 @@ impl AnalyzerCatalog {
             let again = new.rewrite_text(table, (kind, &bound), &SessionSnapshot::without_path(), new).ok()?;
             (again.references.fingerprint == rewrite.references.fingerprint).then_some(again.text)
         };
-        // If the rewritten text has a different meaning, deparse the analysed tree instead. This happens because the
-        // text rewriter confuses same-named fields of two types, and does not expand `(row).*`.
+        // Fallback: deparse the analysed tree. It is used if editing the text has changed the expression's meaning,
+        // which happens with `(row).*` and with same-named fields of two composite types.
         let deparsed = || {
             let stored = node::write(rewrite.trees.first()?).ok()?;
             let names = new.with_aliases(&rewrite.text).ok()?.deparsing_aliases(None).ok()?;

@@ -12,7 +12,8 @@ use super::{
 };
 use crate::{ddl::policy::words, parse::parsed::quoted};
 
-/// The length limit for the stem of a generated name. It leaves space for a number within the 63 bytes of a name.
+/// The number of bytes of a column's name that a generated alias `<name>_<number>` keeps. This leaves space for the
+/// number within PostgreSQL's limit of 63 bytes.
 const MAX_STEM_BYTES: usize = 56;
 
 /// Returns the column names of a FROM item.
@@ -25,8 +26,8 @@ impl Rewriter<'_> {
     pub(super) fn range_items(&mut self, sites: &NameLocations) {
         let joins = std::mem::take(&mut self.references.joins);
         let functions = std::mem::take(&mut self.references.range_functions);
-        // Reserve every word of the text, so that a newly added column with such a name gets an alias. Otherwise the
-        // column could shadow a name or become part of a NATURAL JOIN.
+        // Treat every word of the stored text as a taken name, so that a newly added table column with such a name gets
+        // an alias. Otherwise that column could shadow a name in the query or become part of a NATURAL JOIN.
         let tokens = (0..self.source.count()).map(|at| self.source.word(at).to_owned());
         let mut taken = BTreeSet::from_iter(tokens.chain(joins.iter().flat_map(column_names)));
         sites.from_tables.iter().for_each(|table| _ = self.table_item(table, &mut taken));
@@ -97,8 +98,8 @@ impl Rewriter<'_> {
         Some(())
     }
 
-    /// Returns the shortest column alias list that preserves the names used by the text. New columns get names that are
-    /// not in `taken`.
+    /// Returns the shortest column alias list, as in `t (a, b)`, under which the stored text keeps its meaning after a
+    /// schema change. Columns added to the table get names that are not in `taken`.
     fn column_aliases(&self, item: &RangeItem, taken: &mut BTreeSet<String>) -> Vec<String> {
         let (mut names, mut needed) = (Vec::new(), 0);
         let (mut listed, keeps_names) = (item.aliases.iter().flatten(), self.mode == RenameMode::Aliases);

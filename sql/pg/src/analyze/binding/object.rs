@@ -24,12 +24,13 @@ use crate::{
     runtime::Runtime,
 };
 
-/// The result of binding an object: statements that do not depend on the search path.
+/// The definition of a view, function or other object, rewritten ("bound") so that it does not depend on the search
+/// path.
 #[derive(Clone, Debug)]
 pub struct BoundObject {
     /// The object, with dependencies on everything that its statements reference.
     pub object: Object,
-    /// The bound statements: the CREATE, later changes, and comments.
+    /// The statements that recreate the object, with qualified names: its CREATE, later changes, and comments.
     pub statements: Vec<String>,
     /// The objects that the statements reference. A table column is numbered by its 1-based position among visible
     /// columns.
@@ -45,8 +46,8 @@ pub fn standard_body(statement: &str) -> Option<&str> {
     Some(source.slice(first, source.count() - 1))
 }
 
-/// Rewrites each `TABLE t` to `SELECT * FROM t`. The columns of `TABLE t` have no source location, so they could not be
-/// rewritten.
+/// Rewrites each `TABLE t` to `SELECT * FROM t`. This gives the query's columns a place in the text (the `*`), where
+/// they can later be spelled out.
 fn without_table_commands(text: &str) -> Result<String> {
     let mut source = Source::new(text)?;
     for table in NameLocations::of([&parse_tree(text)?]).from_tables {
@@ -60,8 +61,8 @@ fn without_table_commands(text: &str) -> Result<String> {
 }
 
 impl AnalyzerCatalog {
-    /// Returns the oids of a view and of all relations that it reads, each with the view whose owner's privileges apply
-    /// (`None` for the current user).
+    /// Returns the oids of a view and of all relations that it reads. Each is paired with the oid of the view whose
+    /// owner needs the privileges on it, or with `None` if the current user needs them.
     pub fn relations_of_view(&self, schema: &str, name: &str) -> Result<Vec<(u32, Option<u32>)>> {
         let (statement, facts) =
             (parse_tree(&format!("TABLE {}", qualified(schema, name)))?, SessionSnapshot::default());
@@ -69,12 +70,11 @@ impl AnalyzerCatalog {
         Ok(query.perms.iter().map(|perm| (perm.relid, crate::analyze::privileges::through(perm))).collect())
     }
 
-    /// Binds the statements of object `id`: rewrites their names and constants so that they depend on no session
-    /// setting.
+    /// Rewrites the statements that define object `id`, so that their names and constants depend on no session setting.
     ///
-    /// Each name is resolved in `self`, under the settings given with its statement. It is then written as it is
-    /// spelled in the catalog `new`, which contains the object. The object's own name is updated too, and statements
-    /// that renamed the object are dropped.
+    /// Names are looked up in `self`, under the session settings given with each statement. They are replaced by the
+    /// objects' names in the catalog `new`, which must contain object `id`. That object's own name is updated too, so
+    /// the statements that renamed it are dropped.
     pub fn bind_object(
         &self,
         id: u32,
@@ -125,8 +125,8 @@ struct Binder<'a> {
 }
 
 impl Binder<'_> {
-    /// Returns the oid of the multirange type if the object is a range type. Renaming a range type does not rename its
-    /// multirange type or its constructors.
+    /// If the object is a range type, returns the oid of its multirange type. Callers treat range types specially,
+    /// because renaming one renames neither its multirange type nor its constructor functions.
     fn multirange(&self) -> Option<u32> {
         let own = self.new.catalog().types().filter(|row| object_of(row.oid) == Some(self.id));
         own.filter(|row| matches!(row.range, Some(RangePart::Multirange(_)))).map(|row| row.oid).next()
@@ -136,8 +136,9 @@ impl Binder<'_> {
         matches!(self.object.kind, ObjectKind::Trigger | ObjectKind::Rule)
     }
 
-    /// Returns true if this statement need not be stored. That applies to COMMENT, which is regenerated, and to a
-    /// rename or SET SCHEMA whose new name is written directly into the CREATE statement.
+    /// Returns true if this statement can be left out of the object's stored definition. A COMMENT can, because it is
+    /// regenerated from the catalog. So can a RENAME or SET SCHEMA, if the CREATE statement is given the new name
+    /// instead.
     fn is_implied(&self) -> bool {
         let parts = [ObjectType::OBJECT_COLUMN, ObjectType::OBJECT_ATTRIBUTE];
         let renames = match &self.tree {
@@ -200,7 +201,7 @@ impl Binder<'_> {
             let name = qualified(&schema, source.word(last));
             return (first == last || source.is(first, "pg_temp")).then(|| source.replace(first, last, &name));
         }
-        // The body may qualify an argument by the function's name.
+        // A function's body may refer to an argument as `function_name.argument`. Rename the function there too.
         for at in Vec::from_iter(rewriter.references.parameters.keys().filter_map(|location| source.at(*location))) {
             if source.is(at + 1, ".") && source.word(at) == source.word(last) {
                 source.replace(at, at, &quoted(&self.object.name));
@@ -325,7 +326,8 @@ impl Binder<'_> {
         Ok(collector.finish())
     }
 
-    /// Returns the statement's expressions outside queries, and the FROM clause that supplies their columns.
+    /// Returns the standalone expressions of a DDL statement, such as a trigger's WHEN condition or a parameter's
+    /// default. Also returns the text of a FROM clause under which their column references can be analysed.
     fn expressions(&self, runtime: &Runtime<'_>) -> Option<(Vec<Node>, String)> {
         let catalog = self.old.catalog();
         Some(match &self.tree {

@@ -10,7 +10,7 @@ pub(super) type Origin = (u32, i16);
 /// A position in the column list of a FROM item.
 pub(super) enum Slot {
     Column(String, Origin),
-    /// The end of the columns of the relation with this oid, where ADD COLUMN would add new ones.
+    /// The position after the last column of the relation with this oid. ADD COLUMN puts new columns here.
     End(u32),
 }
 
@@ -30,7 +30,7 @@ pub(super) struct ColumnName {
 pub(super) struct RangeItem {
     /// The alias, or the name of the table or the function.
     pub name: String,
-    /// The column aliases; `None` without an alias.
+    /// The column aliases, such as `a` and `b` in `t AS x (a, b)`. `None` if the FROM item has no alias at all.
     pub aliases: Option<Vec<String>>,
     pub slots: Vec<Slot>,
 }

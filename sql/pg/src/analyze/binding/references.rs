@@ -81,7 +81,7 @@ pub(super) struct References {
     /// Locations and object ids of operators that are not built in.
     pub operators: Vec<(Option<usize>, u32)>,
     pub columns: Vec<ColumnUse>,
-    /// The fields that are read from row values, or assigned.
+    /// The fields of composite values that the statement reads or assigns, such as the `f` in `(row).f`.
     pub fields: BTreeSet<Origin>,
     pub joins: Vec<RangeItem>,
     /// The FROM items that are functions, each with the source location and the oid of its function (the first one, for
@@ -92,7 +92,7 @@ pub(super) struct References {
     pub literals: Vec<Literal>,
     /// The type of each quoted literal, by its location.
     pub literal_types: BTreeMap<usize, u32>,
-    /// Some expression has a case-insensitive text type, such as `citext`.
+    /// True if some expression of the statement has a case-insensitive text type, such as `citext`.
     pub has_caseless_text: bool,
     /// All objects that the statement depends on, including built-in ones.
     pub addresses: BTreeSet<Address>,
@@ -201,8 +201,8 @@ impl<'a> Collector<'a> {
         Ok(query.targets.into_iter().map(|target| target.expr).collect())
     }
 
-    /// Collects the references of a query, without descending into views. `outer` lists the enclosing queries,
-    /// innermost first.
+    /// Records the objects, columns and constants that a query refers to, without descending into views. `outer` lists
+    /// the enclosing queries, innermost first.
     pub(super) fn query(&mut self, query: &Query, outer: &[&Query]) {
         let Some(write) = &query.write else { return self.level(query, &query.ctes, outer) };
         let rows = without_checks(query, write);
@@ -291,8 +291,8 @@ impl<'a> Collector<'a> {
             _ => {}
         }
         if let (Some(query), false) = (levels.first(), matches!(expr.kind, ExprKind::Var(_))) {
-            // Any expression may be a column reference in the text: the analyser turns a column merged by JOIN … USING
-            // into COALESCE or a cast.
+            // Even an expression that is not a `Var` may have been written as a column name: the analyser turns a
+            // column merged by JOIN … USING into a COALESCE or a cast.
             self.column_use(expr, query, (0, 1), Vec::new());
         }
         expr.children().into_iter().for_each(|child| self.expression(child, levels));
@@ -345,8 +345,8 @@ impl<'a> Collector<'a> {
             return;
         }
         let origin = range_table::origin(catalog, relation, number);
-        // Give the extra columns of a function in FROM, such as that of WITH ORDINALITY, negative numbers. Their real
-        // positions shift when the function's result type gains an attribute.
+        // A function in FROM may have columns beyond those of its result type, such as that of WITH ORDINALITY. Number
+        // these -1, -2, …, because their real positions shift when the result type gains an attribute.
         let is_computed = |number: &i16| range_table::origin(catalog, relation, *number).0 == 0;
         let position = match &relation.function {
             Some(_) if origin.0 == 0 => -(1..=number).filter(is_computed).map(|_| 1_i16).sum::<i16>(),
@@ -368,7 +368,8 @@ impl<'a> Collector<'a> {
     }
 }
 
-/// Returns the query that produces a write's rows, without the analyser's wrapper for generated columns and checks.
+/// Returns the query that produces the rows of a data-modifying statement. The analyser may have wrapped it in an outer
+/// query for generated columns and checks; this function looks through that wrapper.
 fn without_checks<'q>(query: &'q Query, write: &Write) -> &'q Query {
     match &query.relations[..] {
         [rows] if rows.oid == 0 && rows.name == write.name => rows.subquery.as_deref().unwrap_or(query),

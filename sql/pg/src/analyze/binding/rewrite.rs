@@ -18,7 +18,8 @@ use crate::{
     runtime::Runtime,
 };
 
-/// Returns the schema-qualified name, or `None` for a member of `pg_catalog`, which needs no qualifier.
+/// Returns `name` qualified with the schema whose oid is `namespace`. Returns `None` for `pg_catalog`, which needs no
+/// qualifier.
 pub(crate) fn full_name(catalog: &Catalog, namespace: u32, name: &str) -> Option<String> {
     match namespace {
         PG_CATALOG => None,
@@ -43,11 +44,13 @@ pub(super) fn type_oid(runtime: &Runtime<'_>, name: TypeName) -> Option<u32> {
 pub enum RenameMode {
     /// Each reference to the relation or column is rewritten to use the new name.
     References,
-    /// The relation gets an alias with the old names, and the references are unchanged.
+    /// The relation gets table and column aliases equal to its old names, so that the query's references need not
+    /// change.
     Aliases,
 }
 
-/// Adapts each composite value within `value` to its type's attributes in the `new` catalog. Added attributes are NULL.
+/// Updates the composite values nested in `value` after ALTER TYPE, from the catalog `old` to the catalog `new`:
+/// removes dropped attributes, and adds new ones as NULL.
 fn follow_attributes(of: u32, value: &mut Value, old: &Catalog, new: &Catalog) {
     let Some(row) = old.type_by_oid(of) else { return };
     match (&row.domain, value) {
@@ -76,12 +79,13 @@ fn follow_attributes(of: u32, value: &mut Value, old: &Catalog, new: &Catalog) {
 pub(super) struct Rewriter<'a> {
     pub source: Source<'a>,
     pub references: References,
-    /// The context (search path and old catalog) in which the names of the text are resolved.
+    /// The context in which the text's names are looked up: the search path, and the catalog from before any rename.
     pub runtime: &'a Runtime<'a>,
     pub old: &'a Catalog,
     /// The catalog after any rename. The rewritten text uses the names that objects have in this catalog.
     pub new: &'a AnalyzerCatalog,
-    /// The text is an expression of one table, whose columns need no qualifier.
+    /// True if the text is an expression over a single table, such as a CHECK condition, so that its columns need no
+    /// qualifier.
     pub is_of_table: bool,
     /// True if the text is a CREATE RULE. Its NEW and OLD columns must be qualified, or the rupg library would not find
     /// them when the rule fires.
@@ -90,7 +94,8 @@ pub(super) struct Rewriter<'a> {
     /// an alias to keep that name.
     pub lost_names: BTreeSet<String>,
     pub mode: RenameMode,
-    /// The FROM items whose aliases keep their old names.
+    /// The names of the FROM items that keep their old table and column names through aliases, so that references to
+    /// them are not rewritten.
     pub aliased_items: BTreeSet<String>,
 }
 
@@ -136,7 +141,8 @@ impl<'a> Rewriter<'a> {
         Ok((self.source.finish(), self.references))
     }
 
-    /// Replaces the dotted name at token `first` with `written`. `name` is the last part of the new name.
+    /// Replaces the dotted name at token `first` with the SQL text `written`. `name` is the new name without its
+    /// qualifier. If it differs from the old one, the old one is recorded in `lost_names`.
     pub(super) fn rename(&mut self, first: usize, name: &str, written: &str) -> Option<()> {
         let last = self.source.name_end(first);
         if self.source.word(last) != name {
@@ -186,9 +192,10 @@ impl<'a> Rewriter<'a> {
         self.rename(first, name, &qualified(&aliases::schema(id), name))
     }
 
-    /// Rewrites the function name of the call at `location`. The call may be missing from the analysed tree, because
-    /// the analyser merges equal expressions of the select list, GROUP BY and ORDER BY. In that case the function of
-    /// the most similar call is used.
+    /// Rewrites the function name of the call at `location` to refer to the function that the analyser chose.
+    ///
+    /// The analyser merges equal expressions, so its tree may have no call at that location. The function is then taken
+    /// from another call with the same text, or else with the same name.
     fn call(&mut self, location: i32) -> Option<()> {
         let (source, first) = (&self.source, self.source.at(location)?);
         let last = source.name_end(first);
@@ -211,9 +218,10 @@ impl<'a> Rewriter<'a> {
         })
     }
 
-    /// Pins each user-defined operator to its object id. In `OPERATOR(schema.name)` the schema becomes the alias
-    /// `pg_object_<id>`. A bare operator gets a marker comment instead, because the `OPERATOR` form would change its
-    /// precedence.
+    /// Makes each use of a user-defined operator refer to it by object id, so that a later overload cannot be chosen.
+    ///
+    /// `OPERATOR(schema.name)` gets the synthetic schema `pg_object_<id>`. A bare operator gets a comment with that
+    /// schema's name instead, because the `OPERATOR` form would change its precedence.
     fn operators(&mut self, sites: &NameLocations) {
         let source = &mut self.source;
         let uses =
@@ -243,9 +251,9 @@ impl<'a> Rewriter<'a> {
         Some(())
     }
 
-    /// Rewrites `x::text` to `x::text::varchar::text`, so that analysis does not drop the cast. This is
-    /// [`mark_casts`](crate::extensions::base_type::mark_casts) for the source text, needed because the rupg library
-    /// parses stored queries itself.
+    /// Rewrites `x::text` to `x::text::varchar::text` in the SQL text. The analyser would drop the plain cast, which
+    /// decides whether a `citext` comparison ignores case. [`mark_casts`](crate::extensions::base_type::mark_casts)
+    /// does the same for a parse tree.
     fn text_cast(&mut self, to: &TypeName, constant: Option<i32>) -> Option<()> {
         let source = &mut self.source;
         let name = source.at(to.location).filter(|at| source.is(*at, "text") && to.arrayBounds.is_empty())?;
@@ -258,7 +266,8 @@ impl<'a> Rewriter<'a> {
         let (facts, mut texts) = (SessionSnapshot::without_path(), BTreeMap::<usize, BTreeSet<String>>::new());
         let runtime = Runtime::naming(&facts, self.new);
         for literal in &self.references.literals {
-            // Skip the literals of referenced views, which the analyser also reports.
+            // Skip literals that do not occur in this text. The analyser also reports those of the views that the query
+            // reads.
             let is_own = |at: &usize| self.source.is_string(*at) && self.source.word(*at) == literal.text;
             let Some(at) = self.source.at(literal.location).filter(is_own) else { continue };
             let mut value = literal.value.clone();
@@ -273,7 +282,8 @@ impl<'a> Rewriter<'a> {
                 self.source.append(at, &format!(" {}", aliases::marker(id)));
             }
         }
-        // BETWEEN may coerce one literal to two date/time types. Use the longer text, which has the time and the zone.
+        // BETWEEN may read one literal as two different date/time types, which gives it two canonical texts. Store the
+        // longer one, which includes the time of day and the zone.
         for (at, text) in texts.iter().filter_map(|(at, all)| Some((*at, all.iter().max_by_key(|text| text.len())?))) {
             if text != self.source.word(at) {
                 self.source.replace(at, at, &format!("'{}'", text.replace('\'', "''")));

@@ -25,8 +25,8 @@ struct WriteParts<'a> {
     /// The privilege that the statement needs, as a bit: 1 for INSERT, 4 for UPDATE, 8 for DELETE.
     privilege: u32,
     from: &'a [Option<Node>],
-    /// True for UPDATE or DELETE without WHERE. The rupg library omits such a statement from the rewritten rule action
-    /// if the action reads neither OLD nor NEW.
+    /// True for an UPDATE or DELETE without WHERE. If such a statement fires a rule whose action reads neither OLD nor
+    /// NEW, the rupg library does not embed the statement in the rewritten action.
     is_unconditional: bool,
 }
 
@@ -45,14 +45,15 @@ impl<'a> WriteParts<'a> {
     }
 }
 
-/// Returns the statement that fired a rule action, if the action embeds it.
+/// Returns the INSERT, UPDATE or DELETE that fired a rule, if the rule's rewritten `action` contains it as its first
+/// FROM item.
 fn firing_statement(action: &Node) -> Option<&Node> {
     let Some(Node::RangeSubselect(rows)) = WriteParts::of(action)?.from.first()? else { return None };
     rows.subquery.as_ref().filter(|inner| WriteParts::of(inner).is_some())
 }
 
-/// Returns the privilege requirements of `all` that are not in `inner`. They are marked to be checked against the owner
-/// of the relation whose oid is `owner`, or against the user if `owner` is 0.
+/// Returns the required privileges in `all` that are not in `inner`, and marks which role must have them. `owner` is
+/// the oid of the relation whose owner is that role, or 0 for the current user.
 fn difference(mut all: Vec<PermInfo>, inner: &[PermInfo], owner: u32) -> Vec<PermInfo> {
     for perm in inner {
         if let Some(at) = all.iter().position(|own| own == perm) {
@@ -109,7 +110,8 @@ impl BoundRules<'_> {
         Ok(Authorship::Rules { rule_relations, offset: self.offset, conditions })
     }
 
-    /// Returns the relation of the rule whose text contains this statement, or 0 for the user's own statement.
+    /// Returns the oid of the table or view on which the rule that produced `statement` is defined. Returns 0 for the
+    /// user's own statement.
     fn rule_relation(&self, statement: &Node) -> u32 {
         let location = WriteParts::of(statement).and_then(|write| usize::try_from(write.table.location).ok());
         self.relations.range(..=location.unwrap_or(0)).next_back().map_or(0, |(_, relation)| *relation)
@@ -123,7 +125,8 @@ impl BoundRules<'_> {
         self.names.catalog().rules().filter(|rule| Some((rule.relation, rule.event)) == fired).collect()
     }
 
-    /// Returns the privileges that a write needs when a rule action embeds it as the source of NEW and OLD.
+    /// Returns the privileges needed by `statement`, an INSERT, UPDATE or DELETE that has fired a rule. It is analysed
+    /// as a subquery in FROM, which is how the rule's action embeds it to supply NEW and OLD.
     fn privileges_of(&self, statement: &Node, parameters: &Params) -> Result<Vec<PermInfo>> {
         let rows = RangeSubselect { lateral: false, subquery: Some(statement.clone()), alias: None };
         let select = SelectStmt { fromClause: vec![Some(Node::RangeSubselect(Box::new(rows)))], ..Default::default() };
@@ -131,9 +134,8 @@ impl BoundRules<'_> {
         Ok(self.analyse(|runtime| rupg_analyze::analyze(&select, runtime, parameters))?.perms)
     }
 
-    /// Returns the privileges needed by rule actions that are UPDATE or DELETE without WHERE and fire further rules.
-    /// The rupg library may omit such actions from the rewritten statements, but their privileges must still be
-    /// checked.
+    /// Returns the privileges needed by rule actions that the rupg library may leave out of its rewritten statements,
+    /// so that they are still checked. These actions are UPDATEs or DELETEs without WHERE that fire further rules.
     fn of_omitted_actions(&self, original: &Node) -> Result<Vec<PermInfo>> {
         let (mut next, mut seen, mut perms) = (self.rules_of(original), BTreeSet::new(), Vec::new());
         while let Some(rule) = next.pop() {

@@ -18,10 +18,11 @@ use crate::{
     parse::parsed::not_yet, runtime::Runtime,
 };
 
-/// The minimum source location of a rule's text. The locations in the texts of views and policies stay below it.
+/// The lowest offset by which the source locations of rules are shifted. The shift tells a rule's nodes apart from
+/// those of the user's statement, of views and of policies, whose locations are lower.
 const MIN_OFFSET: usize = 1 << 16;
 
-/// Applies rules to one statement, and analyses the results.
+/// Applies the rewrite rules (CREATE RULE) to one statement, and analyses the statements that result.
 pub(crate) struct BoundRules<'a> {
     statement: &'a str,
     /// The analyser catalog, with the rules' source locations shifted to start at `offset`. A node's location then
@@ -29,7 +30,7 @@ pub(crate) struct BoundRules<'a> {
     pub(super) names: AnalyzerCatalog,
     pub(super) offset: usize,
     pub(super) facts: SessionSnapshot,
-    /// The relation of each rule, by the location at which the rule's text begins.
+    /// Maps the source location at which each rule's text begins to the oid of the rule's table or view.
     pub(super) relations: BTreeMap<usize, u32>,
     /// The CREATE RULE texts of all rules, concatenated.
     texts: String,
@@ -86,8 +87,8 @@ impl<'a> BoundRules<'a> {
         }
     }
 
-    /// Returns the ids of the functions and operators that `query` wrongly uses in a rule's text. An object is wrong if
-    /// no rule referred to it at creation, such as a later overload.
+    /// Returns the object ids of the functions and operators that a rule's action resolves to in `query`, although no
+    /// rule used them when it was created. An example is an overload that was added later.
     fn strangers(&self, query: &Query) -> Result<BTreeSet<u32>> {
         let runtime = Runtime::naming(&self.facts, &self.names);
         let mut collector = Collector::new(&runtime, self.names.catalog());
@@ -108,7 +109,8 @@ impl<'a> BoundRules<'a> {
     fn namesakes(&self) -> BTreeSet<u32> {
         let (catalog, [rules, statement]) =
             (self.names.catalog(), [&*self.texts, self.statement].map(str::to_lowercase));
-        // Treat these operators as used by the statement, because keywords such as IN and LIKE imply them.
+        // Count the operators listed below as used by the user's statement even if its text lacks them, because
+        // keywords such as IN and LIKE imply them.
         let is_said = |name: &str| statement.contains(name) || "<= >= <> !~~* !~".contains(name);
         let functions = catalog.functions().map(|row| (row.oid, &row.name));
         let all = functions.chain(catalog.operators().map(|row| (row.oid, &row.name)));

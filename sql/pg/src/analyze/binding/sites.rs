@@ -50,7 +50,8 @@ impl NameLocations {
         nodes.into_iter().filter_map(Option::take).for_each(|mut node| self.node(&mut node));
     }
 
-    /// Visits a node. Removes the visited parts from the tree, so that [`children`] returns only the rest.
+    /// Records the names in a parse node and its descendants. The parts already handled are removed from the tree, so
+    /// that the generic descent through [`children`] does not visit them again.
     fn node(&mut self, node: &mut Node) {
         let (outer, mut rest) = (self.queries.len(), Vec::new());
         let target = match &*node {
@@ -203,7 +204,7 @@ impl NameLocations {
         }
     }
 
-    /// Visits a DDL statement. The name of the object being defined is not recorded as a site.
+    /// Records the names that a DDL statement refers to, except the name of the object that it defines.
     fn definition(&mut self, node: &mut Node) {
         match node {
             Node::ViewStmt(view) => self.nodes([&mut view.query]),

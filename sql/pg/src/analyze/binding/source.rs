@@ -118,7 +118,7 @@ impl<'a> Source<'a> {
         self.edits.insert((start, end), format!("{before}{new}{behind}"));
     }
 
-    /// Inserts `new` after token `at`, unless it is already present before the next token.
+    /// Inserts the text `new` after token `at`. Does nothing if `new` is already between that token and the next one.
     pub(super) fn append(&mut self, at: usize, new: &str) {
         let Some((_, end)) = self.bytes(at, at) else { return };
         let gap = &self.text[end..self.tokens.get(at + 1).map_or(self.text.len(), |next| next.bytes.start)];

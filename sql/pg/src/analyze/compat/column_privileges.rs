@@ -26,10 +26,11 @@ fn writes(query: &Query) -> impl Iterator<Item = (&Query, &Write)> {
     all.filter_map(|query| Some((query, query.write.as_ref()?)))
 }
 
-/// Stops requiring the INSERT privilege on trailing columns that only receive their defaults, if the statement would
-/// otherwise be refused.
+/// For an INSERT that would otherwise be denied, stops requiring the INSERT privilege on trailing columns that the
+/// statement gives no value for.
 ///
-/// An explicit DEFAULT does need the privilege, and is visible only in the parse tree `source`.
+/// Does nothing if the parse tree `source` has the keyword DEFAULT, because an explicit DEFAULT does need the
+/// privilege.
 pub(crate) fn omit_defaults(query: &mut Query, source: Option<&Node>, names: &AnalyzerCatalog, runtime: &Runtime<'_>) {
     if query.perms.iter().all(|perm| perm.inserted.len() < 2)
         || runtime.authority().is_none_or(|authority| privileges::check(query, names, &*authority).is_ok())
@@ -52,7 +53,8 @@ fn has_default_keyword(statement: &Node) -> bool {
     found
 }
 
-/// Returns the number of the last column of `table` that is assigned something other than its default.
+/// Returns the 1-based position of the last column of `table` for which the INSERT or MERGE supplies a value other than
+/// the column's default.
 fn given_columns(query: &Query, table: u32, names: &AnalyzerCatalog, runtime: &Runtime<'_>) -> Option<usize> {
     let relation = names.catalog().relation(table)?;
     let name = full_name(names.catalog(), relation.namespace, &relation.name)?;
@@ -81,7 +83,7 @@ fn new_value<'a>(row: &'a Query, at: usize, table: &str) -> Option<&'a Expr> {
     }
 }
 
-/// Adds SELECT on the columns that ON CONFLICT DO UPDATE reads from EXCLUDED.
+/// Makes the statement require the SELECT privilege on the columns that ON CONFLICT DO UPDATE reads from EXCLUDED.
 pub(crate) fn add_excluded(query: &mut Query, env: &dyn Env) {
     let mut perms = std::mem::take(&mut query.perms);
     for (_, write) in writes(query) {
@@ -102,7 +104,7 @@ pub(crate) fn add_excluded(query: &mut Query, env: &dyn Env) {
     query.perms = perms;
 }
 
-/// The numbers of the table's columns that are read from EXCLUDED; 0 for the whole row.
+/// Returns the `attnum` of each column that ON CONFLICT DO UPDATE reads from EXCLUDED, with 0 for the whole row.
 fn excluded_columns(write: &Write) -> BTreeSet<i16> {
     let mut read = BTreeSet::new();
     let Some(update) = write.on_conflict.as_ref().and_then(|clause| clause.update.as_deref()) else { return read };

@@ -16,10 +16,11 @@ use crate::{
     runtime::Runtime,
 };
 
-/// If `text` is an SQL EXECUTE, replaces it with the text of the prepared statement. The callback `cover` returns a
-/// runtime that can resolve the names in a text. `read` runs a parsed query, and `compute` an analysed one.
-///
+/// If `text` is `EXECUTE name (…)`, replaces it with the text of that prepared statement, with the arguments inlined.
 /// Fails with 26000 for an unknown statement name, and with 42601 or 42804 for wrong arguments.
+///
+/// The callback `cover` returns a runtime that can resolve the names in a text. `read` runs a parsed query, and
+/// `compute` runs an analysed one.
 pub(crate) fn expand<'a>(
     text: &mut String,
     cover: impl Fn(&str) -> Result<&'a Runtime<'a>>,

@@ -1,15 +1,15 @@
-//! Stops PL/pgSQL from constant-folding pattern operators with the rupg library's implementations, which FlareDB
-//! replaces only later.
+//! Stops the rupg library's PL/pgSQL interpreter from constant-folding `~`, `~*` and ILIKE. It would use its own
+//! ASCII-only operators, before FlareDB can substitute its Unicode-aware versions.
 //!
-//! Functions do not have this problem: FlareDB's replacements are in a schema that is searched before `pg_catalog`.
+//! Functions do not have this problem: FlareDB's versions are in a schema that is searched before `pg_catalog`.
 //! Operators cannot be shadowed like that, because rupg treats two operators with the same signature as ambiguous.
 
 use rupg_sql::token;
 
 use crate::parse::tokens::{Edits, Tokens};
 
-/// Keeps PL/pgSQL from folding `'É' ~* 'é'` with the rupg library's own operator, by adding a call that is not
-/// immutable.
+/// Appends `|| concat('')` to the non-ASCII literal in a pattern match such as `'É' ~* 'é'`. `concat` is not immutable,
+/// so the PL/pgSQL interpreter cannot constant-fold the match with its ASCII-only operator.
 pub(crate) fn protect_patterns(tokens: &Tokens<'_>, edits: &mut Edits) {
     let is_string = |at: usize| tokens.all.get(at).is_some_and(|found| found.kind == token::SCONST);
     for at in (0..tokens.all.len()).filter(|at| is_string(*at) && !tokens.word(*at).is_ascii()) {

@@ -1,8 +1,9 @@
 //! Lets EXPLAIN return rows to PL/pgSQL's INTO, FOR, OPEN and RETURN QUERY. The rupg library's interpreter accepts rows
 //! only from queries.
 //!
-//! So EXPLAIN is replaced by a marker: a query with the same output column that carries the statement's text and is
-//! never run. As in [`super::utility_parameters`], a probe query reveals which names are variables.
+//! So the EXPLAIN is replaced by a placeholder query, which has the same output column and is never run. Its first WITH
+//! query carries the EXPLAIN's text. The second is analysed to find out which names are PL/pgSQL variables, as in
+//! [`super::utility_parameters`].
 //!
 //! ```text
 //!   EXPLAIN SELECT n  →  WITH "…" AS (SELECT 'EXPLAIN SELECT n'), "…" AS (SELECT n) SELECT NULL::text AS "QUERY PLAN"
@@ -28,8 +29,8 @@ use crate::{
 const STATEMENT: &str = "text of EXPLAIN";
 const PROBE: &str = "query of EXPLAIN";
 
-/// Returns the marker query for an EXPLAIN: a placeholder SELECT that carries the EXPLAIN's text through the PL/pgSQL
-/// interpreter. `None` for any other statement. `has_variables` is false for the text of an EXECUTE.
+/// If `text` is an EXPLAIN, returns a placeholder SELECT that carries this text through the PL/pgSQL interpreter.
+/// `has_variables` tells whether the EXPLAIN can refer to PL/pgSQL variables; in a dynamic EXECUTE it cannot.
 pub(crate) fn marker(text: &str, has_variables: bool) -> Option<String> {
     Lexer::new(text).next_token().ok().filter(|first| first.kind == token::EXPLAIN)?;
     let Node::ExplainStmt(explain) = tree(text).ok()? else { return None };

@@ -25,8 +25,8 @@ use crate::{
     },
 };
 
-/// The column alias appended to the expression that computes the SQL text of a PL/pgSQL EXECUTE, so that the expression
-/// can be recognised at run time. One oid follows for each USING argument: its row type, or 0.
+/// The column alias that tags the SQL-string expression of a PL/pgSQL EXECUTE, so that it can be recognised at run
+/// time. One number is appended to the alias for each USING argument: the oid of its row type, or 0.
 const DYNAMIC_STATEMENT: &str = "text of EXECUTE";
 /// The column alias that marks the SQL text expression of an EXECUTE in FOR or OPEN, which opens a cursor.
 const DYNAMIC_CURSOR: &str = "cursor of EXECUTE";
@@ -38,8 +38,8 @@ const MAX_PLAIN_BODIES: usize = 4096;
 pub(crate) const BEFORE_STATEMENT: [&str; 5] = [";", "begin", "then", "else", "loop"];
 
 thread_local! {
-    /// Hashes of the bodies that need no rewriting under any catalog. This saves work, as a body is recompiled per
-    /// catalog.
+    /// The hashes of the PL/pgSQL bodies that are known to need no workaround. A body is recompiled for each catalog
+    /// version, and this set saves examining it again.
     static PLAIN_BODIES: RefCell<BTreeSet<u64>> = const { RefCell::new(BTreeSet::new()) };
 }
 
@@ -129,8 +129,8 @@ pub(crate) fn dynamic_statement(text: &str, parameters: &[u32], env: &dyn Env) -
     edits.apply(text)
 }
 
-/// Returns the outermost queries and expressions of a body. Keywords suggest the start positions; parsing confirms
-/// them.
+/// Returns the outermost SQL statements and expressions in a PL/pgSQL body. Candidates are found by keywords such as
+/// SELECT and RETURN, and kept if they parse.
 fn fragments(tokens: &Tokens<'_>) -> Vec<Fragment> {
     let (mut found, mut at) = (Vec::new(), 0);
     while at < tokens.all.len() {
@@ -167,7 +167,7 @@ fn fragment(tokens: &Tokens<'_>, start: usize, is_statement: bool) -> Option<Fra
     Some(Fragment { tokens: start..end, text, into: clause, tree })
 }
 
-/// Adds the variables of all DECLARE sections.
+/// Adds the variables from all DECLARE sections of a PL/pgSQL body to `scope`.
 fn declare_variables(tokens: &Tokens<'_>, scope: &mut Scope<'_>) {
     for section in (0..tokens.all.len()).filter(|at| tokens.is(*at, &["declare"])) {
         let mut at = section + 1;
@@ -216,8 +216,8 @@ pub(crate) fn name_expression(tokens: &Tokens<'_>, expression: Range<usize>, nam
     }
 }
 
-/// Marks the expressions of each EXECUTE with aliases, so that its statement can be rewritten before the rupg library
-/// parses it.
+/// Tags the SQL-string and USING expressions of each PL/pgSQL EXECUTE with special column aliases. FlareDB recognises
+/// these at run time, and can then rewrite the dynamic SQL before the rupg library parses it.
 fn mark_dynamic_statements(tokens: &Tokens<'_>, scope: &Scope<'_>, edits: &mut Edits) {
     for at in (1..tokens.all.len()).filter(|at| tokens.is(*at, &["execute"]) && precedes_query(tokens, at - 1)) {
         let mut name = if tokens.is(at - 1, &["in", "for"]) { DYNAMIC_CURSOR } else { DYNAMIC_STATEMENT }.to_owned();

@@ -1,9 +1,9 @@
 //! Recovers the original query of a PL/pgSQL statement. The rupg library's interpreter parses statements itself, and
 //! passes on only a query that it has already simplified ("folded") for its own executor.
 //!
-//! That query lacks NOWAIT and SKIP LOCKED, and the unread columns of its subqueries are replaced by NULL, even if a
-//! window or another reader of a WITH query needs them. It may also predate the table locks. So the statement's text is
-//! taken from the call stack and analysed again.
+//! The folded query is not good enough for FlareDB. It lacks NOWAIT and SKIP LOCKED, it may have NULL in place of
+//! subquery columns that are still needed, and it may have been analysed before its tables were locked. So the
+//! statement's text is taken from the PL/pgSQL call stack and analysed again.
 
 use std::{cell::Cell, collections::BTreeMap};
 
@@ -19,15 +19,15 @@ use crate::parse::{
 };
 use crate::{compat::source::scope::strings, parse::tokens::Tokens};
 
-/// Detects whether the rupg library's PL/pgSQL interpreter may just have built a new plan. Plans are cached by memory
-/// address, and a new plan could reuse the address of an old one.
+/// Detects whether the rupg library's PL/pgSQL interpreter may just have built a new plan. FlareDB caches statements by
+/// the memory address of the interpreter's plan, and a new plan could reuse the address of an old one.
 ///
-/// Detection relies on the order of the interpreter's callbacks while planning: it requests the analyser's environment
-/// once, the session twice, and then the catalog generation.
+/// The detector watches for the sequence of callbacks that the interpreter makes while planning: one for the analyser's
+/// environment, two for the session, and then one for the catalog generation.
 #[derive(Default)]
 pub(crate) struct PlanningDetector {
-    /// The number of times that the PL/pgSQL interpreter has requested the session since it last requested the
-    /// analyser's environment. Two or more suggest that it is building a plan.
+    /// The number of callbacks in which the PL/pgSQL interpreter has asked for the session, counted since its last
+    /// callback for the analyser's environment. Two or more suggest that it is building a plan.
     session_requests: Cell<Option<u32>>,
     has_planned: Cell<bool>,
 }
@@ -46,7 +46,8 @@ impl PlanningDetector {
     }
 
     /// Returns whether the PL/pgSQL interpreter may have built a plan since the last call, and resets the detector.
-    /// This call stands in for the last planning callback (`note_generation`), which the interpreter skips for EXECUTE.
+    ///
+    /// Calls `note_generation` first, because for EXECUTE the interpreter omits that last callback of planning.
     pub(crate) fn take(&self) -> bool {
         self.note_generation();
         self.has_planned.take()
@@ -74,7 +75,7 @@ pub(crate) fn call_stack(spi: &dyn Spi) -> Result<String> {
 /// The statement, expression or assignment that the PL/pgSQL interpreter is running, parsed from its source text.
 pub(crate) struct Source {
     pub tree: Node,
-    /// The tree is the value of an assignment, which casts it to the type of its variable.
+    /// True if `tree` is the right-hand side of a PL/pgSQL assignment, and so must be cast to the variable's type.
     is_assigned: bool,
     /// The statement's position in the body, if it is a standalone SQL statement and not part of FOR, PERFORM, EXECUTE
     /// or the like. A standalone statement can return rows only through INTO.
@@ -121,8 +122,9 @@ impl Source {
         Some(Source { tree, is_assigned: kind == "assignment", standalone })
     }
 
-    /// Returns how many rows SELECT INTO must fetch: two with STRICT or in doubt, otherwise one. The call stack omits
-    /// STRICT, so the statement is located in the function's `body` by its line and tokens.
+    /// Returns how many rows a PL/pgSQL SELECT INTO must fetch: two if it may be STRICT (to detect a second row),
+    /// otherwise one. The statement text from the call stack lacks STRICT, so the keyword is looked up in the
+    /// function's `body`.
     pub(crate) fn row_limit(&self, body: &str) -> Option<u64> {
         let place = self.standalone.as_ref().filter(|_| matches!(self.tree, Node::SelectStmt(_)))?;
         let (tokens, own) = (Tokens::new(body), Tokens::new(&place.text));
@@ -138,8 +140,8 @@ impl Source {
             let mut words = statement.iter().map(|at| tokens.word(*at));
             (0..own.all.len()).all(|at| words.any(|word| word == own.word(at)))
         };
-        // Find the statement of the body that matches best. There may be no exact match, because a workaround may have
-        // rewritten the running statement.
+        // Find the statement in the function body that is most like the running one. There may be no exact match,
+        // because FlareDB may have rewritten the body before it was compiled.
         let rank = |statement: &[usize]| {
             (is_on_line(statement), has_tokens(statement), statement.iter().any(|at| tokens.is(*at, &["strict"])))
         };
@@ -209,8 +211,8 @@ pub(crate) fn analyse_again(source: &Source, folded: &Query, env: &dyn Env) -> R
     Ok(is_same.then_some(query))
 }
 
-/// Returns true if the PL/pgSQL interpreter's constant folding has broken the query. That is the case if it removed a
-/// window's sort or partition key, or kept different columns in two references to one WITH query.
+/// Returns true if the PL/pgSQL interpreter's constant folding has replaced a needed column with NULL. This is detected
+/// for a window's sort or partition key, and for a WITH query whose references have kept different columns.
 pub(crate) fn is_damaged(folded: &Query) -> bool {
     let (mut is_damaged, mut with_queries) = (false, BTreeMap::new());
     let is_removed = |target: &Target| target.expr.as_const().is_some_and(|value| value.is_null());

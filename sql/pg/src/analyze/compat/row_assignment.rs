@@ -15,10 +15,12 @@ use crate::{
     runtime::Runtime,
 };
 
-/// The prefix of the column alias. It is followed by the oid of the variable's type.
+/// The prefix of the column alias that tags an expression assigned to a composite PL/pgSQL variable. The oid of the
+/// variable's type follows the prefix.
 const COLUMN_PREFIX: &str = "assignment to row type ";
 
-/// Marks each expression that a PL/pgSQL body assigns to a composite variable with a column alias naming the type.
+/// Finds the assignments to composite variables in a PL/pgSQL body. Tags each assigned expression with a column alias
+/// that names the variable's type, so that the value can be converted to that type at run time.
 pub(crate) fn mark(tokens: &Tokens<'_>, scope: &Scope<'_>, edits: &mut Edits) {
     let row_type = |at: usize| scope.type_of(&tokens.name(at)).filter(|of| types::is_complex(*of));
     for at in (1..tokens.all.len()).filter(|at| tokens.is(at + 1, &[":=", "="]) && tokens.is(at - 1, &BEFORE_STATEMENT))

@@ -40,7 +40,8 @@ pub(crate) struct Argument {
     value: Value,
 }
 
-/// The arguments, keyed by the parts of the name that refers to them: `["$1"]`, `["new", "id"]`, `["new", "*"]`.
+/// The values of a function's variables and parameters. Each key is a name split at its dots: `["$1"]`, `["new",
+/// "id"]`, `["new", "*"]`.
 pub(crate) type Arguments = BTreeMap<Vec<String>, Argument>;
 
 impl Argument {
@@ -57,7 +58,7 @@ impl Argument {
     }
 }
 
-/// Keys the values by `$1`, `$2` and so on.
+/// Builds a map from the parameter names `$1`, `$2`, … to `values`, in order.
 pub(crate) fn numbered(values: Vec<Argument>) -> Arguments {
     values.into_iter().enumerate().map(|(at, value)| (vec![format!("${}", at + 1)], value)).collect()
 }
@@ -70,8 +71,9 @@ pub(crate) fn query_of(text: &str) -> Option<Node> {
 }
 
 /// Returns the probe for a CREATE TABLE AS: a query that is analysed only to find which names are PL/pgSQL variables.
-/// The probe is written on one line if possible. It reads FOUND, so that its row count can be chosen to leave FOUND
-/// unchanged.
+///
+/// The probe is written on one line if possible. It reads the variable FOUND, so that `probe_count` can preserve that
+/// variable's value.
 pub(crate) fn probe(statement: &str) -> Option<String> {
     let (Node::SelectStmt(select), tokens) = (query_of(statement)?, Tokens::new(statement)) else { return None };
     let (start, count) = (tokens.until(0, &["as"]) + 1, tokens.until(0, &[]));
@@ -101,8 +103,8 @@ pub(crate) fn with_probes(body: &str) -> Option<String> {
     edits.apply(body)
 }
 
-/// If `query` is a probe (inserted only to discover variables), returns the row count that leaves PL/pgSQL's FOUND
-/// unchanged: 1 if FOUND is true, else 0. Returns `None` for any other query.
+/// Returns the row count to report for a probe, a query inserted only to find which names are PL/pgSQL variables. The
+/// count is 1 if FOUND is true and else 0, so that the probe does not change FOUND. Returns `None` for any other query.
 pub(crate) fn probe_count(query: &Query, parameters: &[Value]) -> Option<u64> {
     let filter = query.filter.as_ref().filter(|_| query.ctes.iter().any(|cte| cte.name == PROBE))?;
     let found = filter.find(0, &mut |expr, _| value_of(expr, parameters));
@@ -125,8 +127,8 @@ pub(crate) fn reference(node: &Node) -> Option<(i32, Vec<String>)> {
     }
 }
 
-/// Finds the names in `source` that are PL/pgSQL variables, and returns their values. Analysis has turned such names
-/// into parameters of `query`.
+/// Returns the values of the PL/pgSQL variables that the parse tree `source` refers to, by name. `query` is its
+/// analysed form, in which each variable has become a parameter, and `parameters` holds their values.
 pub(crate) fn resolve(mut source: Node, query: &Query, parameters: &[Value]) -> Arguments {
     let (mut names, mut found) = (BTreeMap::<i32, Vec<String>>::new(), Arguments::new());
     each_node(&mut source, &mut |node| names.extend(reference(node)));

@@ -23,7 +23,7 @@ fn operands_of(op: BoolOp, expr: Expr) -> Vec<Expr> {
     }
 }
 
-/// Builds a flattened AND or OR, without redundant constants.
+/// Joins `operands` with AND or OR. Flattens nested operations of the same kind, and simplifies constant operands.
 pub(super) fn connect(op: BoolOp, operands: Vec<Expr>) -> Expr {
     let (decisive, mut kept, mut null) = (op == BoolOp::Or, Vec::new(), None);
     for operand in operands.into_iter().flat_map(|operand| operands_of(op, operand)) {
@@ -42,7 +42,8 @@ pub(super) fn connect(op: BoolOp, operands: Vec<Expr>) -> Expr {
     }
 }
 
-/// Returns the negator of an operator implemented by `function`. `None` if FlareDB has replaced either implementation.
+/// Returns the negator of `operator`, such as `<>` for `=`. `function` is the function that the expression actually
+/// calls. Returns `None` if FlareDB has its own implementation of either operator.
 fn negator(operator: &OperatorRow, function: u32) -> Option<&'static OperatorRow> {
     builtin::operator_by_oid(operator.negator)
         .filter(|row| operator.code == function && row.code != 0 && !overrides::is_replaced(row.code))

@@ -20,7 +20,8 @@ use crate::{
 const MAX_REPEATED_COST: f64 = 10.0;
 /// The maximum nesting of inlined bodies. Each level may multiply the size of the expression.
 const MAX_DEPTH: usize = 8;
-/// `pg_proc.oid` of `text || anynonarray`, `anynonarray || text` and `text || text`, and `pg_operator.oid` of the last.
+/// The `pg_proc` oids of the functions behind `text || anynonarray`, `anynonarray || text` and `text || text`, followed
+/// by the `pg_operator` oid of `text || text`.
 const TEXT_ANY_CONCAT: u32 = 2003;
 const ANY_TEXT_CONCAT: u32 = 2004;
 const TEXT_CONCAT: (u32, u32) = (1258, 654);
@@ -41,7 +42,7 @@ fn candidate<'r>(call: &Func, runtime: &'r Runtime<'_>) -> Option<&'r Function> 
 /// a plan.
 fn only_query(function: &Function, arguments: &[Expr], runtime: &Runtime<'_>) -> Option<Query> {
     let types = Vec::from_iter(arguments.iter().map(|argument| argument.ty));
-    // The defaults of polymorphic parameters get their types only at the call.
+    // Do not inline a polymorphic function that has parameter defaults, because these get their types only at the call.
     let has_open_default = function.nargdefaults > 0 && function.argtypes.iter().any(|of| is_polymorphic(*of));
     let (declared, _) = c_collation::of_routine(function.argtypes.len(), &types);
     if declared.len() != function.argtypes.len() || has_open_default || !runtime.call_scope().tables.is_empty() {
@@ -104,7 +105,8 @@ fn count_uses(expr: &Expr, parameter: usize) -> usize {
     usize::from(expr.kind == ExprKind::Param(parameter)) + inner.sum::<usize>()
 }
 
-/// Replaces the parameters with `arguments`, in an expression that is nested `depth` query levels below them.
+/// Replaces `$1`, `$2`, … in an inlined function body with the call's `arguments`. `depth` is the number of subquery
+/// levels between the call and `expr`.
 fn put_arguments(expr: &mut Expr, depth: usize, arguments: &[Expr]) {
     expr.each_mut(depth, &mut |node, depth| {
         node.location = None;
@@ -167,8 +169,8 @@ impl ConstantFolder<'_> {
     }
 }
 
-/// Returns the LATERAL subquery that can replace a function in FROM. It may read tables that the statement has not
-/// locked yet.
+/// Inlines a set-returning SQL function in FROM: returns its body as a LATERAL subquery, or `None` if it cannot be
+/// inlined. The subquery may read tables that the statement has not locked yet.
 pub fn inline_set_function(relation: &Relation, runtime: &Runtime<'_>) -> Result<Option<Query>> {
     let calls = relation.function.as_ref().filter(|from| !from.ordinality).map(|from| &from.calls[..]);
     let Some([(Expr { kind: ExprKind::Func(call), .. }, _)]) = calls else { return Ok(None) };

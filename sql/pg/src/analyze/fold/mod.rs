@@ -135,8 +135,9 @@ impl<'a> ConstantFolder<'a> {
                 link.test.iter_mut().try_for_each(|test| self.fold(test))?;
                 self.query(&mut link.query)?;
             }
-            // Inside an array cast, a subscript or a field assignment, `CaseTest` stands for an array element or the
-            // old value. It must not be replaced with the operand of an enclosing CASE.
+            // `CaseTest` is normally the placeholder for the operand of a CASE. In an array cast, a subscript or a
+            // field assignment it means an array element or the old value instead, so do not substitute a CASE operand
+            // there.
             ExprKind::ArrayCoerce { arg, element, .. } => {
                 self.fold(arg)?;
                 self.with_case_operand(None, |folder| folder.fold(element))?;

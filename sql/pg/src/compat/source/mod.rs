@@ -25,8 +25,8 @@ use crate::{
 };
 
 impl ParsedStatement {
-    /// Applies the workarounds that edit SQL text. Returns the reparsed statement and the edits, or `None` if the
-    /// statement needs none.
+    /// Edits this statement's SQL text to work around the rupg library's differences from PostgreSQL 15. Returns the
+    /// reparsed statement and the edits, or `None` if no edit is needed.
     pub(crate) fn corrected<E: Env>(
         &self,
         parameters: &[u32],
@@ -47,8 +47,8 @@ impl ParsedStatement {
     }
 }
 
-/// Returns the parts of a statement to search: the queries inside CREATE VIEW, CREATE TABLE AS, CREATE RULE or CREATE
-/// FUNCTION, or else the statement itself.
+/// Returns the parts of a statement that may need a workaround: the queries inside CREATE VIEW, CREATE TABLE AS, CREATE
+/// RULE or CREATE FUNCTION, or else the statement itself.
 fn queries(statement: &mut Node) -> Vec<&mut Node> {
     match statement {
         Node::ViewStmt(view) => view.query.iter_mut().collect(),
@@ -59,8 +59,13 @@ fn queries(statement: &mut Node) -> Vec<&mut Node> {
     }
 }
 
-/// Returns true if the statement may need a workaround that edits its text. That is so if it has a function in FROM, a
-/// `*` or a call in VALUES, or DEFAULT in DO UPDATE. References to row variables are not considered here.
+/// Returns true if the statement's text may have to be edited for the rupg library, because it has one of these:
+///
+/// - a function in FROM;
+/// - `row.*` or a function call in VALUES;
+/// - DEFAULT in ON CONFLICT DO UPDATE.
+///
+/// References to row variables are not considered here.
 pub(crate) fn has_candidates(statement: &mut Node) -> bool {
     let mut found = false;
     for query in queries(statement) {
@@ -225,7 +230,8 @@ impl Walk<'_> {
         self.scope.queries.truncate(queries);
     }
 
-    /// Walks an item of ORDER BY, GROUP BY or DISTINCT ON, where a bare name may refer to an output column.
+    /// Collects the text edits for an item of ORDER BY, GROUP BY or DISTINCT ON. A bare name that refers to an output
+    /// column in `targets` is left alone.
     fn key(&mut self, key: &mut Node, targets: &List) {
         let is_output = |name: &str| {
             targets.iter().any(|it| matches!(it, Some(Node::ResTarget(target)) if target.name.as_deref() == Some(name)))

@@ -1,7 +1,7 @@
 //! The relations and column names that an expression can see, derived from the parse tree and the catalog.
 //!
-//! The workarounds cannot generally get these names from the analyser: it fails on a statement that has not been
-//! rewritten yet, and it would need to know PL/pgSQL's variables.
+//! FlareDB needs these names to edit SQL text before the rupg library analyses it. It cannot ask the analyser for them,
+//! because the analyser may fail on the unedited text, and does not know PL/pgSQL's variables.
 
 use rupg_analyze::{Env, Params, Target, Variable, Variables, figure_colname, types};
 use rupg_pgcatalog::builtin::{self, ProcRow};
@@ -11,13 +11,13 @@ use rupg_types::oid;
 /// Column names in order. `None` stands for any number of unknown columns.
 pub(crate) type Columns = Vec<Option<String>>;
 
-/// A row that a function or a rule provides: an argument, a record variable, NEW or OLD.
+/// A row-valued name that does not come from FROM: a function argument, a record variable, or NEW or OLD.
 #[derive(Clone)]
 pub(crate) struct RowVariable {
     pub name: String,
     pub columns: Columns,
-    /// True if the rupg library itself expands `name.*` in select lists and in `ROW()`, so that no workaround is needed
-    /// there.
+    /// True if the rupg library can expand `name.*` for this variable in select lists and in `ROW()`, so that FlareDB
+    /// need not spell out the fields there.
     pub is_expandable: bool,
 }
 
@@ -78,7 +78,8 @@ fn calls(function: &RangeFunction) -> impl Iterator<Item = (&Node, &List)> {
     })
 }
 
-/// Returns `item` if it is called `name`, or else the member of that name if `item` is a join without an alias.
+/// Returns the FROM item called `name`: either `item` itself or, if `item` is a join without an alias, one of the items
+/// that it joins.
 fn find<'n>(item: &'n Node, name: &str) -> Option<&'n Node> {
     let is_named = match (alias(item), item) {
         (Some(alias), _) => alias.aliasname.as_deref() == Some(name),
@@ -257,8 +258,8 @@ impl<'a> Scope<'a> {
         columns.chain(function.ordinality.then(|| Some("ordinality".to_owned()))).collect()
     }
 
-    /// Returns whether a call yields a scalar or a row, and its column names. The function's name suffices if all its
-    /// overloads agree. Otherwise the call is analysed.
+    /// Returns whether a function call in FROM yields a scalar or a row, and its column names. If all overloads with
+    /// that name have the same result shape, that shape is used. Otherwise the call is analysed to find the overload.
     fn shape(&self, (call, definitions): (&Node, &List)) -> Shape {
         if !definitions.is_empty() {
             let name = |column: &Option<Node>| match column {

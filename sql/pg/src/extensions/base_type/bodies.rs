@@ -23,7 +23,8 @@ thread_local! {
     static LAST: RefCell<Option<(Arc<Catalog>, Arc<Catalog>)>> = const { RefCell::new(None) };
 }
 
-/// Returns the catalog from which PL/pgSQL compiles functions, with the casts added to their bodies.
+/// Returns the catalog from which the PL/pgSQL interpreter compiles functions. In its function bodies, string literals
+/// that are assigned to an extension's type, such as `hstore`, have an explicit cast.
 pub(crate) fn for_interpreter(catalog: &Arc<Catalog>) -> Arc<Catalog> {
     if installed(catalog).all(|base| base.is_text) {
         return Arc::clone(catalog);
@@ -63,7 +64,8 @@ fn typed_body(function: &Function, catalog: &Catalog) -> String {
     body
 }
 
-/// Returns the typed replacement for a literal at the end of a statement. `before` holds all earlier words of the body.
+/// If a string `literal` at the end of a PL/pgSQL statement is assigned or returned as an extension's type, returns an
+/// expression that gives it that type. `before` holds the body's words up to the literal.
 fn typed(literal: &str, before: &[&str], returns: u32, catalog: &Catalog) -> Option<String> {
     let cast = |of: u32| {
         let row = catalog.type_by_oid(of).filter(|_| is_distinct(of))?;

@@ -1,8 +1,9 @@
 //! The catalog rows that present an extension-defined type to the analyser.
 //!
-//! In the catalog, every base type is a domain over `text`, which gives it a name, an array type and dependencies. A
-//! text-like type stays such a domain. Any other type gets a second row that shadows the domain's. That row is an enum,
-//! so that values can be sorted, and is in the string category, so that casts are accepted until `lower` checks them.
+//! Each such type is stored as a domain over `text`, which gives it a name, an array type and dependencies. For a
+//! text-like type such as `citext`, that is all. Any other type gets a second `pg_type` row that hides the domain's.
+//! That row declares an enum, so that the analyser allows sorting. It is also in the string category, so that the
+//! analyser allows casts, which the `lower` pass checks later.
 //!
 //! This module relies on details of `rupg-pgcatalog`, whose version is pinned. The scripts in `tests/psql` cover each
 //! detail.
@@ -22,11 +23,11 @@ use crate::{
     parse::parsed::{not_yet, parse},
 };
 
-/// The offset from a type's oid to spare oids in the same object's range. They are used for the type's extra catalog
-/// entries and operators.
+/// The offset from an extension type's oid to some unused oids reserved for the same object. These are given to the
+/// type's operators and to its auxiliary `pg_type` rows.
 const SPARE_OIDS: u32 = 900;
-/// `pg_proc.oid` of `enum_in`. The function is only stable, so the rupg library does not constant-fold casts to the
-/// type.
+/// The oid of `enum_in`, which is declared as the input function of extension types. It is STABLE, not IMMUTABLE, so
+/// the rupg library does not constant-fold casts to these types.
 const ENUM_IN: u32 = 3506;
 /// `pg_proc.oid` of `enum_out`.
 const ENUM_OUT: u32 = 3507;
@@ -42,7 +43,8 @@ pub(crate) fn declared(node: &Node) -> Option<(&'static BaseType, Node)> {
     Some((found, parse(&format!("CREATE DOMAIN {name} AS pg_catalog.text")).ok()?.pop()?.node))
 }
 
-/// Registers the domain that a statement from [`declared`] has just created as a base type.
+/// Records that the domain just created in `catalog` emulates the extension type `base`. Called after the CREATE DOMAIN
+/// that [`declared`] returns has run.
 pub(crate) fn install(base: &'static BaseType, catalog: &Catalog) -> Result<()> {
     let object = crate::oids::object_of(catalog.next_oid());
     let made = catalog.types().find(|row| row.name == base.name && crate::oids::object_of(row.oid) == object);
@@ -60,8 +62,8 @@ pub(crate) fn install(base: &'static BaseType, catalog: &Catalog) -> Result<()> 
     Ok(())
 }
 
-/// Adds to `all` the extra entries that emulate the catalog's extension-defined types, such as their operators. As a
-/// side effect, may replace the types registered with the rupg library on this thread.
+/// Adds the entries that emulate the catalog's extension-defined types, such as their operators, to the rupg library's
+/// list of types `all`. May also replace the types that are registered with rupg on this thread.
 pub(crate) fn complete(all: &mut Vec<SessionType>, catalog: &Catalog) {
     if installed(catalog).next().is_none() {
         return;
@@ -98,9 +100,11 @@ fn prepared(stored: &str, catalog: &Catalog) -> Result<String> {
     node::write(&expr)
 }
 
-/// Returns a type entry that hides the domain with which an extension-defined type is emulated. The rupg library has no
-/// entry kind for this, so the entry is declared as the array type of a dummy domain. rupg copies its row from the
-/// template that [`install`] added.
+/// Returns a type entry with the oid of `row`, the domain that emulates an extension's type, so that the analyser does
+/// not see the domain.
+///
+/// The rupg library has no kind of entry for this purpose. So it is declared as the array type of a dummy domain, which
+/// makes rupg copy its `pg_type` row from the template that [`install`] added.
 fn hiding(row: &Type) -> SessionType {
     let rows = NewDomainRows {
         oid: row.oid + SPARE_OIDS + 2,
@@ -138,8 +142,9 @@ fn comparisons(row: &Type, base: &BaseType) -> impl Iterator<Item = SessionType>
     })
 }
 
-/// Returns a fake function with oid 0, which is what all user-defined types have as their `typmodin`. It lets the
-/// analyser accept a single-number modifier, as in `vector(3)`, by parsing it like that of `bit`.
+/// Returns a fake `typmodin` function, so that the analyser accepts a type modifier such as that of `vector(3)`. It
+/// parses the modifier like that of `bit(n)`. Its oid is 0, because the rupg library records 0 as the `typmodin` of
+/// every user-defined type.
 fn modifier_input() -> SessionType {
     SessionType::Function(builtin::SessionFunction {
         oid: 0,

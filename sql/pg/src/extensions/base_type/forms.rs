@@ -47,7 +47,8 @@ pub(crate) fn fit(of: u32, mut value: Value, type_mod: i32) -> Result<Value> {
     Ok(value)
 }
 
-/// Parses a value of any type, using the extensions' own input functions for their types nested in it.
+/// Parses the text form of a value of any type. Values of extension-defined types, also inside arrays and rows, are
+/// parsed by the extension's own input function.
 pub(crate) fn input(of: u32, text: &str, type_mod: i32, session: &dyn Session) -> Result<Value> {
     if !needs_own_input(of, session) {
         crate::parse::number_syntax::check_input(of, text, session)?;

@@ -153,8 +153,8 @@ impl Pass<'_> {
                 (Function::Replace, &mut call.args)
             }
             ExprKind::Func(call) => {
-                // Turn the regex operator into a plain function call. Its function is replaced below, and the rupg
-                // library would undo that when it negates the operator, which it looks up by oid.
+                // Make a regex operator a plain function call, because its function is about to be replaced. If it
+                // stayed an operator, negating it in the rupg library would bring back a built-in function.
                 if MATCHES.contains(&operator_name(call.oid)) {
                     call.form = FuncForm::Call;
                 }
@@ -225,8 +225,8 @@ impl Pass<'_> {
             if !items(query).any(|item| item.target == at) {
                 continue;
             }
-            // Look through implicit casts, which a set operation adds to a branch's targets after the branch's sort
-            // operators were chosen.
+            // Look through implicit casts. A UNION, INTERSECT or EXCEPT may have added one to this output column, but
+            // the query still sorts by the value before the cast.
             let sorted = query.targets[at].expr.strip_implicit();
             if !self.needs_key(sorted) {
                 continue;
@@ -241,8 +241,8 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// Adds a sort key column for each extension-typed column to the branches of a UNION, INTERSECT or EXCEPT, and
-    /// makes the operations compare the sort keys.
+    /// Makes a UNION, INTERSECT or EXCEPT compare the columns of extension-defined types by their sort keys. Each
+    /// branch gets one extra output column per such column, which computes the key.
     fn set_operation(&self, query: &mut Query) -> Result<()> {
         let Some(op) = &mut query.set_op else { return Ok(()) };
         for (at, (of, _)) in op.columns.clone().into_iter().enumerate() {

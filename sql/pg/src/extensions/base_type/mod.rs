@@ -57,7 +57,7 @@ pub(crate) struct BaseType {
     pub canonical: fn(&str) -> Result<String>,
     /// The rules for the type modifier, if the type takes one.
     pub modifier: Option<Modifier>,
-    /// The casts from non-string types.
+    /// The casts to this type from other types, except from string types.
     pub casts_from: &'static [Cast],
     /// The casts to non-string types. Functions that build JSON use the cast to `json`.
     pub casts_to: &'static [Cast],
@@ -132,8 +132,8 @@ pub(crate) fn lower(query: &mut Query, catalog: &Catalog) -> Result<()> {
     if installed(catalog).next().is_some() { lower::query(query, catalog) } else { Ok(()) }
 }
 
-/// Rewrites the uses of extension-defined types in a standalone expression, as `retype` and `lower` do for a query. The
-/// expression is a domain's CHECK or a trigger's WHEN, so it has no subqueries.
+/// Rewrites a standalone expression so that it handles extension-defined types correctly, as `retype` and `lower` do
+/// for a query. The expression is a domain's CHECK or a trigger's WHEN condition, so it has no subqueries.
 pub(crate) fn prepare(expr: &mut Expr, catalog: &Catalog) -> Result<()> {
     if installed(catalog).next().is_none() {
         return Ok(());
@@ -182,7 +182,8 @@ fn operator_name(function: u32) -> &'static str {
     builtin::operators().iter().find(|row| row.code == function).map_or("", |row| row.name)
 }
 
-/// Returns the name of the function's operator if extension types redefine it: a comparison or pattern match.
+/// If `function` implements a built-in comparison or pattern-matching operator, returns that operator's name. These are
+/// the operators of which extension types have their own versions.
 pub(crate) fn own_operator(function: u32) -> Option<&'static str> {
     Some(operator_name(function))
         .filter(|name| [&COMPARISONS[..], &LIKES, &MATCHES].iter().any(|all| all.contains(name)))

@@ -4,9 +4,9 @@
 //!   c IN ('a', 'b')      coalesce(c, '') = 'a'      SELECT c UNION SELECT 'a'      replace(c, 'a', 'b')
 //! ```
 //!
-//! The analyser treats `citext` as a domain, and resolves a domain next to a literal to its base type. This pass works
-//! bottom-up. An expression that becomes `citext` again is wrapped in a marked cast to `text`, which its parent either
-//! removes or keeps.
+//! FlareDB emulates `citext` as a domain, and the analyser resolves a mix of a domain and a literal to the base type
+//! `text`. This pass corrects that bottom-up. An expression that becomes `citext` again is wrapped in a temporary cast
+//! to `text`, which its parent removes if it can accept `citext`.
 
 use rupg_analyze::{Case, CastForm, Expr, ExprKind, Query, Relation, SetOp, SubLinkKind, types};
 use rupg_pgcatalog::builtin::{self, ProcRow};
@@ -40,8 +40,8 @@ pub(crate) fn mark_casts(node: &mut Node) {
     }
 }
 
-/// Restores the `citext` types in a query. `declared` holds the parameter types given by the client. If it is `None`,
-/// all parameters count as explicitly typed.
+/// Changes `text` back to `citext` in a query wherever PostgreSQL would have chosen `citext`. `declared` holds the
+/// parameter types given by the client. If it is `None`, all parameters count as explicitly typed.
 pub(super) fn query(query: &mut Query, declared: Option<&[u32]>) {
     Pass { declared, ..Pass::default() }.query(query);
     visit_mut(query, &mut |query| query.exprs_mut().into_iter().for_each(remove_marks));
@@ -131,7 +131,8 @@ struct Pass<'a> {
     declared: Option<&'a [u32]>,
     /// The column types in scope, indexed by query level (innermost last), relation and column.
     levels: Vec<Vec<Vec<u32>>>,
-    /// The column types of the subquery in `x IN (SELECT …)` or the like, while its comparison is being retyped.
+    /// The column types of the subquery in `x IN (SELECT …)`, ANY or ALL. Set while the comparison with `x` is being
+    /// visited.
     tested: Vec<u32>,
     /// The oid of `citext`, if the operand of the innermost CASE was retyped to it.
     operand: Option<u32>,
@@ -198,8 +199,8 @@ impl Pass<'_> {
         each_operation(op, &mut |op| self.inner_operation(op, &query.relations));
     }
 
-    /// Gives a column of a nested set operation the type `citext` if its own branches have that type, even if the
-    /// enclosing operation yields `text`. Such a mix is unsupported, and this lets the `lower` pass detect and reject
+    /// Gives a column of a nested UNION, INTERSECT or EXCEPT the type `citext` if all its typed branches have that
+    /// type. If the enclosing operation yields `text`, the `lower` pass can then detect this unsupported mix and reject
     /// it.
     fn inner_operation(&self, op: &mut SetOp, relations: &[Relation]) {
         let mut members = Vec::new();
@@ -233,9 +234,8 @@ impl Pass<'_> {
         Some(citext)
     }
 
-    /// Converts an operator's operands to `citext`, like `unify`, but only if one of them was retyped or is a domain
-    /// over `citext`. The analyser handles a plain `citext` operand correctly, so a `text` operand next to it is
-    /// intended.
+    /// Converts an operator's operands to `citext` with `unify`, if the analyser may have chosen `text` by mistake.
+    /// That is possible only if an operand was changed to `citext` by this pass, or is a domain over `citext`.
     fn unify_operands(&self, exprs: Vec<&mut Expr>) -> Option<u32> {
         let is_domain = |inner: &Expr| exactly(element(inner.ty).unwrap_or(inner.ty)).is_none();
         exprs.iter().any(|expr| expr.typmod == MARKED || hidden(expr).is_some_and(is_domain)).then_some(())?;
@@ -275,8 +275,8 @@ impl Pass<'_> {
         self.unify(results)
     }
 
-    /// Restores `citext` in one expression node, after its children have been processed. Returns the oid of `citext` if
-    /// the node's result has that type.
+    /// Changes one expression node from `text` back to `citext` if PostgreSQL would choose that type. Its children must
+    /// have been processed. Returns the oid of `citext` if the node's result has that type.
     fn node(&self, expr: &mut Expr) -> Option<u32> {
         match &mut expr.kind {
             ExprKind::Var(var) => {
@@ -293,8 +293,8 @@ impl Pass<'_> {
                 None
             }
             ExprKind::Coalesce(args) | ExprKind::MinMax { args, .. } => self.unify(args.iter_mut().collect()),
-            // Skip the array that stands for an IN list (it has no source location): it is typed together with the left
-            // operand of IN.
+            // Handle only an explicit `ARRAY[…]` here. The array that the analyser builds for an IN list has no source
+            // location, and gets its type together with the left operand of IN.
             ExprKind::Array { element, elements, .. } if expr.location.is_some() => {
                 self.unify(elements.iter_mut().collect()).inspect(|citext| *element = *citext)
             }

@@ -1,5 +1,5 @@
-//! The functions that implement the casts, comparisons and sorts of extension-defined types. `lower` inserts their
-//! calls. Each function works for all such types.
+//! The helper functions that cast, compare and sort values of extension-defined types at run time. The module `lower`
+//! inserts calls of them into queries. Each function works for all such types.
 
 use std::{cmp::Ordering, sync::Once};
 
@@ -56,7 +56,7 @@ pub(in crate::extensions) const FUNCTIONS: [(&str, Body); 12] = [
 ];
 
 impl Function {
-    /// Returns the helper function's oid. It lies in the oid range of an object id that no real object ever gets.
+    /// Returns the helper function's `pg_proc` oid, which comes from a reserved range that no real object uses.
     pub(super) fn oid(self) -> u32 {
         oids::of_object(MAX_OBJECTS - 2).start + self as u32
     }
@@ -88,7 +88,8 @@ fn value_at(arguments: &[Value], at: usize) -> Value {
     arguments.get(at).cloned().unwrap_or(Value::Null)
 }
 
-/// The type of the sort keys of a type's values.
+/// Returns the type by which values of the type `of` are sorted: `text` for an extension-defined type, `text[]` for an
+/// array of one, and otherwise `of` itself.
 pub(super) fn key_type(of: u32) -> u32 {
     within(of).map_or(of, |_| if element(of).is_some() { oid::TEXT_ARRAY } else { oid::TEXT })
 }
@@ -121,8 +122,8 @@ fn cast(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     }
 }
 
-/// Returns the type of a value of type `of` after [`Function::Json`] has converted it: `json` or `json[]` if the type
-/// has a cast to `json`, otherwise `of` itself.
+/// Returns the result type of [`Function::Json`] for an argument of the type `of`. That is `json` for an extension type
+/// with a cast to `json`, `json[]` for an array of one, and otherwise `of` itself.
 pub(super) fn json_type(of: u32) -> u32 {
     let cast = within(of).and_then(|(base, _)| declared_cast(base, oid::JSON));
     cast.map_or(of, |_| if element(of).is_some() { oid::JSON_ARRAY } else { oid::JSON })

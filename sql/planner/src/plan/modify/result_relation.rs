@@ -118,8 +118,8 @@ impl ResultRelation {
         Ok(prepared.get_or_init(|| new))
     }
 
-    /// Prepares one of the relation's tables for writing. `names` must contain the triggers of this version of the
-    /// table.
+    /// Prepares `table`, which is the target table or one of its partitions or children, for writing. The catalog
+    /// `names` must contain the triggers of this version of the table.
     pub fn prepare(&self, table: &Table, names: &Arc<AnalyzerCatalog>) -> SqlResult<ResultTable> {
         let (named, oid) = (self.table.as_ref().unwrap_or(table), pg::oids::oid_of(table.id));
         let positions =

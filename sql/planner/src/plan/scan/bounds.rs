@@ -46,7 +46,7 @@ pub struct IndexBounds {
     pub columns: Arc<[KeyType]>,
     /// The values that equalities give for the leading columns.
     pub equal: Vec<KeyValues>,
-    /// The bounds of the first column after `equal`.
+    /// The range conditions on the first index column that follows the columns with equalities (`equal`).
     pub range: Vec<KeyBound>,
     /// Whether the first column after `equal` is an enum that is scanned with one span per label.
     pub is_by_label: bool,
@@ -73,8 +73,8 @@ pub enum KeyBound {
     /// `column < value` or another inequality, as given by the strategy. With several values it is a row comparison
     /// such as `(a, b) > (x, y)`, which also bounds the next columns.
     Compare(Strategy, Vec<Scalar>),
-    /// Like `Compare`, for a comparison between different date/time types. The value is the converted bound from
-    /// [`pg::operators::datetime_bound`], and is ignored if the conversion overflows.
+    /// A comparison of the column with a value of a different date/time type. The value is converted by
+    /// [`pg::operators::datetime_bound`]. If that overflows, the bound is ignored.
     Datetime(Strategy, Scalar),
     /// An inclusive bound at the least restrictive of the values, such as `column >= least(x, y)`. Keyset pagination
     /// conditions produce it.
@@ -95,8 +95,8 @@ pub enum Spans {
     Ranges(Vec<KeyRange>),
 }
 
-/// One end of a key range. It lies just before or just after all keys that consist of the equality columns followed by
-/// `suffix`.
+/// The start or end of a key range of an index scan. It lies just before or just after all keys that begin with the
+/// values of the equality conditions, followed by `suffix`.
 struct SpanBoundary {
     is_start: bool,
     is_inclusive: bool,
@@ -209,8 +209,8 @@ fn label_keys(column: &KeyType) -> SqlResult<Vec<(usize, BytesMut)>> {
     Ok(keys)
 }
 
-/// Returns one pair of key range ends for each label of the enum `columns[0]` that can satisfy `bounds`. If `bounds` is
-/// empty, there is also a range for NULL.
+/// Returns the start and end of one key range for each label of the enum column `columns[0]` that can satisfy `bounds`.
+/// If `bounds` is empty, there is also a range for NULL.
 fn label_cuts(
     bounds: &[KeyBound],
     columns: &[KeyType],
@@ -225,8 +225,8 @@ fn label_cuts(
             values.iter().map(|value| value.eval(environment)).collect::<pg::Result<_>>()?;
         let Some(border) = column.label_position(&values[0]) else { return Ok(Vec::new()) };
         labels.retain(|(position, _)| *position == border || strategy.accepts(position.cmp(&border)));
-        // Where the label equals the bound's first value, the later columns of a row comparison decide. So apply the
-        // whole bound to that label's range.
+        // In a row comparison such as `(e, x) > ('b', 5)` on an enum column, the later columns matter only for rows
+        // with the label `'b'`. So narrow only that label's key range by the whole comparison.
         if let Some((_, cuts)) = labels.iter_mut().find(|(position, _)| *position == border) {
             compare(*strategy, values, columns, cuts)?;
         }
@@ -316,7 +316,8 @@ impl IndexBounds {
         equal.chain(range).collect()
     }
 
-    /// Computes the spans for the current parameters and outer registers. Passes on expression errors.
+    /// Computes the key ranges or single keys to read, for the current parameters and outer columns. Fails if
+    /// evaluating a bound does.
     pub fn spans(&self, environment: &mut dyn Environment) -> SqlResult<Spans> {
         Ok(match self.unspread_spans(environment)? {
             Spans::Ranges(ranges) if self.shards.is_sharded() && self.equal.is_empty() && !self.is_unbounded() => {

@@ -50,11 +50,11 @@ pub struct TermSearch {
     pub index: Arc<IndexCodec>,
     /// The position of the searched column or expression in the index definition.
     pub key: usize,
-    /// The kind of terms that the searched key has.
+    /// The kind of terms that the inverted index extracts from the searched column or expression.
     pub kind: TermKind,
     /// The `pg_type.oid` of the searched column or expression.
     pub key_type: u32,
-    /// The operator's name. Terms of this `kind` must support it.
+    /// The name of the SQL operator to search with, such as `@>`. The index's `kind` of terms must support it.
     pub operator: &'static str,
     /// The operator's right operand, from which the search terms are extracted at run time.
     pub operand: Scalar,
@@ -67,7 +67,8 @@ pub struct TermSearch {
 pub enum KeySpans {
     /// The rows with these `ctid`s. They are hashes, so the executor must search for the matching row keys.
     Locators(Vec<Locator>),
-    /// The rows within the spans of a secondary index, or of the primary key (`None`).
+    /// The rows within these key ranges of an index. The first field is the secondary index, or `None` for the primary
+    /// key.
     Index(Option<Arc<IndexCodec>>, Spans),
     /// The intersection of two or more parts.
     And(Vec<KeySpans>),
@@ -76,7 +77,7 @@ pub enum KeySpans {
 }
 
 impl KeySet {
-    /// Returns the parts that are neither AND nor OR.
+    /// Returns the leaves of this AND/OR tree: its individual index and `ctid` searches.
     pub fn leaves(&self) -> Vec<&KeySet> {
         match self {
             KeySet::And(parts) | KeySet::Or(parts) => parts.iter().flat_map(KeySet::leaves).collect(),
@@ -93,7 +94,8 @@ impl KeySet {
         }
     }
 
-    /// Evaluates the set for the current parameters and outer registers. `None` means that it excludes no row.
+    /// Evaluates the set's expressions for the current parameters and outer columns. Returns `None` if the set turns
+    /// out to match every row.
     pub fn resolve(&self, table: &Table, environment: &mut dyn Environment) -> SqlResult<Option<KeySpans>> {
         Ok(match self {
             KeySet::Index(bounds) => {

@@ -17,8 +17,8 @@ pub struct KeyType {
     base: ColumnType,
     /// How the values are encoded in keys.
     pub encoding: KeyColumn,
-    /// The representative type ([`operators::order_class`]) of the search values that this column can be compared with.
-    /// For case-insensitive text it is `text`.
+    /// The OID that identifies the family of types whose values can be searched for in this column; see
+    /// [`operators::order_class`]. For case-insensitive text it is the OID of `text`.
     pub class: u32,
     /// Set if the keys hold only this many leading characters of a text.
     pub kept_characters: Option<usize>,
@@ -79,7 +79,7 @@ impl KeyType {
         }
     }
 
-    /// Returns whether equal values have equal keys.
+    /// Returns whether equal values always have the same index key, so that the index can serve equality lookups.
     pub fn has_equality(&self) -> bool {
         self.column_type != PgType::Bpchar.plain() || self.encoding.trims_blanks()
     }
@@ -108,7 +108,8 @@ impl KeyType {
         self.kept_characters.is_none() && !self.is_canonical && !self.is_sort_key()
     }
 
-    /// Appends the key of a non-NULL value of [`KeyType::class`] to `out`.
+    /// Appends the index key encoding of `value` to `out`. The value must be non-NULL, and of the type family
+    /// [`KeyType::class`]. Returns whether the key represents the value exactly, or how it deviates.
     pub(super) fn encode(&self, value: Value, out: &mut BytesMut) -> SqlResult<Placement> {
         let Some((value, mut placement)) = self.fit(value) else { return Ok(Placement::BelowAll) };
         let datum = match value {

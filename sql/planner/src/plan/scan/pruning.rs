@@ -1,6 +1,7 @@
-//! Chooses the partitions that can have rows for a scan's conditions (manual, 5.11.4).
+//! Partition pruning: chooses the partitions that can hold rows for a scan's conditions (PostgreSQL manual, 5.11.4).
 //!
-//! The planner prunes by the constants. Each start of an [`crate::plan::Append`] prunes again, with all values known.
+//! The planner prunes with the constant values. An [`crate::plan::Append`] prunes again each time it starts, when
+//! parameters and outer columns are known too.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ pub struct Pruning {
     pub bounds: Arc<PartitionBounds>,
     /// The conditions on the partition key. Every wanted row satisfies all of them.
     pub steps: Vec<PruningStep>,
-    /// For each branch, its position in [`PartitionBounds::partitions`].
+    /// For each input of the Append node, the position of its partition in [`PartitionBounds::partitions`].
     pub branches: Vec<usize>,
 }
 
@@ -28,8 +29,8 @@ pub struct Pruning {
 pub enum PruningStep {
     /// The partition key satisfies `key = value`, `key < value` or another comparison, as given by the strategy.
     Compare(usize, Strategy, Scalar),
-    /// Like `Compare`, for a comparison between different date/time types. The value is the converted bound from
-    /// [`pg::operators::datetime_bound`], and is ignored if the conversion overflows.
+    /// A comparison of the partition key with a value of a different date/time type. The value is converted by
+    /// [`pg::operators::datetime_bound`]. If that overflows, the condition prunes nothing.
     Datetime(usize, Strategy, Scalar),
     /// The partition key equals an element of the array: `key = ANY (array)`.
     Elements(usize, Scalar),
@@ -58,7 +59,8 @@ impl Pruning {
         self.steps.iter().flat_map(PruningStep::scalars).collect()
     }
 
-    /// Returns the ascending positions of the branches that can have matching rows. Passes on expression errors.
+    /// Returns the positions of the partitions (Append inputs) that can have matching rows, in ascending order. Fails
+    /// if evaluating a condition's value does.
     pub fn surviving(&self, environment: &mut dyn Environment) -> SqlResult<Vec<usize>> {
         environment.runtime().activate();
         let matches = self.matching(&self.steps, Vec::new(), &mut |value| value.eval(environment).map(Some))?;

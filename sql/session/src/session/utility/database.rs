@@ -69,8 +69,8 @@ impl Session {
             return Err(denied(format!("permission denied to copy database \"{}\"", template.name)));
         }
         self.change_schema(SchemaStatement::Database(statement), true).await?;
-        // Require the template to be unused only if it has data. Tools connect to the empty `template1` to create
-        // databases.
+        // Other sessions must leave the template only if it has tables or sequences. Tools often stay connected to the
+        // empty `template1` while they create databases.
         let known = self.catalog.of(template.id);
         if known.tables().next().is_some() || known.sequences().next().is_some() {
             let in_use = |error: SqlError| match error.sqlstate {

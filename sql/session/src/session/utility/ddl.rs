@@ -58,7 +58,8 @@ fn dispatch(parsed: &pg::ParsedStatement, sql: &str, database: &str) -> SqlResul
             return Ok(ClassifiedStatement::Command(Command::CreateAs(create.into())));
         }
         Some(Utility::Ddl(ddl)) => {
-            // The fast-path compiler also parses a table's expressions, so they get the same nesting limits as a query.
+            // Apply a query's limits on operator chains, because a table's expressions (such as defaults) are later
+            // parsed by the same code as queries.
             operator_chains::check_text(sql, 1)?;
             shared(WithText { statement: *ddl, sql: sql.to_owned() })
         }

@@ -123,8 +123,8 @@ impl Session {
         }
         let query = snapshot.query_of(table.id);
         let query = query.ok_or_else(|| SqlError::internal(format!("{shown} has lost its query")))?;
-        // The materialized view's query is stored as a hidden view. The analyser finds that view only if the text
-        // contains a marker with its id.
+        // The materialized view's query is stored as a hidden view. Select from that view, with the marker that lets
+        // the analyser look up a hidden object by its id.
         let query =
             format!("TABLE {} {}", aliases::marker(query.id), RelationName::qualified(&query.schema, &query.name));
         let change = Change::Open { name, anew: !concurrently };

@@ -37,8 +37,8 @@ use crate::statement::{
 pub trait UtilityStatement: fmt::Debug + Send + Sync {
     /// Runs the statement. `single` means that it is alone in its message and outside of a transaction.
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>>;
-    /// Returns whether the statement runs several steps in one transaction. Outside of a transaction block, a conflict
-    /// then retries all of them.
+    /// Returns whether the statement consists of several steps in one transaction. If so, and outside of a transaction
+    /// block, the whole statement is retried after a conflict.
     fn has_steps(&self) -> bool {
         false
     }

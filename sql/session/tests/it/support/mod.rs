@@ -13,7 +13,7 @@ pub fn local() -> kv::local::LocalKv {
     local_with(kv::ClientConfig::default())
 }
 
-/// Like `local`, but transactions spill all their writes to the stores.
+/// Like `local`, but transactions send all their writes to the stores before COMMIT instead of buffering them.
 pub fn spilling() -> kv::local::LocalKv {
     local_with(kv::ClientConfig { spill_bytes: 0, ..kv::ClientConfig::default() })
 }

@@ -29,7 +29,7 @@ use crate::{
 /// security.
 #[derive(Clone, Debug)]
 pub struct Statement {
-    /// The statement's text.
+    /// The SQL text of the referential action's statement.
     pub text: Arc<str>,
     /// The values and types of the statement's parameters.
     pub parameters: Vec<(Datum, ColumnType)>,
@@ -56,8 +56,8 @@ impl KeyAction<'_> {
         if self.deletes() { RowLockMode::KeyWrite } else { RowLockMode::NoKeyWrite }
     }
 
-    /// Returns the SQL text of the action. Its parameters are the old key, followed by the new key for ON UPDATE
-    /// CASCADE.
+    /// Returns the SQL statement that performs the referential action. Its parameters are the old parent key, followed
+    /// by the new key for ON UPDATE CASCADE.
     fn text(self) -> String {
         let KeyAction { child, key, action, on_delete } = self;
         let name = |at: &usize| quoted(&child.columns[*at].name);
@@ -82,7 +82,8 @@ impl KeyAction<'_> {
 }
 
 impl ConstraintEnforcer<'_> {
-    /// Runs the action of a group of [`EventKind::Removal`], or queues its statements.
+    /// Runs the referential action (such as CASCADE) for a group of deleted or updated parent keys
+    /// ([`EventKind::Removal`]). If the action must run as SQL, queues its statements instead.
     pub(in crate::constraint) async fn run_action(
         &self,
         queue: &mut EventQueue,
@@ -108,8 +109,8 @@ impl ConstraintEnforcer<'_> {
             let mut children = self.children_of_removed(child, key, &events)?;
             while children.next_locked(&self.state.locking, own.lock_mode()).await?.is_some() {}
         }
-        // Each referencing partition has its own copy of the foreign key, and so its own events. The action on the root
-        // table must run only once, so run it only for the oldest copy, whose events come first.
+        // If the referencing table is partitioned, each partition has a copy of the foreign key, and each copy queues
+        // an event. The referential action covers the whole table, so run it only for the oldest copy.
         let partitions = catalog.descendants(root.id).into_iter().filter(|table| table.family.partitioned_by.is_none());
         let copies = partitions.flat_map(|table| table.foreign_keys.iter().map(move |key| (table, key)));
         let oldest = copies

@@ -55,8 +55,8 @@ impl ConstraintEnforcer<'_> {
             .map_or(Ok(()), |values| Err(orphan(child, parent, key, &values)))
     }
 
-    /// Rechecks `rows`, for which no parent was found. Returns the foreign key values of the first row that still has
-    /// those values. A row whose values have changed since is checked by a later event.
+    /// Rechecks referencing rows for which no parent row was found. Returns the foreign key values of the first row
+    /// that is still unchanged. A row that has been updated since then gets a check of its own later.
     async fn remaining(
         &self,
         child: &Table,
@@ -74,13 +74,15 @@ impl ConstraintEnforcer<'_> {
                 Some(row) if name_of(&at(&row, &key.columns), &types) == name_of(values, &types) => {
                     return Ok(Some(values.clone()));
                 }
-                // The row now has other values. Skip the search by value below if the table has no primary key, or if
-                // the constraint is NOT VALID, where an older row without a parent could be mistaken for this one.
+                // The row has other foreign key values now. Below, the original row is searched for by its values. Skip
+                // that search if the table has no primary key. Also skip it for a NOT VALID constraint, where it could
+                // find an older orphaned row instead.
                 Some(_) if !key.validated || child.primary_key.is_none() => {}
                 _ => vanished.push(values.clone()),
             }
         }
-        // A row that was not found may have moved to another primary key, so search for it by value.
+        // The referencing row may have been missed because its primary key changed, so search by its foreign key
+        // values.
         let mut children = self.children(child, key, &vanished)?;
         while let Some(found) = children.next().await? {
             if let Some(first) = found.first() {
@@ -90,8 +92,8 @@ impl ConstraintEnforcer<'_> {
         Ok(None)
     }
 
-    /// Checks a group of [`EventKind::Removal`] events of `parent`. NO ACTION accepts a key that exists in the parent
-    /// again; RESTRICT does not.
+    /// Checks that no child row references these deleted or updated keys of `parent` ([`EventKind::Removal`]). NO
+    /// ACTION accepts a key that exists in the parent again; RESTRICT does not.
     pub(in crate::constraint) async fn check_removals(
         &self,
         parent: &Table,

@@ -53,8 +53,8 @@ fn best_index(
     best
 }
 
-/// A scan for the child rows that reference a set of parent keys. Each row is returned as a [`Change`] whose `old`
-/// field is empty.
+/// A scan for the child rows that reference a set of parent keys. It returns each row as a [`Change`], with an empty
+/// `old` field.
 pub(super) struct ChildScan<'a> {
     pub target: Arc<Target>,
     /// The transaction handle that the scan reads through. It has a fresh snapshot, and sees the transaction's own
@@ -66,8 +66,8 @@ pub(super) struct ChildScan<'a> {
     names: BTreeSet<Bytes>,
     /// The scanned index's position in [`Target::indexes`], or `None` for the primary key.
     index: Option<usize>,
-    /// Whether every entry in the scanned ranges belongs to a referencing row. The one exception is a long text that
-    /// the index has truncated to the same prefix as a searched value.
+    /// Whether every index entry in the scanned ranges belongs to a referencing row. Even if true, a long text can
+    /// match falsely, because the index stores only its prefix.
     is_exact: bool,
     is_unpublished: bool,
     spans: VecDeque<KeyRange>,

@@ -1,13 +1,13 @@
 //! FOREIGN KEY constraints. A new child (referencing) row needs a parent (referenced) row. Removing a referenced key
 //! either fails, or updates or deletes its children.
 //!
-//! A transaction that removes a key locks its row FOR UPDATE, and one that adds a child locks the same row FOR KEY
-//! SHARE, both until commit. So one of the two waits, and then sees the other's write. Children are searched at a
-//! snapshot taken under the lock, and parents are read at their latest version. An uncommitted parent counts as absent
-//! and is not waited for.
+//! A transaction that removes a key locks the parent row FOR UPDATE. One that adds a child locks the same row FOR KEY
+//! SHARE. Both hold the lock until commit, so one of them waits and then sees the other's write. Children are searched
+//! at a snapshot taken under the lock, and parents are read at their latest version. An uncommitted parent counts as
+//! absent and is not waited for.
 //!
-//! A row lock can be lost when the region's leader changes, and a child added meanwhile leaves no trace on its parent's
-//! row. So the write that removes a referenced key is made to fail if its lock was lost.
+//! A row lock can be lost when the region's Raft leader changes, and a child could then be added unnoticed. So the
+//! removal of a referenced key fails if its lock was lost.
 //!
 //! A partitioned parent is searched in all its partitions concurrently, and the row is locked where it is found.
 //!
@@ -58,8 +58,8 @@ impl ConstraintEnforcer<'_> {
     }
 }
 
-/// Whether a written row needs a queued check of one of its foreign keys. A deferrable key gets one on every insert,
-/// even for NULLs, because a pending check must block DDL on the table.
+/// Whether a check of this foreign key must be queued for a written row. For a deferrable foreign key, every insert
+/// queues one, even with NULLs, because a pending check must block DDL on the table.
 pub(super) fn needs_check(key: &ForeignKeyDescriptor, old: Option<&[Datum]>, new: &[Datum]) -> bool {
     match old {
         None if key.is_deferrable() => true,
@@ -92,8 +92,8 @@ pub fn parent_values(
     converted(values, &types_of(child, &key.columns), &types_of(parent, &key.referenced))
 }
 
-/// Returns the foreign key event for a `change` that deletes or updates a key of `table` which rows of the table
-/// `child` may reference. Returns `None` if the change removes no such key.
+/// Returns the event that checks a foreign key of the table `child`, after `change` has deleted or updated a referenced
+/// key of `table`. Returns `None` if the change removes no referenced key.
 pub(super) fn removal(table: &Table, child: u32, key: &ForeignKeyDescriptor, change: RowChange<'_>) -> Option<Event> {
     let (old, new) = match change {
         RowChange::Insert(_) => return None,
@@ -113,7 +113,7 @@ pub(super) fn removal(table: &Table, child: u32, key: &ForeignKeyDescriptor, cha
     Some(Event { table: table.id, constraint: key.id, deferral, kind: EventKind::Removal { child, action, old, new } })
 }
 
-/// The old and the new values of each [`EventKind::Removal`].
+/// Returns the old and the new values of each deleted or updated parent key ([`EventKind::Removal`]) in `events`.
 fn removed_keys(events: &[Event]) -> impl Iterator<Item = (&[Datum], &[Datum])> {
     events.iter().filter_map(|event| match &event.kind {
         EventKind::Removal { old, new, .. } => Some((&old[..], &new[..])),
@@ -145,8 +145,8 @@ fn name_of(values: &[Datum], types: &[PgType]) -> Bytes {
 /// Converts values to other types. Returns `None` if a value has no equal in its target type.
 fn converted(values: &[Datum], from: &[PgType], to: &[PgType]) -> SqlResult<Option<Vec<Datum>>> {
     let one = |(value, (from, to)): (&Datum, (&PgType, &PgType))| {
-        // `character` ignores trailing blanks. So after the conversion, a value with significant trailing blanks would
-        // wrongly match the same value without them.
+        // Comparisons of type `character` ignore trailing blanks. So a value whose trailing blanks are significant
+        // would, once converted to `character`, wrongly match the value without them.
         let is_padded =
             || from != to && to.below_domains() == PgType::Bpchar && text::without_padding(value, *from).ends_with(' ');
         match exactly(value, *from, to.plain(), &DEFAULT_SETTINGS) {

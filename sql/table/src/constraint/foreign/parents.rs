@@ -23,7 +23,7 @@ pub struct ParentLookup {
     form: KeyForm,
     /// The referenced unique index, or `None` for the primary key.
     index: Option<IndexCodec>,
-    /// For each column of `form`, its position among the foreign key's columns.
+    /// For each column of the parent's key (`form`), the position of that column in the foreign key.
     order: Vec<usize>,
 }
 
@@ -62,8 +62,8 @@ impl ParentLookup {
     }
 }
 
-/// Returns the foreign key values of those `rows` of `child` that have no parent. Takes no locks. `txn` returns the
-/// transaction that reads a storage id.
+/// Returns the foreign key values of those `rows` of `child` that have no parent row. Takes no locks. `txn` is a
+/// callback that returns the transaction through which to read the table with a given storage id.
 pub async fn orphans<'t>(
     txn: impl Fn(u32) -> &'t Txn,
     catalog: &CatalogSnapshot,
@@ -161,9 +161,9 @@ impl ConstraintEnforcer<'_> {
         self.state.locking.isolation.keeps_snapshot()
     }
 
-    /// Locks the parent rows of these [`EventKind::Reference`] events in one batch, so that the foreign key checks need
-    /// no further request. Covers only parents that are referenced by primary key, and skips rows that other
-    /// transactions have locked.
+    /// Locks the parent rows of these queued foreign key checks ([`EventKind::Reference`]) in one batch, so that the
+    /// checks need no further request. Covers only parents that are referenced by primary key, and skips rows that
+    /// other transactions have locked.
     pub(in crate::constraint) async fn prefetch_parents(&self, events: &[&Event]) -> SqlResult<()> {
         if self.one_snapshot() || self.state.plant.has(Planted::SkipParentLock) {
             return Ok(());
@@ -189,15 +189,15 @@ impl ConstraintEnforcer<'_> {
         Ok(())
     }
 
-    /// Returns whether the parent row `key` is missing, or `None` if only a request to the store can tell. The answer
-    /// is known if the transaction has written the row. It is also known if the transaction holds just a share lock on
-    /// the key, because only existing rows can be share-locked.
+    /// Returns whether the parent row `key` is missing, if that is known without asking the store, and otherwise
+    /// `None`. It is known if the transaction has written the row, or holds only a share lock on it (which proves that
+    /// it exists).
     fn is_known_missing(&self, txn: &Txn, key: &Bytes) -> Option<bool> {
         let is_shared = || txn.holds_row(key, RowLockMode::KeyShare) && !txn.holds_row(key, RowLockMode::NoKeyUpdate);
         txn.own(key).map(|value| value.is_none()).or_else(|| (!self.one_snapshot() && is_shared()).then_some(false))
     }
 
-    /// Like [`Self::lock_rows`], but skips the keys whose state is already known.
+    /// Like [`Self::lock_rows`], but sends no request for a key of which it is already known whether its row exists.
     async fn lock_by_key(&self, txn: &Txn, keys: &[Bytes]) -> SqlResult<Vec<bool>> {
         let known = Vec::from_iter(keys.iter().map(|key| self.is_known_missing(txn, key)));
         let asked =
@@ -255,8 +255,8 @@ impl ConstraintEnforcer<'_> {
         }
     }
 
-    /// Like `lock_by_key`, through a unique index: reads the entries, locks their rows, and retries for rows that no
-    /// longer have the values.
+    /// Locks parent rows that are referenced through a unique index, as `lock_by_key` does for a primary key. Reads the
+    /// index entries and locks their rows. Retries if a locked row no longer has the wanted values.
     async fn lock_by_index(
         &self,
         txn: &Txn,

@@ -1,10 +1,11 @@
-//! Statements that write rows. The target has the alias `x`. `input` names a WITH query with the columns `id` and `n`.
+//! Generates random statements that write rows. The target table has the alias `x`. The argument `input` names a WITH
+//! query with the columns `id` and `n`.
 
 use super::{Fact, Feature, Generator, Relation, Tree};
 use crate::diff::program::step::{Action, Step};
 
 impl Generator {
-    /// A writing statement that returns no rows.
+    /// Generates a data-modifying statement that returns no rows.
     pub(super) fn write(&self) -> Tree {
         choose!(self;
             10 => self.modify(&self.relation(), None),

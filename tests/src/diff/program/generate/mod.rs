@@ -13,7 +13,7 @@ macro_rules! sql {
     };
 }
 
-/// Evaluates one arm, drawn by weight among those whose condition holds.
+/// Evaluates one of the macro's arms. It is drawn at random, by weight, from the arms whose condition holds.
 macro_rules! choose {
     ($generator:expr; $($weight:literal $(if $condition:expr)? => $arm:expr),+ $(,)?) => {{
         let index = $generator.weighted(&[$(($weight, [$($condition)?].iter().all(|holds: &bool| *holds))),+]);

@@ -102,8 +102,8 @@ impl Generator {
         )
     }
 
-    /// Generates a query that joins a non-deterministic WITH query to itself. The answer is fixed, provided that the
-    /// WITH query is evaluated only once.
+    /// Generates a query that joins a non-deterministic WITH query to itself. Its result is deterministic only if the
+    /// WITH query is evaluated once, which is what it tests.
     fn invariant_query(&self, source: Tree) -> Tree {
         let values = choose!(self;
             1 => sql!("SELECT DISTINCT x.id AS v FROM {} x LIMIT 2", source),

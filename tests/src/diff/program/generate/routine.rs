@@ -180,7 +180,8 @@ impl Generator {
                 sql!("SELECT x.id INTO result {}{}{};", ordered(), limit, self.maybe(locking, || self.locking_clause(&relation)))
             },
             1 => sql!("FOR r IN SELECT x.id, x.n {} LIMIT 3 LOOP INSERT INTO log VALUES ('loop', r); {}; END LOOP;", ordered(), self.write().or("NULL")),
-            // The handler catches every error that a row can cause, because any of them may come first.
+            // The EXCEPTION clause catches every error that a row can cause, because it is unspecified which one is
+            // raised first.
             3 => sql!(
                 "BEGIN {}; {}EXCEPTION WHEN integrity_constraint_violation OR raise_exception OR cardinality_violation \
                  OR with_check_option_violation OR insufficient_privilege THEN result := -1; END;",

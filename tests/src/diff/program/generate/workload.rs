@@ -13,7 +13,7 @@ const WORKLOAD_STEPS: usize = 24;
 #[derive(Default)]
 struct SessionModel {
     name: char,
-    /// For each prepared statement, a step that runs it.
+    /// For each prepared statement of the session, a program step that executes it.
     executions: Vec<Step>,
     cursors: Vec<String>,
     in_block: bool,
