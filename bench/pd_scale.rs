@@ -228,8 +228,7 @@ impl Model {
         phase
     }
 
-    /// Finds the zone whose live stores differ most in their numbers of replicas, and returns the lowest and the
-    /// highest number there.
+    /// Returns the lowest and the highest replica count of a live store, in the zone where these two differ most.
     fn unevenness(&self) -> (u64, u64) {
         let survey = SchedulingView::new(&self.cluster, &self.operators, &self.rules, self.now);
         let of_zone = |zone: u64| {
@@ -286,8 +285,8 @@ fn a_cluster_comes_to_rest_even_and_within_its_rules() {
         let (least, most) = model.unevenness();
         assert!(most - least <= 2, "{name}: {least} to {most} replicas");
         assert_eq!(phase.operators == 0, name.starts_with("at rest"), "{name}: {} operators", phase.operators);
-        // Upper bounds on the scheduling rounds. A new store needs many: it gets 300 replicas, at most four per round.
-        // Replacing a lost store's replicas is faster, because all stores of its zone share the work.
+        // Limit the number of scheduling rounds. Filling a new store is slow: it receives 300 replicas, at most four
+        // per round. Replacing a lost store is faster, because all stores of its zone receive replicas in parallel.
         let most_rounds = if name == "a store is lost" { 40 } else { 150 };
         assert!(phase.rounds.len() < most_rounds, "{name}: {} rounds", phase.rounds.len());
     });

@@ -93,7 +93,7 @@ impl fmt::Display for Guarantee {
 pub enum Kind {
     /// A value was read that nobody wrote.
     FromNowhere,
-    /// A value appears twice.
+    /// A value that must occur only once, such as a list element or a sequence value, appears twice.
     Duplicate,
     /// An acknowledged write is missing.
     Lost,

@@ -19,7 +19,7 @@ use std::{collections::HashSet, time::Duration};
 /// A write or a read of a register, with the value written or read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Wrote this value.
+    /// A write of this value.
     Write(u64),
     /// A read that returned this value. 0 means that the register had never been written.
     Read(u64),
@@ -46,14 +46,15 @@ pub struct Operation {
     pub action: Action,
 }
 
-/// The search gives up after visiting this many states, which takes minutes and about 1 GiB. Its cost is exponential in
-/// the number of concurrent operations: about a hundred concurrent, observed writes of unknown outcome reach the limit.
+/// The maximum number of states that the linearizability search visits before it gives up. Reaching it takes minutes
+/// and about 1 GiB. That happens with about a hundred concurrent writes of unknown outcome whose values were read.
 const VISITED_MAX: usize = 5_000_000;
 
 /// Checks that the operations on one register are linearizable.
 ///
 /// # Errors
-/// A message that names the operation at which the longest partial order got stuck, or says that the search gave up.
+/// Fails if no valid order exists, and names the operation at which the search got stuck. Also fails if the search
+/// gives up because it takes too long.
 pub fn check(history: &[Operation]) -> Result<(), String> {
     let seen: HashSet<u64> = history.iter().filter_map(|op| op.action.seen()).collect();
     let matters = |op: &&Operation| match op.action {
@@ -84,15 +85,16 @@ impl OperationSet {
     fn has(&self, i: usize) -> bool {
         self.0[i / 64] >> (i % 64) & 1 == 1
     }
-    /// Returns the number of leading operations that are all in the set, rounded down to a multiple of 64.
+    /// Returns an index `n`, a multiple of 64, such that all operations before `n` are in the set. Searches can skip
+    /// them.
     fn full_prefix(&self) -> usize {
         64 * self.0.iter().take_while(|&&word| word == u64::MAX).count()
     }
     fn flip(&mut self, i: usize) {
         self.0[i / 64] ^= 1 << (i % 64);
     }
-    /// Returns the bit set in compact form: the number of leading words that are all ones, and the following words up
-    /// to the last non-zero one.
+    /// Returns the bit set in compact form, without its leading all-ones words and its trailing zero words. The first
+    /// result is the number of leading words that were dropped.
     fn window(&self) -> (usize, Vec<u64>) {
         let from = self.full_prefix() / 64;
         let upto = self.0.iter().rposition(|&word| word != 0).map_or(from, |last| last + 1);
@@ -110,8 +112,8 @@ struct Search {
 }
 
 impl Search {
-    /// Returns whether there is a linearization that includes all answered operations, of which there are `must`. The
-    /// search is depth-first. Its stack holds each ordered operation with the register's previous value.
+    /// Searches depth-first for a linearization that includes every answered operation, and returns whether there is
+    /// one. `must` is the number of answered operations.
     fn explain(&mut self, must: usize) -> bool {
         let mut answered = 0;
         let mut stack: Vec<(usize, u64)> = Vec::new();
@@ -141,8 +143,8 @@ impl Search {
             } else if answered == self.best {
                 self.stuck = self.first_open();
             }
-            // Backtrack to the last write. Ordering a matching read early is never wrong, so reads have no alternatives
-            // to try.
+            // Backtrack to the last write. Reads need no second try, because it is never wrong to place a read of the
+            // current value as early as possible.
             loop {
                 let Some((i, value)) = stack.pop() else { return false };
                 answered -= usize::from(self.operations[i].returned.is_some());
@@ -156,15 +158,17 @@ impl Search {
         }
     }
 
-    /// Returns an operation that may come next in the linearization: one that was called before any remaining operation
-    /// returned. On the first try (`from` is 0), a read of the current value is preferred. Otherwise returns the first
+    /// Returns the next operation to try in the linearization. An operation is eligible if no other remaining operation
+    /// returned before it was called.
+    ///
+    /// The first try (`from` is 0) prefers a read of the register's current value. Otherwise the result is the first
     /// eligible write at index `from` or later.
     fn candidate(&self, from: usize) -> Option<usize> {
         let mut write = None;
         let mut horizon = Duration::MAX;
         for (i, op) in self.operations.iter().enumerate().skip(self.done.full_prefix()) {
-            // An operation that is not linearized yet returned before `op` was called. So neither `op` nor any later
-            // operation can be linearized next.
+            // Some remaining operation returned before `op` was called, and so must be linearized first. That also
+            // rules out all operations after `op`.
             if op.called > horizon {
                 return write;
             }

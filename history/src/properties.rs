@@ -97,7 +97,8 @@ proptest! {
         prop_assume!(values.len() > 1);
         let (key, gone) = (*key, values.pop().expect("there is one"));
         let other = Operation::Append(key, gone);
-        // The read is stale only if the append was acknowledged. One of unknown outcome may have happened later.
+        // The read is stale only if the append was acknowledged. An append of unknown outcome may have taken effect
+        // after the read.
         prop_assume!(history.iter().any(|t| t.operations.contains(&other) && t.outcome == Outcome::Ok));
         prop_assert!(!verdict(&history).is_valid());
     }
@@ -148,7 +149,7 @@ fn long_histories_are_quick() {
     assert!(!verdict(&history).is_valid());
 }
 
-/// 10,000 writes and reads of one register. Every 50th write has an unknown outcome but is observed.
+/// Checks 10,000 writes and reads of one register. Every 50th write has an unknown outcome, but its value is read.
 #[test]
 fn long_histories_of_one_register_are_quick() {
     use linearizable::Action::{Read, Write};

@@ -82,30 +82,29 @@ pub struct Transfer {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Operation {
-    /// Appended a value to a list: (key, value). Each value is appended to a key at most once per history.
+    /// An append to a list: (key, value). Each value is appended to a key at most once per history.
     Append(u64, u64),
-    /// Read a list: (key, values).
+    /// A read of a list: (key, values).
     List(u64, Vec<u64>),
-    /// Wrote a value to a register: (key, value).
+    /// A write to a register: (key, value).
     Write(u64, u64),
-    /// Read a register: (key, value). The value is `None` if the register had never been written.
+    /// A read of a register: (key, value). The value is `None` if the register had never been written.
     Read(u64, Option<u64>),
-    /// Transferred money from one account to another.
+    /// A transfer of money from one account to another.
     Transfer(Transfer),
-    /// Read the balances of all accounts, ordered by account number.
+    /// A read of the balances of all accounts, ordered by account number.
     Balances(Vec<i64>),
-    /// Read the ledger, which has a record of every transfer.
+    /// A read of the ledger, which has a record of every transfer.
     Ledger(Vec<Transfer>),
-    /// Read which of the two members of a pair are on call: (pair, one flag per member). Used by the write-skew
-    /// workload.
+    /// A read of which members of a pair are on call: (pair, one flag per member). Used by the write-skew workload.
     Pair(u64, [bool; 2]),
-    /// Put one member of a pair on or off call: (pair, member, on call). Used by the write-skew workload.
+    /// A write that puts one member of a pair on or off call: (pair, member, on call). Used by the write-skew workload.
     OnCall(u64, u8, bool),
-    /// Inserted this value into a column with a unique constraint.
+    /// An insert of this value into a column with a unique constraint.
     Insert(u64),
-    /// Read all inserted values.
+    /// A read of all values in the column with the unique constraint.
     Rows(Vec<u64>),
-    /// Got this value from the sequence (`nextval`).
+    /// A call of `nextval` that returned this value.
     Drawn(i64),
 }
 
@@ -116,7 +115,7 @@ pub struct Transaction {
     pub session: u64,
     /// When the transaction began, in nanoseconds. All times of a history come from one monotonic clock.
     pub invoked_ns: u64,
-    /// When the client learned the outcome, on the same clock.
+    /// When the client learned the outcome, in nanoseconds on the same clock as `invoked_ns`.
     pub returned_ns: u64,
     /// Whether the transaction committed, failed or has an unknown outcome.
     pub outcome: Outcome,

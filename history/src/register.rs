@@ -11,7 +11,8 @@ use crate::{
 /// Returns the anomalies of all registers: reads of unwritten or failed values, and linearizability violations.
 ///
 /// # Errors
-/// One value was written twice to one register, or is 0, which stands for a register never written.
+/// Fails if one value was written twice to the same register, or if 0 was written. The value 0 is reserved for a
+/// register that has never been written.
 pub fn check(transactions: &[Transaction]) -> Result<Vec<Anomaly>, MalformedHistory> {
     let mut registers: BTreeMap<u64, Vec<linearizable::Operation>> = BTreeMap::new();
     let mut writers: BTreeMap<(u64, u64), usize> = BTreeMap::new();

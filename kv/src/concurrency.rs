@@ -56,8 +56,8 @@ pub struct ConcurrencyManager {
     /// How many keys are locked in memory: usually none, and then a read need not take the mutex.
     locked: AtomicU64,
     locks: Mutex<Locks>,
-    /// For each region, the latest term and epoch version in which `max_ts` was raised to a new timestamp from PD. In
-    /// that period, `max_ts` also covers the reads served by earlier leaders.
+    /// For each region, the leadership period for which `max_ts` was last raised to a new timestamp from PD. This is
+    /// needed once per period, so that `max_ts` also covers the reads that earlier leaders have served.
     synced: Mutex<BTreeMap<RegionId, LeadershipPeriod>>,
 }
 
@@ -66,12 +66,12 @@ struct Locks {
     by_key: BTreeMap<Bytes, MemoryLock>,
     /// The number of commit timestamps chosen so far.
     turns: u64,
-    /// The highest commit timestamp chosen for a serializable transaction whose 1PC also validates its reads. A later
-    /// commit with a lower timestamp could invalidate those reads, so none may use one.
+    /// The highest commit timestamp of a serializable 1PC. Later commits must not use a lower one, or they could change
+    /// rows that this 1PC has already validated as unchanged.
     chosen_by_reader: Timestamp,
 }
 
-/// The `turn` of a lock whose commit timestamp is not chosen yet.
+/// The value of `MemoryLock::turn` for a write that has not chosen its commit timestamp yet.
 const NO_TURN: u64 = u64::MAX;
 
 /// A period in which a region has had the same leader term and the same key range.
@@ -87,8 +87,7 @@ struct MemoryLock {
     start_ts: Timestamp,
     /// The commit timestamp; zero until it is chosen.
     commit_ts: Timestamp,
-    /// This write's number in the order in which the store's writes chose their commit timestamps; `NO_TURN` until it
-    /// has chosen.
+    /// A sequence number, assigned when the write chooses its commit timestamp. `NO_TURN` until then.
     turn: u64,
     /// Closes when the write is done, because its sender is dropped.
     done: watch::Receiver<()>,
@@ -138,8 +137,8 @@ impl ConcurrencyManager {
         self.find(range, |lock| lock.start_ts != own && lock.blocks(read_ts))
     }
 
-    /// Returns an in-flight write in `range` that is ordered before `chosen`: it chose its commit timestamp earlier,
-    /// and that timestamp is not higher.
+    /// Returns an in-flight write in `range` that precedes the commit `chosen`. Such a write has chosen its commit
+    /// timestamp first, and has chosen an equal or lower one.
     pub fn in_flight_before(&self, chosen: ChosenCommitTs, range: &KeyRange) -> Option<InFlight> {
         self.find(range, |lock| lock.turn < chosen.turn && lock.commit_ts <= chosen.commit_ts)
     }
@@ -180,8 +179,8 @@ impl ConcurrencyManager {
         MemoryLockGuard { concurrency: self.clone(), keys, _done: sender }
     }
 
-    /// Returns whether `max_ts` is known to be at or above all reads of the region from before `leadership` began,
-    /// including those served by earlier leaders.
+    /// Returns whether `sync` was called for this leadership period of the region. If so, `max_ts` also covers the
+    /// reads that earlier leaders have served.
     pub fn is_synced(&self, region: RegionId, leadership: LeadershipPeriod) -> bool {
         self.synced.lock().get(&region) == Some(&leadership)
     }
@@ -207,7 +206,7 @@ impl MemoryLock {
     }
 }
 
-/// A commit timestamp that this store has chosen. `turn` counts such choices, and orders writes with equal timestamps.
+/// A commit timestamp that this store has chosen, with a sequence number that orders commits with equal timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChosenCommitTs {
     /// The timestamp at which the write commits.
@@ -223,8 +222,8 @@ pub struct MemoryLockGuard {
 }
 
 impl MemoryLockGuard {
-    /// Returns whether one of this write's keys may have been read without a timestamp, after the store reported
-    /// `known` as its count of such reads (`newest.rs`). Reads that start after this call wait for the write.
+    /// Returns whether a latest-version read may have read one of this write's keys since the store reported the read
+    /// count `known` (`newest.rs`). Reads that start after this call are no concern, because they wait for the write.
     pub fn was_read_since(&self, known: Option<wire::NewestReads>) -> bool {
         self.concurrency.newest.any_since(known, &self.keys)
     }
@@ -243,8 +242,8 @@ impl MemoryLockGuard {
     pub fn choose_as_reader(&self, floor: Timestamp) -> ChosenCommitTs {
         let mut locks = self.concurrency.locks.lock();
         let before = self.concurrency.max_ts().max(floor);
-        // Raise `max_ts` to one below the commit timestamp, not to the commit timestamp itself. Otherwise each commit
-        // would increment `max_ts`, which could then pass PD's latest timestamp.
+        // Raise `max_ts` only to `commit_ts` - 1. If it were raised to `commit_ts`, each commit would increment it, and
+        // it could run ahead of PD.
         self.concurrency.raise(before);
         let commit_ts = before.next();
         locks.chosen_by_reader = locks.chosen_by_reader.max(commit_ts);
@@ -298,7 +297,7 @@ mod tests {
         let shared = Arc::new(ConcurrencyManager::default());
         shared.raise(Timestamp(50));
         let write = shared.publish(vec![key("a")], Timestamp(10));
-        // The write could still commit at 11, so a read at 60 waits. The read raises max_ts before it checks for locks.
+        // The write has no commit timestamp yet, and might commit below 60. So a read at 60 must wait.
         shared.raise(Timestamp(60));
         assert!(shared.in_flight_on([&key("a")], Timestamp(60)).is_some());
         assert!(shared.in_flight_on([&key("b")], Timestamp(60)).is_none());
@@ -313,7 +312,7 @@ mod tests {
         shared.raise(Timestamp(50));
         let (a, b) = (shared.publish(vec![key("a")], Timestamp(10)), shared.publish(vec![key("b")], Timestamp(11)));
         let (first, second) = (b.choose_as_reader(Timestamp(20)), a.choose_as_reader(Timestamp(20)));
-        // However many commits there are, none is more than one above what PD has issued.
+        // Both commits get the timestamp 51 and leave `max_ts` at 50. Repeated commits thus cannot run ahead of PD.
         assert_eq!((first.commit_ts, second.commit_ts, shared.max_ts()), (Timestamp(51), Timestamp(51), Timestamp(50)));
         assert!(shared.in_flight_before(first, &KeyRange::default()).is_none());
         assert!(shared.in_flight_before(second, &KeyRange::new("a", "b")).is_none(), "its own");
@@ -349,7 +348,7 @@ mod tests {
         shared.raise(Timestamp(50));
         let write = shared.publish(vec![key("a")], Timestamp(10));
         assert!(!write.take_commit_ts(Timestamp(49)));
-        // A commit at exactly `max_ts` (50) is allowed: that read may be the transaction's own validation.
+        // A commit at exactly `max_ts` (50) is allowed, because the transaction's own validation raises `max_ts` to it.
         assert!(write.take_commit_ts(Timestamp(50)));
         assert!(shared.in_flight_on([&key("a")], Timestamp(49)).is_none());
         assert!(shared.in_flight_on([&key("a")], Timestamp(50)).is_some());

@@ -8,15 +8,15 @@
 //! ```
 //!
 //! Reports of different stores are from different times, so a cycle in the graph may never have existed. But a real
-//! deadlock persists. A cycle therefore counts once each of its waits was reported again after the last of them first
-//! appeared. A cycle within one report counts at once.
+//! deadlock persists. So once a cycle is complete, each of its waits must be reported again before it counts as a
+//! deadlock. A cycle within a single report counts at once.
 //!
-//! A client may have two transactions, called twins: one cannot release its locks while the other waits. Stores report
-//! this as a wait of the twin, without a row. Such a wait can be part of a cycle but cannot be cancelled, so the victim
-//! is the transaction that really waits.
+//! A session may have two transactions, called twins: its SQL transaction, and one for advisory locks. While one twin
+//! waits, the other cannot release its locks. So stores also report an edge from the idle twin to the waiting one. That
+//! edge can be part of a cycle, but only the waiting twin can be the victim.
 //!
-//! A soft wait is one for a transaction that is only ahead in the row's queue. A cycle with a soft wait needs no
-//! victim: the store of that wait reorders the queue, as PostgreSQL's deadlock detector does.
+//! A *soft* wait is caused only by queue order: the blocker is itself waiting for the same row. A cycle with a soft
+//! wait needs no victim. The store reorders the queue instead, as PostgreSQL's deadlock detector does.
 //!
 //! The graph is only in memory. A new PD rebuilds it from the reports within one interval.
 
@@ -41,7 +41,7 @@ pub const MAX_WAITS: usize = 10_000;
 /// Returns the pause after a report of `waits` waits. Long reports are sent less often, so that they take a bounded
 /// share of the CPU.
 pub fn report_pause(waits: usize) -> Duration {
-    /// The pause grows by one [`REPORT_EVERY`] for each this many waits in the report.
+    /// Every 100 waits in a report add one [`REPORT_EVERY`] to the pause before the next report.
     const WAITS_PER_STEP: usize = 100;
     (REPORT_EVERY * (1 + waits / WAITS_PER_STEP) as u32).min(FORGET / 2)
 }
@@ -49,8 +49,8 @@ pub fn report_pause(waits: usize) -> Duration {
 /// A cycle of waits and its victim.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deadlock {
-    /// The youngest transaction, which loses the least work. If reordering a lock queue ends the deadlock, the
-    /// transaction to move ahead in that queue.
+    /// The transaction to abort: the youngest, which loses the least work. If reordering a lock queue can end the
+    /// deadlock, this is instead the transaction to move ahead in that queue.
     pub victim: Timestamp,
     /// The waits that form the cycle, starting with the victim's. The holder of each wait is the waiter of the next.
     pub cycle: Vec<WaitEdge>,
@@ -112,16 +112,16 @@ impl Detector {
         remove_acyclic(&mut graph);
         let here = &self.reports[&store].waits;
         let waiters: BTreeSet<Timestamp> = here.keys().map(|wait| wait.waiter).collect();
-        // A cycle with a soft wait (one caused only by queue order) is resolved by the store that has this wait. The
-        // cycle's youngest transaction may wait at another store. So if this store has a soft wait, search from all
-        // transactions, not only from its own waiters.
+        // Normally only cycles whose youngest transaction waits at this store matter here. But a cycle with a soft wait
+        // (one caused only by queue order) is resolved by the store of that wait. So if this store has a soft wait,
+        // search all cycles.
         let has_soft = here.keys().any(|wait| wait.soft);
         let deadlock_here = |youngest: &Timestamp| {
             let deadlock = cycle_of(&graph, *youngest)?;
             let is_here = deadlock.soft_wait().map_or(waiters.contains(youngest), |wait| here.contains_key(wait));
             is_here.then_some(deadlock)
         };
-        // Each cycle is searched only from its youngest transaction, along paths through older ones.
+        // To find each cycle only once, start from its youngest transaction and follow edges to older ones only.
         graph
             .keys()
             .rev()
@@ -131,8 +131,8 @@ impl Detector {
     }
 }
 
-/// Removes the transactions that lead to no cycle, then those that no cycle leads to, each in one pass (Kahn's
-/// algorithm). Otherwise a queue of n waiters would cost n searches of n steps.
+/// Prunes transactions that cannot be part of a cycle, by Kahn's algorithm in both edge directions. Without this, a
+/// plain queue of n waiters would make the cycle search quadratic.
 fn remove_acyclic(graph: &mut BTreeMap<Timestamp, Vec<Edge<'_>>>) {
     for backwards in [true, false] {
         // For each transaction: its number of incoming edges, and the targets of its outgoing edges.
@@ -186,9 +186,11 @@ fn cycle_of(graph: &BTreeMap<Timestamp, Vec<Edge<'_>>>, victim: Timestamp) -> Op
     None
 }
 
-/// Turns a cycle of waits into a `Deadlock`. If one wait is caused only by queue order (a soft wait), it comes first.
-/// Edges without a key only link two transactions of one session, and are merged into the preceding wait. Returns
-/// `None` if the cycle has only such edges.
+/// Turns a cycle of waits into a `Deadlock`. A soft wait (one caused only by queue order) is put first, if there is
+/// one.
+///
+/// Edges without a key are not real waits: they link two transactions of one session. They are folded into the
+/// preceding wait. Returns `None` if no real wait is left.
 fn between_clients(mut cycle: Vec<WaitEdge>) -> Option<Deadlock> {
     let soft = cycle.iter().position(|wait| wait.soft);
     let first = soft.or_else(|| cycle.iter().position(|wait| !wait.key.is_empty()))?;

@@ -28,7 +28,7 @@ pub enum RpcError {
     Lost(StoreId, String),
 }
 
-/// A store's response, with the result of a pushed-down scan. A local call passes the chunk without encoding it.
+/// A store's response. The result of a pushed-down scan is kept separate, so that a local call need not encode it.
 #[derive(Clone, Default)]
 pub struct Reply {
     /// The store's response as it goes over the wire, except for `ScanResponse.chunk`.
@@ -103,8 +103,8 @@ pub trait Pd: Send + Sync + 'static {
     ) -> Result<CatalogLeaseResponse, PdError>;
     /// Returns the GC safe point for this node's store.
     async fn safe_point(&self) -> Result<SafePointGrant, PdError>;
-    /// Returns whether a gateway may hold a catalog lease. `false` is final: its last lease has expired even by its own
-    /// clock.
+    /// Returns whether a gateway (a SQL node) may still hold a lease on the catalog. Once this returns `false`, the
+    /// gateway itself also considers its lease expired.
     async fn gateway_alive(&self, gateway: u64) -> Result<bool, PdError>;
     /// Returns the ids of the gateways (SQL nodes) that may still hold a catalog lease. A gateway that is not listed
     /// can no longer commit or return results under its past leases. The id 0 stands for unknown gateways that got a
@@ -152,9 +152,9 @@ pub trait StoreScan: Send + Sync + 'static {
     /// Returns a builder that turns one batch of rows into a columnar result. `spec` describes the pushed-down scan, as
     /// in `ScanRequest.pushdown`. Fails with the reason if `spec` is invalid.
     fn start(&self, spec: &Bytes) -> Result<Box<dyn ScanSink>, String>;
-    /// Checks whether a result that was cached for the pushed-down scan `held` can also serve the scan `wanted`.
-    /// Returns `None` if it can. Otherwise returns the description of a wider scan, with which to rebuild the cached
-    /// result.
+    /// Checks whether a cached result of the pushed-down scan `held` has everything that the scan `wanted` needs.
+    /// Returns `None` if it has. Otherwise returns the description of a wider scan, from which to rebuild the cache
+    /// entry.
     fn widen(&self, held: &Bytes, wanted: &Bytes) -> Result<Option<Bytes>, String>;
     /// Extracts the columns that the pushed-down scan `wanted` needs from `chunk`, a result of the scan `held`.
     fn project(&self, chunk: &ScanChunk, held: &Bytes, wanted: &Bytes) -> Result<ScanChunk, String>;

@@ -15,8 +15,8 @@ pub enum Error {
         /// The key that both transactions wrote.
         key: Bytes,
     },
-    /// Another transaction has changed data that this serializable one read, and no serial order was found for them.
-    /// Run the transaction again.
+    /// A serialization failure: another transaction has changed data that this serializable transaction has read. Run
+    /// the transaction again.
     #[error("key {} was read, and changed by another transaction", hex(key))]
     ReadConflict {
         /// The key that was read.

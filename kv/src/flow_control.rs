@@ -21,8 +21,8 @@ pub(crate) const LARGE_WRITE_BYTES: usize = 32 << 10;
 const LEAST_RATE: f64 = (4 << 20) as f64;
 /// The maximum delay of a write: half of the client's first request timeout.
 const MAX_DELAY: Duration = Duration::from_millis(500);
-/// Two thresholds for a follower's replication lag, in bytes. Write delays begin at the first, and are longest at the
-/// second, which is as much as a region's Raft log retains.
+/// Two thresholds for a follower's replication lag, in bytes. Writes are delayed above the first. The delay is longest
+/// at the second, which is the most that a region's Raft log retains.
 const FOLLOWER_LAG_BYTES: (usize, usize) = (16 << 20, 64 << 20);
 /// Maximum number of regions whose large writes are tracked. Beyond it, all tracking is reset.
 const MAX_REGIONS: usize = 1024;
@@ -39,9 +39,9 @@ pub struct Replication {
 /// The flow control state of one store.
 #[derive(Default)]
 pub(crate) struct FlowControl {
-    /// The time until which small writes are delayed. Each delayed small write moves it further out.
+    /// The time at which the last delayed small write may proceed. The next one adds its own delay to this.
     small_paid_at: Instant,
-    /// The time until which large writes are delayed. Each delayed large write moves it further out.
+    /// The time at which the last delayed large write may proceed. The next one adds its own delay to this.
     large_paid_at: Instant,
     /// For each region, the large writes that a follower may still lack. Each entry has the commit index at the time of
     /// the write, and the write's size in bytes.
@@ -67,8 +67,8 @@ impl FlowControl {
         }
         let (writes, (low, high)) = (self.unreplicated.entry(region).or_default(), FOLLOWER_LAG_BYTES);
         writes.retain(|(after, _)| *after >= log.replicated);
-        // Count only committed writes as follower lag. The writers of uncommitted ones are already waiting for the
-        // quorum.
+        // Count only committed writes as follower lag. Uncommitted writes need no extra delay, because their clients
+        // are still waiting for the quorum.
         let committed = writes.iter().filter(|(after, _)| *after < log.committed);
         let lag: usize = committed.map(|(_, bytes)| bytes).sum();
         if lag > high || writes.len() > 2 * high / LARGE_WRITE_BYTES {
@@ -80,8 +80,8 @@ impl FlowControl {
     }
 }
 
-/// Adds a write's delay to `paid_at`, the end of all earlier delays, and returns how long the write must wait.
-/// `pressure` is the backlog, from 0 to 1.
+/// Returns how long a write must wait. It queues behind the earlier delayed writes, which end at `paid_at`, and moves
+/// `paid_at` to its own end. `pressure` is the backlog of compaction or replication, from 0 to 1.
 fn charge(paid_at: &mut Instant, now: Instant, bytes: usize, pressure: f64) -> Duration {
     if pressure == 0.0 {
         return Duration::ZERO;

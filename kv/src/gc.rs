@@ -29,10 +29,9 @@ use crate::{
 /// The limits of one step of a garbage collection sweep.
 #[derive(Clone, Copy, Debug)]
 pub struct PageLimit {
-    /// Maximum number of records examined.
+    /// Maximum number of records that one step of the sweep examines.
     pub records: usize,
-    /// Maximum number of garbage records that one step returns. The last step may return one more, a key's delete
-    /// marker.
+    /// Maximum number of garbage records that one step returns. The last step of a range may exceed it by one.
     pub goes: usize,
 }
 
@@ -56,8 +55,8 @@ pub struct GcSweep {
     /// Whether the sweep has passed the version of the current key that is visible at the safe point. All older
     /// versions are garbage.
     decided: bool,
-    /// The engine key of the current key's delete marker, if that is its newest version at the safe point. It is
-    /// deleted after the older versions.
+    /// The engine key of a delete marker that is garbage, but still hides older versions of the current key. It must be
+    /// deleted after those versions.
     marker: Option<Bytes>,
     /// The commit timestamp of the current key's next newer version, if that is above the safe point.
     above: Option<Timestamp>,
@@ -127,8 +126,7 @@ impl GcSweep {
         }
         let kind = Version::decode(user, record)?.kind;
         let stays = commit_ts > self.safe_point || (kind == WriteKind::Put && !self.decided);
-        // If this version is kept, note when it becomes garbage: once the safe point reaches `above`, the commit
-        // timestamp of the key's next newer version.
+        // A kept version becomes garbage once the safe point reaches the key's next newer version. Record that time.
         if let Some(above) = self.above.take_if(|_| stays) {
             self.pending(above);
         }

@@ -1,4 +1,4 @@
-//! The scheduler of a node's background work: dropped data, old versions and locks, statistics, column blocks.
+//! The scheduler of a node's background jobs, such as garbage collection, statistics and cache warming.
 //!
 //! ```text
 //!   job a  ─ batch ─────────────────── batch ─────
@@ -25,12 +25,12 @@ use raftstore::Instant;
 
 use crate::Clock;
 
-/// The pause after a batch, as a multiple of the batch's duration.
+/// The pause after a background job's batch of work, as a multiple of the batch's duration.
 const PAUSE_PER_BATCH: u32 = 2;
-/// After a batch has run this long, the batches of other jobs may start beside it. So one unavailable region blocks
-/// only its own job.
+/// After a batch has run this long, other jobs may run their batches concurrently. So a job that is stuck on an
+/// unavailable region does not block the others.
 const MAX_TURN: Duration = Duration::from_millis(500);
-/// The shortest pause that timers support. Shorter pauses accumulate.
+/// The shortest pause that timers support. Shorter pauses are added up until they reach this length.
 const LEAST_PAUSE: Duration = Duration::from_millis(2);
 /// The pause before a failed batch is retried.
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
@@ -65,8 +65,8 @@ impl JobScheduler {
         Arc::new(JobScheduler { clock, turn: Default::default(), table: Mutex::default() })
     }
 
-    /// Registers a job. `key` is its first key, or empty; `total` is its work in the unit of its kind, or 0 when that
-    /// is not known.
+    /// Registers a job. `key` is the first key that it works on, or empty. `total` is the amount of work, for example
+    /// in regions or rows, or 0 if that is unknown.
     pub fn start(self: &Arc<Self>, kind: JobKind, key: Bytes, total: u64) -> Job {
         let mut table = self.table.lock();
         table.last_id += 1;

@@ -34,12 +34,12 @@ pub struct Latches {
 
 #[derive(Debug)]
 struct Command {
-    /// The number of waits that must end before the command may run. It has one for each key queue in which it is not
-    /// first, and one for each earlier command that lists it in `followers`.
+    /// How many things the command still waits for; it may run at zero. Each key that another command is ahead on
+    /// counts as one, and so does each command that has this one in its `followers`.
     missing: usize,
     hashes: Vec<u64>,
-    /// The later commands that must wait for this one regardless of their keys, because either they or this command
-    /// latch all keys (`acquire_all`).
+    /// The later commands that must wait for this one even without a common key. This is the case if either of the two
+    /// commands latches all keys (`acquire_all`).
     followers: Vec<CommandId>,
 }
 

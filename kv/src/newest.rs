@@ -1,7 +1,8 @@
-//! Orders the reads that return a key's newest version, and so have no timestamp, with concurrent transactions.
+//! Orders *latest-version reads* with concurrent transactions. Such a read returns a key's newest version, and has no
+//! timestamp.
 //!
-//! Such a read is ordered after every transaction that ended before it began, but it does not ask PD for that time. A
-//! later write of the key must not commit below that time, even if its transaction took its timestamp long ago:
+//! The read comes after every transaction that ended before it began. A later write of the key must therefore commit
+//! after those transactions too, even if it fetched its commit timestamp long ago:
 //!
 //! ```text
 //!   T      reads x, asks PD for C ─────────────────────────────────────────────────────► writes y at C?
@@ -10,9 +11,11 @@
 //! ```
 //!
 //! T precedes W, W precedes the read, and the read precedes T: a cycle. Non-serializable writers can form one too, with
-//! a snapshot between C and W. So each such read gets a sequence number, which is recorded at its key. A write carries
-//! the last number that its gateway knew before it asked for C. If one of its keys has a later number, the leader does
-//! not use C: it takes a new timestamp from PD, or falls back to two-phase commit.
+//! a snapshot between C and W.
+//!
+//! To prevent this, the store numbers these reads, and records each number at the key. A write carries the last number
+//! that its client knew before it fetched C. If one of its keys has a later number, the leader does not use C: it takes
+//! a new timestamp from PD, or falls back to two-phase commit.
 //!
 //! A row that was read under a row lock counts as such a read when the lock is released.
 //!
@@ -36,7 +39,7 @@ pub(crate) struct NewestReads {
     /// from PD for its commits, and zero until then.
     life: AtomicU64,
     count: AtomicU64,
-    /// For each slot of the key hash, the sequence number of the last read of a key in that slot.
+    /// A hash table of keys. Each slot has the sequence number of the last read of any key that hashes to it.
     last: Box<[AtomicU64]>,
 }
 
@@ -54,14 +57,13 @@ impl NewestReads {
         self.place(key).fetch_max(number, Ordering::SeqCst);
     }
 
-    /// Records a read as if it had covered all keys, so that every later write on this store is ordered after it.
+    /// Records a latest-version read of all keys, so that every later write on this store is ordered after this moment.
     pub(crate) fn note_all(&self) {
         let number = self.count.fetch_add(1, Ordering::SeqCst) + 1;
         self.last.iter().for_each(|place| _ = place.fetch_max(number, Ordering::SeqCst));
     }
 
-    /// Sets the id of this store process (`life`) to `fresh`, a unique timestamp from PD. Only the first call has an
-    /// effect.
+    /// Uses `fresh`, a unique timestamp from PD, as the id of this store process. Only the first call has an effect.
     pub(crate) fn name_life(&self, fresh: Timestamp) {
         let _ = self.life.compare_exchange(0, fresh.0, Ordering::SeqCst, Ordering::SeqCst);
     }
@@ -73,8 +75,8 @@ impl NewestReads {
         (life != 0).then(|| wire::NewestReads { life, count: self.count.load(Ordering::SeqCst) })
     }
 
-    /// Returns whether the newest version of one of `keys` may have been read after this store reported the read count
-    /// `known`. If `known` is `None` or from another process, any recorded read counts.
+    /// Returns whether one of `keys` may have had a latest-version read since this store reported the read count
+    /// `known`. If `known` is `None` or dates from before a restart, every recorded read counts.
     pub(crate) fn any_since(&self, known: Option<wire::NewestReads>, keys: &[Bytes]) -> bool {
         let life = self.life.load(Ordering::SeqCst);
         let known = known.filter(|known| known.life == life).map_or(0, |known| known.count);

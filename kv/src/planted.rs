@@ -14,8 +14,8 @@ pub enum Planted {
     IgnoreLocks,
     /// Injected client bug: an expired async commit is committed after checking only its primary, not its secondaries.
     CheckOnlyPrimary,
-    /// Injected store bug: a check that finds an async commit's lock missing writes no rollback record, so a late
-    /// prewrite still succeeds.
+    /// Injected store bug: when an async commit is rolled back because one of its locks is missing, that key gets no
+    /// rollback record. A late prewrite of it can then still succeed.
     LateSecondary,
     /// Injected client bug: a request whose response was lost counts as failed, so committed writes may be reported as
     /// failed.
@@ -31,8 +31,8 @@ pub enum Planted {
     /// Injected store bug: the row locks of a commit are released even if its proposal was refused, for example because
     /// of a split.
     UnlockRefusedCommit,
-    /// Injected bug in client and store: snapshots in use are not reported, and reads below the safe point are not
-    /// refused.
+    /// Injected bug in client and store: garbage collection ignores open snapshots, and reads below the GC safe point
+    /// are served anyway.
     GcUnderReader,
     /// Injected store bug: writes from a gateway process that has been replaced by a restart are still executed.
     ServeReplacedGateway,
@@ -49,8 +49,8 @@ pub enum Planted {
     /// Injected client bug: the reads of committed transactions are forgotten. A writer can then be serialized before a
     /// reader that did not see its writes.
     ForgetCommittedReads,
-    /// Injected client bug: a serializable read may miss the writes of a transaction that was serialized before its
-    /// snapshot.
+    /// Injected client bug: a serializable read does not fail when it misses a write that precedes it in the serial
+    /// order.
     IgnoreNotices,
     /// Injected client bug: an async commit counts as committed although a leader has fallen back to two-phase commit.
     FallbackLockAsAsync,
@@ -65,12 +65,11 @@ pub enum Planted {
     /// Injected store bug: validation does not raise `max_ts`, so later commits may land at or below the validated
     /// timestamp.
     ValidateWithoutMaxTs,
-    /// Injected store bug: a serializable 1PC raises `max_ts` to its own commit timestamp, so that repeated commits
-    /// climb above what PD has issued.
+    /// Injected store bug: each serializable 1PC increments `max_ts`, so that commit timestamps run ahead of PD.
     MaxTsAboveTso,
     /// Injected store bug: a read of the newest version does not wait for in-flight writes.
     PassWritesInFlight,
-    /// Injected store bug: a write may be ordered before an earlier read of its key's newest version (`newest.rs`).
+    /// Injected store bug: a write may commit as if before a latest-version read that did not see it (`newest.rs`).
     ForgetNewestReads,
     /// Injected store bug: a scan of a column block ignores newer versions of its keys.
     StaleBlock,
@@ -79,11 +78,10 @@ pub enum Planted {
     SkipNewerRows,
     /// Injected store bug: the row cache answers a read with a version above the read's timestamp.
     CachedFromTheFuture,
-    /// Injected store bug: a leader that should take a commit's lower bound from PD uses the transaction's start
-    /// timestamp instead.
+    /// Injected store bug: a leader that is asked to fetch a commit's timestamp from PD uses `start_ts` instead.
     SkipLeaderFloor,
-    /// Injected store bug: a write that was computed from a follower's version of its row is not checked against the
-    /// leader's.
+    /// Injected store bug: the leader accepts a write based on a follower read without checking that the read was
+    /// current.
     TrustSpeculativeRead,
 }
 

@@ -16,8 +16,8 @@ use crate::Replication;
 /// A store that holds replicas of regions.
 #[async_trait]
 pub trait RegionStore: Send + Sync + 'static {
-    /// Returns a current snapshot without waiting, or `None` if the lease has expired and [`RegionStore::snapshot`]
-    /// must ask the quorum.
+    /// Returns a current snapshot without waiting. Returns `None` if the leader lease has expired; use
+    /// [`RegionStore::snapshot`] then.
     fn try_snapshot(&self, target: &Target) -> Option<Result<RegionSnapshot, RegionError>>;
     /// Returns the region if this store holds its leader lease now. The engine then has all of the region's
     /// acknowledged writes.
@@ -28,22 +28,22 @@ pub trait RegionStore: Send + Sync + 'static {
     async fn snapshot(&self, target: &Target) -> Result<RegionSnapshot, RegionError>;
     /// Waits until this store's replica knows the region's leader and is not merging, or until the replica is removed.
     async fn settled(&self, region: RegionId);
-    /// Returns a snapshot from this store's replica, leader or not, that has everything that can ever be visible at
-    /// `at`. Returns `None` if the replica is not known to have caught up that far.
+    /// Returns a snapshot for a follower read at `at`, from this store's replica. Returns `None` unless the replica is
+    /// known to have all commits up to `at`.
     fn past_snapshot(&self, target: &Target, at: Timestamp) -> Option<RegionSnapshot>;
     /// Returns the regions that this store leads and that are not hibernating.
     fn led_awake(&self) -> Vec<Arc<Region>>;
-    /// Publishes `ts` for follower reads of `regions`: a replica may serve it once it has reached this leader's current
-    /// applied index. Only regions whose lease this store still holds are published.
+    /// Allows follower reads at `ts` in `regions`, on each replica that has caught up with this leader's current
+    /// applied index. Regions whose leader lease this store has lost are skipped.
     ///
     /// The caller guarantees that every write that is visible at `ts` has already been applied here.
     fn resolve(&self, ts: Timestamp, regions: Vec<(RegionId, Epoch)>);
     /// Replicates and applies a batch. If `target.term` is set, the batch is only proposed in that term, because it was
     /// computed under that leader's latches.
     ///
-    /// Completes when the batch is applied here, or when this store can no longer apply it as leader of that term.
-    /// [`ProposeError::Unknown`] may only be returned once the store has lost that leadership. Latches and in-memory
-    /// locks are held until then, so an implementation must not give up earlier.
+    /// Completes when the batch is applied here, or when this store has lost the leadership of that term. An
+    /// implementation must not give up earlier, not even with [`ProposeError::Unknown`], because the caller releases
+    /// its latches on completion.
     async fn propose(&self, target: &Target, batch: Batch) -> Result<(), ProposeError>;
     /// Roughly the bytes that a range takes on this store's disk.
     fn approximate_bytes(&self, range: &KeyRange) -> Result<u64, EngineError>;

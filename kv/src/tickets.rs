@@ -16,7 +16,7 @@ use proto::Timestamp;
 /// Maximum number of keys with tickets (cached sequence values) on one store. Beyond it, all tickets are dropped.
 const MAX_KEYS: usize = 10_000;
 
-/// The tickets (cached sequence values) that one committed version of a key has reserved.
+/// The values of one SQL sequence that the leader can still hand out. The commit at `commit_ts` has reserved them.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TicketStock {
     pub(crate) commit_ts: Timestamp,
@@ -28,8 +28,8 @@ pub(crate) struct TicketStock {
 #[derive(Debug, Default)]
 pub(crate) struct TicketTable {
     stocks: BTreeMap<Bytes, TicketStock>,
-    /// The highest commit timestamp among the evicted tickets (cached sequence values). Newly arriving tickets up to
-    /// this timestamp are ignored: they may be a duplicate of evicted ones that were already handed out.
+    /// The highest commit timestamp among the evicted entries. Deposits up to this timestamp are ignored, because they
+    /// may be duplicates whose sequence values were already handed out.
     forgotten: Timestamp,
 }
 
@@ -44,7 +44,8 @@ impl TicketTable {
         }
     }
 
-    /// Takes up to `count` tickets (cached sequence values) of a version. Returns how many were left before.
+    /// Takes up to `count` of the sequence values that the commit at `commit_ts` has reserved. Returns how many there
+    /// were before the call.
     pub(crate) fn take(&mut self, key: &[u8], commit_ts: Timestamp, tag: u64, count: u64) -> u64 {
         let Some(stock) = self.stocks.get_mut(key).filter(|stock| (stock.commit_ts, stock.tag) == (commit_ts, tag))
         else {

@@ -1,8 +1,9 @@
-//! Determines a region's affinity: which SQL gateway sends most of its short requests (such as point reads and
-//! prewrites), and which other regions take part in its commits. This module does no I/O.
+//! Finds out which SQL gateway uses a region most, and which other regions its transactions also write. Together this
+//! is the region's *affinity*. This module does no I/O.
 //!
-//! PD moves the region's leader accordingly (`pd::scheduler::colocate_leader`). Scans with pushed-down work do not
-//! count, because they benefit from running on many stores.
+//! PD moves the region's leader near that gateway or those regions (`pd::scheduler::colocate_leader`). Only short
+//! requests count, such as point reads and prewrites. Pushed-down scans do not, because they benefit from running on
+//! many stores.
 
 use std::time::Duration;
 
@@ -15,25 +16,25 @@ const WINDOW: Duration = Duration::from_secs(3);
 /// The maximum length of a window for counting a region's requests. A window that still has too few requests by then is
 /// discarded.
 const LONGEST_WINDOW: Duration = Duration::from_secs(12);
-/// The length of the request counting window for a region whose main SQL gateway is not known yet. This short window
-/// applies only if one gateway has sent all requests, and at least [`EARLY_SECONDS`] seconds' worth of them at the
-/// minimum request rate.
+/// The time after which a busy region's main SQL gateway can be chosen early, without waiting for a full `WINDOW`. This
+/// applies only if the region has no main gateway yet, and a single gateway has sent all its requests. That gateway
+/// must have sent at least [`EARLY_SECONDS`] × `least_per_s` requests.
 const EARLY_WINDOW: Duration = Duration::from_millis(250);
 const EARLY_SECONDS: u64 = 15;
-/// How long a SQL gateway keeps counting as a region's main user, unless newer request counts confirm or replace it.
+/// How long the finding that a SQL gateway is a region's main user stays valid. Each newer finding restarts this time.
 const KEPT_FOR: Duration = Duration::from_secs(60);
-/// The maximum number of SQL gateways whose requests to one region are counted separately. With more of them, none is
-/// likely to send the two thirds of the requests that would make it the region's main user.
+/// The maximum number of SQL gateways whose requests to one region are counted separately. If more gateways use the
+/// region, it is unlikely to have one main user anyway.
 const GATEWAYS: usize = 32;
-/// The number of recent multi-region commits that a region reports to PD, each by the key of its primary lock. PD uses
-/// them to find regions that commit together.
+/// The number of recent multi-region transactions that a region reports to PD, so that PD can find the regions that
+/// commit together. A transaction is reported as its primary key (as in Percolator).
 const PRIMARIES: usize = 12;
 
 /// A short request, such as a point read or a prewrite. These are counted to find the gateway that uses a region most.
 pub struct Request<'a> {
     /// The store on the node whose SQL gateway sent the request; 0 if unknown.
     pub gateway: StoreId,
-    /// The request's weight in the count: 1, or the number of timestamps for a timestamp request.
+    /// How many requests this one counts as. That is 1, except that a request for N timestamps counts as N.
     pub count: u64,
     /// The commit that the request is part of, if any.
     pub commit: Option<Commit<'a>>,
@@ -62,12 +63,12 @@ struct Window {
 /// The share of a region's requests that a gateway must send to attract the region's leader.
 #[derive(Clone, Copy, Default)]
 pub enum Majority {
-    /// The gateway must send two thirds of all the region's requests.
+    /// A SQL gateway is the region's main user if it sends two thirds of all the region's requests.
     #[default]
     TwoThirds,
-    /// The gateway must send a third more requests than any other gateway. This rule is weaker than the default and is
-    /// used for timestamp requests. Those are skewed, because a leader's node also requests timestamps for other
-    /// gateways' commits.
+    /// A SQL gateway is the main user if it sends a third more requests than any other gateway. This weaker rule is
+    /// used for timestamp requests. Their counts are less clear-cut, because a node also requests timestamps for the
+    /// commits of other nodes' gateways.
     Relative,
 }
 
@@ -117,9 +118,8 @@ impl Window {
 }
 
 impl AffinityCounter {
-    /// Counts a request. Once the current window has enough requests (`least_per_s` × `WINDOW`), this also decides
-    /// which SQL gateway uses the region most. Returns `true` if that gateway has changed, so that PD should be told
-    /// now.
+    /// Counts a request to the region. At the end of a counting window with at least `least_per_s` × `WINDOW` requests,
+    /// it decides which SQL gateway uses the region most. Returns `true` if that gateway has changed.
     pub fn count(&mut self, now: Instant, request: &Request<'_>, least_per_s: u64) -> bool {
         self.window.add(request);
         let elapsed = now.since(*self.window.since.get_or_insert(now));
@@ -147,9 +147,8 @@ impl AffinityCounter {
         self.decided.as_ref().filter(|(at, _)| now.since(*at) < KEPT_FOR).map(|(_, affinity)| affinity)
     }
 
-    /// Returns the region's access pattern, for its leader in `term` to report to PD: the SQL gateway that uses the
-    /// region most, and a sample of its commits. Counts from an earlier term are dropped, because PD may already have
-    /// acted on them.
+    /// Returns the SQL gateway that uses the region most and a sample of the region's commits, to be reported to PD.
+    /// Counting starts over when the leader's `term` changes, because PD may already have acted on the old counts.
     pub fn affinity(&mut self, now: Instant, term: Term) -> Option<Affinity> {
         if self.term.replace(term).is_some_and(|before| before != term) {
             (self.window, self.decided) = Default::default();
@@ -166,8 +165,8 @@ mod tests {
         Instant(Duration::from_secs(seconds))
     }
 
-    /// Feeds `tally` one counting window that starts at second `from`. Gateways 1, 2, … send `counts` requests. Returns
-    /// whether the region's main gateway has changed.
+    /// Simulates one counting window that starts at second `from`, in which gateway 1 sends `counts[0]` requests,
+    /// gateway 2 sends `counts[1]`, and so on. Returns whether the region's main gateway has changed.
     fn window(tally: &mut AffinityCounter, from: u64, counts: &[u64]) -> bool {
         let request = |gateway, count| Request { gateway: StoreId(gateway), count, commit: None };
         (1..).zip(counts).for_each(|(gateway, count)| assert!(!tally.count(at(from), &request(gateway, *count), 10)));

@@ -17,7 +17,7 @@ pub async fn hand_over(store: &StoreHandle, clock: &dyn Clock, limit: Duration) 
     let mut tried = BTreeMap::new();
     loop {
         let replicas = store.statuses();
-        // A region without another peer cannot be transferred.
+        // Skip regions with a single peer, which have no other replica to take over as leader.
         let led = replicas.iter().map(|r| &*r.view).filter(|v| v.role == Role::Leader && v.region.peers.len() > 1);
         let mut left = 0;
         for view in led {

@@ -12,7 +12,8 @@
 //! 'N' 'q' …, 'N' 't'                     queued eventual writes, see `eventual::queue`
 //! ```
 //!
-//! A directory with a founding record but no store id was stopped during a founding, and resumes it.
+//! If a directory has a founding record (the cluster's id and initial members) but no store id, its node stopped during
+//! bootstrap. It resumes the bootstrap at the next start.
 
 use std::sync::Arc;
 

@@ -35,7 +35,7 @@ pub struct KvRpc {
     pub scan: Option<Arc<dyn StoreScan>>,
     /// The load meter, which counts the requests that this store's regions serve.
     pub load: Arc<LoadMeter>,
-    /// The clock for the load meter.
+    /// The clock that times the requests counted in `load`.
     pub clock: Arc<dyn Clock>,
 }
 

@@ -22,8 +22,8 @@ use crate::{
     split_keys::Sample,
 };
 
-/// The minimum length of a load measuring window. The latest window has half the weight in the moving average, so a
-/// one-second burst does not cause a split by load.
+/// The minimum time over which a region's requests are counted before they enter its moving average load. It is several
+/// seconds, so that a one-second burst does not make PD split the region.
 const WINDOW: Duration = Duration::from_secs(5);
 /// The number of request keys sampled per region, spread over about one [`WINDOW`]. That is enough to find the median
 /// key, for a split by load, within a few percent.
@@ -34,8 +34,8 @@ const FORGET_AFTER: Duration = Duration::from_secs(60);
 const REGIONS_MAX: usize = 100_000;
 /// The number of shards of the per-region counters, so that requests to different regions rarely contend for a mutex.
 const SHARDS: usize = 16;
-/// The minimum rate of short requests (such as point reads) at which one counting window is enough to decide which SQL
-/// gateway uses a region most.
+/// The request rate that a region needs for its main SQL gateway to be determined within one counting window. A region
+/// with fewer requests per second is observed for longer, or gets no main gateway.
 const LEAST_REQUESTS_PER_S: u64 = 20;
 /// The minimum rate of timestamp requests at which PD's leader may move to the node that sends most of them. It is
 /// higher than `LEAST_REQUESTS_PER_S`, because moving PD costs more than moving an ordinary leader.
@@ -91,7 +91,8 @@ pub struct RequestSample {
     write: bool,
     sample: Option<Sample>,
     bytes: u64,
-    /// The store of the sending gateway, if this is a short request, such as a point read or a prewrite.
+    /// The store on the node whose SQL gateway sent the request. Set only for short requests, such as point reads and
+    /// prewrites.
     gateway: Option<StoreId>,
     /// `Some` if the request is a prewrite. The inner value is the key of the transaction's primary lock, and is set
     /// only if the transaction also writes keys outside this request.
@@ -106,8 +107,8 @@ impl RequestSample {
             Asked::Get(r) => (false, r.keys.first(), true),
             Asked::Tickets(r) => (false, Some(&r.key), true),
             Asked::LockRows(r) => (false, r.keys.first(), true),
-            // A scan counts as a short request unless it has pushed-down operators or sets a response size limit. Only
-            // long scans, such as those of ANALYZE and backups, set such a limit.
+            // Only short requests count towards a region's main gateway. A scan is short unless it has pushed-down
+            // operators or sets `max_bytes`, as ANALYZE and backups do.
             Asked::Scan(r) => {
                 (false, r.range.as_ref().map(|r| &r.start_key), r.pushdown.is_empty() && r.max_bytes == 0)
             }
@@ -135,8 +136,8 @@ impl LoadMeter {
         &self.shards[(region.0 % SHARDS as u64) as usize]
     }
 
-    /// Adds a served request to its region's load. `chunk_bytes` is the size of a scan's columnar result, which is not
-    /// part of the response's rows.
+    /// Adds a served request to its region's load. If the request is a scan that returned columnar data instead of
+    /// rows, `chunk_bytes` is the size of that data.
     pub fn count(&self, now: Instant, request: RequestSample, response: &KvResponse, chunk_bytes: usize) {
         if response.region_error.is_some() {
             return;
@@ -167,7 +168,8 @@ impl LoadMeter {
         }
     }
 
-    /// Counts `count` timestamps that PD has issued to `gateway`, so that PD can move to the gateway that uses it most.
+    /// Records that PD has issued `count` timestamps to `gateway`. These counts let the PD role move to the node that
+    /// requests the most timestamps.
     pub fn count_timestamps(&self, now: Instant, gateway: StoreId, count: u32) {
         let request = affinity::Request { gateway, count: count.into(), commit: None };
         let mut shard = self.shard(PD_REGION).lock();
@@ -185,8 +187,8 @@ impl LoadMeter {
         std::mem::take(&mut self.news.lock())
     }
 
-    /// Returns the access pattern (affinity) of a region that this store leads in `term`. It names the SQL gateway that
-    /// uses the region most, and the primary lock keys of recent commits that also wrote other regions.
+    /// Returns the affinity of a region that this store leads in `term`: which SQL gateway uses the region most, and
+    /// which other regions it commits with. PD places the region's leader accordingly.
     pub fn affinity(&self, now: Instant, region: RegionId, term: Term) -> Option<Affinity> {
         self.shard(region).lock().get_mut(&region)?.tally.affinity(now, term)
     }

@@ -28,8 +28,8 @@ use crate::{
 const ROUND: Duration = Duration::from_millis(200);
 /// The timeout of a call to another node during cluster bootstrap.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
-/// While bootstrap waits for an unchanged reason, that reason is logged once in this many probe rounds (about ten
-/// seconds).
+/// While cluster bootstrap is waiting, it repeats its log message once in this many rounds of probing the other nodes
+/// (about every ten seconds). A new reason for the wait is logged at once.
 const REPEAT_REASON_ROUNDS: u32 = 50;
 /// How long a running node waits before it again contacts a `--join` address that did not answer.
 const LOOK_AROUND: Duration = Duration::from_millis(500);
@@ -72,8 +72,8 @@ impl State {
     }
 }
 
-/// Runs cluster bootstrap for this node, and persists the result: the cluster's id and initial members. They are synced
-/// to disk under a mutex, so that the node cannot agree to two different clusters concurrently.
+/// Runs cluster bootstrap for this node, and persists the cluster's id and initial members. The disk write happens
+/// under a mutex, so that the node cannot agree to two different clusters concurrently.
 pub struct Membership {
     address: String,
     state: Mutex<State>,
@@ -166,8 +166,8 @@ impl Membership {
         self.state.lock().start(store)
     }
 
-    /// Takes part in cluster bootstrap. Returns once this node is known to be one of the new cluster's initial members,
-    /// or to have to join an existing cluster.
+    /// Takes part in cluster bootstrap until this node knows its role. Either it is one of the cluster's initial
+    /// members, or it must join the cluster as a new store.
     pub async fn found(&self, rpc: &dyn NodeRpc, clock: &dyn Clock) -> Result<FoundingOutcome, FoundingError> {
         if let Some(store) = self.store() {
             return Ok(FoundingOutcome::As(store));
@@ -258,8 +258,8 @@ impl Membership {
         join_all(to.into_iter().map(give)).await;
     }
 
-    /// Probes the addresses of `--join` until all answer, and passes each round's answers to `heard`. Used after the
-    /// node has started. If one address belongs to another cluster, returns the reason to stop this node.
+    /// Probes the `--join` addresses of a started node until all of them answer, and passes each round's answers to
+    /// `heard`. If one of those nodes belongs to another cluster, returns an error message, and this node must stop.
     pub async fn look_around(
         &self,
         rpc: &dyn NodeRpc,

@@ -53,10 +53,11 @@ use crate::{
 /// The pause between attempts to register a new store while PD is unavailable.
 const REGISTER_RETRY: Duration = Duration::from_secs(1);
 
-/// The pause between attempts to make all stores reject requests from this node's earlier processes.
+/// The retry interval of `outlive`, which makes all stores reject requests that this node sent before its restart.
 const OUTLIVE_RETRY: Duration = Duration::from_millis(500);
 
-/// Maximum number of senders whose refusal is remembered for logging. Bounds the memory that forged store ids can use.
+/// The maximum number of entries in `Node::refused`, which keeps refused Raft traffic from being logged repeatedly. The
+/// limit bounds the memory that messages with forged store ids can use.
 const REFUSED_SENDERS_AT_MOST: usize = 1_000;
 
 /// A node's settings.
@@ -84,7 +85,7 @@ pub struct NodeConfig {
     pub client: kv::ClientConfig,
     /// The size limits of the store's columnar cache and row cache.
     pub caches: kv::CacheLimits,
-    /// The pause between two regions of the background replica check, while this node is PD. Zero disables the check.
+    /// How long the background consistency check pauses after each region. Zero disables the check.
     pub verify_every: Duration,
     /// PD's scheduling rules, used while this node is PD. They must be the same on every node.
     pub rules: ::pd::Rules,
@@ -99,7 +100,7 @@ pub struct Drivers {
     pub engine: Arc<dyn Engine>,
     /// The engine that stores the Raft logs of all regions.
     pub log: Arc<dyn LogEngine>,
-    /// Runs the store's state machine, on threads or in the simulator.
+    /// The runner of the store's state machine: real threads in production, or the simulator in tests.
     pub runner: Arc<dyn StoreRunner>,
     /// Sends RPCs to other nodes.
     pub rpc: Arc<dyn NodeRpc>,
@@ -204,8 +205,8 @@ impl Node {
         }))
     }
 
-    /// Joins or founds the cluster, and starts the store. Returns when the client and PD can be used, though they may
-    /// still wait for elections.
+    /// Joins or bootstraps the cluster, and starts the store. When this returns, the node's transaction client and PD
+    /// client can be used. Their first requests may still have to wait for leader elections.
     pub async fn start(self: &Arc<Self>) -> Result<(), StartError> {
         let founded = self.membership.found(&*self.drivers.rpc, &*self.drivers.clock).await?;
         let no_record = || StartError::Refused("this node holds no founding record".into());
@@ -251,7 +252,7 @@ impl Node {
         Ok(PdClient::new(ClusterId(record.cluster_id), drivers, region.as_ref().unwrap_or(founded)))
     }
 
-    /// Asks PD for a store id until it gives one.
+    /// Registers this node with PD as a new store, and returns the assigned store id. Retries while PD is unavailable.
     async fn register(&self, pd: &PdClient) -> Result<StoreId, StartError> {
         loop {
             match pd.register(self.record(0)).await {
@@ -401,8 +402,8 @@ impl Node {
         self.drivers.spawn.spawn(Box::pin(self.clone().look_around()));
     }
 
-    /// Probes the addresses of `--join`, to learn of nodes that have moved, and to stop if they belong to another
-    /// cluster.
+    /// Probes the `--join` addresses to learn the other nodes' current addresses. Stops this node if one of those nodes
+    /// belongs to another cluster.
     async fn look_around(self: Arc<Self>) {
         let heard = |answers: &Answers| {
             for (address, answer) in answers {
@@ -447,16 +448,16 @@ impl Node {
     /// Transfers the leadership of all this store's regions to other stores. Waits up to `limit` for that to finish.
     pub async fn drain(&self, limit: Duration) {
         if let Some(running) = self.running.get() {
-            // The next heartbeat reports this flag, so that PD moves no leadership back here.
+            // Set `stopping` first. The next heartbeat reports it to PD, which then moves no leaders to this store.
             self.stopping.store(true, Ordering::Relaxed);
             drain::hand_over(&running.store, &*self.drivers.clock, limit).await;
         }
     }
 }
 
-/// After a restart, makes all stores reject any late requests from this node's previous processes. PD can then end
-/// those processes' leases on the SQL catalog without waiting for them to expire. Retries until every store has
-/// answered.
+/// Makes all stores reject delayed requests that this node sent before it restarted, retrying until every store has
+/// confirmed. PD can then end the SQL catalog leases that the node held before the restart, without waiting for them to
+/// expire.
 async fn outlive(client: kv::Client, pd: PdClient, clock: Arc<dyn Clock>) {
     loop {
         match client.outlive().await {

@@ -26,8 +26,8 @@ use crate::{load::LoadMeter, region_size::SizeHistogramBuilder, split_keys, warm
 /// The maximum number of failed scheduling steps (such as splits) that are queued for the next heartbeat to PD. Further
 /// failures are dropped, and PD notices them when the step times out.
 const FAILURES_MAX: usize = 1_000;
-/// The maximum number of PD's scheduling steps (such as adding a peer) that this node runs at once. PD's own limits are
-/// far lower.
+/// The maximum number of PD's scheduling steps (such as adding a peer) that this node runs at once. This is only a
+/// safeguard, because PD normally sends far fewer.
 const STEPS_MAX: usize = 1_000;
 /// The pause between two calls that advance a [`SizeHistogramBuilder`], while it searches a region for split keys.
 const OUTLINE_PAUSE: Duration = Duration::from_millis(1);
@@ -57,8 +57,8 @@ pub struct StepRunner {
     load: Arc<LoadMeter>,
     clock: Arc<dyn Clock>,
     spawn: Arc<dyn Spawn>,
-    /// For each region, the scheduling step that is running in it: the id of PD's operator (its plan for the region),
-    /// and the step's index in that plan.
+    /// The scheduling step from PD that is running on each region, as (operator id, step index). An operator is one
+    /// multi-step change to a region, such as a replica move.
     running: Mutex<BTreeMap<RegionId, (u64, u32)>>,
     failures: Mutex<Vec<StepFailure>>,
     /// Counts the scheduling steps from PD that this store has finished. Each increment triggers a heartbeat to PD.

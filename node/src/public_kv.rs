@@ -1,4 +1,5 @@
-//! The public KV service of a node: finds a namespace by name, and dispatches each operation by its mode.
+//! The public KV service of a node. Each operation names a namespace, and is served with that namespace's consistency:
+//! strong or eventual.
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use crate::eventual::EventualWriter;
 /// The operations of the public KV service. Cheap to clone.
 #[derive(Clone)]
 pub struct PublicKv {
-    /// The namespace registry, and the operations of strongly consistent namespaces.
+    /// Looks up namespaces by name, and serves the reads and writes of strongly consistent ones.
     pub spaces: Namespaces,
     /// Serves the reads and writes of eventually consistent namespaces.
     pub eventual: Arc<EventualWriter>,
@@ -30,7 +31,8 @@ impl PublicKv {
         self.spaces.list().await
     }
 
-    /// Returns the values of the keys, in the requested order. A strong namespace reads them at one instant.
+    /// Returns the values of the keys, in the requested order. In a strongly consistent namespace, all keys are read
+    /// from one snapshot.
     pub async fn get(&self, name: &str, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, SpaceError> {
         let namespace = self.spaces.find(name).await?;
         match namespace.mode {
@@ -39,8 +41,8 @@ impl PublicKv {
         }
     }
 
-    /// Applies `changes`. A strong namespace commits them atomically on a quorum; an eventual one queues them on this
-    /// node.
+    /// Writes `changes` to the namespace `name`. If it is strongly consistent, they are committed atomically on a
+    /// quorum. If it is eventually consistent, they are queued on this node and replicated later.
     pub async fn write(&self, name: &str, changes: &[Change]) -> Result<(), SpaceError> {
         let namespace = self.spaces.find(name).await?;
         match namespace.mode {
@@ -49,7 +51,8 @@ impl PublicKv {
         }
     }
 
-    /// Sets a key if it has the expected value; otherwise returns its actual value. Strong namespaces only.
+    /// Sets a key if it has the expected value; otherwise returns its actual value. Fails in an eventually consistent
+    /// namespace.
     pub async fn compare_and_swap(
         &self,
         name: &str,

@@ -17,8 +17,8 @@ use crate::split_keys::{self, SizeHistogram};
 const AT_A_TIME: usize = 16;
 /// The number of records read to estimate the average record size.
 const RECORDS: u64 = 64;
-/// The estimated size below which a region is measured by reading it, up to this many bytes. The engine's estimate is
-/// unreliable for small regions, because it omits the memtable.
+/// A region whose estimated size is below this many bytes is measured by scanning it, and the scan stops at this size.
+/// The engine's estimate is unreliable for small regions, because it omits the memtable.
 const READ_BYTES: u64 = 512 << 10;
 
 /// A region's size when it was last measured.
@@ -124,10 +124,11 @@ fn walk(
 const PAGE_BYTES: u64 = 1 << 20;
 /// The number of engine size estimates in one call of `advance`: a few milliseconds of work.
 const ESTIMATES_AT_A_TIME: usize = 16;
-/// The size of a region's SST files, in bytes, from which its histogram is built from estimates. A smaller region is
-/// scanned, because most of its data may still be in the memtable.
+/// A region with at least this many bytes in SST files gets its size histogram from the engine's size estimates. A
+/// smaller region is scanned instead, because the estimates miss the data in the memtable.
 const ESTIMATED_FROM_BYTES: u64 = 8 << 20;
-/// The minimum number of size histogram buckets for each part of a planned split.
+/// The resolution of an estimated size histogram: it has at least this many buckets for each region that the split will
+/// produce.
 const SPANS_OF_A_PART: u64 = 32;
 
 /// Builds a histogram of a region's bytes over its keys, to choose split keys. Works in steps of a few milliseconds.
@@ -180,7 +181,8 @@ impl SizeHistogramBuilder {
         }
         let first = cursor.key().to_vec();
         let last = if cursor.seek_to_last()? { cursor.key() } else { &first[..] };
-        // Estimate only between the first and last live key: files may hold deleted records on both sides.
+        // Narrow the range to its first and last existing key, so that the estimate leaves out deleted records around
+        // them.
         let bytes = engine.approximate_size(&first, &[last, &[0][..]].concat())?;
         match split_keys::between(&first, last).filter(|_| bytes > most) {
             Some(key) => self.rest.extend([KeyRange::new(key.clone(), range.end.clone()), KeyRange::new(first, key)]),
@@ -201,12 +203,12 @@ mod tests {
         [&keyspace::index_prefix(1, table, 0)[..], &row.to_be_bytes()].concat()
     }
 
-    /// Returns the split keys for tables with the given numbers of 1 KiB rows, and how often the histogram builder
-    /// paused.
+    /// Creates the tables given as (table id, number of 1 KiB rows), and returns the keys that split them into `parts`
+    /// parts. Also returns the number of calls of `advance` that left work to do.
     fn cuts(tables: &[(u32, u32)], parts: usize) -> (Vec<Bytes>, usize) {
         let directory = tempfile::tempdir().unwrap();
         let engine = RocksEngine::open(directory.path(), RocksOptions::default()).unwrap();
-        // Use random values, so that compression does not shrink the SST file. One SST block holds 16 of them.
+        // Use random values, so that compression does not shrink the SST file.
         let noise = Vec::from_iter(
             std::iter::successors(Some(1u32), |n| Some(n.wrapping_mul(1_664_525).wrapping_add(1_013_904_223)))
                 .map(|n| n.to_be_bytes()[0])

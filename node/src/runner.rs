@@ -18,7 +18,8 @@ pub type DiskProbe = Arc<dyn Fn() -> DiskSpace + Send + Sync>;
 /// Returns the CPU time of this process so far, divided by the number of CPU cores that it may use.
 pub type CpuProbe = Arc<dyn Fn() -> Duration + Send + Sync>;
 
-/// Runs the store's state machine (`StoreCore`), from when its initial state is on disk until the node stops.
+/// Runs the store's state machine (`StoreCore`) until the node stops. Production uses threads, and tests may use the
+/// simulator.
 pub trait StoreRunner: Send + Sync + 'static {
     /// Starts to run the store's state machine. Fails with the reason if it cannot.
     fn run(&self, core: StoreCore, handle: StoreHandle, transport: Arc<dyn Transport>) -> Result<(), String>;

@@ -9,24 +9,25 @@
 //!   cuts                           t6 (within P/4)   the key at 2P …
 //! ```
 //!
-//! By load: near the median of the sampled keys, provided it divides both the older and the newer samples about evenly.
-//! That excludes append workloads, where all future load lands after the current median. A key is not chosen if many
-//! commits write on both sides of it, because each of them would then need two regions.
+//! A split by load cuts near the median of the sampled request keys. That key must divide the older samples evenly, and
+//! the newer ones too. This rules out append workloads, where all future load lands after the current median. A key is
+//! also rejected if many commits write on both sides of it, because they would then need two regions.
 
 use bytes::Bytes;
 use proto::{KeyRange, keyspace};
 
-/// A region is split at a table or index boundary if there is one near the ideal split point. "Near" means within the
-/// target size of a new region divided by this number.
+/// How far a split point may be moved to land on a table or index boundary. The value 4 allows a quarter of the target
+/// region size.
 const BORDER_TOLERANCE: u64 = 4;
-/// A histogram bucket is closed once it holds 1/N of all bytes seen so far, where N is this value.
+/// Sets the resolution of the size histogram: a bucket is full once it holds 1/1024 of all bytes added so far.
 const SPAN_PART: u64 = 1024;
 /// The minimum number of samples for a split by load.
 const SAMPLES_MIN: usize = 16;
-/// Limits how unevenly a split by load may divide the sampled request keys. The split key may be off the median by at
-/// most the sample count divided by this number. That must hold for the older and the newer samples separately.
+/// Limits how unevenly a split by load may divide the sampled requests. With the value 6, at most a sixth of the sample
+/// count may lie between the split key and the median.
 const UNEVEN_PART: usize = 6;
-/// A key is rejected for a split by load if more than one in this many sampled commits write on both sides of it.
+/// With the value 3, a split by load is rejected if more than a third of the sampled commits write on both sides of the
+/// split key.
 const SPANNING_PART: usize = 3;
 
 /// The keys of one sampled request, used to choose the key for a split by load.
@@ -48,7 +49,7 @@ pub struct SizeHistogram {
 }
 
 impl SizeHistogram {
-    /// Adds the next record in key order, or the first key and total bytes of several records.
+    /// Adds `bytes` of data that start at `key` to the histogram. Calls must come in key order.
     pub fn push(&mut self, key: &[u8], bytes: u64) {
         let index_of = |key: &[u8]| keyspace::split_prefix(key).map(|(space, table, index, _)| (space, table, index));
         match self.spans.last_mut() {
@@ -88,8 +89,8 @@ struct SplitKeyFinder {
     /// The table or index boundary that is closest so far to the ideal split point, as (distance in bytes, key).
     /// Splitting at such a boundary is preferred.
     border: Option<(u64, Bytes)>,
-    /// A candidate split key: the first key seen at or after the offset at which the next region would reach its target
-    /// size.
+    /// The first key at which the current part has reached its target size. It becomes the split key unless there is a
+    /// table or index boundary nearby.
     at: Option<Bytes>,
     last: Option<Bytes>,
 }
@@ -114,7 +115,7 @@ impl SplitKeyFinder {
         self.part * (self.cuts.len() as u64 + 1)
     }
 
-    /// Adds the next record in key order. Returns false once no more are needed.
+    /// Adds `bytes` of data that start at `key`, in key order. Returns `false` once all split keys have been found.
     fn push(&mut self, key: &[u8], bytes: u64) -> bool {
         if self.cuts.len() >= self.most {
             return false;
@@ -172,8 +173,8 @@ impl SplitKeyFinder {
     }
 }
 
-/// Returns the key that divides the sampled load (oldest first) in two, or `None` if no key does or there are too few
-/// samples.
+/// Returns a split key that halves the region's load, judged by the sampled requests (oldest first). Returns `None` if
+/// there is no such key, or there are too few samples.
 pub fn by_load(range: &KeyRange, samples: &[Sample]) -> Option<Bytes> {
     let border = middle(range, samples.iter().map(|sample| sample.first.clone()).collect())?;
     let commits = Vec::from_iter(samples.iter().filter_map(|sample| Some((&sample.first, sample.last.as_ref()?))));
@@ -192,8 +193,8 @@ fn middle(range: &KeyRange, mut samples: Vec<Bytes>) -> Option<Bytes> {
         half.sort_unstable();
         &*half
     });
-    // Score a candidate split key by how many samples lie between it and the median. Do that for the older and the
-    // newer half of the samples, and take the worse result.
+    // Rate a candidate split key by the number of samples between it and the median; lower is better. The older and the
+    // newer half of the samples are rated separately, and the worse rating counts.
     let uneven = |key: &Bytes| {
         let of = |half: &Vec<Bytes>| half.partition_point(|k| k < key).abs_diff(half.len() / 2);
         times.map(of).into_iter().max()

@@ -22,7 +22,7 @@ impl NodeVersion {
         Arc::new(NodeVersion { build, synced: Mutex::new(synced), sync })
     }
 
-    /// Creates a cluster version that is never persisted, for a node of the current build with in-memory engines.
+    /// Creates a `NodeVersion` that does not persist the cluster version, for a node with in-memory engines.
     pub fn in_memory() -> Arc<NodeVersion> {
         NodeVersion::new(Build::current(), None, Arc::new(|_| Ok(())))
     }

@@ -1,9 +1,8 @@
 //! Warms up the columnar cache of a region's next leader, so that the first scan after a leader transfer is not slow.
-//! The old leader asks the target store to build the same column blocks (cached row ranges in columnar form) that it
-//! has.
+//! The old leader asks the target store to load the same key ranges that it has cached itself.
 //!
-//! While the warm-up runs, the leader ignores PD's request for the transfer, and PD repeats it. So PD can still cancel
-//! the transfer. An urgent transfer does not wait: its target is warmed up afterwards.
+//! While the warm-up runs, the leader does not start the transfer. PD keeps resending its request, and can still cancel
+//! it. An urgent transfer starts at once, and its target is warmed up afterwards.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -18,8 +17,8 @@ const WAIT_AT_MOST: Duration = Duration::from_secs(5);
 /// The age at which the record of a cache warm-up is dropped. By then PD has finished or cancelled the leader transfer.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
 
-/// Runs the background jobs that warm up the columnar cache of a region's next leader, with the key ranges that this
-/// store has cached.
+/// Runs the background jobs that fill the columnar cache of a region's next leader. That store loads the key ranges
+/// that this store has cached.
 pub struct WarmUp {
     service: Service,
     client: Client,
@@ -53,8 +52,8 @@ impl WarmUp {
         true
     }
 
-    /// Starts a background job that makes `store` load the region into its columnar cache, as far as this store has the
-    /// region cached and `store` has free memory.
+    /// Starts a background job that warms up the columnar cache of `store`, the region's next leader. That store loads
+    /// the parts of the region that are cached here, if it has enough free memory.
     pub fn begin(self: &Arc<Self>, operator: u64, region: &Arc<Region>, store: StoreId) {
         if self.service.blocks_in(&region.range).is_empty() {
             return;

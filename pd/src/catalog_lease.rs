@@ -13,14 +13,15 @@
 //! [`LEASE_MS`] even if a gateway keeps an old version. A new PD does not know its predecessor's leases, but none of
 //! them can end after the predecessor's timestamp bound + [`LEASE_MS`].
 //!
-//! All times here are PD timestamps; gateway clocks play no part. A lease ends early if its gateway is proven gone.
+//! All times here are PD timestamps; gateway clocks play no part. A lease ends early if the gateway's process is known
+//! to have exited.
 
 use std::collections::BTreeMap;
 
 use proto::Timestamp;
 
-/// The duration of a gateway's catalog lease, in ms. It is long enough for a renewal to survive a fail-over of PD (≤ 3
-/// s), and short enough that a DDL statement does not wait long for a dead gateway.
+/// The duration of a gateway's catalog lease, in ms. It outlasts a PD fail-over (at most 3 s), but is short enough that
+/// a DDL statement does not wait long for a dead gateway.
 pub const LEASE_MS: u64 = 8_000;
 /// The maximum number of gateways with a live lease. It is far above any real cluster and bounds a faulty client.
 pub const MAX_GATEWAYS: usize = 4_096;
@@ -40,8 +41,8 @@ pub struct LeaseGrant {
     /// The end of the gateway's catalog lease. `ZERO` means that it has no lease, and must first acknowledge the
     /// published catalog version.
     pub expires_at: Timestamp,
-    /// Whether the gateway acknowledged a version that it had not before. If so, a DDL statement that waits for this
-    /// gateway may be complete.
+    /// Whether the request acknowledged a newer catalog version than the gateway's previous one. If so, a DDL statement
+    /// that waits for this gateway may be complete.
     pub news: bool,
 }
 
@@ -56,7 +57,8 @@ pub struct CatalogLeases {
 }
 
 impl CatalogLeases {
-    /// Creates the state of a new PD. `durable_bound_ms` is the persisted timestamp bound, or 0 in a new cluster.
+    /// Creates the lease state of a newly elected PD. `durable_bound_ms` is the persisted upper bound of all timestamps
+    /// issued so far, or 0 in a new cluster. It tells when the previous PD's leases expire at the latest.
     pub fn restore(published: u64, durable_bound_ms: u64) -> Self {
         let inherited_until = match durable_bound_ms {
             0 => Timestamp::ZERO,
@@ -101,8 +103,8 @@ impl CatalogLeases {
         Some(LeaseGrant { published: self.published, expires_at, news })
     }
 
-    /// Ends the catalog leases of these gateways early. Their processes must have ended, and their requests must be
-    /// unable to commit ([`crate::gateways`]).
+    /// Ends the catalog leases of these gateways early. The caller must know that the gateways have exited, and that
+    /// none of their delayed requests can still commit ([`crate::gateways`]).
     pub fn end(&mut self, gateways: &[u64]) {
         self.leases.retain(|gateway, _| !gateways.contains(gateway));
     }
@@ -123,8 +125,9 @@ impl CatalogLeases {
         self.leases.iter().filter(move |(_, lease)| lease.acknowledged >= version).map(|(gateway, _)| *gateway)
     }
 
-    /// Returns the gateways that may still use a catalog version older than `version` at timestamp `at`. Id 0 stands
-    /// for the unknown leases of an earlier PD. If the list is empty, no transaction can commit under an older version.
+    /// Returns the gateways that may still use a catalog version older than `version` at timestamp `at`. If the list is
+    /// empty, no transaction can commit under an older version. The list includes the placeholder id 0 while leases
+    /// granted by an earlier PD may still be valid.
     ///
     /// `at` must be a timestamp that PD has issued, so that all later timestamps are above it.
     pub fn waiting_for(&self, version: u64, at: Timestamp) -> Vec<u64> {
@@ -148,7 +151,7 @@ mod tests {
 
     use super::*;
 
-    /// One event of a random schedule.
+    /// One randomly generated event of the property test.
     #[derive(Clone, Debug)]
     enum Step {
         /// A gateway (first field) renews its lease while lagging some versions (second field) behind the published
@@ -172,8 +175,8 @@ mod tests {
     }
 
     proptest! {
-        /// Once PD stops waiting for a catalog version, no gateway holds a lease on an older one, from this or any
-        /// earlier PD.
+        /// Checks that when PD stops waiting for a catalog version, no gateway has a valid lease on an older version.
+        /// That includes leases granted before a PD fail-over.
         #[test]
         fn settled_means_that_nobody_commits_under_an_older_version(steps in prop::collection::vec(step(), 1..120)) {
             let (mut now, mut published) = (1_000_u64, 1_u64);
@@ -188,8 +191,7 @@ mod tests {
                         let grant = pd.renew(gateway, version, at).expect("few gateways");
                         prop_assert_eq!(grant.published, published);
                         if grant.expires_at > at {
-                            // Remember the lease for the check below. `version` is only a lower bound: the gateway may
-                            // already use a newer catalog version.
+                            // Remember every granted lease, for the check below.
                             granted.push((gateway, version, grant.expires_at));
                         }
                     }
@@ -205,7 +207,7 @@ mod tests {
                     prop_assert!(pd.next_end(published, at).is_some(), "it waits for something that ends");
                     continue;
                 }
-                // A gateway works with the newest version it has acknowledged.
+                // The catalog version that a gateway uses is the newest one that it has acknowledged.
                 let newest = |gateway| granted.iter().filter(|g| g.0 == gateway).map(|g| g.1).max().unwrap_or(0);
                 for &(gateway, _, end) in &granted {
                     prop_assert!(end <= at || newest(gateway) >= published, "gateway {} is behind", gateway);

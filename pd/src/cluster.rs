@@ -1,16 +1,13 @@
 //! PD's view of the cluster: the stores, the regions, and their leaders.
 //!
 //! Store records are persisted. Regions are known only from their leaders' reports or, until the first report, from the
-//! cluster's initial layout. They form a map without overlaps:
+//! cluster's initial layout. Their key ranges never overlap.
 //!
-//! ```text
-//!   by start key   ""──r1──│──r2 (leader s1, t7)──│──r5──│ …
-//!   a report of r5@1/4 pushes out every older region that overlaps it,
-//!   and is itself ignored when one that overlaps it is as new or newer
-//! ```
+//! A new report replaces all older regions that overlap its key range. It is ignored if it overlaps another region
+//! whose epoch version is as new or newer.
 //!
-//! A report is stale if it has an older epoch, or the same epoch and an older term. Reports may therefore arrive late,
-//! twice, in any order, or from a leader that does not yet know that it was deposed.
+//! A report is also ignored if PD knows the same region with a newer epoch, or with the same epoch and a newer term.
+//! Reports may therefore arrive late, twice, in any order, or from a leader that does not yet know that it was deposed.
 
 mod region_view;
 
@@ -86,7 +83,7 @@ pub enum ReportOutcome {
 pub struct StoreSummary<'a> {
     /// The store's persisted record, with its id and labels.
     pub record: &'a wire::Store,
-    /// The state derived from the record and the heartbeats.
+    /// The store's state, such as up, down or draining.
     pub state: StoreState,
     /// Whether this PD has had a recent heartbeat from the store.
     pub live: bool,
@@ -100,7 +97,7 @@ pub struct StoreSummary<'a> {
     pub cpu: CpuLevel,
 }
 
-/// The CPU load of a store's process. The gap between the two thresholds keeps leaders from moving back and forth.
+/// The CPU load of a store's process. The middle level, `Busy`, keeps leaders from moving back and forth.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CpuLevel {
     /// CPU usage is below 65 %. Leaders may move to this store to be near the clients that use them.
@@ -152,8 +149,8 @@ pub struct Cluster {
     /// The regions that each store leads, so that a store's report is processed without scanning all regions.
     by_leader: BTreeMap<StoreId, Leaderships>,
     placement_rules: PlacementRules,
-    /// The lower median of the stores' wall clocks minus PD's monotonic clock, once a majority has reported. All clocks
-    /// advance at the same rate, so the offset stays valid between reports.
+    /// The offset to add to PD's monotonic clock to get the stores' median wall clock time, in ms. `None` until a
+    /// majority of the stores has reported.
     median_offset_ms: Option<i64>,
     /// Incremented whenever a region changes in a way that matters to planning.
     revision: u64,
@@ -308,8 +305,8 @@ impl Cluster {
             if said.version < known.version || said.conf_ver < known.conf_ver {
                 return true;
             }
-            // At equal epoch and term, a report without a leader counts as older than one with a leader. PD still
-            // learns when a leader steps down: its store then omits the region from its next full heartbeat.
+            // Within one epoch and term, a report without a leader never replaces a report with one. If the leader has
+            // really stepped down, PD learns that when its store next lists all the regions that it leads.
             let age = |v: &RegionView| (v.term, v.leader.is_some());
             if known == said && age(new) < age(old) {
                 return true;
@@ -380,7 +377,7 @@ impl Cluster {
     pub fn store_count(&self) -> usize {
         self.stores.len()
     }
-    /// Returns the ids of all stores, including removed ones, whose processes may still be running.
+    /// Returns the ids of all stores. Removed stores are included, because their processes may still be running.
     pub fn store_ids(&self) -> impl Iterator<Item = StoreId> {
         self.stores.keys().copied()
     }
@@ -460,7 +457,7 @@ impl Cluster {
         self.stores.get(&store).is_some_and(|view| self.is_heard(now, view))
     }
 
-    /// Returns the store's state, derived from its record and heartbeats.
+    /// Returns the store's state, such as up, down or draining. Returns `None` for an unknown store.
     pub fn store_state(&self, now: ClockReading, store: StoreId) -> Option<StoreState> {
         self.stores.get(&store).map(|view| self.state(now, view))
     }
@@ -496,9 +493,9 @@ impl Cluster {
         now.monotonic_ms.saturating_sub(self.reshaped_ms.get(&region).copied().unwrap_or(self.since_ms))
     }
 
-    /// Returns whether this PD has heard from enough stores to start planning. It waits for all stores, but only for
-    /// `SETTLE_MS` once a majority has reported. Without a majority (possible after an unsafe recovery), it waits until
-    /// the silent stores count as down. Regions that no leader has reported are never planned for.
+    /// Returns whether this PD has heard from enough stores to start planning. That is so once all stores have
+    /// reported. If only a majority has, PD waits for `SETTLE_MS` after its election. Without a majority (possible
+    /// after an unsafe recovery), it waits until the silent stores count as down.
     pub fn has_settled(&self, now: ClockReading) -> bool {
         let members: Vec<_> = self.stores.values().filter(|s| s.record.state() != StoreState::Removed).collect();
         let heard = members.iter().filter(|s| s.report.is_some()).count();

@@ -1,16 +1,16 @@
-//! Tracks which SQL gateways may still believe that they hold a catalog lease. A gateway's advisory locks may be given
-//! to others only after its lease has expired by its own clock. This module is a pure state machine without I/O.
+//! Tracks which SQL gateways may still believe that they hold a catalog lease. PD needs to know that, because an
+//! unreachable gateway's advisory locks may be released only once that gateway knows that its lease has expired. This
+//! module does no I/O.
 //!
-//! A gateway measures its lease on its own monotonic clock, and so does PD here. PD's timestamps are unsuitable: they
-//! can jump forward when a node with a faster wall clock becomes PD. An earlier PD may have granted leases up to the
-//! moment when this one became leader.
+//! This module measures leases on the monotonic clock, as the gateways do. PD's timestamps are unsuitable, because they
+//! can jump forward when a node with a faster wall clock becomes PD. A new PD assumes that its predecessor granted
+//! leases until the moment of the fail-over.
 //!
-//! PD need not wait for a gateway whose process is proven to have ended:
+//! PD need not wait for a lease to expire if the gateway's node has restarted since. The restarted node proves that the
+//! old gateway is gone:
 //!
-//! ```text
-//!   process 6 of store 2, gateway 41 ✝        the data directory is locked, so if process 7 runs, 6 has ended
-//!   process 7, gateway 57: "I have outlived"  every store refuses the requests of 6 and has finished those in flight
-//! ```
+//! - It holds the lock on the data directory, so the old process has exited.
+//! - Every store has confirmed that it refuses the old process's requests, and has finished those in flight.
 //!
 //! Every lease request repeats this proof, because each new PD needs it. Once the gateways of all stores have a lease
 //! from this PD and have sent the proof, no unknown gateway can still hold a lease from an earlier PD.
@@ -21,8 +21,8 @@ use proto::StoreId;
 
 use crate::catalog_lease::{LEASE_MS, MAX_GATEWAYS};
 
-/// How long after its request a SQL gateway may still consider its lease on the catalog valid, in ms. This is the lease
-/// duration plus two seconds, for long polling and clock drift.
+/// How long a SQL gateway may consider its catalog lease valid after requesting it, in ms. This is the lease duration
+/// plus two seconds, which allow for long polling and clock drift.
 const BELIEF_MS: u64 = LEASE_MS + 2_000;
 
 /// Identifies one run of a store's process.
@@ -47,11 +47,10 @@ struct LastHeartbeat {
 pub struct Gateways {
     since_ms: u64,
     heard: BTreeMap<u64, LastHeartbeat>,
-    /// The stores whose SQL gateway holds a catalog lease from this PD, and has also proved that the store's processes
-    /// from before its last restart have ended. No older lease can be in use on these stores.
+    /// The stores on whose nodes no catalog lease from an earlier PD can be in use. The SQL gateway there has a lease
+    /// from this PD, and has proved that the node's processes from before its last restart are gone.
     known: BTreeSet<StoreId>,
-    /// Whether every store's SQL gateway is accounted for in `known`. If so, no catalog lease from an earlier PD can
-    /// still be in use.
+    /// Whether `known` contains all stores of the cluster. If so, no catalog lease from an earlier PD is still in use.
     knows_all: bool,
 }
 
@@ -74,8 +73,8 @@ impl Gateways {
         !over
     }
 
-    /// Handles a store's restart as the process `by`: marks the SQL gateways of its earlier processes as ended, and
-    /// returns the ids of those newly marked. The caller must know that none of their requests can still write.
+    /// Handles a node's restart, where `by` is its new process. Marks the SQL gateways of the node's earlier processes
+    /// as ended, and returns the ids of those not marked before. Call it only once all stores reject their requests.
     pub fn outlived(&mut self, by: Process) -> Vec<u64> {
         let earlier = |heard: &LastHeartbeat| heard.process.store == by.store && heard.process.boot_id < by.boot_id;
         let ended = self.heard.iter_mut().filter(|(_, heard)| earlier(heard) && !heard.over);
@@ -86,8 +85,8 @@ impl Gateways {
         ended.map(over).collect()
     }
 
-    /// Records that the gateway of `store` has a catalog lease from this PD, and has proved that the store's earlier
-    /// processes have ended. Returns `true` the first time that this holds for all of the cluster's `stores`.
+    /// Records that no catalog lease from an earlier PD can be in use on the node of `store`. Returns `true` when this
+    /// first becomes true for all of the cluster's `stores`.
     pub fn knows(&mut self, store: StoreId, stores: impl IntoIterator<Item = StoreId>) -> bool {
         self.known.insert(store);
         let knows_all = stores.into_iter().all(|store| self.known.contains(&store));
@@ -99,8 +98,8 @@ impl Gateways {
         self.heard.get(&gateway).map(|heard| heard.process.store)
     }
 
-    /// Returns whether the SQL gateway's lease on the catalog may still be valid by the gateway's own clock. `false`
-    /// means that it has expired, or that the gateway's process has ended.
+    /// Returns whether a SQL gateway may still believe that it holds a catalog lease. `false` means that the lease has
+    /// expired by the gateway's own clock, or that the gateway's process has exited.
     pub fn is_alive(&self, gateway: u64, now_ms: u64) -> bool {
         let heard = self.heard.get(&gateway);
         let since = if self.knows_all { None } else { Some(self.since_ms) };
@@ -108,8 +107,8 @@ impl Gateways {
         !heard.is_some_and(|heard| heard.over) && last.is_some_and(|last| now_ms.saturating_sub(last) < BELIEF_MS)
     }
 
-    /// Returns the ids of the SQL gateways whose lease on the catalog may still be valid by their own clocks. Id 0 is a
-    /// placeholder for any unknown gateways that got a lease from the previous PD.
+    /// Returns the ids of the SQL gateways that may still believe that they hold a catalog lease. Shortly after a PD
+    /// fail-over, the list includes id 0 as a placeholder for gateways that only the previous PD knew.
     pub fn alive(&self, now_ms: u64) -> Vec<u64> {
         let older = (!self.knows_all && now_ms.saturating_sub(self.since_ms) < BELIEF_MS).then_some(0);
         let believes = |heard: &LastHeartbeat| !heard.over && now_ms.saturating_sub(heard.at_ms) < BELIEF_MS;

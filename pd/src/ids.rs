@@ -1,8 +1,8 @@
 //! Allocates ids that are never reused.
 //!
-//! Exactly the requested ids are persisted before they are handed out, without batching: requests are rare (a table, a
-//! store), and callers that distribute things by id get no gaps. If the write's outcome is unknown, its ids are
-//! skipped.
+//! Each allocation persists the advanced counter before its ids are handed out. Ids are not reserved in batches,
+//! because requests (for a new table or store) are rare, and batches would leave gaps. If the outcome of the write is
+//! unknown, those ids are skipped.
 
 use proto::keyspace::FIRST_USER_TABLE;
 

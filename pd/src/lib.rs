@@ -29,15 +29,19 @@
 //!        └──────────── the region as it is now, in the next heartbeat ────────────────────▲
 //! ```
 //!
-//! [`scheduling_view`] counts running operators as done, so that nothing is moved twice. [`planner`] runs the
-//! [`checker`]s region by region and the [`scheduler`]s over the whole cluster. [`operator`] takes a plan through its
-//! steps, and judges from the region's reports whether a step is done. A new PD does not know its predecessor's
-//! operators; it plans from scratch once the stores have reported.
-//! [`placement_rules`] give each key's replica count and the stores that may hold and lead it; every plan obeys them.
+//! A *checker* finds faults in one region, such as a missing replica. A *scheduler* optimizes the whole cluster, for
+//! example by balancing leaders. Both propose plans, and an *operator* is a plan that PD is executing step by step.
 //!
-//! Two simultaneous PDs do no harm: a response is sent only after region 1's leadership was confirmed *after* the work
-//! ([`MetaStore::confirm`]), and every durable change is fenced by the term. A deposed PD can therefore neither respond
-//! nor write.
+//! - [`planner`] runs the [`checker`]s and [`scheduler`]s.
+//! - [`scheduling_view`] is their input. It counts running operators as done, so that nothing is moved twice.
+//! - [`operator`] sends a plan's steps, and judges from the region's reports whether a step is done.
+//! - [`placement_rules`] give each key's replica count, and the stores that may hold and lead it.
+//!
+//! Operators are not persisted. A new PD plans from scratch once the stores have reported.
+//!
+//! Two simultaneous PDs do no harm. PD confirms its leadership of region 1 *after* computing each response
+//! ([`MetaStore::confirm`]), and its writes succeed only in its own Raft term. A deposed PD can therefore neither
+//! respond nor write.
 //!
 //! PD opens no connections (stores and clients call it) and executes nothing on stores. It knows neither Raft nor how
 //! region 1 is reached; `node` provides that as a [`MetaStore`].

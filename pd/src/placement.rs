@@ -24,14 +24,14 @@ fn crowding_of(sites: &[&StoreStats]) -> IsolationScore {
     (0..sites.len()).map(|at| added_crowding(&sites[..at], sites[at])).fold(IsolationScore::default(), add)
 }
 
-/// Counts, for each label level, the stores of `others` that share their label with `new`.
+/// Counts, for each label level (zone, rack, …), how many stores in `others` have the same label value as `new`.
 fn added_crowding(others: &[&StoreStats], new: &StoreStats) -> IsolationScore {
     let sharing = |level: usize| others.iter().filter(|other| other.labels[level] == new.labels[level]).count();
     std::array::from_fn(|level| new.labels[level].map_or(0, |_| sharing(level)))
 }
 
-/// Picks `replicas` stores from `open`, spread over failure domains. Each pick is the store that shares the fewest
-/// labels with the earlier picks, and ties go to the first in `open`.
+/// Greedily picks `replicas` of the candidate stores `open`, spread over failure domains (zones, racks, …). Each pick
+/// shares the fewest domains with the earlier picks. Ties go to the earlier candidate.
 pub fn spread(mut open: Vec<&StoreStats>, replicas: usize) -> Vec<&StoreStats> {
     let mut chosen = Vec::new();
     while chosen.len() < replicas
@@ -42,8 +42,8 @@ pub fn spread(mut open: Vec<&StoreStats>, replicas: usize) -> Vec<&StoreStats> {
     chosen
 }
 
-/// Returns how well `replicas` replicas can at best be spread over the failure domains of the `open` stores, as the
-/// isolation score of the placement that [`spread`] finds.
+/// Returns the best isolation score that `replicas` replicas can reach on the candidate stores `open`. It is the score
+/// of the stores that [`spread`] picks.
 pub fn least_crowding(open: Vec<&StoreStats>, replicas: usize) -> IsolationScore {
     crowding_of(&spread(open, replicas))
 }
@@ -70,8 +70,9 @@ pub fn best_store(
     survey.sites().filter(fits).min_by_key(price).map(|s| s.store)
 }
 
-/// Returns the best new leader outside `leaving`: a live, caught-up voter. It ranks preferred stores first, then
-/// allowed ones, then those with the fewest leaders.
+/// Returns the best store for the region's next leader, among its live, caught-up voters outside `leaving`. Stores that
+/// match the policy's leader preference rank first, then those that match its constraints. Ties go to the store with
+/// the fewest leaders.
 pub fn best_leader(survey: &SchedulingView<'_>, view: &RegionView, leaving: &[StoreId]) -> Option<StoreId> {
     let (live, eligibility) = (|store| survey.is_live(store), survey.eligibility(view));
     let fits = |store: &StoreId| survey.site(*store).is_some_and(StoreStats::takes_leaders) && !leaving.contains(store);

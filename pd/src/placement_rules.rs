@@ -24,8 +24,8 @@ pub struct PlacementRules {
     pub catalog_version: u64,
     /// All distinct policies; the default is the first.
     policies: Vec<PlacementPolicy>,
-    /// The start key of each run of one policy, in key order. The first is the empty key; adjacent runs differ in
-    /// policy.
+    /// The keys at which the policy changes, in key order, each with the policy that applies from there on. The first
+    /// key is empty.
     starts: Vec<(Bytes, PolicyId)>,
 }
 

@@ -17,9 +17,9 @@ use crate::{
     scheduling_view::{SchedulingView, is_full},
 };
 
-/// A fingerprint of the inputs to PD's scheduling. While it is unchanged, PD skips planning rounds, which take
-/// milliseconds with 10,000 regions. The fingerprint does not include the running operators, or the time since a split
-/// or leader change.
+/// A fingerprint of the cluster state that planning depends on. A planning round takes milliseconds with 10,000
+/// regions, so PD skips rounds while the fingerprint is unchanged. It does not cover running operators or the passage
+/// of time.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PlanningInputs {
     revision: u64,
@@ -29,7 +29,7 @@ pub struct PlanningInputs {
 }
 
 impl PlanningInputs {
-    /// Returns the cluster's current fingerprint.
+    /// Computes the fingerprint of the cluster's current state, to tell whether a new planning round is needed.
     pub fn of(cluster: &Cluster, rules: &Rules, now: ClockReading) -> PlanningInputs {
         let stores = cluster.store_looks(now);
         PlanningInputs {
@@ -68,7 +68,8 @@ impl Round<'_> {
     }
 }
 
-/// Returns one round's plans, checkers' before schedulers'. Returns none until enough stores have reported.
+/// Runs one planning round, and returns its plans: first the fixes of single regions (checkers), then the cluster-wide
+/// optimizations (schedulers). Returns no plans until enough stores have reported to this PD.
 pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     if !survey.cluster.has_settled(survey.now) {
         return Vec::new();
@@ -99,7 +100,8 @@ fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
         return None;
     }
     let checkers = if held.is_some() { URGENT } else { CHECKERS };
-    // Skip an optimization (`Kind::Improve`) that is paused after a recent failure, so that later checkers get a turn.
+    // Ignore an optional plan (`Kind::Improve`) that has recently failed on this region. Otherwise it would hide the
+    // plans of the checkers after it.
     let counts = |plan: &Plan| {
         plan.kind > Kind::Improve || !survey.has_room(plan) || !survey.operators.is_cooling(survey.now, plan)
     };

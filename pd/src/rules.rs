@@ -42,24 +42,25 @@ pub struct GcRules {
     pub retention_ms: u64,
     /// The interval between advances of the GC safe point, in ms. Each advance checks every region for old locks.
     pub every_ms: u64,
-    /// How long the oldest snapshot of a node that has stopped reporting still holds the GC safe point back, in ms. It
-    /// must exceed [`COMMIT_MEMORY_MS`], because the node may still be asking for the outcome of a commit.
+    /// How long a node that has stopped reporting to PD still holds back the GC safe point, in ms. It must exceed
+    /// [`COMMIT_MEMORY_MS`], because the node may still need to look up whether one of its commits succeeded.
     pub silent_ms: u64,
-    /// How long a store may rely on the last GC safe point from PD, in ms. It covers several heartbeats plus a PD
-    /// fail-over. It must be the same on every node, because a new PD waits this long for the previous PD's leases to
+    /// How long a GC safe point from PD stays valid on a store, in ms. This lease is long enough to survive a PD
+    /// fail-over. It must be the same on every node, because a new PD waits this long for its predecessor's leases to
     /// expire.
     pub lease_ms: u64,
     /// How long an open transaction may delay garbage collection, in ms. After that its reads are refused.
     pub hold_max_ms: u64,
 }
 
-/// How long the record of a commit must stay readable, in ms. A client that lost the commit's response keeps asking for
-/// the outcome for nearly this long.
+/// How long garbage collection must keep the evidence that a transaction committed, in ms. A client that lost the
+/// response to its commit keeps asking for the outcome for nearly this long.
 pub const COMMIT_MEMORY_MS: u64 = 24_000;
-/// The default retention: long enough to inspect a mistake of minutes ago, short enough to keep hot rows fast to read.
+/// The default time for which old row versions are kept. Ten minutes let a user read the data from before a recent
+/// mistake, while frequently updated rows do not pile up too many versions.
 pub const GC_RETENTION_MS: u64 = 10 * 60 * 1_000;
-/// The GC safe point advances at intervals of the retention time divided by this number. It advances rarely, because
-/// each advance checks every region for old locks, which can wake hibernating regions.
+/// The GC safe point advances this many times per retention period. That is deliberately rare, because each advance
+/// checks every region for old locks, which can wake hibernating regions.
 pub const GC_EVERY_PART: u64 = 2;
 
 impl GcRules {
@@ -87,8 +88,8 @@ pub struct Limits {
     /// The maximum number of replicas being added to one store at once. Each needs a snapshot to be received and
     /// ingested.
     pub arriving_per_store: usize,
-    /// The maximum number of replicas being moved off one store at once, because each may require the store to build a
-    /// snapshot. A store that is down has no such limit.
+    /// The maximum number of replicas being moved off one store at once. Each move may require that store to build a
+    /// snapshot. The limit does not apply to a store that is down, which takes no part in the moves.
     pub leaving_per_store: usize,
     /// The maximum number of concurrent leader transfers to or from one store. Each leaves a region briefly without a
     /// leader lease.

@@ -2,20 +2,18 @@
 //!
 //! No read may need a deleted version. Each safe point therefore passes three cluster-wide phases in order:
 //!
-//! ```text
-//!   chosen      now − retention, or the oldest snapshot in use; persisted before any store learns it
-//!   refused     every store refuses reads and prewrites below it, or its lease on an older one has expired
-//!               ─► no transaction can start to commit below it, so all locks below it are found and resolved
-//!   collected   versions that no snapshot at or above it can see are deleted
-//! ```
+//! 1. PD chooses and persists it. It is now minus the retention time, or the oldest snapshot in use if that is older.
+//! 2. Every store starts to refuse reads and prewrites below it. No new locks can then appear below it, so the
+//!    remaining ones are found and resolved.
+//! 3. The stores delete the versions that no snapshot at or above it can see.
 //!
 //! Safety depends only on stores refusing requests below the safe point. Nodes report their oldest snapshots only so
 //! that reads at those snapshots are not refused. A silent node, or a transaction that is open for too long, does not
 //! hold the safe point back, and its reads then fail.
 //!
-//! A store keeps the safe point only in memory, so it serves old snapshots under a lease: PD's last response is valid
-//! for [`GcRules::lease_ms`] from the time of the request. A new PD does not know its predecessor's leases and waits
-//! for one lease period. All times are PD's monotonic clock or PD's timestamps.
+//! A store keeps the safe point only in memory, and may trust it for [`GcRules::lease_ms`] after requesting it. In
+//! phase 2, PD therefore waits until each store has either confirmed the new safe point or let that lease expire. A new
+//! PD does not know its predecessor's leases, and waits for one full lease period.
 
 use std::collections::BTreeMap;
 
@@ -46,7 +44,8 @@ pub struct SafePointGrant {
 #[derive(Clone, Copy, Debug)]
 struct LastReport {
     at_ms: u64,
-    /// PD's timestamp when the report arrived. Transactions that start on the node later have larger timestamps.
+    /// The last timestamp that PD had issued when the node's report arrived. Transactions that start on that node
+    /// afterwards have larger timestamps.
     at: Timestamp,
     report: Report,
 }
@@ -121,8 +120,8 @@ impl SafePoint {
         self.chosen_ms = Some(now_ms);
     }
 
-    /// Returns the GC safe point below which leftover locks should be resolved now, if any. A safe point is returned
-    /// from the time when all stores refuse requests below it, until `cleared` is called for it.
+    /// Returns the new GC safe point once all stores refuse requests below it. The caller must then resolve the locks
+    /// below it, and call `cleared`. Returns `None` if no safe point is at that stage.
     pub fn refused(&self, now_ms: u64) -> Option<Timestamp> {
         let SafePointGrant { refuse_below, collect_below } = self.grant;
         let over = |since_ms: u64| now_ms > since_ms.saturating_add(self.rules.lease_ms);

@@ -21,8 +21,8 @@ use crate::{
 
 /// The bytes added to every replica's size when balancing, to account for its log, snapshots and bookkeeping.
 pub const EMPTY_REGION_BYTES: u64 = 8 << 20;
-/// The free disk space, in percent, below which a store gets no more replicas. That is long before it refuses writes.
-/// Its free space must also be below `FREE_BYTES_MIN`, so that large disks do not count as full too early.
+/// A store gets no more replicas once its free disk space is below both this percentage and `FREE_BYTES_MIN`. The
+/// second condition keeps large disks from counting as full too early.
 const FREE_PERCENT_MIN: u64 = 5;
 const FREE_BYTES_MIN: u64 = 4 << 30;
 
@@ -31,7 +31,7 @@ const FREE_BYTES_MIN: u64 = 4 << 30;
 pub struct StoreStats {
     /// The store's id.
     pub store: StoreId,
-    /// The state derived from the store's record and heartbeats.
+    /// The store's state, such as up, down or draining.
     pub state: StoreState,
     /// Whether PD has had a recent heartbeat from the store.
     pub live: bool,
@@ -51,7 +51,7 @@ pub struct StoreStats {
     pub weight: u64,
     /// The number of regions that the store leads.
     pub leaders: u64,
-    /// The total load score of the regions that the store leads.
+    /// The total load of the regions that the store leads, roughly in requests per second (see `Load::score`).
     pub load: u64,
     /// The number of replicas being added to the store.
     pub arriving: usize,
@@ -95,7 +95,7 @@ pub fn is_full((capacity, available): (u64, u64)) -> bool {
     available < FREE_BYTES_MIN && available < capacity.saturating_mul(FREE_PERCENT_MIN) / 100
 }
 
-/// Returns the size that one replica of the region counts as when balancing, in bytes.
+/// Returns the size of one of the region's replicas for balancing: its data plus a fixed overhead, in bytes.
 pub fn weight(view: &RegionView) -> u64 {
     view.approximate_bytes + EMPTY_REGION_BYTES
 }
@@ -217,8 +217,8 @@ impl<'a> SchedulingView<'a> {
     pub fn spans_policies(&self, view: &RegionView) -> bool {
         self.cluster.placement_rules().borders_in(&view.region.range).next().is_some()
     }
-    /// Returns whether the placement policy lets `store` lead the region. It does if it prefers that store, or if none
-    /// of the stores that it prefers has a voter that can lead.
+    /// Returns whether the placement policy lets `store` lead the region. A store that matches the leader preference
+    /// always may. Any other store may only if no matching store can lead the region at present.
     pub fn may_lead(&self, view: &RegionView, store: StoreId) -> bool {
         let eligibility = self.eligibility(view);
         let can_lead = |store| eligibility.prefers(store) && self.site(store).is_some_and(StoreStats::takes_leaders);
@@ -248,9 +248,11 @@ impl<'a> SchedulingView<'a> {
             && view.id() != proto::PD_REGION
             && view.region.peers.iter().all(|p| self.is_live(p.store) && eligibility.allows(p.store))
     }
-    /// Returns the store that should lead the region, to save network messages. That is the store of the SQL gateway
-    /// that uses the region most. Without such a gateway, it is the store that leads the primary locks (as in
-    /// Percolator) of at least two thirds of the region's recent multi-region commits.
+    /// Returns the store that should lead the region, to save network messages.
+    ///
+    /// That is the store on the node whose SQL gateway uses the region most. Without such a gateway, the region's
+    /// recent multi-region transactions decide: if one store leads the primary keys of two thirds of them, that store
+    /// is chosen.
     pub fn home(&self, view: &RegionView) -> Option<StoreId> {
         let affinity = view.affinity.as_ref()?;
         if affinity.gateway_store != 0 {
@@ -262,8 +264,8 @@ impl<'a> SchedulingView<'a> {
             |store: &&StoreId| leaders.iter().filter(|other| other == store).count() * 3 >= leaders.len() * 2;
         leaders.iter().find(leads_most).copied()
     }
-    /// Returns whether the region's leader is kept near its clients: it is on, or about to move to, the store that
-    /// `home` returns. The balancing schedulers skip such a leader.
+    /// Returns whether the `colocate-leader` scheduler wants the region's leader on a particular store, near its
+    /// clients. The balancing schedulers must not move such a leader.
     pub fn is_bound(&self, view: &RegionView) -> bool {
         let Some(home) = self.home(view).and_then(|home| self.site(home)) else { return false };
         let holds = match view.is_led_by(home.store) {

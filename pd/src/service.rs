@@ -1,8 +1,11 @@
 //! The PD service, which handles requests while this node leads region 1.
 //!
 //! Every request takes the same path: compute the result in memory → persist it (one writer at a time) → confirm that
-//! this node still leads region 1 → respond. A request that has to wait (a gateway for a new catalog version, a DDL for
-//! gateways) returns [`CallOutcome::Wait`]; the caller repeats it when [`Service::changes`] fires or its timer expires.
+//! this node still leads region 1 → respond.
+//!
+//! Some requests are long polls: a SQL gateway waits for a new catalog version, or a DDL statement waits for the
+//! gateways. They return [`CallOutcome::Wait`], and the caller repeats them when [`Service::changes`] fires or its
+//! timer expires.
 
 mod admin;
 mod catalog;
@@ -57,7 +60,8 @@ pub struct Settings {
     pub founded: Vec<Region>,
     /// The cluster version with which the cluster was created.
     pub founded_version: u32,
-    /// The scheduling configuration. Schedulers that an administrator has disabled are added at start.
+    /// The scheduling configuration. At startup, PD also disables the schedulers that an administrator has switched
+    /// off.
     pub rules: Rules,
     /// A bug to inject on purpose, so that a test can check that it is detected. `None` in production.
     #[cfg(feature = "planted-bugs")]
@@ -124,7 +128,7 @@ struct State {
     /// The encoded catalog change that produced the published catalog version, if the publishing gateway sent it. PD
     /// passes it on to the other gateways.
     catalog_change: Option<proto::wire::CatalogChange>,
-    /// The persisted catalog version, which the next PD starts from. No gateway with an older version gets a lease.
+    /// The last catalog version that was persisted. After a fail-over, the new PD refuses leases on older versions.
     durable_catalog: u64,
     gateways: Gateways,
     operators: Operators,
@@ -133,8 +137,8 @@ struct State {
     version: wire::ClusterVersion,
     /// The time of the last planning round, on PD's monotonic clock.
     planned_ms: Option<u64>,
-    /// The time (ms) of the last planning round and the fingerprint of its inputs, if that round planned nothing.
-    /// Rounds with the same inputs are then skipped for a while.
+    /// Set if the last planning round found nothing to do: its time in ms, and the fingerprint of its inputs. While the
+    /// inputs stay the same, PD skips planning for a while.
     at_rest: Option<(u64, PlanningInputs)>,
 }
 
@@ -210,7 +214,8 @@ impl Service {
     pub fn has_failed(&self) -> bool {
         self.failed.load(Ordering::Acquire)
     }
-    /// Returns a receiver that is notified when a waiting call should be repeated, and when the service has failed.
+    /// Returns a receiver that wakes long-polling callers. It fires when their call may have a new result, or when the
+    /// service has failed.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }

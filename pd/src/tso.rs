@@ -6,25 +6,25 @@
 //!                            last                       no timestamp at or above it is issued
 //! ```
 //!
-//! A timestamp is physical milliseconds << 18 | logical. Before one at or above `bound` is issued, a larger bound is
-//! persisted in region 1. A new PD starts at the persisted bound, and so above everything that the old one may have
-//! issued. The wall clock only moves the physical part forward: if it steps back, or a millisecond's 2^18 timestamps
-//! are used up, the counter simply continues.
+//! A timestamp is `physical milliseconds << 18 | logical counter`. PD issues timestamps only below a `bound` that it
+//! has persisted in region 1, and raises the bound as needed. A new PD starts at that bound, and so above everything
+//! that the old PD issued. If the wall clock steps back, PD keeps counting up from the last timestamp.
 //!
-//! A broken wall clock must not move the cluster's time into the future, because that cannot be undone. The physical
-//! part therefore follows it to at most [`MAX_AHEAD_MS`] beyond the median of the stores' clocks. Until a majority has
-//! reported, the last known median or the persisted bound takes the median's place.
+//! A wall clock that jumps ahead must not drag the timestamps with it, because that cannot be undone. The physical part
+//! therefore stays within [`MAX_AHEAD_MS`] of the stores' median wall clock. Until a majority of the stores has
+//! reported, the last known median or the persisted bound is used instead.
 
 use proto::{Timestamp, timestamp::LOGICAL_BITS};
 
-/// How far ahead of the current time the upper bound of timestamps is persisted, in ms. The window must outlast a slow
-/// disk write. But it should end before a fail-over does, so that a new PD's wall clock is already past the old bound.
+/// How far ahead of the current time PD sets the persisted upper bound of timestamps, in ms. It is longer than a slow
+/// disk write, so that requests need not wait for one. It is shorter than a fail-over, so that the bound is already in
+/// the past when a new PD starts.
 pub const WINDOW_MS: u64 = 1_500;
-/// While timestamps are being requested, PD raises their persisted upper bound in the background once it is less than
-/// this many milliseconds ahead.
+/// PD raises the persisted upper bound of timestamps in the background when it is less than this many ms away. An idle
+/// PD skips that.
 pub const REFRESH_BELOW_MS: u64 = 1_000;
-/// How far the physical part of timestamps may run ahead of the stores' median wall clock, in ms. This is far more than
-/// normal drift (NTP keeps it within tens of milliseconds), and far less than would do lasting harm.
+/// How far the physical part of timestamps may run ahead of the stores' median wall clock, in ms. This limits the
+/// damage from a wrong clock on PD's node, and is still far above normal clock drift.
 pub const MAX_AHEAD_MS: u64 = 10_000;
 /// The maximum number of timestamps in one request: a quarter of one millisecond's logical range.
 pub const MAX_COUNT: u32 = 1 << 16;
@@ -33,8 +33,7 @@ pub const MAX_COUNT: u32 = 1 << 16;
 /// on PD's node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClockWitness {
-    /// The lower median of the wall clocks that a majority of the stores has reported, in ms, extrapolated to the
-    /// present.
+    /// The median of the stores' wall clocks, in ms, extrapolated from their last reports to the present.
     Median(u64),
     /// Fewer than a majority of the stores have reported their wall clocks to this PD.
     Unknown,
@@ -45,19 +44,18 @@ pub enum ClockWitness {
 pub enum TsoUnavailable {
     /// Persist this new upper bound of timestamps (milliseconds), call [`Tso::extended`], then ask again.
     Extend(u64),
-    /// A majority of the stores must report their wall clocks first. A new cluster has no persisted timestamp bound
-    /// against which PD's own clock could be checked.
+    /// The cluster is new, and PD cannot check its own wall clock until a majority of the stores has reported theirs.
     ClocksUnknown,
 }
 
-/// The timestamp oracle. It issues nothing before the first call of [`Tso::extended`].
+/// The timestamp oracle. It issues timestamps only below a persisted upper bound, so a new one issues none until the
+/// caller has raised that bound and called [`Tso::extended`].
 #[derive(Clone, Debug)]
 pub struct Tso {
-    /// The highest wall clock reading that is trusted for the physical part of timestamps, in ms. `None` in a new
-    /// cluster until the stores have reported their clocks.
+    /// The cap on wall clock readings, in ms, which keeps a wrong clock from pushing timestamps into the future. `None`
+    /// in a new cluster until the stores have reported their clocks.
     ceiling_ms: Option<u64>,
-    /// The persisted upper bound of the timestamps' physical part, in ms. All issued timestamps are below `bound_ms <<
-    /// 18`.
+    /// The persisted upper bound of the timestamps' physical part, in ms. All issued timestamps are below it.
     bound_ms: u64,
     /// The last timestamp issued, or the last that the previous PD may have issued.
     last: u64,
@@ -68,7 +66,8 @@ pub struct Tso {
 }
 
 impl Tso {
-    /// Creates a new PD's oracle from the persisted bound (0 if there is none yet).
+    /// Creates the oracle of a newly elected PD. `durable_bound_ms` is the persisted upper bound of all timestamps
+    /// issued so far, or 0 in a new cluster.
     pub fn restore(durable_bound_ms: u64) -> Self {
         Tso {
             ceiling_ms: (durable_bound_ms > 0).then_some(durable_bound_ms + MAX_AHEAD_MS),
@@ -111,7 +110,7 @@ impl Tso {
         (used && physical + REFRESH_BELOW_MS > self.bound_ms).then_some(physical + WINDOW_MS)
     }
 
-    /// Records that a bound has been persisted. A bound below the current one is ignored.
+    /// Records that the upper bound of timestamps has been raised to `bound_ms` on disk. A lower value is ignored.
     pub fn extended(&mut self, bound_ms: u64) {
         self.bound_ms = self.bound_ms.max(bound_ms);
     }
@@ -136,7 +135,7 @@ mod tests {
 
     use super::*;
 
-    /// One event of a random schedule.
+    /// One randomly generated event of the property test.
     #[derive(Clone, Debug)]
     enum Step {
         /// A request: the wall clock in ms, the number of timestamps, and whether the stores' clocks are known.
@@ -174,7 +173,8 @@ mod tests {
                             }
                             Err(TsoUnavailable::Extend(bound)) => {
                                 prop_assert!(bound > durable);
-                                // The write either completes at once, or stays in flight while PD may crash.
+                                // Persisting the new bound either completes at once, or is still in flight when PD may
+                                // crash.
                                 on_its_way = Some(bound);
                                 if wall % 3 > 0 {
                                     durable = bound;

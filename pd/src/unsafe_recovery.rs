@@ -15,8 +15,8 @@ use proto::{
 
 use crate::{MetaError, MetaWrite, ids::Sequence, keys, tso::WINDOW_MS};
 
-/// The number of ids that an unsafe recovery skips, so that none that the lost stores issued is reused. It is far more
-/// than a surviving replica can have missed, and still leaves enough table ids (u32) for 2,000 recoveries.
+/// How far an unsafe recovery advances the id counters, so that no id issued by the lost stores is reused. This is far
+/// more ids than a surviving replica can have missed, yet small next to the 32-bit range of table ids.
 pub const IDS_SKIPPED: u64 = 1 << 20;
 
 /// Returns the writes that repair PD's persisted records after the stores `lost` are gone for good. `durable` is the
@@ -35,7 +35,8 @@ pub fn writes(
     let (callers, cluster) = (keys::next_id(Sequence::Callers), keys::next_id(Sequence::Cluster));
     let next_caller = number(&callers)?.max(FIRST_USER_TABLE.into()).saturating_add(IDS_SKIPPED);
     let next_cluster = number(&cluster)?.max(largest_id).saturating_add(IDS_SKIPPED);
-    // The lost PD's timestamps were at most `WINDOW_MS` ahead of the wall clock.
+    // Move the timestamp bound past anything that the lost PD issued, which is at most `WINDOW_MS` ahead of the wall
+    // clock.
     let bound = number(&keys::window())?.max(wall_ms).saturating_add(WINDOW_MS);
     let mut writes = vec![
         (callers, Some(keys::encode_u64(next_caller))),

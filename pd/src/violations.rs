@@ -8,7 +8,8 @@ use proto::{
 
 use crate::{ClockReading, Cluster, Rules, cluster::RegionView};
 
-/// Returns the policy of the region's first key, with the replica count filled in, and the region's violations of it.
+/// Returns the region's placement policy and the ways in which the region violates it. If the region spans several
+/// policies, that of its first key is used.
 pub fn placement_of(view: &RegionView, cluster: &Cluster, rules: &Rules, now: ClockReading) -> RegionPlacement {
     let (placement_rules, range) = (cluster.placement_rules(), &view.region.range);
     let policy = &placement_rules.policies()[placement_rules.policy_at(&range.start)];

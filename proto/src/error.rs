@@ -50,7 +50,7 @@ impl RegionError {
     pub fn server_busy(what: &str, backoff_ms: u64) -> Self {
         Self::of(Kind::ServerBusy(wire::ServerBusy { backoff_ms }), format!("{what} is full"))
     }
-    /// The region is being merged. On retry its keys belong to the target, or the merge has been rolled back.
+    /// The error for a request to a region that is being merged into its neighbour. The caller retries after the merge.
     pub fn merging(region: RegionId) -> Self {
         // The backoff is minimal, because the retried request waits for the merge on the store.
         Self::of(

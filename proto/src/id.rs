@@ -47,7 +47,7 @@ id!(
     Term, "t"
 );
 id!(
-    /// A position in a region's Raft log; the first entry has a position above 0.
+    /// The index of an entry in a region's Raft log. No entry has the index 0.
     LogIndex, "i"
 );
 

@@ -26,7 +26,7 @@ pub enum Feature {
     HashShardedIndexes,
     /// ALTER SYSTEM settings, stored in the catalog's record of SQL roles.
     SystemSettings,
-    /// Grants on KV namespaces, stored in the catalog's record of SQL roles, and their enforcement.
+    /// Privileges on namespaces of the public KV service. They are stored with the SQL roles in the catalog.
     NamespaceGrants,
 }
 

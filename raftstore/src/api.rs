@@ -31,7 +31,7 @@ pub struct RegionSnapshot {
     pub applied: LogIndex,
 }
 
-/// Why a proposal was not acknowledged.
+/// The error of a proposal: it either certainly failed, or its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum ProposeError {
     /// The proposal was not applied and never will be, so it is safe to retry.

@@ -9,10 +9,10 @@ use proto::StoreId;
 pub struct StoreConfig {
     /// The store's id.
     pub store: StoreId,
-    /// Raft's unit of time. Ticks are never closer together; missed ones are dropped.
+    /// The interval between Raft ticks. Ticks that are missed during a stall are not made up for.
     pub tick: Duration,
-    /// The election timeout in ticks; must exceed `heartbeat_ticks`. Voters campaign in turn, after 1 to 1.6 times this
-    /// (up to 1.9 times with five voters) without a message from the leader.
+    /// The election timeout in ticks; must exceed `heartbeat_ticks`. When the leader falls silent, the voters'
+    /// campaigns are staggered over 1 to 1.6 timeouts (up to 1.9 with five voters).
     pub election_ticks: u32,
     /// The interval between a leader's heartbeats, in ticks.
     pub heartbeat_ticks: u32,
@@ -23,8 +23,8 @@ pub struct StoreConfig {
     pub boot_id: u64,
     /// Whether idle regions hibernate, that is, stop their Raft ticks and heartbeats.
     pub hibernates: bool,
-    /// Appends to a follower that the quorum does not need are batched and sent once per this interval. Zero sends each
-    /// append at once.
+    /// How long a leader may delay and batch the appends for a follower that it does not need for a quorum. Zero sends
+    /// each append at once.
     pub spare_pause: Duration,
     /// The limits on how much of each region's Raft log is kept for lagging peers.
     pub log: LogBounds,
@@ -33,8 +33,8 @@ pub struct StoreConfig {
     pub sync_every: Duration,
     /// The seed of this store's election jitter. Equal seeds give equal runs.
     pub seed: u64,
-    /// The free disk space to keep, in bytes. Below it the store transfers its leaders away, and uses the reserve for
-    /// what it still has to write (other leaders' entries, data in memory).
+    /// The free disk space, in bytes, below which the store transfers its leaders away. The remaining space lets it
+    /// keep appending as a follower, and flush its memtables.
     pub disk_reserve: u64,
     /// The limits on the store's queues.
     pub limits: Limits,
@@ -64,8 +64,8 @@ impl StoreConfig {
         }
     }
 
-    /// Returns how long the leader may serve reads after sending a heartbeat that a quorum acknowledged. A voter that
-    /// received it votes for no other candidate for `election_ticks` − 1 ticks, since the first tick may come at once.
+    /// Returns the duration of the leader lease, counted from when a heartbeat was sent. It is one tick less than the
+    /// election timeout, because a follower's first tick may come at once. `clock_drift` is subtracted too.
     pub fn lease(&self) -> Duration {
         (self.tick * self.election_ticks.saturating_sub(1)).saturating_sub(self.clock_drift)
     }
@@ -83,11 +83,11 @@ impl StoreConfig {
 /// Limits on how much of a region's log is kept for lagging peers.
 #[derive(Clone, Copy, Debug)]
 pub struct LogBounds {
-    /// Above this many entries the log is truncated even if an absent peer still needs it, because raft-engine keeps an
-    /// index of all entries in memory.
+    /// A Raft log with more entries than this is truncated even if a lagging peer still needs them. This bounds memory
+    /// use, because raft-engine indexes every entry in memory.
     pub entries: u64,
-    /// Above this many bytes the log is truncated even if an absent peer still needs it. Once the log is about as large
-    /// as the region, a snapshot is the cheaper way to catch up.
+    /// A Raft log larger than this many bytes is truncated even if a lagging peer still needs it. Once the log is about
+    /// as large as the region, a snapshot is the cheaper way to catch up.
     pub bytes: u64,
     /// The minimum number of entries per truncation, because each truncation costs a log write.
     pub cut_entries: u64,

@@ -2,8 +2,8 @@
 //! in, effects come out.
 //!
 //! Storage is asynchronous: a [`LogWrite`] or [`ApplyTask`] goes out as an effect, and its completion comes back as an
-//! event. Whatever had to wait for it (acknowledgements, votes, replies) is sent in that turn. The core therefore
-//! enforces "durable before acknowledged" itself and does not rely on the driver for it.
+//! event. The core holds back acknowledgements, votes and replies until that event arrives. So the core, and not the
+//! driver, guarantees that data is durable before it is acknowledged.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -81,7 +81,7 @@ pub struct ProposeRequest {
     pub bytes: usize,
 }
 
-/// A request to change a region.
+/// A request to split or merge a region, change its membership, or transfer its leadership.
 #[derive(Debug)]
 pub struct AdminRequest {
     /// The request's id, which routes the answer to the waiting caller.
@@ -158,7 +158,7 @@ pub enum RequestOutcome {
     Proposed(Result<(), ProposeError>),
     /// The result of a read. On `Ok`, the engine has everything that was committed before the request.
     Readable(Result<(), wire::RegionError>),
-    /// The answer to `Event::Look`: the replica states that `StoreHandle` shows are at least as new as the request.
+    /// The answer to `Event::Look`: the current state of all replicas has been published to the `StoreHandle`.
     Seen,
     /// The result of a split, merge, membership change or leader transfer. `Ok` lists the resulting regions in key
     /// order, and is empty for a leader transfer.

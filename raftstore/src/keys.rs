@@ -25,8 +25,8 @@
 //! context of a heartbeat and its response  sent_ns u64 ‖ raft's own context   see region::lease
 //! ```
 //!
-//! The apply state is written in the same batch as the data. Its commit index is that of the last applied entry,
-//! because raft-rs panics when it starts with applied > commit, and the hard state's commit index is not synced.
+//! The apply state is written in the same batch as the data, and stores a commit index too. raft-rs panics if it starts
+//! with applied > commit, and after a crash the commit index in the Raft log's hard state may be behind.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;
@@ -121,7 +121,7 @@ pub fn region_of_key(key: &[u8]) -> Result<RegionId, BadRecord> {
     id.map(RegionId).ok_or_else(|| bad("key of a region's record", format!("{} bytes long", key.len())))
 }
 
-/// Key of the marker of a snapshot that a region is installing, in `meta`.
+/// Returns the `meta` key of the marker record that exists while a region is installing a Raft snapshot.
 pub fn snapshot_key(region: RegionId) -> Bytes {
     key(SNAPSHOT, region)
 }

@@ -14,13 +14,13 @@
 //!   turn ──► committed ──► Applier: data and apply state in one engine batch ──► answer
 //! ```
 //!
-//! The crate has two pure state machines ("cores"), without I/O, clock or randomness, and the modules around them:
+//! The crate's logic is in two pure state machines, `region` and `store`, which use no I/O, clock or randomness:
 //!
 //! - [`region`]: one replica. raft-rs, batching, the leader's lease, ReadIndex, elections, log truncation.
 //! - [`store`]: all replicas of a process. It makes one log write per turn, holds acknowledgements and votes until that
 //!   is durable, and loads replicas at startup. Other threads reach it through [`StoreHandle`].
 //! - [`snapshot`]: building, sending and installing a region's state as files, in production and in the simulator.
-//! - [`verify`]: checks that a region's replicas hold the same data, at marks in its log.
+//! - [`verify`]: checks that a region's replicas hold the same data at the same log index.
 //! - [`driver`]: the production threads. The simulator instead calls the same [`StoreCore::turn`] from its events.
 //!
 //! Regions are split, moved and merged online; see [`region`], and `region::merge` and its sibling modules for the
@@ -28,9 +28,9 @@
 //!
 //! The disk is behind two traits: [`engine::Engine`] (RocksDB, memory) for the state and [`log::LogEngine`]
 //! (raft-engine, memory) for the Raft log; [`keys`] documents their layout. Only the log is synced on the commit path.
-//! After a crash the state is a prefix of what was applied, and the rest is replayed from the log, which is never
-//! truncated past the synced state. The log is kept for absent peers only up to a limit; a peer that returns later gets
-//! a snapshot, like a new peer.
+//! A crash may lose the state engine's latest writes, which are then replayed from the log. The log is therefore never
+//! truncated past the state engine's last sync. It is kept for absent peers only up to a limit; a peer that returns
+//! later gets a snapshot.
 //!
 //! What it does not do: transactions, versions, locks (`kv`); deciding where regions live (`pd`); sockets
 //! (`server`, behind [`Transport`]).

@@ -10,7 +10,7 @@ use prometheus::{
 };
 use proto::{PD_REGION, RegionId, StoreId};
 
-/// Histogram buckets for durations, in seconds: from a thread wake-up to a failing disk.
+/// Histogram buckets for durations, in seconds, from 0.1 ms to 10 s.
 const SECONDS: &[f64] = &[1e-4, 2.5e-4, 5e-4, 1e-3, 2.5e-3, 5e-3, 1e-2, 2.5e-2, 5e-2, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0];
 /// Histogram buckets for numbers of regions.
 const COUNTS: &[f64] = &[1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 1024.0];

@@ -35,7 +35,7 @@ pub(crate) struct TracedProposals {
     spans: Mutex<Vec<(RegionId, Span)>>,
 }
 
-/// Removes a proposal from [`TracedProposals`] when it is dropped.
+/// A guard for the span of one traced proposal. Dropping it removes the span from [`TracedProposals`].
 pub(crate) struct TracedProposal<'a> {
     all: &'a TracedProposals,
     span: Span,
@@ -51,8 +51,8 @@ impl TracedProposals {
         Some(TracedProposal { all: self, span })
     }
 
-    /// Starts tracing spans for a Raft log write: one under each traced proposal whose region has entries in the write,
-    /// according to `has_entries`. Drop the returned spans when the write has completed.
+    /// Records a Raft log write in the traces of the proposals that may be waiting for it. It starts a child span under
+    /// each traced proposal whose region passes `has_entries`. Drop the returned spans when the write has completed.
     pub(crate) fn log_write(&self, sync: bool, has_entries: impl Fn(RegionId) -> bool) -> Vec<Span> {
         if self.count.load(Ordering::Relaxed) == 0 {
             return Vec::new();

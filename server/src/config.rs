@@ -16,8 +16,8 @@ use serde::Deserialize;
 
 use crate::memory::Budget;
 
-/// The default limit on a node's sessions. A session is only a task and some buffers, so the limit is about their
-/// queries' memory. PostgreSQL's default is 100 because it forks.
+/// The default of `--max-connections`. It is higher than PostgreSQL's 100, because a session here is only a task with
+/// some buffers, not a process.
 pub const MAX_CONNECTIONS: usize = 1000;
 
 /// The default number of regions for user tables in a new cluster: one per node in the usual cluster of three.
@@ -209,7 +209,7 @@ pub struct NodeSettings {
 pub struct Placement {
     /// This node's location labels.
     pub labels: BTreeMap<String, String>,
-    /// The silence after which a store counts as down, in seconds.
+    /// The number of seconds without a heartbeat after which a store counts as down.
     pub down_after: u64,
     /// The size above which a region is split, in MiB.
     pub split_size: u64,
@@ -324,7 +324,8 @@ impl StartOptions {
     }
 }
 
-/// The current build, with its cluster versions narrowed to `--cluster-versions`.
+/// Returns the description of this build. If `--cluster-versions` is given, the result claims to support only that
+/// range of cluster versions.
 fn build(versions: Option<&str>) -> anyhow::Result<Build> {
     let current = Build::current();
     let Some(text) = versions else { return Ok(current) };

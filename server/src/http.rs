@@ -40,8 +40,8 @@ use crate::{
     process::Server,
 };
 
-/// The maximum number of HTTP connections. At the limit, a new connection evicts an old one, because all HTTP
-/// connections are treated as unauthenticated.
+/// The maximum number of open HTTP connections. At the limit, a new connection evicts an existing one, even one whose
+/// user has logged in.
 const CONNECTIONS: usize = 256;
 /// The maximum size of a request's line and headers, in bytes.
 const HEAD_BYTES: usize = 32 << 10;

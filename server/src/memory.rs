@@ -32,12 +32,12 @@ use table::memory::MemoryPressure;
 /// The smallest allowed `--memory`, in bytes. With less, a node's fixed overhead would leave nothing for caches and
 /// queries.
 const LEAST_BYTES: usize = 512 << 20;
-/// Transactions may not allocate more memory once the process uses this many eighths of its limit. The last eighth is
-/// headroom for growth between two checks.
+/// Transactions are refused more memory once the process uses 7/8 of its limit; this is the numerator. The last eighth
+/// is headroom for growth between two checks.
 const REFUSE_AT_EIGHTHS: usize = 7;
 
-/// The thresholds for high and for critical memory pressure, in eighths of the memory limit. Caches do not count
-/// towards them. Under pressure, large statements take turns to allocate more memory.
+/// The memory use at which pressure counts as high and as critical, in eighths of the limit. The columnar cache and the
+/// row cache are not counted as use.
 const PRESSURE_AT_EIGHTHS: (usize, usize) = (3, 5);
 
 /// The interval at which [`watch`] checks the memory use of the process.
@@ -82,8 +82,8 @@ impl TryFrom<String> for Budget {
 }
 
 impl Default for Budget {
-    /// Returns the default memory limit: a quarter of the machine's memory, or of the container's limit. On a small
-    /// machine it is raised to 2 GiB, but to no more than three quarters of the memory.
+    /// Returns the default memory limit: a quarter of the memory of the machine or container. If that is under 2 GiB,
+    /// the limit is 2 GiB or three quarters of the memory, whichever is less.
     fn default() -> Budget {
         let machine = rustix::system::sysinfo();
         let container = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
@@ -124,8 +124,9 @@ impl Budget {
         self.bytes / 8 / self.nodes
     }
 
-    /// Starts enforcing the process's memory limit. Under memory pressure, large statements take turns to allocate.
-    /// Near the limit, `node` first drops its columnar cache and row cache, and then large statements fail with 53200.
+    /// Starts enforcing the process's memory limit. Under memory pressure, large statements wait for each other before
+    /// they allocate more. Near the limit, `node` drops its columnar cache and row cache; if that is not enough, large
+    /// statements fail with 53200 (out of memory).
     pub fn enforce(self, node: &Arc<Node>) {
         PROCESS.limit.store(self.bytes, Ordering::Relaxed);
         PROCESS.nodes.lock().push(Arc::downgrade(node));
@@ -133,8 +134,8 @@ impl Budget {
     }
 }
 
-/// Periodically checks the process's memory use against its limit. Requests from other nodes allocate memory without
-/// making this check.
+/// Periodically checks the process's memory use, and frees caches near the limit. This is needed because serving
+/// requests from other nodes allocates memory without any such check.
 pub async fn watch() {
     loop {
         kv::Clock::sleep(&platform::clock::SystemClock, WATCH_PAUSE).await;
@@ -211,7 +212,7 @@ impl table::memory::Meter for Process {
 #[allow(unsafe_code)]
 fn thread_counter(name: &CStr) -> Option<*const u64> {
     let (mut counter, mut size) = (std::ptr::null::<u64>(), size_of::<*const u64>());
-    // SAFETY: jemalloc writes `size` bytes at most, and the value of both names is a pointer.
+    // SAFETY: jemalloc writes at most `size` bytes, and for every `name` that callers pass it writes a pointer.
     let failed = unsafe {
         tikv_jemalloc_sys::mallctl(name.as_ptr(), (&raw mut counter).cast::<c_void>(), &mut size, null_mut(), 0)
     };

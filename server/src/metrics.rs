@@ -1,7 +1,7 @@
 //! `/metrics`: the metrics of the process, its store and, if this node is PD, of PD, in Prometheus' text format.
 //!
-//! Counters live in the components that update them. Values without a registry of their own are copied into a fresh one
-//! for each scrape. raft-engine uses the process-wide registry.
+//! Counters live in the components that update them. Each scrape copies the plain counters and gauges into a temporary
+//! Prometheus registry. Other metrics come from existing registries; raft-engine uses the process-wide one.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

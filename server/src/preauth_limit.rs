@@ -1,7 +1,7 @@
 //! Limits a port's unauthenticated connections, in a way that a flood of them cannot lock other clients out.
 //!
-//! At the limit, a new connection is not refused. Instead, a connection from the IP address that has the most is
-//! closed, starting with the oldest one that has sent nothing.
+//! At the limit, a new connection is not refused. Instead, the IP address with the most unauthenticated connections
+//! loses one. Its oldest connection that has sent nothing is closed first.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -31,8 +31,8 @@ pub struct PreauthListener {
     waiting: Arc<Mutex<PreauthConnections>>,
 }
 
-/// The unauthenticated connections by IP address, each with the token that evicts it. They are ordered by whether the
-/// client has sent anything, then by arrival.
+/// The unauthenticated connections of each IP address, each with a token that closes it. They are sorted in eviction
+/// order: those that have sent nothing come first, and older ones before newer ones.
 type PreauthConnections = HashMap<IpAddr, BTreeMap<(bool, u64), CancellationToken>>;
 
 /// The registration of one unauthenticated connection, which is released on drop.

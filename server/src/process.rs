@@ -55,7 +55,7 @@ const RESERVED_CONNECTIONS: usize = 3;
 /// How long sessions in a transaction may continue when the node drains.
 const SESSION_GRACE: Duration = Duration::from_secs(5);
 
-/// How long a drain waits for leader transfers. They take one or two election timeouts, if a live replica exists.
+/// How long a graceful shutdown waits for Raft leader transfers, which normally take one or two election timeouts.
 const LEADER_GRACE: Duration = Duration::from_secs(5);
 
 /// The number of times that startup tries to upgrade the definitions stored in the catalog. If all attempts fail, the
@@ -85,8 +85,8 @@ pub struct Server {
     pub tls: Option<Arc<Tls>>,
     /// The node's settings.
     pub settings: NodeSettings,
-    /// The columnar query engine, and the memory pool and temporary files of queries. They are held here until the
-    /// node's SQL layer starts.
+    /// The columnar query engine, and the `SpillSpace` that gives queries their working memory and temporary files.
+    /// Both are stored here until the node's SQL layer starts.
     engines: (columnar::Engine, SpillSpace),
     _data_dir: Arc<DataDir>,
 }
@@ -291,7 +291,8 @@ fn query_engines(settings: &NodeSettings, data_dir: &DataDir) -> anyhow::Result<
 }
 
 fn node_version(settings: &NodeSettings, data_dir: &Arc<DataDir>) -> anyhow::Result<Arc<node::NodeVersion>> {
-    // Hold the data directory weakly, so that its lock is released with the server even if tasks of the node remain.
+    // Hold only a weak reference to the data directory. Dropping the `Server` then unlocks the directory, even if some
+    // of the node's tasks are still alive.
     let directory = Arc::downgrade(data_dir);
     let sync = move |version| {
         let directory = directory.upgrade().ok_or("the node has stopped")?;

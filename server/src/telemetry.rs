@@ -21,7 +21,7 @@ use tracing_subscriber::{Layer, filter::Targets, registry::LookupSpan};
 /// The name of W3C Trace Context's header.
 const TRACEPARENT: &str = "traceparent";
 
-/// The exporter's provider, and the runtime of its connection. Set if the process exports traces.
+/// OpenTelemetry's tracer provider, and the tokio runtime that drives its connection. Set only if traces are exported.
 static EXPORT: OnceLock<(SdkTracerProvider, tokio::runtime::Runtime)> = OnceLock::new();
 
 /// Returns the layer that sends spans to the collector at `endpoint`, such as `http://127.0.0.1:4317`.

@@ -109,8 +109,8 @@ impl Node {
         fs::write(&file, password)?;
         output(self.command("ctl").args(["login", "set-password", role]).stdin(File::open(file)?)).map(drop)
     }
-    /// Requests `path` from the HTTP port with curl, and returns the body. A status of 400 or more is an error with the
-    /// body.
+    /// Requests `path` from the node's HTTP port with curl, and returns the response body. Fails if the status is 400
+    /// or more; the error then contains the body.
     pub fn get(&self, scheme: &str, path: &str, flags: &[&str]) -> Result<String> {
         let url = format!("{scheme}://{}{path}", self.http_address());
         let out = Command::new("curl")
@@ -192,7 +192,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts `nodes` processes with the same `--join` list, and waits for none of them.
+    /// Starts `nodes` processes with the same `--join` list, without waiting for them to become ready.
     pub fn launch(nodes: usize) -> Cluster {
         Self::launch_with(nodes, &[], false)
     }
@@ -211,7 +211,7 @@ impl Cluster {
         })
     }
 
-    /// Starts a process in each of the zones, and waits for none of them.
+    /// Starts one node for each entry of `zones`, labelled with that zone. Does not wait for the nodes to become ready.
     pub fn launch_in_zones(zones: &[&str]) -> Cluster {
         let (founders, zones) = (zones.len(), zones.iter().map(|&zone| zone.into()).collect());
         Self::found(Cluster {
@@ -398,7 +398,8 @@ impl Cluster {
         self.nodes[index].signal(Signal::CONT);
     }
 
-    /// Waits until some running node says that PD and every region have leaders, and SQL answers there.
+    /// Waits until a running node reports that PD and every region have leaders, and until that node answers a SQL
+    /// query.
     pub async fn wait_ready(&self) {
         wait::until("cluster is ready", READY_LIMIT, || async {
             let node = self.nodes.iter().find(|n| n.process.is_some()).context("no node runs")?;

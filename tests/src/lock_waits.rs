@@ -30,7 +30,7 @@ pub async fn waiting_pids(monitor: &Client, dialect: Dialect) -> Result<BTreeSet
     if requests.is_empty() {
         return Ok(BTreeSet::new());
     }
-    // Also count the transactions that hold advisory locks, which only `flaredb.locks` shows.
+    // Find the open transactions in both views, because some holders of advisory locks appear only in `flaredb.locks`.
     let transactions = rows("SELECT transaction FROM flaredb.transactions").await?;
     let open: BTreeSet<&str> = transactions.iter().chain(&locks).map(|row| row.get(0)).collect();
     let blocked = requests.into_iter().filter(|row| {

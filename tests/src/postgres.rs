@@ -51,8 +51,8 @@ impl Postgres {
         server
     }
 
-    /// Copies the template directory, which takes a tenth of initdb's time. If there is none, runs initdb and saves
-    /// one.
+    /// Creates the data directory by copying a cached template, which is ten times faster than initdb. If there is no
+    /// template yet, runs initdb and saves the result as the template.
     fn create_data_directory(&self) {
         let (data, template) = (self.dir.path().join("data"), template_path());
         if template.is_dir() {
@@ -106,7 +106,8 @@ impl Postgres {
             false => Command::new(program),
         };
         command.arg("-D").arg(self.dir.path().join("data")).args(arguments);
-        // The server keeps inherited descriptors open, which would block anyone reading such a pipe to its end.
+        // Do not let the server inherit our pipes. It would keep them open, so their readers would never see
+        // end-of-file.
         command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         command
     }
@@ -118,8 +119,8 @@ impl Drop for Postgres {
     }
 }
 
-/// Returns the path of the template data directory, next to the test binary. The name depends on the user, initdb and
-/// its arguments.
+/// Returns the path of the cached template data directory, next to the test binary. The name contains a hash of the OS
+/// user, initdb's modification time and its arguments, so that a stale template is not reused.
 fn template_path() -> PathBuf {
     let installed = fs::metadata(programs().join("initdb")).and_then(|file| file.modified()).ok();
     let mut hasher = DefaultHasher::new();

@@ -25,7 +25,8 @@ pub struct PowerFailure {
 }
 
 impl PowerFailure {
-    /// Compiles the shim into `dir`. `name` identifies the node.
+    /// Compiles the LD_PRELOAD library that records a node's syncs (`tests/shim/disk.c`) into `dir`. `name` identifies
+    /// the node.
     pub fn new(dir: &Path, name: &str) -> PowerFailure {
         let shim = dir.join("disk.so");
         if !shim.exists() {
@@ -45,7 +46,7 @@ impl PowerFailure {
     /// Sets the fault for all further syncs of the node: `slow MS`, `stall` or `fail` (see `tests/shim/disk.c`). `None`
     /// clears it.
     pub fn suffer(&self, fault: Option<&str>) {
-        // Write and rename, so that the shim never reads a partial file.
+        // Write a temporary file and rename it, so that the node's process never reads a partial file.
         let made = self.fault.with_extension("next");
         match fault {
             Some(fault) => fs::write(&made, fault).and_then(|()| fs::rename(&made, &self.fault)),
@@ -54,7 +55,7 @@ impl PowerFailure {
         .expect("our own file");
     }
 
-    /// Makes `command` run with the shim preloaded.
+    /// Makes `command` preload the library that records its disk syncs and injects disk faults.
     pub fn wire(&self, command: &mut Command) {
         command.env("LD_PRELOAD", &self.shim);
         command.env("FLAREDB_SYNC_JOURNAL", &self.journal).env("FLAREDB_DISK_FAULT", &self.fault);
@@ -84,7 +85,7 @@ impl PowerFailure {
     }
 }
 
-/// Parses the shim's journal of syncs and renames, and returns the length of each file at its last sync.
+/// Parses the recorded syncs and renames of a node's process, and returns the length of each file at its last sync.
 fn synced_bytes(journal: &str) -> BTreeMap<PathBuf, u64> {
     let mut synced = BTreeMap::new();
     for line in journal.lines() {

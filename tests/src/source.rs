@@ -33,7 +33,7 @@ pub fn files() -> Vec<SourceFile> {
     let mut paths: Vec<_> = String::from_utf8(out.stdout).expect("paths are UTF-8").lines().map(String::from).collect();
     paths.sort();
     paths.dedup();
-    // A file that is deleted but still in the index has no text.
+    // Skip files that cannot be read as text, including deleted ones that are still in git's index.
     paths
         .into_iter()
         .filter_map(|path| fs::read_to_string(root().join(&path)).ok().map(|text| SourceFile { path, text }))

@@ -5,7 +5,7 @@
 //! of its return, and an edge from the last moment before it began.
 //!
 //! ```text
-//!   T1 ──► ● ──► ● ──► ● ──► T4      T4 began after the third had returned
+//!   T1 ──► ● ──► ● ──► ● ──► T4      T4 began after T1, T2 and T3 had returned
 //!          T2 ──►┘     │
 //!          T3 ────────►┘
 //! ```
@@ -18,15 +18,15 @@ use crate::show;
 /// The kind of an edge: why its source transaction precedes its target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum DependencyKind {
-    /// The source transaction appended the list element just before the one that the target transaction appended.
+    /// In some list, the target transaction's value directly follows the source transaction's value.
     WriteWrite,
     /// The target transaction read a value that the source transaction appended.
     WriteRead,
     /// The source transaction read a list that did not yet have the target transaction's value (an anti-dependency).
     ReadWrite,
-    /// The same session ran the source before the target.
+    /// One session ran the source transaction first and the target transaction later.
     Process,
-    /// The source returned before the target began.
+    /// The source transaction returned before the target transaction began.
     Realtime,
 }
 

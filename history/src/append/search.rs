@@ -23,7 +23,7 @@ use crate::{Anomaly, Kind, Order};
 
 /// The maximum number of start vertices from which a short cycle is searched in one strongly connected component.
 const STARTS_MAX: usize = 8;
-/// The maximum number of cycles reported for each combination of `Rule` and `Order`.
+/// The maximum number of dependency cycles that are reported for each kind of cycle (a `Rule` and an `Order`).
 const CIRCLES_MAX: usize = 16;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,7 +38,8 @@ enum Rule {
 const RULES: [Rule; 5] = [Rule::Writes, Rule::Dependencies, Rule::Stale, Rule::Skew, Rule::All];
 const ORDERS: [Order; 3] = [Order::Data, Order::Process, Order::Realtime];
 
-/// The states of the cycle search. A state is the kind of edge followed last, which decides which edges may come next.
+/// The cycle search remembers the kind of edge that it followed last, because that limits which edge may come next.
+/// These constants are the possible values of that state.
 const AFTER_DEPENDENCY: u32 = 0;
 const AFTER_READ_WRITE: u32 = 1;
 const AFTER_TIME: u32 = 2;
@@ -52,8 +53,8 @@ fn order_of(why: DependencyKind) -> Order {
     }
 }
 
-/// A view of the dependency graph that has only the edges which one `Rule` allows. Each of its nodes is a pair of a
-/// vertex and the kind of edge that led to it.
+/// The dependency graph as it is searched for one kind of cycle, with only the edges that `rule` allows. A node of this
+/// graph is a pair: a vertex, and the kind of edge by which the search reached that vertex.
 struct Walk<'a> {
     graph: &'a Graph<'a>,
     rule: Rule,
@@ -123,8 +124,8 @@ impl Walk<'_> {
         circles.min_by_key(Vec::len).unwrap_or_default()
     }
 
-    /// Returns the shortest cycle through `start`. A path through the helper vertices for real-time order counts as one
-    /// edge.
+    /// Returns the shortest cycle through `start`. A real-time dependency between two transactions counts as one edge,
+    /// although the graph stores it as a path through points in time.
     fn shortest(&self, start: u32, members: &HashSet<u32>) -> Option<Vec<(u32, Edge)>> {
         let mut came_from: HashMap<u32, (u32, Edge)> = HashMap::new();
         let mut settled: HashSet<u32> = HashSet::new();
@@ -144,8 +145,8 @@ impl Walk<'_> {
                 let Some((to, edge)) = step.filter(|(to, _)| members.contains(to) && !settled.contains(to)) else {
                     continue;
                 };
-                // A path through the helper vertices for real-time order counts as one edge. So the edge into them has
-                // length 1, and the edges out of them have length 0.
+                // A real-time dependency is a path through vertices that stand for points in time ("moments"). Count
+                // the whole path as one edge, by giving length 0 to every edge that leaves a moment.
                 match self.graph.is_moment(self.vertex(node)) {
                     true => queue.push_front((to, Some((node, edge)))),
                     false => queue.push_back((to, Some((node, edge)))),

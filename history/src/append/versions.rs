@@ -14,7 +14,7 @@ pub(super) struct Versions<'a> {
     appenders: HashMap<Element, usize>,
     /// For each transaction, whether it took effect.
     happened: Vec<bool>,
-    /// The longest read of each key, and its reader.
+    /// For each list key, the transaction that read the longest version of the list, and that version.
     longest: BTreeMap<u64, (usize, &'a [u64])>,
     /// For each key, the appended values that took effect but are missing from the longest read of that list. In the
     /// list's order, they must come after all values of that read.
@@ -25,7 +25,7 @@ impl<'a> Versions<'a> {
     /// Infers the order of the values in each list from the reads.
     ///
     /// # Errors
-    /// One value was appended twice to one key.
+    /// Fails if one value was appended twice to the same list.
     pub(super) fn infer(transactions: &'a [Transaction]) -> Result<Versions<'a>, MalformedHistory> {
         let mut appenders = HashMap::new();
         for (at, transaction) in transactions.iter().enumerate() {
@@ -74,7 +74,8 @@ impl<'a> Versions<'a> {
         self.behind.get(&key).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the longest read of `key`, if `read` is a prefix of it.
+    /// Returns the longest version of the list `key` that any transaction read, or `None` if `read` is not a prefix of
+    /// that version.
     pub(super) fn compatible(&self, key: u64, read: &[u64]) -> Option<&'a [u64]> {
         let (_, longest) = self.longest.get(&key)?;
         longest.starts_with(read).then_some(longest)

@@ -81,8 +81,8 @@ impl DeltaLayer {
 }
 
 impl Block {
-    /// Builds the column block at the start of `range`. Returns it with its changed keys (those with a lock or a newer
-    /// version), or `None` if there are too many of those.
+    /// Builds a column block from the first rows of `range`. Also returns the keys for which the block may be outdated,
+    /// because they have a lock or a newer version. Returns `None` if there are too many such keys.
     pub fn build(
         read: &BlockRead<'_>,
         range: &KeyRange,
@@ -126,7 +126,7 @@ impl Block {
     }
 
     /// Returns the rows in the key range `part` in columnar form, and their number. `spec` selects the columns. `layer`
-    /// must have the current values of all keys of `part` that were written after the block was built.
+    /// supplies the current values of the keys that were written after the block was built.
     ///
     /// If the block's min/max statistics show that none of its rows matches the filter `wanted`, only the rows of
     /// `layer` are returned.
@@ -144,7 +144,7 @@ impl Block {
         self.assemble(read.scan, spec, &pieces).map_err(MvccError::Pushdown)
     }
 
-    /// Returns whether the statistics prove that no row of the block lies in all intervals of `wanted`.
+    /// Returns whether the block's min/max statistics show that no row can match the column ranges `wanted`.
     pub fn rules_out(&self, wanted: &[Interval]) -> bool {
         wanted.iter().any(|wanted| {
             let held = self.statistics.iter().find(|held| held.column == wanted.column);
@@ -152,15 +152,14 @@ impl Block {
         })
     }
 
-    /// Builds an up-to-date copy of this block at the read's timestamp. `layer` must have the current values of all
-    /// keys that were written after this block was built. Also returns the keys for which the copy may be outdated,
-    /// because they are locked or have an even newer version.
+    /// Builds a new block from this one and `layer`, which has the current values of all keys written since. Also
+    /// returns the keys for which even the new block may be outdated, because they have a lock or a newer version.
     pub fn fold(&self, read: &BlockRead<'_>, layer: &DeltaLayer) -> Result<(Block, Vec<Bytes>), MvccError> {
         let reader = Reader::new(read.snapshot);
         let mut changed = Vec::new();
         for (key, _) in &layer.0 {
-            // `layer` may hold uncommitted writes of the reading transaction. Those keys are locked, so they stay
-            // marked as changed, and other transactions never read them from the new block.
+            // A locked key stays marked as outdated. So if `layer` has an uncommitted write of the reading transaction,
+            // no other transaction reads that value from the new block.
             if reader.lock(key)?.is_some() || reader.newest(key)?.is_some_and(|newest| newest.commit_ts > read.ts) {
                 changed.push(key.clone());
             }

@@ -24,7 +24,8 @@ const KEY_OVERHEAD_BYTES: usize = 64;
 pub enum BlockLookup {
     /// A cached block, and the keys of the requested range that were written since that block was built.
     Block(Arc<Block>, Vec<Bytes>),
-    /// No cached block contains the start of the requested range. Holds the uncached keys up to the next block.
+    /// No cached block contains the start of the requested range. This part of the range, up to the next block, is
+    /// uncached.
     Gap(KeyRange),
 }
 
@@ -41,8 +42,8 @@ pub struct BlockCache {
     limits: BlockLimits,
     entries: BTreeMap<Bytes, Entry>,
     bytes: usize,
-    /// The keys written during each running scan, with that scan's key range, by the id that `watch` returned. An entry
-    /// is removed if it collects too many keys.
+    /// For each scan that may build a block: its key range, and the keys written there since the scan began. Indexed by
+    /// the id from `watch`. An entry is dropped if it collects too many keys.
     watches: BTreeMap<u64, (KeyRange, Vec<Bytes>)>,
     last_watch: u64,
 }
@@ -71,9 +72,9 @@ impl BlockCache {
         self.bytes < self.limits.memory_bytes / 4 * 3
     }
 
-    /// Starts to record the keys that are written while `range` is scanned, and returns an id for this recording. The
-    /// scan may rebuild the cached block that contains the start of `range`. So if there is such a block, the writes to
-    /// its key range are recorded instead.
+    /// Starts to record concurrent writes for a scan of `range` that may build a block. Returns the recording's id. If
+    /// `range` starts inside a cached block, this records writes to that block's range, because the scan may rebuild
+    /// it.
     pub fn watch(&mut self, range: &KeyRange) -> u64 {
         let watched = self.holding(&range.start).map_or(range, |entry| &entry.block.range).clone();
         self.last_watch += 1;
@@ -106,9 +107,9 @@ impl BlockCache {
         ))
     }
 
-    /// Adds a newly built block to the cache, replacing the blocks that it overlaps. The keys in `changed`, and those
-    /// written while the block was built (recorded under the id `watch`), are marked as outdated in it. The block is
-    /// dropped if there is no memory for it.
+    /// Adds a newly built block to the cache if there is memory for it, and removes the blocks that it overlaps. Two
+    /// sets of keys are marked as outdated in the block: `changed`, and those written during the build, as recorded
+    /// under the id `watch`.
     pub fn offer(&mut self, watch: u64, block: &Arc<Block>, changed: &[Bytes], now: Instant) {
         let Some((_, since)) = self.watches.remove(&watch).filter(|(range, _)| range.covers(&block.range)) else {
             return;
@@ -129,8 +130,8 @@ impl BlockCache {
         !self.watches.is_empty() || end.is_some_and(|end| end.is_empty() || *first < **end)
     }
 
-    /// Marks the keys of a written batch as changed, so that scans read them from the row store. Removing a lock marks
-    /// nothing: the key was marked when the lock was written.
+    /// Marks the keys of a written batch as outdated in the cached blocks, so that scans read them from the engine.
+    /// Lock removals are ignored, because their keys were already marked when the locks were written.
     pub fn written(&mut self, ops: &[WriteOp]) {
         if self.entries.is_empty() && self.watches.is_empty() {
             return;

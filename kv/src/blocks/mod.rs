@@ -7,19 +7,19 @@
 //!   a read          a B c d e F                              B and F come from the row store, with the usual rules for locks
 //! ```
 //!
-//! The first scan of a range builds its blocks. The SQL layer sends such a scan after a bulk load and after ANALYZE,
-//! and `node` sends one to a region's next leader. A scan that finds many changed keys folds them into a new block.
+//! The first scan of a range builds its blocks. To warm the cache, such a scan is sent after a bulk load, after
+//! ANALYZE, and to a region's next leader. A scan that finds many changed keys rebuilds the block.
 //!
 //! Invariant: for a key that is not marked as changed, the block has the same value as every later snapshot.
 //!
 //! - The engine reports every write of this store, so a block outlives splits, merges and changes of the leader.
 //! - A write marks its keys before it counts as applied, and so before its latches and in-memory locks are released. No
 //!   read is required to see the write earlier.
-//! - A scan opens a watch before it takes its snapshot. The watch collects the writes that the snapshot may lack.
+//! - Before a scan takes its snapshot, the cache starts to record writes, because the snapshot may lack them.
 //! - Garbage collection marks nothing, because it changes nothing that a permitted read can see.
 //!
-//! A block has the least and greatest value of its columns. A scan skips the rows of a block that can't match, but
-//! never the changed keys.
+//! A block records the minimum and maximum of each column. If these rule out a match, a scan skips the block's rows,
+//! but still reads the changed keys.
 //!
 //! A follower keeps blocks for the follower reads that it answers. Reverse scans and scans with a limit use the row
 //! store alone.
@@ -36,7 +36,7 @@ pub use cache::{BlockCache, BlockLookup};
 pub struct BlockLimits {
     /// Maximum bytes of all blocks; 0 disables the cache.
     pub memory_bytes: usize,
-    /// Maximum number of rows in a new block.
+    /// Maximum number of rows in a new column block.
     pub rows: usize,
 }
 
@@ -45,13 +45,13 @@ impl BlockLimits {
     fn least_rows(self) -> usize {
         self.rows / 64
     }
-    /// Returns how many of a cached block's keys may be outdated by later writes before a scan rebuilds the block. A
-    /// rebuild costs about as much as reading that many keys twice from the engine.
+    /// Returns the number of outdated keys above which a scan rebuilds a cached block. Each scan must read such keys
+    /// from the engine, so at this number a rebuild pays off after about two scans.
     pub(crate) fn fold_above(self) -> usize {
         (self.rows / 512).max(1)
     }
-    /// Returns how many of a cached block's keys may be outdated by later writes before the block is dropped. With
-    /// more, it is faster to scan the block's range again.
+    /// Returns the number of outdated keys above which a block is dropped from the cache. Reading that many keys one by
+    /// one is slower than scanning the block's whole range.
     fn most_changed(self) -> usize {
         (self.rows / 8).max(4)
     }

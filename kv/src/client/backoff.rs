@@ -82,7 +82,7 @@ impl Backoff {
         jitter.spread(pause)
     }
 
-    /// The pause before the `count`th repetition (from 1).
+    /// Returns the pause before retry number `count`, which starts at 1.
     pub(crate) fn nth(self, count: u32, jitter: &Jitter) -> Duration {
         jitter.spread(self.next.saturating_mul(1 << count.saturating_sub(1).min(16)).min(self.max))
     }

@@ -1,11 +1,11 @@
 //! The write buffer: a transaction's uncommitted writes.
 //!
-//! Writes are numbered by generation. Each savepoint, and each point at which a statement reads, starts a new
-//! generation. The buffer is emptied at commit, or when it grows too large and is spilled to the stores with its
-//! generations ([`super::spill`]).
+//! Each write carries a *generation*, a counter like PostgreSQL's command id. It grows with each savepoint and each
+//! statement that reads. The buffer is emptied at commit. If it grows too large before that, its writes are sent to the
+//! stores early ([`super::spill`]).
 //!
-//! A statement's view reads the writes up to one generation. If such a write is overwritten, the old value is retained
-//! while the view is held.
+//! A statement sees the writes up to one generation. If such a write is overwritten, its value is retained for as long
+//! as the statement runs.
 
 use std::{
     collections::{BTreeMap, VecDeque, btree_map::Entry},
@@ -22,11 +22,11 @@ use crate::Error;
 
 use super::undo_marks::{UndoMark, UndoMarks};
 
-/// Maximum bytes of buffered keys and values. A transaction that calls `make_room` stays far below this.
+/// Maximum bytes of buffered keys and values. Large transactions send their writes to the stores long before this.
 const MAX_BYTES: usize = 64 << 20;
 /// Maximum bytes of one key with its value. Both must fit into one message and one proposal, with a margin.
 const MAX_ROW_BYTES: usize = 8 << 20;
-/// Maximum number of buffered writes. A transaction that calls `make_room` stays far below this.
+/// Maximum number of buffered writes. Large transactions send their writes to the stores long before this.
 const MAX_WRITES: usize = 1_000_000;
 
 /// Approximate memory overhead of a write, in addition to its bytes.
@@ -35,9 +35,8 @@ const WRITE_OVERHEAD: usize = 128;
 /// The generation (write sequence number) to read at in order to see all of the transaction's writes.
 pub(crate) const NEWEST: u64 = u64::MAX;
 
-/// A placeholder value of `Mutation::seen_ts`, the timestamp above which a key's versions are write conflicts. It marks
-/// the writes of `Txn::put_covered`, such as index entries. Before they are sent, `cover_up_to` replaces it by a
-/// timestamp above all the transaction's reads.
+/// A placeholder for `Mutation::seen_ts` (the timestamp of the write conflict check) in writes of index entries; see
+/// `Txn::put_covered`. `cover_up_to` fills in a real timestamp before the writes are sent.
 const COVERED: u64 = u64::MAX - 1;
 
 /// One key's pending change.
@@ -120,12 +119,12 @@ struct BufferedWrite {
     is_covered: bool,
 }
 
-/// Records that a row's primary key was changed from or to this key, or that its row was deleted and replaced. A
-/// transaction that waits for the row needs this to find it again. Plain inserts, updates and deletes have none.
+/// The history of a key whose row has changed its primary key, or was deleted and inserted again. A transaction that
+/// waits for the row's lock uses it to find the row afterwards. Plain inserts, updates and deletes need no history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Lineage {
-    /// Set if the transaction has deleted the key's original row or moved it to another key. Includes the generation
-    /// (sequence number) of that write.
+    /// How the transaction has removed the row that this key originally held, if it has: by a delete or by a primary
+    /// key change. The number is the sequence number (generation) of that write.
     departure: Option<(RowRemoval, u64)>,
     /// If the transaction has moved a row to this key: the key that the row had before the transaction.
     origin: Option<Bytes>,
@@ -134,8 +133,8 @@ struct Lineage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RowRemoval {
     Deleted,
-    /// The row's primary key was changed. The write of its new key has this key as its `Lineage::origin`. If there is
-    /// no such write, the row was deleted afterwards.
+    /// The row's primary key was changed. To find the new key, look for the write whose `Lineage::origin` is the old
+    /// key. If there is none, the row was deleted after the change.
     Moved,
     /// The row's primary key was changed, but the new key is not recorded. Transactions that wait for the row cannot
     /// find it again.
@@ -155,8 +154,7 @@ impl BufferedWrite {
         self.lineage.as_ref()?.origin.as_ref()
     }
 
-    /// Returns the `Lineage` (the record of key changes and replaced rows) that the key has after `write` replaces this
-    /// write.
+    /// Returns the key's history of row moves and deletes, as it will be once `write` has overwritten `self`.
     fn lineage_after(&self, write: &Write) -> Option<Box<Lineage>> {
         let has_row = matches!(write, Write::Put(_) | Write::Insert(_));
         let replaced = (has_row && self.write == Write::Delete).then_some((RowRemoval::Deleted, self.generation));
@@ -172,8 +170,8 @@ impl BufferedWrite {
         all.rev().find(|(at, _)| *at <= generation)
     }
 
-    /// Returns the writes of this key that running statements can still see. `views` is sorted, and has one entry for
-    /// each statement: the generation (sequence number) of the last write that it sees.
+    /// Returns the writes of this key that running statements can still see. A statement sees the newest write whose
+    /// sequence number (generation) is at most its entry in the sorted list `views`.
     fn seen_by(&self, views: &[u64]) -> Vec<(u64, Write)> {
         let mut seen = Vec::from_iter(views.iter().filter_map(|view| self.at(*view)));
         seen.dedup_by_key(|(at, _)| *at);
@@ -190,7 +188,7 @@ impl BufferedWrite {
 pub(crate) struct Buffer {
     writes: BTreeMap<Bytes, BufferedWrite>,
     bytes: usize,
-    /// The undo log: the entry that each write since the first savepoint replaced, oldest first.
+    /// The undo log for savepoints, oldest first. For each write it has the key and the key's previous buffer entry.
     undo: VecDeque<(Bytes, Option<BufferedWrite>)>,
     /// The number of records that were removed from the front of `undo`: no savepoint needed them, or their writes were
     /// already sent to the stores.
@@ -200,8 +198,8 @@ pub(crate) struct Buffer {
     marks: UndoMarks,
     savepoints: UndoMarks,
     views: UndoMarks,
-    /// The generation (sequence number) of the last write, and the statement that made it, if any. A statement is
-    /// identified by the generation at which it began.
+    /// The sequence number (generation) of the last write, and the statement that made that write, if any. The
+    /// statement is given as the sequence number at which it began.
     last_writer: (u64, Option<u64>),
     /// Rows whose key is being changed: they are deleted under the old key, but not yet written under the new one. Maps
     /// the new key to the row's original key and the generation (sequence number) of the delete.
@@ -220,14 +218,14 @@ impl Buffer {
         self.marks.hold()
     }
 
-    /// Marks the current point in the transaction's writes, for a statement that reads at it. While the mark is held,
-    /// values that are overwritten later stay readable in memory.
+    /// Takes a snapshot of the transaction's own writes for a statement. Until the result is dropped, the current
+    /// values stay readable even if they are overwritten.
     pub(crate) fn view(&self) -> UndoMark {
         self.views.hold_with(&self.marks)
     }
 
-    /// Records which statement, if any, makes the next write. Writes are numbered by a counter, the generation. It is
-    /// incremented when the writing statement changes, so a write's generation identifies its statement.
+    /// Records that `statement` makes the next write. If another statement made the previous write, this increments the
+    /// write counter (generation), so that two statements never share a generation.
     pub(crate) fn attribute(&mut self, statement: Option<&UndoMark>) {
         let (generation, writer) = (self.marks.next(), statement.map(UndoMark::generation));
         if self.last_writer == (generation, writer) {
@@ -455,7 +453,7 @@ impl Buffer {
         }
     }
 
-    /// Returns the value that this transaction has written to `key`, ignoring writes after `generation`.
+    /// Returns the transaction's own value of `key`. Ignores writes with a sequence number above `generation`.
     pub(crate) fn own(&self, key: &[u8], generation: u64) -> BufferLookup {
         self.writes
             .get(key)
@@ -471,8 +469,8 @@ impl Buffer {
         self.bytes
     }
 
-    /// Returns the values that this transaction has written in `range`, in key order, ignoring writes after
-    /// `generation`.
+    /// Returns the values that this transaction has written in `range`, in key order. Ignores writes with a sequence
+    /// number above `generation`.
     pub(crate) fn range<'a>(
         &'a self,
         range: &'a KeyRange,
@@ -509,8 +507,8 @@ impl Buffer {
     }
 }
 
-/// Sets `seen_ts` to `ts` in the mutations made by `set_covered`, such as index entries. Only versions of their keys
-/// that were committed after `ts` then count as write conflicts.
+/// Sets the timestamp of the write conflict check to `ts` for the mutations of index entries (see `set_covered`). Only
+/// versions committed after `ts` conflict with these mutations.
 pub(crate) fn cover_up_to(mutations: &mut [Mutation], ts: Timestamp) {
     mutations.iter_mut().filter(|mutation| mutation.seen_ts == COVERED).for_each(|mutation| mutation.seen_ts = ts.0);
 }
@@ -583,8 +581,7 @@ mod tests {
         assert_eq!((a.kind(), a.value.clone()), (MutationKind::Insert, b("3")));
         assert_eq!(earlier, [(place.mark.generation(), MutationKind::Insert)]);
         assert!(a.generation > place.mark.generation());
-        // Rolling back undoes the write that is still in the buffer. The writes that `split` has moved into `spilled`
-        // are not affected.
+        // The rollback undoes only the write of "c". The earlier writes have left the buffer with `split`.
         buffer.put(b("c"), b("1")).unwrap();
         buffer.roll_back_to(&place);
         assert_eq!(buffer.len(), 0);

@@ -22,8 +22,8 @@ use crate::{Error, Job, JobKind, error::KeyErrorClass};
 /// keeps the number of woken regions small. Ten thousand regions take a few minutes.
 const OLDER_PAUSE: Duration = Duration::from_millis(20);
 
-/// The number of requests (five seconds' worth) after which the scan for old locks refreshes its list of hibernating
-/// regions. It skips the listed regions, so with an outdated list it would wake those that have hibernated since.
+/// The scan for old locks skips hibernating regions, and refreshes its list of them after this many requests (about
+/// five seconds). With an outdated list, it would wake regions that have begun to hibernate since.
 const PAGES_PER_SLEEPER_LIST: usize = 256;
 
 /// The state of a scan that finds and resolves the locks in a key range.
@@ -50,14 +50,14 @@ impl<F> LockScan<F> {
 }
 
 impl Client {
-    /// Resolves the locks in `range` whose key or primary key lies in one of the `dropped` ranges, so that those ranges
-    /// can be deleted. Waits for the locks of running transactions.
+    /// Prepares the deletion of the key ranges `dropped`, such as those of a dropped table. Searches `range` for locks
+    /// whose key or primary key is to be deleted, and resolves them. Waits if their transaction is still running.
     ///
-    /// No transaction that writes a dropped key may start to commit after this call.
+    /// From this call on, no transaction that writes in `dropped` may begin its commit.
     pub async fn finish_transactions(&self, dropped: &[KeyRange], range: &KeyRange, job: &Job) {
         let sought = FindLocksRequest { primaries: Some(range.into()), ..Default::default() };
-        // Also resolve locks on dropped keys whose primary is not dropped: an async commit's outcome is determined from
-        // all its keys.
+        // A lock matters if its primary is to be deleted, because the primary records the outcome. It also matters if
+        // only its own key is: the outcome of an async commit is determined from all its keys.
         let is_dropped = |key: &[u8]| dropped.iter().any(|keys| keys.contains(key));
         let needs_dropped = |lock: &LockRecord| is_dropped(&lock.primary) || is_dropped(&lock.key);
         let mut scan = LockScan::new(range.clone(), sought, needs_dropped);
@@ -67,8 +67,8 @@ impl Client {
     /// Waits until no lock of a transaction that started before `safe_point` is left in the cluster. Resolves the locks
     /// of finished and dead transactions. Hibernating regions without such locks are not woken.
     ///
-    /// Before the call, PD must have stored `safe_point` durably. The stores must already refuse older transactions,
-    /// except those that have only just become leaders.
+    /// Before the call, PD must have stored `safe_point` durably. Each store that is asked then starts to refuse older
+    /// transactions, if it does not already.
     pub async fn finish_older(&self, safe_point: Timestamp) {
         let all = KeyRange::new(keyspace::keyspace_range(keyspace::PD_KEYSPACE).end, Bytes::new());
         let older = FindLocksRequest { started_before: safe_point.0, ..Default::default() };
@@ -108,9 +108,9 @@ impl Client {
         }
     }
 
-    /// Fetches the next batch of locks, and resolves them or waits briefly for their owners. Returns `None` in that
-    /// case, and the caller scans the same keys again. If the batch had no lock to resolve, returns the key at which
-    /// the scan continues.
+    /// Fetches the next batch of locks. If none of them has to be resolved, returns the key at which the scan
+    /// continues. Otherwise resolves them or waits briefly for their owners, and returns `None` so that the caller
+    /// scans the same keys again.
     async fn clear_page(&self, scan: &mut LockScan<impl Fn(&LockRecord) -> bool>) -> Result<Option<Bytes>, Error> {
         let sought = &scan.sought;
         let body = |part: KeyRange| Body::FindLocks(FindLocksRequest { range: Some((&part).into()), ..sought.clone() });

@@ -65,19 +65,20 @@ pub(crate) struct CommitJob {
     /// The rows that the transaction has locked but not written, sorted. The commit verifies that their row locks were
     /// held until all writes were prewritten.
     pub(crate) proven: Vec<LockToVerify>,
-    /// Whether a 1PC or async commit may only use the commit timestamp `floor` + 1. This saves checking the row locks
-    /// in `proven` after the prewrites, because they were still held after PD issued `floor`.
+    /// Whether a 1PC or async commit must use exactly the timestamp `floor` + 1. The row locks in `proven` then need no
+    /// check after the prewrites.
     ///
-    /// The next transaction to lock those rows reads above `floor`. If it reads after this commit, it sees the writes.
-    /// If it reads before, the leader refuses the timestamp `floor` + 1.
+    /// This is safe because the locks were still held after PD issued `floor`. Any later owner of those rows thus reads
+    /// above `floor`. It either sees this commit, or its read makes the leader refuse `floor` + 1.
     pub(crate) only_above_floor: bool,
     /// Whether each region leader must ask PD for the lower bound of the commit timestamp. Set if this client has
     /// skipped its own request to PD.
     pub(crate) leader_takes_floor: bool,
     /// The reads to validate. Empty unless the transaction is serializable.
     pub(crate) reads: Reads,
-    /// Each store's count of reads without a timestamp, as known before `floor` was fetched. The prewrites carry it, so
-    /// that a leader can detect later reads of the written keys, and commit after them (`newest.rs`).
+    /// For each store, how many latest-version reads it had reported before `floor` was fetched. Such reads have no
+    /// timestamp. A leader uses the count to detect newer reads of the written keys, and commits after them
+    /// (`newest.rs`).
     pub(crate) known: Arc<KnownReads>,
     /// Whether the transaction has spilled its writes to the stores. Then all its keys are already prewritten, and
     /// `mutations` has only the primary.
@@ -101,10 +102,10 @@ impl CommitJob {
 pub(crate) struct Reads {
     /// The key ranges that were read, sorted and disjoint.
     pub(crate) spans: Vec<KeyRange>,
-    /// The timestamp at which the spans were read.
+    /// The snapshot at which the transaction has read `spans`.
     pub(crate) snapshot: Timestamp,
-    /// A timestamp at which the reads can be validated, if one was fetched from PD at the start of the commit. PD has
-    /// issued it only to this transaction.
+    /// The timestamp that was fetched from PD when the commit began, if any. The validation of the reads can reuse it,
+    /// which saves a request to PD.
     pub(crate) fresh: Option<Timestamp>,
     /// The highest commit timestamp that any of the transaction's locked rows had when it was locked.
     pub(crate) newest: Timestamp,
@@ -113,8 +114,8 @@ pub(crate) struct Reads {
 }
 
 impl Reads {
-    /// Collects the reads that the commit has to validate. `mutations` are the transaction's writes, and `proven` the
-    /// rows that it has locked but not written.
+    /// Collects the reads that the commit has to validate. `mutations` has the transaction's writes. `proven` has the
+    /// rows that it has locked without writing them.
     pub(crate) fn new(
         txn: &super::Txn,
         tracked: Option<Box<TrackedReads>>,
@@ -127,16 +128,16 @@ impl Reads {
         };
         let mut spans = tracked.begin_commit();
         tracked.add_locked(proven.iter().map(|proof| &proof.key));
-        // Remove written keys from the read set, because the prewrite checks them for changes anyway. But it only
-        // detects changes after `seen_ts`, so keep the keys whose `seen_ts` is later than the snapshot.
+        // The prewrite checks each written key for versions newer than its `seen_ts`. If `seen_ts` is not later than
+        // the transaction's start, that check already covers the read, so the key needs no validation.
         let unchanged = |mutation: &&Mutation| mutation.seen_ts <= txn.start_ts().0;
         mutations.iter().filter(unchanged).for_each(|mutation| spans.forget(&mutation.key));
         Reads { spans: spans.take(), snapshot, tracked: Some(tracked), ..Reads::default() }
     }
 
-    /// Returns whether this serializable transaction must be serialized at its commit timestamp, and not earlier. If
-    /// so, the commit needs a new timestamp from PD. That orders it after all concurrent transactions whose writes it
-    /// may have missed (`reorder.rs`).
+    /// Returns whether this is a serializable transaction that must not be reordered, that is, placed earlier in the
+    /// serial order than its commit timestamp (`reorder.rs`). Such a transaction needs a new timestamp from PD, to
+    /// commit after the concurrent writes that it may have missed.
     pub(crate) fn keeps_commit_order(&self) -> bool {
         self.tracked.as_ref().is_some_and(|tracked| !tracked.may_reorder)
     }
@@ -152,10 +153,10 @@ impl Reads {
 }
 
 impl Client {
-    /// Returns whether the leader, instead of this client, should fetch the commit timestamp's lower bound from PD.
-    /// That is the case for a small commit if PD is remote and one store leads all keys. `mutations` must be sorted.
+    /// Returns whether to let the leader fetch the commit's timestamp from PD, instead of fetching it here. This saves
+    /// a round trip if the leader's node also runs PD, and costs nothing extra otherwise.
     ///
-    /// It saves a round trip if that store also runs PD, and costs nothing extra otherwise.
+    /// It applies to a small commit whose keys are all led by one store, if PD is remote. `mutations` must be sorted.
     pub(super) fn leader_should_ask_pd(&self, mut mutations: &[Mutation]) -> bool {
         if !self.inner.pd.is_remote() || mutations.len() >= MANY_KEYS {
             return false;
@@ -170,10 +171,10 @@ impl Client {
     }
 }
 
-/// How long a commit that holds locks waits for one lock of a younger transaction.
+/// How long a commit that holds locks waits for a lock of a younger transaction before it fails with a conflict.
 ///
-/// Prewrites are sent to all regions at once, so commits can deadlock. Every such cycle includes a wait for a younger
-/// transaction.
+/// Commits prewrite all their regions in parallel, so they can deadlock. This timeout breaks every such deadlock,
+/// because in any cycle some transaction waits for a younger one.
 const WAIT_FOR_YOUNGER: Duration = Duration::from_secs(1);
 
 type PendingEffect = BoxFuture<'static, Option<Event>>;
@@ -248,8 +249,8 @@ pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
     }
 }
 
-/// Waits until one of `requests` completes. Requests that this poll sends to the node's own store are submitted as one
-/// batch.
+/// Waits until one of `requests` completes. Requests to the node's own store that start in the same poll are handed to
+/// the store as one batch.
 async fn next<S: Stream + Unpin>(requests: &mut S) -> Option<S::Item> {
     poll_fn(|cx| raftstore::together(|| requests.poll_next_unpin(cx))).await
 }
@@ -266,8 +267,8 @@ fn step(committer: &mut Committer, waiting: &mut VecDeque<Effect>, event: Event)
 
 struct Job {
     job: CommitJob,
-    /// Whether a leader has refused to validate the reads as part of a one-phase commit. That leader may have served
-    /// reads after the timestamp `Reads::fresh`, so the separate validation needs a new timestamp from PD.
+    /// Whether a leader has refused to validate the reads as part of a 1PC. The separate validation then fetches a new
+    /// timestamp from PD, because the leader may already have served reads above `Reads::fresh`.
     is_declined: AtomicBool,
     keys: Vec<Mutation>,
 }
@@ -334,8 +335,8 @@ impl Job {
             return client.timestamp().await;
         }
         let ts = client.timestamp().await?;
-        // Check that the row locks are still held only after the commit timestamp was issued. Any transaction that
-        // locks those rows later then reads above that timestamp, and so sees this transaction's writes.
+        // The order matters: first fetch the commit timestamp, then verify the row locks. Any transaction that locks
+        // those rows later reads above the commit timestamp, and so sees this transaction's writes.
         let proven = client.check_rows(self.job.start_ts, rows, deadline);
         try_join(self.validate(ts, true, deadline), proven).await.map(|_| ts)
     }
@@ -355,8 +356,8 @@ impl Job {
         }
     }
 
-    /// Validates a serializable transaction's reads before anything is prewritten. Returns the timestamp of the
-    /// validation, which PD has issued only to this transaction.
+    /// Validates a serializable transaction's reads at a timestamp from PD, before anything is prewritten. Returns that
+    /// timestamp.
     async fn validate_first(&self, deadline: Deadline) -> Result<Timestamp, Error> {
         let client = &self.job.client;
         let at = match self.job.reads.fresh.filter(|_| !self.is_declined.load(Ordering::Relaxed)) {
@@ -393,7 +394,7 @@ impl Job {
         Ok((route, run.start..end))
     }
 
-    /// Splits `run` into runs that each fit into one request to one region.
+    /// Splits the range of mutations `run` into parts that each fit into one request to one region.
     async fn cut(&self, mut run: MutationRange, deadline: Deadline) -> Result<Vec<MutationRange>, Error> {
         let mut runs = Vec::new();
         while !run.is_empty() {
@@ -404,9 +405,10 @@ impl Job {
         Ok(runs)
     }
 
-    /// Returns the upper bound of the commit timestamp, which a prewrite sends as `max_commit_ts`. With `has_reads` (a
-    /// serializable transaction) there always is one, a few seconds ahead at most. So even if the response is lost, the
-    /// client knows the latest time at which the transaction can have committed.
+    /// Returns the upper bound of the commit timestamp, which a prewrite sends as `max_commit_ts`.
+    ///
+    /// If the prewrite also validates serializable reads (`has_reads`), the bound is at most a few seconds ahead. Even
+    /// if the response is lost, the client then knows by when the transaction must have committed, if at all.
     fn bound(&self, has_reads: bool) -> Option<Timestamp> {
         let horizon = has_reads.then(|| commit_horizon(self.job.floor));
         self.job.max_commit_ts.iter().map(CommitBound::now).chain(horizon).min()
@@ -475,7 +477,8 @@ impl Job {
                 self.is_declined.store(true, Ordering::Relaxed);
                 Ok(Event::ReadsElsewhere(id))
             }
-            // Another transaction holds the row lock, so this one never locked the row or has lost its lock.
+            // Another transaction holds the row lock: this transaction never took it, or has lost it. Report a
+            // conflict.
             Some(KeyErrorClass::Error(Error::RowLocked { key })) => Err(Error::Conflict { key }),
             Some(refusal) => Err(unexpected(refusal)),
         }
@@ -516,8 +519,8 @@ impl Job {
         })
     }
 
-    /// Converts the result of sending request `id`. Returns the store's reply, or else the `Event` that makes the
-    /// commit's state machine send the request again. Fails if a retry cannot help.
+    /// Returns the store's reply to the request `id`. If there was no reply, returns an `Event` that makes the commit
+    /// retry the request. Fails if a retry cannot help.
     fn unanswered(&self, id: SendId, attempt: Attempt) -> Result<Result<Reply, Event>, Error> {
         match attempt {
             Attempt::Answer(reply) => Ok(Ok(reply)),
@@ -572,7 +575,7 @@ impl Job {
             let deadline = job.job.client.deadline();
             for run in runs {
                 if let Err(error) = job.roll_back_all(run, deadline).await {
-                    // Other transactions resolve the remaining locks through the primary, after their TTL.
+                    // A transaction that runs into the remaining locks will roll them back once their TTL has expired.
                     tracing::info!(start_ts = %job.job.start_ts, %error, "locks are left for their TTL");
                     return;
                 }
@@ -595,7 +598,8 @@ impl Job {
         let job = self.clone();
         let task = async move {
             if let Err(error) = job.commit_runs(runs, commit_ts).await {
-                // Other transactions resolve the remaining locks through the primary.
+                // A transaction that runs into the remaining locks will see that the primary is committed, and commit
+                // them.
                 tracing::info!(start_ts = %job.job.start_ts, %error, "locks are left to be resolved");
             }
         };

@@ -32,7 +32,7 @@
 //! duplicates. If a 1PC fails after one of its responses was lost, or a commit is still unanswered at the deadline, the
 //! committer rolls back the primary. That either reports the commit or makes it impossible.
 //!
-//! A transaction that has spilled already has all its locks, and starts at Timestamp.
+//! A large transaction that has already written all its locks (`spill.rs`) skips Prewriting, and starts at Timestamp.
 //!
 //! The committer knows nothing of regions. It asks for runs (index ranges) of mutations to be sent, and its caller
 //! answers `Split` when a run has to be divided.
@@ -89,8 +89,8 @@ pub enum Effect {
         run: MutationRange,
         /// Whether the prewrite is a 1PC, or part of an async or two-phase commit.
         protocol: Protocol,
-        /// The timestamp at which the reads were validated, and at which to commit. `None` if there are no reads, or if
-        /// the 1PC request validates them.
+        /// The timestamp at which a serializable transaction's reads were validated; the commit must use it. `None` if
+        /// there are no reads, or if this request is a 1PC that validates them itself.
         validated: Option<Timestamp>,
         /// The request's earlier attempts, which determine the backoff before it is sent.
         repeat: RetryState,
@@ -104,11 +104,11 @@ pub enum Effect {
         /// The lock that has blocked the prewrite. It belongs to another transaction.
         lock: LockRecord,
     },
-    /// Fetch a commit timestamp from PD. Check that the reads are unchanged at it, that the row locks are still held,
-    /// and that it is below `max_commit_ts`.
+    /// Fetch a commit timestamp from PD, which must be below `max_commit_ts`. Then check that the reads are unchanged
+    /// at that timestamp, and that the row locks are still held.
     TakeTimestamp,
-    /// Commit the keys of `run`, including the primary, in one request to one region. Report `Split` if they do not
-    /// fit.
+    /// Commit the keys of `run`, including the primary, with one request to one region. If they need several requests,
+    /// report `Event::Split` instead.
     CommitPrimary {
         /// The request's id, which the resulting `Event` must carry.
         id: SendId,
@@ -231,7 +231,7 @@ pub struct Committer {
     otherwise: Protocol,
     /// Whether async-commit prewrites were sent, so that the transaction is committed once all of them succeed.
     asynchronous: bool,
-    /// Whether a leader fell back to two-phase commit for some lock.
+    /// Whether a leader has answered an async-commit prewrite by falling back to two-phase commit.
     undecided: bool,
     /// Whether the transaction has reads to validate.
     reads: bool,
@@ -292,7 +292,7 @@ impl Committer {
         }
     }
 
-    /// Returns whether the commit is in its prewrite phase. After that phase, unsent prewrites can be dropped.
+    /// Returns whether the commit is in its prewrite phase.
     pub fn is_prewriting(&self) -> bool {
         matches!(self.phase, Phase::Prewriting)
     }
@@ -524,7 +524,8 @@ impl Committer {
         if self.asynchronous {
             runs.extend(std::mem::take(&mut self.pending).into_values().map(|sending| sending.run));
         }
-        // Commit the primary first, so that clients that find another lock can resolve it without waiting.
+        // Sort the keys so that the primary is committed first. Other clients can then resolve the rest without
+        // waiting.
         runs.sort_by_key(|run| run.start);
         if !runs.is_empty() {
             effects.push(Effect::CommitRest { runs, commit_ts });

@@ -21,15 +21,15 @@ use super::read_set::{ReadSpans, SpanList};
 
 /// Memory for the reads of committed transactions, in bytes: about 30,000 short transactions. The oldest are evicted.
 const MAX_COMMITTED_BYTES: usize = 8 << 20;
-/// The memory limit for `ReorderNotice`s, in bytes: enough for a few thousand small ones. It is low because each read
-/// at an older snapshot has to scan them.
+/// Memory for the writes announced by reordered transactions (`ReorderNotice`), in bytes: enough for a few thousand
+/// small transactions. The limit is low because serializable reads have to search these writes.
 const MAX_NOTICE_BYTES: usize = 1 << 20;
 /// How far a serializable transaction's commit timestamp may lie beyond the last timestamp that its client got from PD,
 /// in milliseconds.
 const HORIZON_MS: u64 = 5000;
 
-/// Returns the highest timestamp at which a client's serializable transactions can commit, if `issued` is the last
-/// timestamp that it got from PD. This also bounds commits whose response was lost.
+/// Returns the highest timestamp at which a client's serializable transactions can commit. `issued` is the last
+/// timestamp that the client got from PD.
 pub(super) fn commit_horizon(issued: Timestamp) -> Timestamp {
     Timestamp::new(issued.physical_ms() + HORIZON_MS, 0)
 }
@@ -40,8 +40,8 @@ pub(super) enum Phase {
     /// The transaction has not started to commit. If it stays read-only, it is serialized at its snapshot.
     #[default]
     Reading,
-    /// The transaction reads a safe snapshot: its reads must never fail with a serialization error. So concurrent
-    /// writers may not be serialized before that snapshot.
+    /// The transaction reads a safe snapshot (SERIALIZABLE DEFERRABLE), so its reads must never fail. No concurrent
+    /// writer may be placed before that snapshot in the serial order.
     SafeSnapshot,
     /// The transaction is committing writes, at a position in the serial order that is not known yet.
     Committing,
@@ -55,8 +55,8 @@ pub(super) struct ReadSet {
     pub phase: Phase,
 }
 
-/// The writes that a transaction announces to all nodes before it is reordered: it commits at `commit_ts`, but takes
-/// the earlier place just before `first_change` in the serial order (`reorder.rs`).
+/// The writes of a reordered transaction, as announced to all nodes. The transaction commits at `commit_ts`, but comes
+/// earlier in the serial order: just before `first_change` (`reorder.rs`).
 struct ReorderNotice {
     first_change: Timestamp,
     commit_ts: Timestamp,
@@ -64,8 +64,8 @@ struct ReorderNotice {
 }
 
 impl ReorderNotice {
-    /// Returns whether a read at `snapshot` would wrongly miss these writes. That is so if their transaction is
-    /// serialized before `snapshot`, but commits after it.
+    /// Returns whether a read at `snapshot` ought to see these writes, but cannot. That happens if the writer comes
+    /// before `snapshot` in the serial order, yet commits after `snapshot`.
     fn is_hidden_from(&self, snapshot: Timestamp) -> bool {
         (self.first_change..self.commit_ts).contains(&snapshot)
     }
@@ -86,24 +86,24 @@ struct State {
     /// The reads of committed transactions, by position in the serial order and start timestamp.
     committed: BTreeMap<(Timestamp, Timestamp), SpanList>,
     committed_bytes: usize,
-    /// The timestamp up to which the tracked reads may be incomplete. All reads that are serialized later are known.
+    /// Reads up to this timestamp in the serial order may have been forgotten. All later reads are still tracked.
     low_water: Timestamp,
-    /// Whether the node has restarted, and has not fetched a timestamp from PD since. The reads of the previous process
-    /// are lost, and only such a timestamp tells how recent they can be.
+    /// Whether the node has restarted, and has not fetched a timestamp from PD since. The restart has lost the record
+    /// of earlier reads. Until PD's time is known, any of those reads must be assumed to be recent.
     has_unknown_past: bool,
-    /// The number of stores that are known to be removed from the cluster. The reads tracked on their nodes are lost,
-    /// and `low_water` has been raised to reflect that.
+    /// How many stores are known to have been removed from the cluster. When this grows, `low_water` is raised, because
+    /// the reads that their nodes had tracked are lost.
     removed_stores: usize,
-    /// The keys that were read without a timestamp (at their newest version). A background task fetches a timestamp
-    /// from PD as their place in the serial order. The first set gets the timestamp that is being fetched, and the
-    /// second set the next one. `None` if that task is not running.
+    /// The keys of latest-version reads, which have no timestamp. A background task fetches timestamps from PD to place
+    /// them in the serial order. The first set waits for the request in flight, and the second for the next request.
+    /// `None` if the task is not running.
     unstamped: Option<[ReadSpans; 2]>,
     /// The writes announced by transactions that are serialized before their commit timestamp (`reorder.rs`), keyed by
     /// commit timestamp and start timestamp.
     notices: BTreeMap<(Timestamp, Timestamp), ReorderNotice>,
     notice_bytes: usize,
-    /// The highest commit timestamp of the `ReorderNotice`s that were evicted. Reads at older snapshots can no longer
-    /// be checked.
+    /// The highest commit timestamp among the `ReorderNotice`s that were evicted to save memory. A read at an older
+    /// snapshot could conflict with one of them unnoticed.
     dropped_notices: Timestamp,
 }
 
@@ -137,8 +137,8 @@ impl State {
             || committed.any(|(_, spans)| notice.writes.overlaps_any(spans.iter()))
     }
 
-    /// Frees memory for a new `ReorderNotice` of `bytes` bytes, by evicting the oldest ones that no open transaction
-    /// needs. Returns `false` if it still does not fit.
+    /// Makes room for `bytes` more bytes of announced writes (`ReorderNotice`). Evicts the oldest announcements that no
+    /// open transaction needs. Returns `false` if that does not free enough.
     fn make_room(&mut self, bytes: usize) -> bool {
         while self.notice_bytes + bytes > MAX_NOTICE_BYTES {
             let is_needed =
@@ -155,20 +155,22 @@ impl State {
     }
 }
 
-/// Tracks the reads of this client's serializable transactions. Finds their read-write conflicts with reordered
-/// transactions of any node: those that are serialized before their commit timestamp (`reorder.rs`).
+/// Tracks the reads of this client's serializable transactions, to detect conflicts with reordered transactions of any
+/// node. A reordered transaction comes earlier in the serial order than its commit timestamp (`reorder.rs`).
 #[derive(Default)]
 pub(crate) struct ConflictTracker {
     state: Mutex<State>,
-    /// The highest commit timestamp of any `ReorderNotice` received. A read at or above it cannot conflict with one,
-    /// and so need not lock `state`.
+    /// The highest commit timestamp that a reordered transaction has announced (`ReorderNotice`). A read at or above it
+    /// misses no such transaction's writes, and so need not lock `state` to check.
     newest_notice: AtomicU64,
 }
 
 impl ConflictTracker {
-    /// Handles a transaction's request to be serialized before its commit timestamp (`reorder.rs`). Stores its writes
-    /// and returns `true`, unless they conflict with reads on this node. A request without writes withdraws the
-    /// transaction's earlier requests.
+    /// Handles a transaction's request to come earlier in the serial order than its commit timestamp (`reorder.rs`).
+    /// Returns `false` if the transaction's writes may conflict with reads on this node. Otherwise stores the writes,
+    /// so that later reads are checked against them.
+    ///
+    /// A request without writes withdraws the transaction's earlier requests.
     pub(crate) fn receive(&self, request: ReorderRequest) -> bool {
         let (writer, commit_ts) = (Timestamp(request.start_ts), Timestamp(request.commit_ts));
         let mut writes = ReadSpans::default();
@@ -195,8 +197,8 @@ impl ConflictTracker {
         is_accepted
     }
 
-    /// Registers a serializable transaction that reads at `snapshot`, before its first read. Returns `false` if it must
-    /// take a newer snapshot: the tracker has already evicted writes that its reads would be checked against.
+    /// Registers a serializable transaction before its first read. Returns `false` if `snapshot` is too old, because
+    /// the tracker has evicted concurrent writes that the reads would have to be checked against.
     pub(super) fn open(&self, start_ts: Timestamp, reads: &Arc<Mutex<ReadSet>>, snapshot: Timestamp) -> bool {
         let mut state = self.state.lock();
         let mut set = reads.lock();
@@ -246,8 +248,8 @@ impl ConflictTracker {
         is_first
     }
 
-    /// Selects the reads recorded by `add_unstamped` so far, which will get the next timestamp from PD as their place
-    /// in the serial order. Call it before requesting that timestamp. Returns `false` if no read needs one.
+    /// Sets aside the latest-version reads recorded so far. They have no timestamp, and `stamp` will give them one.
+    /// Call this before requesting that timestamp from PD. Returns `false` if there are no such reads.
     pub(super) fn begin_stamp(&self) -> bool {
         let mut state = self.state.lock();
         let [mut asked, later] = state.unstamped.take().unwrap_or_default();
@@ -257,8 +259,7 @@ impl ConflictTracker {
         has_reads
     }
 
-    /// Gives the timestamp `position` to the reads that [`Self::begin_stamp`] has selected, as their place in the
-    /// serial order.
+    /// Places the reads set aside by [`Self::begin_stamp`] at the timestamp `position` in the serial order.
     pub(super) fn stamp(&self, position: Timestamp) {
         let mut state = self.state.lock();
         if let Some(spans) = state.unstamped.as_mut().map(|[asked, _]| std::mem::take(asked)) {
@@ -266,14 +267,14 @@ impl ConflictTracker {
         }
     }
 
-    /// Returns whether the tracker still knows all reads whose place in the serial order is at or after `position`.
+    /// Returns whether no serializable read at or after the timestamp `position` has been forgotten.
     pub(super) fn knows_reads_from(&self, position: Timestamp) -> bool {
         self.state.lock().knows_reads_from(position)
     }
 
-    /// Records that another node's serializable reads cannot be checked, because it was removed or does not answer.
-    /// `issued` is at or above that node's last timestamp. Transactions can then no longer be moved, in the serial
-    /// order, to a time at which that node may have read.
+    /// Records that the serializable reads of another node are unknown, because it was removed or does not answer. That
+    /// node may have read anything until a few seconds after the timestamp `issued`. So no transaction can be reordered
+    /// to before that time.
     pub(super) fn lose_reads(&self, issued: Timestamp) {
         let mut state = self.state.lock();
         state.low_water = state.low_water.max(commit_horizon(issued));
@@ -284,8 +285,8 @@ impl ConflictTracker {
         self.state.lock().has_unknown_past = true;
     }
 
-    /// Records the first timestamp that this process got from PD. After a restart, it bounds the reads of the previous
-    /// process, which are lost.
+    /// Records the first timestamp that this process got from PD. After a restart, it tells how recent the previous
+    /// process's forgotten reads can be.
     pub(super) fn note_first_timestamp(&self, ts: Timestamp) {
         let mut state = self.state.lock();
         if std::mem::take(&mut state.has_unknown_past) {
@@ -299,8 +300,8 @@ impl ConflictTracker {
         self.state.lock().removed_stores >= stores
     }
 
-    /// Records that `stores` stores in total were removed from the cluster before the timestamp `issued`. The
-    /// serializable reads on their nodes can no longer be checked. Those nodes stop at their next heartbeat.
+    /// Records that `stores` stores in total had been removed from the cluster by the timestamp `issued`. The
+    /// serializable reads of their nodes count as unknown (see `lose_reads`).
     pub(super) fn note_removed(&self, stores: usize, issued: Timestamp) {
         self.lose_reads(issued);
         self.state.lock().removed_stores = stores;

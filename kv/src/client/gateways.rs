@@ -18,8 +18,8 @@ use crate::Error;
 /// A store that has not answered within this time is treated as down.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// How long the cached list of stores is used for table lock requests. A request may thus miss a node that has just
-/// joined. Its retry comes after the list has expired, and so reaches that node.
+/// How long table lock requests use a cached list of stores. A request may miss a node that has just joined, but the
+/// list expires before the request is retried.
 const STORES_RECENT: Duration = Duration::from_millis(150);
 
 fn of_gateways(answers: Vec<(StoreId, kv_response::Body)>) -> Result<Vec<GatewayResponse>, Error> {

@@ -17,13 +17,13 @@ pub(crate) struct HeldRows {
     /// The keys of `rows`, by the sequence number of their first request.
     order: BTreeMap<usize, Bytes>,
     asked: usize,
-    /// The lock upgrades, recorded so that a rollback to a savepoint can undo them. The key is a row and the mode that
-    /// it had before. The value is the sequence number of the last request for a stronger mode.
+    /// The lock upgrades that a rollback to a savepoint may have to undo. Maps a row and its previous lock mode to the
+    /// sequence number of the last request that upgraded it.
     upgrades: BTreeMap<(Bytes, RowLockMode), usize>,
     /// The number of lock downgrades (changes to a weaker mode) that the transaction has started.
     downgrades: u64,
-    /// The key range of each pack (many shared row locks held as one), by its anchor: the key in `rows` that represents
-    /// it.
+    /// The key range of each pack: a group of shared row locks that is held as a single lock on a synthetic key. The
+    /// map is indexed by that key.
     packs: BTreeMap<Bytes, KeyRange>,
 }
 
@@ -36,8 +36,8 @@ pub(crate) struct Downgrade {
     pub(crate) rows: BTreeMap<(StoreId, RowLockMode), Vec<Bytes>>,
 }
 
-/// A row lock that the commit must verify was never lost. `place` is the region and Raft term in which it was granted,
-/// or `None` if it never was.
+/// A row lock to verify at commit: it must have been held without interruption. `place` is the region and Raft term in
+/// which the lock was granted, or `None` if it was never granted.
 #[derive(Clone, Debug)]
 pub(crate) struct LockToVerify {
     pub(crate) key: Bytes,
@@ -51,8 +51,8 @@ struct HeldRow {
     mode: RowLockMode,
     /// The commit timestamp of the row's newest version when it was locked. `None` until the lock is granted.
     seen: Option<Timestamp>,
-    /// The region and Raft term in which the lock was first granted. A later grant by another leader does not prove
-    /// that the lock was held in between.
+    /// The region and Raft term in which the lock was first granted. A later grant does not update this, because the
+    /// lock may have been lost between the two grants.
     place: Option<LockScope>,
     /// The store that the last request was sent to.
     store: StoreId,
@@ -84,8 +84,8 @@ impl HeldRows {
 
     /// Records that a row lock was granted. `seen` is the commit timestamp of the row's newest version.
     ///
-    /// Returns `false` if the row has changed although the transaction had already locked it. A change under a KEY
-    /// SHARE lock is accepted, because that mode allows updates.
+    /// Returns `false` if the transaction had locked the row before and the row has changed since, which means that the
+    /// lock was lost. A KEY SHARE lock is exempt, because it lets other transactions update the row.
     pub(crate) fn granted(&mut self, key: &Bytes, mode: RowLockMode, seen: Timestamp, place: LockScope) -> bool {
         let Some(row) = self.rows.get_mut(key) else { return true };
         row.place.get_or_insert(place);
@@ -151,8 +151,8 @@ impl HeldRows {
         self.take_all(&keys)
     }
 
-    /// Undoes the lock upgrades from lock request number `place` on (see `count`), for a rollback to a savepoint. The
-    /// caller must send the returned request to the stores.
+    /// Undoes the lock upgrades made since `place`, an earlier result of `count`, for a rollback to a savepoint.
+    /// Returns the downgrade request, which the caller must send to the stores.
     pub(crate) fn downgrade_since(&mut self, place: usize) -> Downgrade {
         let later = self.upgrades.iter().filter(|(_, at)| **at >= place);
         let mut earlier_modes = Vec::from_iter(later.map(|(upgrade, _)| upgrade.clone()));
@@ -179,8 +179,8 @@ impl HeldRows {
         self.downgrades
     }
 
-    /// Removes the locks on `keys`, except those requested before lock request number `place` (see `count`). Returns
-    /// the removed keys, grouped by store.
+    /// Removes those locks on `keys` that were first requested since `place`, an earlier result of `count`. Returns the
+    /// removed keys, grouped by store.
     pub(crate) fn take_some(&mut self, keys: &[Bytes], place: usize) -> BTreeMap<StoreId, Vec<Bytes>> {
         let since = |key: &&Bytes| self.rows.get(*key).is_some_and(|row| row.at >= place);
         let keys: Vec<Bytes> = keys.iter().filter(since).cloned().collect();
@@ -198,7 +198,7 @@ impl HeldRows {
         taken
     }
 
-    /// Returns the number of rows whose locks are held or requested individually, not as part of a pack.
+    /// Returns the number of row locks held or requested. Shared locks that were merged to save memory do not count.
     pub(crate) fn len(&self) -> usize {
         self.rows.len() - self.packs.len()
     }
@@ -215,8 +215,8 @@ impl HeldRows {
         rows.into_iter()
     }
 
-    /// Returns the SHARE and KEY SHARE locks on existing rows, which can be merged into packs to save memory. They are
-    /// grouped by mode, region and term, each group in key order.
+    /// Returns the SHARE and KEY SHARE locks on existing rows, grouped by mode, region and Raft term. Each group is in
+    /// key order, and can be merged into one lock to save memory.
     pub(crate) fn shared(&self) -> Vec<(RowLockMode, LockScope, Vec<Bytes>)> {
         let mut groups = BTreeMap::new();
         for (key, row) in self.granted_rows().filter(|(key, _)| !self.is_anchor(key)) {
@@ -234,9 +234,8 @@ impl HeldRows {
         self.packs.contains_key(key)
     }
 
-    /// Prepares to replace many shared row locks by a single lock on a synthetic key, the anchor. Returns that key, and
-    /// records its lock as requested. It is built from `first`, the first of the rows, and from `owner`, which makes it
-    /// unique.
+    /// Returns a new synthetic key (an anchor) whose lock will replace many shared row locks, and records that lock as
+    /// requested. `first` is the first of those rows. `owner` goes into the key to make it unique.
     pub(crate) fn ask_anchor(&mut self, first: &Bytes, owner: Timestamp) -> Bytes {
         let anchor = Bytes::from([first, &[0][..], &owner.0.to_be_bytes(), &self.asked.to_be_bytes()].concat());
         if let Some(&HeldRow { mode, store, .. }) = self.rows.get(first) {
@@ -245,8 +244,8 @@ impl HeldRows {
         anchor
     }
 
-    /// Replaces the row locks of `keys` by a single lock on the synthetic key `anchor`. The new lock gets the request
-    /// number of the oldest lock that it replaces. So a rollback to a savepoint releases none of the rows too early.
+    /// Replaces the row locks of `keys` by a single lock on the synthetic key `anchor`. The new lock counts as being as
+    /// old as the oldest one that it replaces, so that a rollback to a savepoint releases no row too early.
     pub(crate) fn packed(&mut self, anchor: Bytes, keys: &[Bytes], place: LockScope) {
         let rows = || keys.iter().filter_map(|key| self.rows.get(key));
         let (oldest, seen) = (rows().map(|row| row.at).min(), rows().filter_map(|row| row.seen).max());

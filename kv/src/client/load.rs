@@ -31,8 +31,8 @@ impl Client {
     /// of this client. Once this has completed, reads at `ts` or later see all rows. If the load fails or is dropped,
     /// the rows already written stay.
     ///
-    /// With `distinct`, fails with [`Error::AlreadyExists`] if a key has a value from another timestamp. Such loads of
-    /// one range must not run concurrently.
+    /// With `distinct`, fails with [`Error::AlreadyExists`] if a key already has a value that was not written at `ts`.
+    /// Two loads with `distinct` must not write the same range concurrently.
     pub async fn load(&self, ts: Timestamp, mut run: SortedRun, distinct: bool) -> Result<(), Error> {
         let mut requests = Vec::new();
         let bytes = run.bytes().len();
@@ -52,16 +52,16 @@ impl Client {
         let client = self.clone();
         self.in_background(async move {
             let run = rows.sort()?;
-            // Fetch and discard one timestamp. A 1PC may have committed at PD's last timestamp plus one, and the load
-            // must be newer than that commit.
+            // Fetch and discard one timestamp, so that the load is newer than all earlier commits. A 1PC chooses its
+            // own commit timestamp, which can be one above the last that PD has issued.
             client.timestamp().await?;
             let txn = client.begin().await?;
             client.load(txn.start_ts(), run, distinct).await
         })
     }
 
-    /// Warms the leaders' columnar caches in a background task: scans `range` with the pushed-down scan `pushdown`,
-    /// without returning rows. Stores without spare memory cache nothing.
+    /// Warms the leaders' columnar caches for `range` in a background task. `pushdown` describes the scan whose results
+    /// they should cache. Stores without spare memory cache nothing.
     pub fn build_blocks_in_background(
         &self,
         range: KeyRange,

@@ -10,7 +10,7 @@ use proto::{
 use super::{Client, Txn, follower_read::ReadSource, held_locks::LockToVerify, read::wrong_answer, route::Deadline};
 use crate::{Error, Reply};
 
-/// Maximum bytes of the keys in one pack of shared row locks. They are sent in one message.
+/// Maximum bytes of the keys whose shared row locks are merged into one lock (a pack). They are sent in one message.
 const PACK_BYTES: usize = 1 << 20;
 
 fn is_held(reply: Reply) -> Result<bool, Error> {
@@ -21,8 +21,8 @@ fn is_held(reply: Reply) -> Result<bool, Error> {
 }
 
 impl Txn {
-    /// Merges the transaction's shared row locks into packs, to save the client's memory. Skips locks that the stores
-    /// no longer hold or have no memory to pack.
+    /// Merges the transaction's shared row locks into compact groups (packs), to save the client's memory. A group
+    /// stays unmerged if its store has lost one of the locks, or has no memory for another pack.
     pub(super) async fn pack_shared_locks(&self) -> Result<(), Error> {
         let (client, groups) = (self.client(), self.state()?.locks.shared());
         for (mode, place, keys) in groups {
@@ -53,8 +53,8 @@ impl Txn {
 }
 
 impl Client {
-    /// Checks that a pack (many shared row locks held as one) is still valid in every region that its key range now
-    /// spans. Fails with [`Error::Conflict`] if another store has led one of those regions in between.
+    /// Checks that a pack (many shared row locks held as one) is still valid in every region that its key range spans.
+    /// Fails with [`Error::Conflict`] if one of those regions has had another leader since the locks were granted.
     pub(super) async fn check_pack(
         &self,
         start_ts: Timestamp,

@@ -81,8 +81,8 @@ pub use substitute::SubstituteSnapshot;
 pub use tickets::Tickets;
 pub use txn::{CommitBound, CommitOptions, CommitTsFloor, DetachedRows, LockPlace, PairedTxnId, Savepoint, Txn};
 
-/// How long after a commit starts the client may still ask for its outcome. After that, even if the process was only
-/// paused, the outcome is reported as unknown. The primary key's commit record must be retained at least this long.
+/// How long after the start of a commit the client may still ask whether it has succeeded. Later, the outcome is
+/// reported as unknown. Garbage collection must retain the primary key's commit record at least this long.
 ///
 /// It exceeds the sum of the default `operation_timeout` and `outcome_grace`.
 pub const COMMIT_MEMORY: Duration = Duration::from_secs(22);
@@ -95,7 +95,7 @@ pub struct ClientConfig {
     /// How long a read, a page of a scan or a commit is retried. Longer than an election plus a lock's TTL, so that the
     /// loss of one node causes no error.
     pub operation_timeout: Duration,
-    /// How long after its deadline a commit's outcome is still queried, before it is reported as unknown.
+    /// The extra time that a timed-out commit gets to find out whether it has succeeded. Then the outcome is unknown.
     pub outcome_grace: Duration,
     /// How long a transaction's locks live without a heartbeat; up to five times longer for a large transaction.
     /// Together with the election timeout, this bounds how long a dead coordinator blocks other transactions.
@@ -106,7 +106,7 @@ pub struct ClientConfig {
     /// The number of buffered keys at which `Txn::make_room` starts to send the writes to the stores in the background,
     /// while the transaction continues.
     pub flush_keys: usize,
-    /// Maximum number of in-memory row locks of one transaction. Above it, row locks are spilled as stored locks.
+    /// Maximum number of row locks that one transaction keeps in memory. Beyond it, they are written to the stores.
     pub spill_rows: usize,
     /// The size in bytes from which the replicas ingest a bulk load as an SST file. Smaller files would only make work
     /// for compactions.
@@ -116,8 +116,8 @@ pub struct ClientConfig {
 }
 
 impl ClientConfig {
-    /// Returns the lock TTL for a transaction with `keys` keys. A large transaction delays its own heartbeats, and
-    /// loses more work if it expires.
+    /// Returns the lock TTL for a transaction with `keys` keys. It is longer for a large transaction, whose heartbeats
+    /// queue behind its own writes, and which has more work to lose.
     fn lock_ttl_for(&self, keys: usize) -> Duration {
         const KEYS_FOR_A_TTL: usize = 500;
         self.lock_ttl * (keys / KEYS_FOR_A_TTL).clamp(1, 5) as u32
@@ -132,8 +132,8 @@ impl Default for ClientConfig {
             outcome_grace: Duration::from_secs(5),
             lock_ttl: Duration::from_millis(2000),
             spill_bytes: 32 << 20,
-            // Two batches of writes can be in memory at once: one being sent and one being filled. Together they must
-            // stay below `spill_rows`.
+            // Less than half of `spill_rows`, because two batches of writes hold their row locks at once: one being
+            // sent and one being filled.
             flush_keys: 48_000,
             spill_rows: 100_000,
             ingest_bytes: 256 << 10,
@@ -142,8 +142,8 @@ impl Default for ClientConfig {
     }
 }
 
-/// For each store, its last reported count of reads without a timestamp (reads of a key's newest version). A commit
-/// sends the count back, so that the store can order the commit after the reads served since (`newest.rs`).
+/// For each store, how many latest-version reads it had served when it last responded. Such reads have no timestamp, so
+/// the store uses this count to order a commit after them (`newest.rs`).
 type KnownReads = BTreeMap<StoreId, wire::NewestReads>;
 
 /// Runs transactions. Cheap to clone; clones share the region map.
@@ -166,7 +166,7 @@ struct Inner {
     conflicts: Arc<ConflictTracker>,
     /// The newest timestamp from PD, and when it was requested.
     recent: Mutex<(Timestamp, Instant)>,
-    /// Each store's last reported count of reads without a timestamp, which commits send back to it (`newest.rs`).
+    /// For each store, its last reported count of latest-version reads. Prewrites send the count back (`newest.rs`).
     newest_reads: Mutex<Arc<KnownReads>>,
     /// The cached ids of the cluster's stores, and the time at which they were requested from PD.
     stores: Mutex<Option<(Vec<StoreId>, Instant)>>,
@@ -175,7 +175,7 @@ struct Inner {
     config: ClientConfig,
 }
 
-/// A part of a requested range, with its region and leader. For scans, EXPLAIN and views.
+/// The part of a requested key range that lies in one region, with that region and its leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RegionRoute {
     /// A non-empty part of the requested range. The parts of one result are contiguous, even during merges and splits.
@@ -237,9 +237,9 @@ impl Client {
         Ok(Txn::new(self.clone(), self.timestamp().await?, known))
     }
 
-    /// Begins a transaction whose start timestamp was prefetched ([`Pd::spare_timestamp`]), which saves a request to
-    /// PD. Returns `None` if no such timestamp is cached. The start timestamp is a few milliseconds old, so reads fetch
-    /// a newer snapshot, as with [`Txn::at_fresh_snapshot`].
+    /// Begins a transaction without waiting for PD, by using a prefetched start timestamp ([`Pd::spare_timestamp`]).
+    /// Returns `None` if none is cached. That timestamp is too old to read at, so the first read fetches a snapshot
+    /// from PD, as with [`Txn::at_fresh_snapshot`].
     pub fn begin_with_spare_timestamp(&self) -> Option<Txn> {
         let start_ts = self.inner.pd.spare_timestamp()?;
         Some(Txn::new(self.clone(), start_ts, Arc::default()).at_fresh_snapshot())
@@ -259,7 +259,8 @@ impl Client {
         }
     }
 
-    /// Begins a transaction that reads at another transaction's snapshot. The caller must lock each row that it writes.
+    /// Begins a transaction that imports the snapshot `ts` of another transaction. The snapshot is older than the start
+    /// timestamp, so the caller must lock each row that it writes, to detect changes in between.
     pub async fn begin_with_snapshot(&self, ts: Timestamp) -> Result<Txn, Error> {
         Ok(self.begin().await?.with_snapshot(ts))
     }
@@ -275,9 +276,8 @@ impl Client {
         self.read_latest(key).await
     }
 
-    /// Returns the regions that overlap `range`, in key order, each with its part of `range`. The regions' own ranges
-    /// may overlap: after a merge, the cache may have the old region for one key while PD returns the merged one for
-    /// the next.
+    /// Returns the regions that overlap `range`, in key order, each with its part of `range`. The parts never overlap.
+    /// The regions themselves may, if the cache is outdated after a merge.
     pub async fn regions(&self, range: &KeyRange) -> Result<Vec<RegionRoute>, Error> {
         let deadline = self.deadline();
         let mut found = Vec::new();
@@ -307,9 +307,8 @@ impl Client {
         &self.inner.jobs
     }
 
-    /// Returns each store's last reported count of reads without a timestamp. A commit sends it back, so that the store
-    /// can order the commit after later reads (`newest.rs`). Call this before fetching the lower bound of the commit
-    /// timestamp from PD.
+    /// Returns how many latest-version reads each store has reported. The prewrites carry these counts, so that a store
+    /// can order the commit after newer reads (`newest.rs`). Call this before fetching the commit's timestamp from PD.
     pub(crate) fn known_reads(&self) -> Arc<KnownReads> {
         self.inner.newest_reads.lock().clone()
     }
@@ -344,7 +343,7 @@ mod tests {
     #[tokio::test]
     async fn the_parts_of_a_range_adjoin_though_the_map_is_older_than_a_merge() {
         let client = LocalKv::start(&[Bytes::from("d"), Bytes::from("m")], None).client;
-        // Cache an outdated region, as if it had since been merged into region 2.
+        // Put an outdated region into the cache: one that has since been merged into region 2.
         let before = Region {
             id: RegionId(9),
             range: KeyRange::new("", "b"),

@@ -63,7 +63,7 @@ impl Client {
         Ok(parts.into_iter().flatten().collect())
     }
 
-    /// Reads keys that are expected to be in one region. If its boundaries have changed, they take several requests.
+    /// Reads keys that are expected to lie in one region. Uses several requests if the region has been split meanwhile.
     async fn read_region(
         &self,
         keys: Vec<Bytes>,

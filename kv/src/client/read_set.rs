@@ -82,8 +82,8 @@ impl ReadSpans {
         }
     }
 
-    /// Removes a key that the transaction writes, because the prewrite already checks it for changes. A key in the
-    /// middle of a span stays.
+    /// Removes `key` from the read set, when the transaction writes it: the prewrite then checks it for changes anyway.
+    /// Does nothing if the removal would split a span in two.
     pub(crate) fn forget(&mut self, key: &Bytes) {
         let Some((start, end)) = self.spans.range::<Bytes, _>(..=key).next_back() else { return };
         let (start, end, next) = (start.clone(), end.clone(), successor(key));
@@ -183,7 +183,7 @@ impl SpanList {
     }
 }
 
-/// Returns the range that contains only `key`, given that no key is a prefix of another.
+/// Returns the range of all keys that begin with `key`. Keys are prefix-free, so `key` is the only one in it.
 pub(crate) fn span_of(key: &[u8]) -> KeyRange {
     KeyRange::new(Bytes::copy_from_slice(key), successor(key))
 }

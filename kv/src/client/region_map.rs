@@ -83,9 +83,9 @@ impl Entry {
     }
 }
 
-/// How many `NotLeader` errors that name an unresponsive store as the leader are ignored, before that store is tried
-/// again. They take about a third of a second. So one lost message costs little, and a stopped leader is asked at most
-/// twice before its successor is elected.
+/// After a store has failed to answer, followers may still name it as the leader in `NotLeader` errors. This many of
+/// those hints are ignored before the store is tried again, which takes about a third of a second. That is short if
+/// only a message was lost, and avoids most timeouts if the store is down.
 const DECLINES: usize = 8;
 /// How many times all peers of a region are tried without finding its leader, before the region is looked up at PD
 /// again.

@@ -38,7 +38,7 @@ impl Reinsertions {
     }
 }
 
-/// A key that this transaction inserts after another one deleted it, so that the snapshot still has the old value.
+/// A key that a concurrent transaction has deleted, and that this transaction has inserted again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReinsertedKey {
     /// The key that was deleted and inserted again.
@@ -50,11 +50,11 @@ pub struct ReinsertedKey {
 }
 
 impl Txn {
-    /// Prepares to insert `keys` in a transaction that uses a single snapshot. `rows` is the result of locking them.
-    /// Remembers the old values of keys that other transactions have deleted since the snapshot.
+    /// Prepares to insert `keys` under REPEATABLE READ or SERIALIZABLE. `rows` is the result of locking the keys. If a
+    /// concurrent transaction has deleted one of them, remembers its old value, which the snapshot still contains.
     ///
-    /// Fails with [`Error::Conflict`] if a serializable transaction has read such a key, or if such keys and their old
-    /// values exceed 32 MiB.
+    /// Fails with [`Error::Conflict`] if this transaction is serializable and has read a deleted key, or if the
+    /// remembered keys and values exceed 32 MiB.
     pub async fn prepare_insert(&self, keys: &[Bytes], rows: &[LockedRow]) -> Result<(), Error> {
         let (snapshot, mut deleted) = (self.first_snapshot(), BTreeMap::new());
         for (key, row) in keys.iter().zip(rows) {
@@ -85,18 +85,19 @@ impl Txn {
         Ok(())
     }
 
-    /// Returns whether the transaction has inserted a key that another one deleted after its snapshot.
+    /// Returns whether this transaction has inserted a key that a concurrent transaction had deleted.
     pub fn has_reinserted(&self) -> bool {
         !self.inner.state.lock().reinserted.keys.is_empty()
     }
 
-    /// Returns the reinserted keys in `range` that have a value in the snapshot, in ascending order.
+    /// Returns the keys in `range` that this transaction has inserted after a concurrent transaction deleted them, in
+    /// ascending order. Lists only those whose old row is still visible in the snapshot.
     pub async fn reinserted_in(&self, range: &KeyRange) -> Result<Vec<ReinsertedKey>, Error> {
         let (keys, mut found) = (Vec::from_iter(self.state()?.reinserted.visible_in(range)), Vec::new());
         for (key, deleted_at, deleted) in keys {
             let own = match self.own(&key) {
-                // The transaction's own write may already have been sent to the store. Read at the time of the
-                // deletion: the key has no committed value then, so only the own write can be found.
+                // This transaction's write may already be at the store. To read only that write, read at the timestamp
+                // of the delete, when the key had no committed value.
                 None if self.has_spilled() => self.asking().read_at(key.clone(), self.at(deleted_at)).await?,
                 own => own.flatten(),
             };

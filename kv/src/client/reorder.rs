@@ -75,8 +75,8 @@ impl Client {
         }
     }
 
-    /// Returns the stores that are still in the cluster, whose nodes must all accept a reordering. Tells the conflict
-    /// tracker about newly removed stores, because their reads are unknown.
+    /// Returns the stores that have not been removed from the cluster. Also reports newly removed stores to the
+    /// conflict tracker, because their nodes can no longer be asked what they have read.
     async fn members(&self) -> Result<Vec<StoreId>, Error> {
         let stores = self.inner.pd.stores().await?.into_iter().filter_map(|status| status.store);
         let (removed, members): (Vec<_>, Vec<_>) = stores.partition(|store| store.state() == StoreState::Removed);
@@ -86,15 +86,15 @@ impl Client {
         Ok(members.iter().map(|store| StoreId(store.id)).collect())
     }
 
-    /// Asks all `members` to let a transaction be serialized before its commit timestamp, by sending them its writes.
-    /// Returns whether all accept. If not, withdraws the request, so that no reader fails because of a transaction that
-    /// never commits.
+    /// Sends a transaction's writes to all `members`, and asks to place it earlier in the serial order than its commit
+    /// timestamp. Returns whether all accept. If not, the transaction cannot commit, so this withdraws the request: it
+    /// would make readers fail needlessly.
     async fn send_notice(&self, members: Vec<StoreId>, notice: ReorderRequest) -> bool {
         let (count, start_ts, commit_ts) = (members.len(), notice.start_ts, Timestamp(notice.commit_ts));
         let answers = self.ask_stores(members, Body::Reorder(notice)).await;
         if answers.len() < count {
-            // A node has not answered. Disable reordering for a few seconds, or each further attempt would wait for
-            // that node too.
+            // A node has not answered. Disable reordering for a few seconds, so that other commits do not wait for the
+            // same node.
             self.inner.conflicts.lose_reads(commit_ts);
         }
         let accepts = |answer: &kv_response::Body| matches!(answer, kv_response::Body::Reorder(said) if said.accepted);

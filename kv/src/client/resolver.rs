@@ -1,9 +1,11 @@
 //! The lock resolver: finds out the status of the transaction that owns a lock, and applies its outcome.
 //!
-//! A transaction's status is recorded at its primary key. A client that finds the lock of a finished transaction
-//! commits or rolls back that lock at once. It waits for a live transaction, and rolls it back after its TTL (by PD's
-//! time). For an expired async commit it checks all keys instead, and records the outcome at the primary before it acts
-//! on it.
+//! A transaction's status is recorded at its primary key. A client that runs into a lock checks that status:
+//!
+//! - If the owner has finished, the client commits or rolls back the lock at once.
+//! - If the owner is still running, the client waits. Once the lock's TTL has expired, it rolls the owner back.
+//! - If the owner is an expired async commit, the client determines the outcome from all its keys, and records it at
+//!   the primary.
 
 use std::time::Duration;
 
@@ -39,26 +41,25 @@ pub(crate) struct LockWait {
     /// The start timestamps of transactions that are known to commit only above `read_ts`. The read may ignore their
     /// locks.
     passed: Vec<u64>,
-    /// Whether the operation fails with a conflict, instead of waiting, if the lock's owner is a large (spilled)
-    /// transaction, which may run for long.
+    /// Whether to fail with a conflict instead of waiting for a large transaction that has written its locks before
+    /// COMMIT. Such a transaction may hold them for a long time.
     yields: bool,
 }
 
 impl LockWait {
-    /// Creates the default wait state: locks are resolved one by one, and any lock is waited for until the caller's
-    /// deadline.
+    /// Creates the default way to handle blocking locks: resolve them one by one, and wait for running transactions
+    /// until the caller's deadline.
     pub(crate) fn on_keys() -> Self {
         LockWait { backoff: Backoff::LOCK, neighbours: 0, read_ts: None, passed: Vec::new(), yields: false }
     }
 
-    /// Creates the wait state for a pass over all locks of a range. Each lock is resolved together with the following
-    /// locks of its transaction.
+    /// Creates the `LockWait` for clearing all locks of a range. It resolves each transaction's locks in batches.
     pub(crate) fn on_range() -> Self {
         LockWait { neighbours: SWEEP, ..Self::on_keys() }
     }
 
-    /// Creates the wait state for a write of a few keys. If a lock belongs to a large (spilled) transaction, the write
-    /// fails instead of waiting, because that transaction may run for long.
+    /// Creates the `LockWait` for a write of a few keys. The write does not wait for a large transaction that has
+    /// written its locks before COMMIT, but fails with a conflict.
     pub(crate) fn writing_keys() -> Self {
         LockWait { yields: true, ..Self::on_keys() }
     }
@@ -197,8 +198,8 @@ impl Client {
         }
     }
 
-    /// Checks the secondary `keys` of an async commit. If all are locked or committed, returns the lowest timestamp at
-    /// which they can commit. Otherwise returns `None`: the transaction can then never commit.
+    /// Checks the secondary `keys` of an async commit. If all are locked, returns the highest `min_commit_ts` of the
+    /// locks. If one is committed, returns its commit timestamp. Returns `None` if the async commit has failed.
     async fn ask_secondaries(
         &self,
         mut keys: Vec<Bytes>,
@@ -249,7 +250,7 @@ impl Client {
         }
     }
 
-    /// Replaces the lock of a finished transaction by its outcome (`commit_ts` zero: rolled back).
+    /// Commits the lock of a finished transaction at `commit_ts`, or rolls it back if `commit_ts` is zero.
     async fn resolve(
         &self,
         lock: &LockRecord,

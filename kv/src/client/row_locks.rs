@@ -33,18 +33,18 @@ use super::{
 
 /// Maximum number of rows in one request.
 const MAX_KEYS: usize = 1024;
-/// The number of rows that one call locks between checks whether the transaction has too many locks in memory.
+/// A call that locks many rows pauses after this many, to check whether the locks take too much memory.
 const KEYS_BETWEEN_SPILLS: usize = 16 * MAX_KEYS;
-/// Maximum bytes of the statement text that is shown to other sessions.
+/// Maximum bytes of the statement text that a lock request carries, for lock listings and deadlock reports.
 const MAX_LABEL_BYTES: usize = 200;
 
-/// The timeout of one `Await` request, which reports a wait for other transactions to a store for deadlock detection.
-/// `AWAIT_PAUSE` is the pause before a retry if the store does not answer.
+/// The timeout of one `Await` request, which tells deadlock detection that a transaction waits for others to end. If
+/// the store does not answer, the request is repeated after `AWAIT_PAUSE`.
 const AWAIT: Duration = Duration::from_secs(1);
 const AWAIT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Completes when the stores have released row locks, or have failed to answer. The release goes on without being
-/// polled.
+/// A future that completes when the stores have released row locks, or have failed to answer. The release runs in a
+/// background task, so the future need not be polled.
 pub type LockRelease = Shared<BoxFuture<'static, ()>>;
 
 /// The action for a row that another transaction has locked.
@@ -107,7 +107,7 @@ pub enum RowStatus {
         at: Timestamp,
     },
     /// The row's key was changed, but the new key is not recorded. That happens if the row moved to another table, or
-    /// if a large transaction sent the change to the stores before its commit.
+    /// if the writing transaction was so large that it sent its writes to the stores before COMMIT.
     Untraceable,
 }
 
@@ -152,9 +152,10 @@ impl Txn {
         self.state().is_ok_and(|state| state.locks.seen(key, mode).is_some())
     }
 
-    /// Tells the deadlock detector that this transaction waits for the transactions `others` to end, for as long as the
-    /// future is polled. It must hold the row lock on `key`, whose store reports the wait. Completes only with an
-    /// error: [`Error::Deadlock`] if the transaction is chosen as a victim.
+    /// Tells the deadlock detector that this transaction waits for the transactions `others` to end. The report lasts
+    /// while the future is polled. It goes through the store of `key`, a row that this transaction must have locked.
+    ///
+    /// The future completes only with an error, such as [`Error::Deadlock`] if this transaction is the victim.
     pub async fn wait_behind(&self, key: &Bytes, others: &[Timestamp], label: &Bytes) -> Error {
         let client = self.client().clone();
         loop {
@@ -198,11 +199,10 @@ impl Txn {
         Ok(rows)
     }
 
-    /// Takes the row locks of keys that the transaction has already written to its buffer since the last
-    /// [`Txn::make_room`]. Never sends the buffer to the stores.
+    /// Locks `keys` after they were written. The writes must still be in the buffer, that is, made since the last
+    /// [`Txn::make_room`].
     ///
-    /// A returned row has a value only for a duplicate: a key that this transaction has inserted, but that already
-    /// exists.
+    /// A returned row has a value only if it is a duplicate: the transaction has inserted a key that already exists.
     pub async fn lock_written(&self, keys: &[Bytes], lock: &RowLock) -> Result<Vec<LockedRow>, Error> {
         let mut rows = self.lock_any_order(keys, keys.to_vec(), lock, None).await?;
         let state = self.state()?;
@@ -212,9 +212,9 @@ impl Txn {
         Ok(rows)
     }
 
-    /// Takes a `row` returned by [`Txn::lock_rows`], and follows the changes that other transactions have made to its
-    /// key. Locks the row under its current key, and returns that key and the row. The row has no value if it was
-    /// deleted or is [`RowStatus::Untraceable`].
+    /// Follows a locked `row` whose primary key other transactions have changed, as PostgreSQL follows `t_ctid`. Locks
+    /// the row under its current key, and returns that key and the row. The row has no value if it was deleted or is
+    /// [`RowStatus::Untraceable`].
     pub async fn follow_row(
         &self,
         mut key: Bytes,
@@ -257,21 +257,21 @@ impl Txn {
         for (row, own) in rows.iter_mut().zip(own) {
             let Some(((generation, value), version, is_reinserted)) = own else { continue };
             (row.value, row.own_change) = (value, self.change_in(generation));
-            // If this transaction has inserted the key after another one deleted it, the key holds a new row. Report no
-            // commit timestamp then, because the delete did not change that row.
+            // A key that this transaction has inserted after a concurrent delete holds a new row. The delete has not
+            // changed that row, so do not report its commit timestamp.
             row.commit_ts =
                 if is_reinserted { Timestamp::ZERO } else { row.commit_ts.max(version.unwrap_or_default()) };
             if row.own_change == OwnChange::None || is_reinserted {
-                // The statement has read this transaction's own write, not the snapshot's row. So it does not matter
-                // whether that row was deleted or moved.
+                // The statement sees this transaction's own write of the key. So it does not matter whether the
+                // committed row was deleted or moved.
                 row.fate = RowStatus::Same;
             }
         }
         Ok(rows)
     }
 
-    /// Locks the keys in `ask`, a subset of `keys` in any order. Returns one row for each of `keys`; it is empty for
-    /// keys that are not in `ask`.
+    /// Locks the keys in `ask`, which is a subset of `keys` and need not be sorted. Returns one row for each of `keys`,
+    /// with a default row for those that are not in `ask`.
     async fn lock_any_order(
         &self,
         keys: &[Bytes],
@@ -305,9 +305,8 @@ impl Txn {
         Ok(try_join_all(requests).await?.into_iter().flatten().collect())
     }
 
-    /// Upgrades the transaction's shared row locks to exclusive ones, except on rows that others also hold. The
-    /// upgraded locks are added to the write buffer. They are later stored like prewrites, which frees the client's
-    /// memory.
+    /// Upgrades the transaction's shared row locks to exclusive ones, so that they can be written to the stores like
+    /// prewrites and dropped from memory. Skips rows that other transactions have locked too.
     pub(super) async fn escalate_shared_locks(&self) -> Result<(), Error> {
         let lock = RowLock { mode: RowLockMode::Update, on_locked: OnLocked::Skip, absent: true, label: Bytes::new() };
         let keys = self
@@ -443,11 +442,11 @@ impl Txn {
                 state.locks.forget(key);
             } else if row.skipped || !(is_wanted || state.locks.version(key).is_some()) {
                 state.locks.forget(key);
-                // A `Probe` (a uniqueness check) may find a row that is newer than the snapshot. The caller only uses
-                // it to choose the key to lock next, so it is not added to the read set.
+                // A uniqueness check (`Probe`) may find a row that is newer than the snapshot. Do not add such a row to
+                // the read set: the caller uses it only to choose which key to lock next.
                 let is_hint = lock.mode == RowLockMode::Probe && commit_ts > self.first_snapshot();
                 if let (false, Some(reads)) = (row.skipped || is_hint, &mut state.reads) {
-                    // No lock protects the row's absence, so add the key to the read set for serializable validation.
+                    // The key stays unlocked, so a serializable transaction must validate this read at commit.
                     reads.add_key(key, self.read_ts_taken())?;
                 }
             } else if !state.locks.granted(key, lock.mode, commit_ts, place) {
@@ -455,8 +454,8 @@ impl Txn {
                 // leader change.
                 return Err(Error::Conflict { key: key.clone() });
             }
-            // If this transaction has inserted the key after another one deleted it, the row is new. Do not report it
-            // as changed or deleted.
+            // A key that this transaction has inserted after a concurrent delete holds a new row. Do not report that
+            // row as changed or deleted.
             let is_reinserted = row.own_generation > 0 && state.reinserted.contains_key(key);
             let commit_ts = if is_reinserted { Timestamp::ZERO } else { commit_ts };
             let fate = match row.row_end.filter(|_| !is_reinserted) {
@@ -494,7 +493,7 @@ struct LockWaitState {
     deadline: Deadline,
     backoff: Backoff,
     locks: LockWait,
-    /// The snapshot in which the caller has found the rows, or 0. See [`LockRowsRequest::snapshot_ts`].
+    /// The timestamp at which the caller read the rows that it is locking, or 0. See [`LockRowsRequest::snapshot_ts`].
     snapshot_ts: u64,
 }
 
@@ -586,9 +585,9 @@ impl Client {
         Ok(found)
     }
 
-    /// Checks at the stores that the row locks in the sorted list `proofs` were never lost. Fails with
-    /// `Error::Conflict` otherwise. Each request names the Raft term of the grant, because a store that has lost and
-    /// regained leadership may have granted the lock again.
+    /// Asks the stores whether the row locks in the sorted list `proofs` were held without interruption. Fails with
+    /// `Error::Conflict` if not. Each request names the Raft term in which the lock was granted, so that a lock that
+    /// was lost and granted again in a later term does not count.
     pub(crate) async fn check_rows(
         &self,
         start_ts: Timestamp,

@@ -27,13 +27,13 @@ use super::{
 pub struct ScanOptions {
     /// The key range to scan.
     pub range: KeyRange,
-    /// Maximum number of rows to read; 0 means no limit. With `pushdown`, it counts the rows before the store processes
-    /// them.
+    /// Maximum number of rows to read; 0 means no limit. With `pushdown`, it limits the rows scanned, not those
+    /// returned.
     pub limit: u64,
     /// Whether to scan from the end of the range to its start.
     pub reverse: bool,
-    /// Whether to return only keys, without values. Together with `pushdown`, nothing is returned: the scan only fills
-    /// the store's cache of column blocks.
+    /// Whether to return only keys, without values. If `pushdown` is set too, the scan returns nothing, and only warms
+    /// the store's columnar cache.
     pub keys_only: bool,
     /// The encoded part of the query that the store runs on the scanned rows. If set, each page of results has a
     /// columnar `chunk` instead of `rows`.

@@ -1,7 +1,7 @@
 //! Scans many key ranges (spans) at once: returns the first page of rows of each, with one request for each region.
 //!
-//! No state is kept between calls: each page names the part of its span that is left. A caller that writes between
-//! calls uses [`Txn::as_statement`], so that the scan does not see those writes.
+//! No state is kept between calls: each result names the part of its span that is still to be scanned. A caller that
+//! writes between calls must use [`Txn::as_statement`], or the scan would see those writes.
 
 use std::collections::BTreeMap;
 
@@ -75,13 +75,14 @@ fn rest_of(span: &KeyRange, border: &Bytes, reverse: bool) -> Option<KeyRange> {
 }
 
 impl Txn {
-    /// Returns the first page of rows of each of `spans`, including the transaction's uncommitted writes. The spans may
-    /// overlap and have any order. At least the first span makes progress. A serializable transaction adds the covered
-    /// ranges to its read set.
+    /// Returns the first rows of each of `spans`, including the transaction's uncommitted writes. The spans may overlap
+    /// and have any order. The total size is limited, so later spans may be left unread, but never the first one.
+    ///
+    /// A serializable transaction adds the scanned ranges to its read set.
     pub async fn scan_spans(&self, spans: &[KeyRange], options: SpanOptions) -> Result<Vec<SpanPage>, Error> {
         let mut at = self.at(self.read_ts().await?);
-        // Always ask the stores to include this transaction's spilled (flushed) writes, because its first spill may
-        // happen during the request.
+        // Always ask the stores to include this transaction's uncommitted writes. Even if it has sent none yet, it may
+        // do so while the request is in flight.
         at.own =
             (!self.is_historical()).then(|| OwnWrites { start_ts: self.start_ts().0, generation: self.generation() });
         let parts_left = |state: &State| state.spilled.as_ref().map_or(0, SpillState::parts_left);
@@ -89,8 +90,8 @@ impl Txn {
             let before = parts_left(&self.inner.state.lock());
             let mut pages = self.asking().read_spans(spans, options, at).await?;
             let mut state = self.inner.state.lock();
-            // Read again if a spill completed meanwhile: its writes have left the buffer, but may have reached the
-            // stores after the read.
+            // Read again if buffered writes were moved to the stores during the read. They may have arrived too late
+            // for it, and are no longer in the buffer either.
             if parts_left(&state) != before {
                 continue;
             }
@@ -225,8 +226,8 @@ impl Client {
         if reverse { self.locate_before(span, deadline).await } else { self.locate(&span.start, deadline).await }
     }
 
-    /// Reads spans that are expected to begin in one region. If its boundaries have changed, they take several
-    /// requests.
+    /// Reads spans that are expected to begin in one region. Uses several requests if the region has been split
+    /// meanwhile.
     async fn read_region_spans(
         &self,
         spans: &[&KeyRange],

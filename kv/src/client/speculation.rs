@@ -26,11 +26,11 @@ use crate::{Error, latch};
 
 /// The number of slots that keys are hashed into. A power of two.
 const SLOTS: usize = 1024;
-/// How long a row is not read from a follower, but locked at the leader, after a write based on such a read has failed.
+/// After a write based on a follower read has failed, its row is read at the leader, under a lock, for this long.
 const BACKOFF: Duration = Duration::from_secs(1);
 
-/// The rows that are temporarily not read from a follower, because a write based on such a read has failed. Keys are
-/// hashed into slots. Each slot holds the end of that period, in milliseconds of the client's clock.
+/// The rows that must be read at the leader for a while, because a write based on a follower read has failed. Keys are
+/// hashed into slots. Each slot holds the time at which this restriction ends, in milliseconds.
 pub(super) struct HotRows(Box<[AtomicU64]>);
 
 impl Default for HotRows {
@@ -61,8 +61,8 @@ pub(crate) struct SpeculativeRead {
 }
 
 impl SpeculativeRead {
-    /// Marks the row's mutation, so that the leader accepts it only if the version read from the follower is still the
-    /// newest. Fails if the sorted `mutations` do not write the row, because nothing would then check the version.
+    /// Tells the leader to accept the write of this row only if the version that was read is still the newest. Fails
+    /// with a conflict if the sorted `mutations` have no write of the row, because the read would then go unchecked.
     pub(super) fn attach(&self, mutations: &mut [Mutation]) -> Result<(), Error> {
         let at = mutations.binary_search_by(|write| write.key.cmp(&self.key));
         let write = &mut mutations[at.map_err(|_| Error::Conflict { key: self.key.clone() })?];
@@ -72,9 +72,9 @@ impl SpeculativeRead {
 }
 
 impl Txn {
-    /// Reads a possibly stale row from this node's follower, to save the round trip that locks it at a remote leader.
-    /// The caller must then write the row and commit. The commit fails with [`Error::Conflict`] if the value was stale
-    /// or the row is locked.
+    /// Reads a row from this node's follower replica, instead of locking and reading it at a remote leader. This saves
+    /// a round trip, but the value may be stale. The caller must then write the row and commit. The commit fails with
+    /// [`Error::Conflict`] if the value was stale or another transaction has locked the row.
     ///
     /// Returns `None` if the caller has to lock the row at the leader instead.
     pub async fn get_speculative(&self, key: &Bytes) -> Option<Bytes> {

@@ -12,12 +12,12 @@
 //! The first key of the first part is the primary. Its lock is written before any other, and is kept alive by
 //! heartbeats. For the other keys, the client only remembers one range for each index that was written.
 //!
-//! A part with many keys is sent in the background while the buffer fills again, as in TiDB's pipelined DML. That task
-//! only sends. The part stays readable in memory, and retains its row locks, until the transaction collects the result,
-//! before the next part or at its end.
+//! A part with many keys is sent by a background task while the buffer fills again, as in TiDB's pipelined DML. The
+//! transaction collects that task's result before it sends the next part, or when it ends. Until then, the part stays
+//! readable in memory and its row locks stay held.
 //!
-//! A statement that writes while it still reads has a handle ([`Txn::as_statement`]) that sees only earlier
-//! generations, both in memory and in the stores.
+//! Each write carries a *generation*, a counter like PostgreSQL's command id. A statement ([`Txn::as_statement`]) sees
+//! only the generations from before its start, both in memory and in the stores.
 //!
 //! Readers do not wait for spilled locks: they push the transaction's commit timestamp above their snapshot
 //! ([`super::resolver`]).
@@ -68,12 +68,13 @@ use super::{
 /// The state of a large transaction that has spilled: sent buffered writes to the stores as locks before its commit.
 pub(crate) struct SpillState {
     hold: Arc<SpilledLocksGuard>,
-    /// The sequence number of the last batch of writes, or rollback to a savepoint, that was sent to the stores.
+    /// The sequence number of the last batch of writes sent to the stores. A rollback to a savepoint takes a number
+    /// too.
     parts: u64,
     /// The highest generation (write sequence number) that the writes sent to the stores can have.
     generation: u64,
-    /// The highest commit timestamp that the rows sent to the stores had when they were locked. The transaction must
-    /// commit above it.
+    /// The highest commit timestamp among the row versions that the transaction has locked and then written to the
+    /// stores. It must commit above this timestamp.
     newest: Timestamp,
     /// The batch of writes that is being sent to the stores.
     leaving: Option<Arc<SpillBatch>>,
@@ -88,7 +89,7 @@ struct SpillBatch {
     mutations: Vec<Mutation>,
     /// The keys of this batch that have in-memory row locks. Those are released once the batch is written.
     locked: Vec<Bytes>,
-    /// The row locks to verify once this batch is written: they must not have been lost before that.
+    /// The row locks that must stay held until this batch is written. They are verified afterwards.
     guarded: Vec<LockToVerify>,
     marks: Vec<u64>,
 }
@@ -96,8 +97,8 @@ struct SpillBatch {
 /// A batch of writes to send to the stores, with the guard that owns the transaction's locks there.
 type InFlightSpill = (Arc<SpillBatch>, Arc<SpilledLocksGuard>);
 
-/// Owns the locks that a transaction has spilled to the stores. If it is dropped before `settled` is set, the locks are
-/// committed or rolled back according to the primary key's outcome.
+/// Owns the locks that a large transaction has written to the stores before its commit. If it is dropped before the
+/// commit has succeeded, a background task determines the outcome and commits or rolls back the locks.
 struct SpilledLocksGuard {
     client: Client,
     start_ts: Timestamp,
@@ -132,7 +133,7 @@ impl SpillReadView {
 }
 
 impl SpillState {
-    /// Returns the value of `key` in the batch of writes that is being spilled.
+    /// Looks `key` up in the batch of writes that is being sent to the stores. Ignores writes after `generation`.
     pub(crate) fn own(&self, key: &[u8], generation: u64) -> BufferLookup {
         self.leaving().map_or(BufferLookup::Unknown, |buffer| buffer.own(key, generation))
     }
@@ -216,8 +217,8 @@ impl Txn {
         }
     }
 
-    /// Applies [`Txn::guard_rows`] to every locked row that the transaction sends to the stores before its commit. Each
-    /// time, the transaction fails if it has lost the in-memory lock of such a row.
+    /// Makes a large transaction verify its row locks whenever it sends writes to the stores before its commit. It
+    /// fails if it has lost the lock of a written row. See [`Txn::guard_rows`].
     pub fn guard_spills(&self) {
         self.inner.state.lock().guard_spills = true;
     }
@@ -289,8 +290,8 @@ impl Txn {
         })
     }
 
-    /// Turns the write buffer into the next batch to send to the stores. Returns `None` if the buffer is empty. Writes
-    /// made by `Txn::put_covered` (index entries) will conflict only with versions committed after `now`.
+    /// Turns the write buffer into the next batch to send to the stores. Returns `None` if the buffer is empty. `now`
+    /// becomes the timestamp of the write conflict check for index entries (`Txn::put_covered`).
     fn next_part(&self, now: Timestamp) -> Result<Option<InFlightSpill>, Error> {
         let mut guard = self.state()?;
         let state = &mut *guard;
@@ -333,8 +334,8 @@ impl Txn {
         Ok(Some((part, spilled.hold.clone())))
     }
 
-    /// Waits until the pending batch of writes has reached the stores, and then releases its in-memory row locks. Sends
-    /// the batch itself unless a background task is doing so. An error ends the transaction.
+    /// Waits until the current batch of writes has reached the stores, and then releases its in-memory row locks. If no
+    /// background task is sending the batch, this call sends it. An error ends the transaction.
     async fn finish_part(&self) -> Result<(), Error> {
         let (part, hold, flush) = match &mut self.state()?.spilled {
             Some(SpillState { hold, leaving: Some(part), flush, .. }) => (part.clone(), hold.clone(), flush.take()),
@@ -365,9 +366,9 @@ impl Txn {
         hold.drop_generations(keep, spill).await.inspect_err(|_| self.rollback())
     }
 
-    /// Prepares a rollback to a savepoint, for the writes that were already sent to the stores. Those after generation
-    /// (write sequence number) `keep` are to be undone. Returns the owner of the stored locks and a sequence number for
-    /// the rollback request, or `None` if there is nothing to undo.
+    /// Prepares the request that rolls the writes at the stores back to a savepoint. `keep` is the sequence number
+    /// (generation) of the last write to keep. Returns the guard of the stored locks and a new request number, or
+    /// `None` if no later write was sent.
     fn drop_part(&self, keep: u64) -> Result<Option<(Arc<SpilledLocksGuard>, u64)>, Error> {
         let mut state = self.state()?;
         let Some(spilled) = state.spilled.as_mut().filter(|spilled| spilled.generation > keep) else { return Ok(None) };
@@ -509,7 +510,8 @@ impl SpilledLocksGuard {
                     (backoff, deadline) = (Backoff::ROUTING, client.deadline());
                 }
                 Some(KeyErrorClass::Locked(lock)) => client.clear_lock(&lock, &mut wait, deadline).await?,
-                // Another transaction holds the row lock, so this one never locked the row or has lost its lock.
+                // Another transaction holds the row lock: this transaction never took it, or has lost it. Report a
+                // conflict.
                 Some(KeyErrorClass::Error(Error::RowLocked { key })) => return Err(Error::Conflict { key }),
                 Some(refusal) => return Err(unexpected(refusal)),
             }
@@ -572,14 +574,14 @@ impl SpilledLocksGuard {
         let spawn = self.client.inner.spawn.clone();
         let task = async move {
             if let Err(error) = self.resolve(commit_ts).await {
-                // Other transactions resolve the remaining locks through the primary.
+                // A transaction that runs into the remaining locks will check the primary, and resolve them.
                 tracing::info!(start_ts = %self.start_ts, %error, "locks are left to be resolved");
             }
         };
         spawn.spawn_bulk(task.boxed());
     }
 
-    /// Extends the TTL of the transaction's primary lock. Sets `lost` if another transaction has removed that lock.
+    /// Extends the TTL of the primary lock. If another transaction has removed that lock, records this in `self.lost`.
     async fn heartbeat(&self) {
         let (client, stood) = (&self.client, self.stands.load(Ordering::SeqCst));
         let Ok(now) = client.timestamp().await else { return };
@@ -593,8 +595,8 @@ impl SpilledLocksGuard {
         };
         match client.call(&self.primary, client.deadline(), request).await {
             Ok((_, reply)) => match reply.response.body {
-                // The primary lock is missing. If it was written before this heartbeat began (`stood`), another
-                // transaction has rolled it back. Otherwise it may just not have arrived yet.
+                // The primary lock is missing. If it had been written before this heartbeat began (`stood`), another
+                // transaction has rolled it back. Otherwise its prewrite may still be in flight.
                 Some(kv_response::Body::HeartbeatTxn(answer)) if answer.error.is_some() => {
                     self.lost.fetch_or(stood, Ordering::SeqCst);
                 }
@@ -645,7 +647,8 @@ impl Drop for SpilledLocksGuard {
                 Err(error) => Err(error),
             };
             if let Err(error) = ended {
-                // Other transactions resolve the remaining locks through the primary, after its TTL.
+                // A transaction that runs into the remaining locks will resolve them, at the latest after the primary's
+                // TTL.
                 tracing::info!(start_ts = %rest.start_ts, %error, "locks are left for their TTL");
             }
         };

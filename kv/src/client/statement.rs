@@ -11,30 +11,29 @@ pub enum OwnChange {
     None,
     /// The statement itself has made the row's last change.
     ThisStatement,
-    /// A later statement has made the row's last change: one run by a trigger or a function that this statement has
-    /// called.
+    /// The row was last changed by a nested statement, run by a trigger or function that this statement has called.
     LaterStatement,
 }
 
 impl Txn {
-    /// Returns a handle of the transaction for a new statement, which sees the writes made so far but no later ones. If
-    /// this handle itself sees only the writes up to an earlier point, the new one sees the same writes.
+    /// Returns a clone of the transaction for a new statement. The clone sees the transaction's writes so far, but no
+    /// later ones. If `self` is already limited to a statement's view, the clone inherits that view.
     #[must_use]
     pub fn as_statement(&self) -> Txn {
         let statement = self.view().cloned().unwrap_or_else(|| self.inner.state.lock().buffer.view());
         Txn { statement: Some(statement), reads_newest: false, ..self.clone() }
     }
 
-    /// Returns a handle of the same statement that also sees the writes made since the statement began, as constraint
-    /// checks must.
+    /// Returns a clone of the transaction that also sees the writes made since the current statement began. Constraint
+    /// checks need this.
     #[must_use]
     pub fn reading_newest(&self) -> Txn {
         Txn { reads_newest: true, ..self.clone() }
     }
 
-    /// Returns whether the transaction has changed `key` since this handle's statement began, and by which statement.
-    /// Returns `None` if the client cannot tell, because the write may already have left its memory for the stores.
-    /// [`Txn::lock_rows`] then has the answer.
+    /// Returns whether the transaction has changed `key` since the current statement began, and in which statement.
+    /// Returns `None` if that is unknown here, because the transaction has already moved writes from memory to the
+    /// stores. Use [`Txn::lock_rows`] in that case.
     pub fn own_change(&self, key: &[u8]) -> Option<OwnChange> {
         let state = self.inner.state.lock();
         match state.newest_write(key) {
@@ -43,8 +42,8 @@ impl Txn {
         }
     }
 
-    /// Returns which statement made the writes with the sequence number `generation`: an earlier one
-    /// (`OwnChange::None`), this handle's statement, or a later one.
+    /// Returns whether a write was made before the current statement (`OwnChange::None`), by it, or by a later
+    /// statement. `generation` is the write's sequence number.
     pub(crate) fn change_in(&self, generation: u64) -> OwnChange {
         match self.statement.as_ref().filter(|statement| generation > statement.generation()) {
             None => OwnChange::None,
@@ -53,7 +52,7 @@ impl Txn {
         }
     }
 
-    /// Returns the point up to which this handle sees the transaction's writes, or `None` if it sees all.
+    /// Returns the start of the current statement if reads must ignore the writes made since, or else `None`.
     pub(crate) fn view(&self) -> Option<&UndoMark> {
         self.statement.as_ref().filter(|_| !self.reads_newest)
     }

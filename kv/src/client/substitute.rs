@@ -9,8 +9,8 @@ use proto::{KeyRange, Timestamp};
 use super::{Client, Txn, active_timestamps::TimestampGuard, snapshot::Snapshot};
 use crate::Error;
 
-/// A timestamp at which a transaction reads bulk-loaded keys, instead of its own snapshot. It holds back garbage
-/// collection until it is dropped.
+/// A timestamp that a transaction uses instead of its own snapshot when it reads bulk-loaded keys. Garbage collection
+/// keeps the versions visible at this timestamp until the value is dropped.
 pub struct SubstituteSnapshot {
     pub(super) ts: Timestamp,
     newer_keys: BTreeSet<Bytes>,
@@ -18,23 +18,23 @@ pub struct SubstituteSnapshot {
 }
 
 impl SubstituteSnapshot {
-    /// Creates a snapshot at `ts`, at which a transaction can read bulk-loaded keys. `newer_keys` are the keys whose
-    /// value at `ts` is too new for the transaction's own snapshot. Reads return that value, but locking such a row
-    /// reports it as changed.
+    /// Creates a snapshot at `ts` for reading bulk-loaded keys. `newer_keys` are the keys that were changed between the
+    /// transaction's own snapshot and `ts`. Reads return their newer values, but locking one of them reports a
+    /// concurrent change.
     pub fn new(client: &Client, ts: Timestamp, newer_keys: BTreeSet<Bytes>) -> Arc<Self> {
         Arc::new(SubstituteSnapshot { ts, newer_keys, _in_use: client.inner.in_use.begin(ts) })
     }
 
-    /// Returns the keys whose value in this snapshot is newer than the transaction's real snapshot.
+    /// Returns the keys that were changed between the transaction's own snapshot and this one.
     pub fn newer_keys(&self) -> &BTreeSet<Bytes> {
         &self.newer_keys
     }
 }
 
 impl Txn {
-    /// Prepares a serializable transaction to read `range` at a `SubstituteSnapshot`, instead of its own snapshot. Such
-    /// reads are not validated individually, so the whole range is added to the read set. The commit then fails if the
-    /// range has changed since the transaction's own snapshot.
+    /// Adds all of `range` to a serializable transaction's read set, so that the commit fails if anything in it has
+    /// changed. Call it before reading `range` at a `SubstituteSnapshot`, because reads at that snapshot are not
+    /// tracked.
     pub fn track_substituted(&self, range: &KeyRange) -> Result<(), Error> {
         self.keep_commit_order();
         self.inner.has_read(range, self.first_snapshot())

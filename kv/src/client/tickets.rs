@@ -1,4 +1,4 @@
-//! Takes and deposits tickets (sequence values cached at a leader). The crate's `tickets.rs` has the guarantees.
+//! The client side of *tickets*: SQL sequence values cached at a region's leader. See `kv/src/tickets.rs`.
 
 use bytes::Bytes;
 use proto::{
@@ -15,19 +15,18 @@ use crate::Error;
 /// The result of taking tickets (cached sequence values) of a key from its region's leader.
 #[derive(Debug)]
 pub struct Tickets {
-    /// How many tickets (cached sequence values) the leader had before the call. The caller got the requested number,
-    /// or all of them if there were fewer.
+    /// How many cached sequence values (tickets) the leader had before the call. If it had fewer than requested, the
+    /// caller got all of them.
     pub left: u64,
-    /// The sequence's stored value, as written by the commit that reserved the tickets (cached sequence values).
-    /// Meaningless if `left` is 0.
+    /// The sequence's stored record, as of the commit that reserved the cached values. Meaningless if `left` is 0.
     pub value: Bytes,
-    /// A request template for depositing new tickets with the same leader.
+    /// A prepared request for giving newly reserved sequence values to the leader that sent this result.
     deposit: TicketsRequest,
 }
 
 impl Client {
-    /// Takes up to `count` tickets (sequence values cached at the leader) of the key's newest version. Only tickets
-    /// that were deposited with `tag` count.
+    /// Takes up to `count` values of the SQL sequence stored at `key` from its leader's cache. Only values that were
+    /// cached under the same `tag` are taken.
     pub async fn take_tickets(&self, key: Bytes, tag: u64, count: u64) -> Result<Tickets, Error> {
         let request = TicketsRequest { key, tag, take: count, deposit: None };
         let TicketsResponse { left, value, region_id, term, .. } = self.call_tickets(&request).await?;
@@ -35,11 +34,11 @@ impl Client {
         Ok(Tickets { left, value, deposit: TicketsRequest { take: 0, deposit, ..request } })
     }
 
-    /// Hands `count` tickets (reserved sequence values) to the region's leader, which serves them from memory. The
-    /// caller must have reserved them by its commit at `commit_ts`, and may call this only once per commit.
+    /// Gives the region's leader `count` sequence values to hand out from memory. The caller must have reserved them in
+    /// a transaction that committed at `commit_ts`. Call this at most once for each such commit.
     ///
-    /// `earlier` is a result of `take_tickets`, and identifies the sequence and the leader. The tickets are lost if the
-    /// leader has changed since.
+    /// `earlier` is a result of `take_tickets`, and identifies the sequence and the leader. If the leader has changed
+    /// since, the values are never used.
     pub async fn deposit_tickets(&self, earlier: Tickets, commit_ts: Timestamp, count: u64) -> Result<(), Error> {
         let deposit = earlier.deposit.deposit.map(|leader| TicketDeposit { commit_ts: commit_ts.0, count, ..leader });
         self.call_tickets(&TicketsRequest { deposit, ..earlier.deposit }).await.map(drop)

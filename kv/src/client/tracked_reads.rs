@@ -15,8 +15,8 @@ use super::{
 };
 use crate::{Error, planted::Planted};
 
-/// The pause between two timestamp requests to PD for the reads recorded by `track_latest_read`. All reads of one such
-/// interval get the same timestamp as their place in the serial order.
+/// The pause between the requests to PD that fetch timestamps for latest-version reads (`track_latest_read`). All reads
+/// within one pause share a timestamp.
 const STAMP_PAUSE: Duration = Duration::from_millis(10);
 
 /// The read set of one serializable transaction, registered with the node's conflict tracker. If it is dropped without
@@ -25,27 +25,27 @@ pub(crate) struct TrackedReads {
     client: Client,
     start_ts: Timestamp,
     set: Arc<Mutex<ReadSet>>,
-    /// The key ranges that constraint checks have read at a newer snapshot than the transaction's own. Row locks keep
-    /// these rows unchanged until the commit.
+    /// The key ranges that constraint checks have read. These checks use a newer snapshot than the transaction's own,
+    /// and rely on row locks to keep the rows unchanged until the commit.
     pub(super) checked: ReadSpans,
     /// The key ranges of the writes that the transaction sent to the stores before its commit. Filled in at commit.
     pub(super) spilled: ReadSpans,
-    /// Whether the transaction may be serialized before its commit timestamp if its reads have changed (`reorder.rs`),
-    /// instead of failing.
+    /// Whether the transaction may still commit if its reads have changed, by taking an earlier place in the serial
+    /// order (`reorder.rs`).
     pub(super) may_reorder: bool,
 }
 
 impl TrackedReads {
-    /// Registers a serializable transaction with the node's conflict tracker. Returns `None` if `start_ts` is too old
-    /// for the tracker, and the transaction must begin again.
+    /// Registers a serializable transaction with the node's conflict tracker. Returns `None` if the tracker has already
+    /// evicted writes that are concurrent with `start_ts`. The transaction must then begin again.
     pub(super) fn open(client: Client, start_ts: Timestamp) -> Option<Box<Self>> {
         let (set, checked, spilled) = Default::default();
         let reads = Box::new(TrackedReads { client, start_ts, set, checked, spilled, may_reorder: true });
         reads.set_snapshot(start_ts).then_some(reads)
     }
 
-    /// Sets the transaction's snapshot; call it before the first read. Returns `false` if the snapshot is too old for
-    /// the conflict tracker, and a newer one must be taken.
+    /// Sets the transaction's snapshot; call it before the first read. Returns `false` if the conflict tracker has
+    /// already evicted writes that are concurrent with `snapshot`. The caller must then take a newer one.
     pub(super) fn set_snapshot(&self, snapshot: Timestamp) -> bool {
         self.client.inner.conflicts.open(self.start_ts, &self.set, snapshot)
     }
@@ -82,7 +82,7 @@ impl TrackedReads {
         keys.for_each(|key| set.spans.add_key(key));
     }
 
-    /// Removes a written key from the read set; see [`ReadSpans::forget`].
+    /// Removes `key` from the read set, because its prewrite checks it for changes anyway. See [`ReadSpans::forget`].
     pub(super) fn forget(&self, key: &Bytes) {
         self.set.lock().spans.forget(key);
     }
@@ -115,7 +115,8 @@ impl TrackedReads {
 
 impl Drop for TrackedReads {
     fn drop(&mut self) {
-        // A second reference means that the conflict tracker still lists the transaction as open.
+        // If the conflict tracker still holds a reference, `end` was not called. Assume that the transaction has
+        // committed.
         if Arc::strong_count(&self.set) > 1 {
             let ReadSet { snapshot, phase, .. } = *self.set.lock();
             let last_timestamp = || self.client.inner.recent.lock().0;
@@ -125,25 +126,26 @@ impl Drop for TrackedReads {
 }
 
 impl Txn {
-    /// In a serializable transaction, adds `keys` to the read set at this handle's snapshot, without reading them. Can
-    /// fail with [`Error::ReadConflict`], like a real read.
+    /// Adds `keys` to a serializable transaction's read set, as if it had just read them. Can fail with
+    /// [`Error::ReadConflict`], like a real read.
     pub fn track_reads(&self, keys: &[Bytes]) -> Result<(), Error> {
         let mut state = self.inner.state.lock();
         let Some(reads) = &mut state.reads else { return Ok(()) };
         keys.iter().try_for_each(|key| reads.add_key(key, self.read_ts_taken()))
     }
 
-    /// Makes a serializable transaction fail if any of its reads has changed, instead of being serialized before its
-    /// commit timestamp. Use it for writes that affect readers of other keys, such as a schema change.
+    /// Forbids placing this serializable transaction earlier in the serial order than its commit timestamp. It then
+    /// fails if any of its reads has changed. Use this for writes that affect readers of other keys, such as a schema
+    /// change.
     pub fn keep_commit_order(&self) {
         if let Some(reads) = &mut self.inner.state.lock().reads {
             reads.may_reorder = false;
         }
     }
 
-    /// Makes a serializable transaction's snapshot safe: its reads can no longer fail with [`Error::ReadConflict`].
-    /// Concurrent writers that would have to be serialized before the snapshot fail instead. Returns `false` if such a
-    /// writer has already been accepted.
+    /// Turns a serializable transaction's snapshot into a safe snapshot: its reads can no longer fail with
+    /// [`Error::ReadConflict`], and conflicting writers fail instead. Returns `false` if it is too late, because such a
+    /// writer has already been allowed to commit.
     pub fn make_snapshot_safe(&self) -> bool {
         let state = self.inner.state.lock();
         let Some(reads) = &state.reads else { return true };
@@ -153,8 +155,8 @@ impl Txn {
 }
 
 impl Client {
-    /// Records a [`Client::get_latest`] of `key` as a serializable read; call it before the read. The read has no
-    /// timestamp, so a background task fetches one as its place in the serial order.
+    /// Records a serializable read of `key` by [`Client::get_latest`]; call it before the read. That read has no
+    /// timestamp, so a background task fetches a timestamp from PD to place it in the serial order.
     pub fn track_latest_read(&self, key: &[u8]) {
         if !self.inner.conflicts.add_unstamped(key) {
             return;

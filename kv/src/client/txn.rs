@@ -40,15 +40,15 @@ use super::{
     undo_marks::UndoMark,
 };
 
-/// Maximum number of rows that a transaction may hold in KEY SHARE mode without writing them, if it is to try 1PC or
-/// async commit. The limit exists because a fallback to two-phase commit has to check those locks a second time.
+/// A transaction uses two-phase commit if it has more than this many KEY SHARE locks on rows that it has not written.
+/// Trying 1PC or async commit first could mean verifying all these locks twice.
 const MAX_EARLY_PROOFS: usize = 64;
 
 /// The source of a commit timestamp's lower bound.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum CommitTsFloor {
-    /// A timestamp fetched from PD at COMMIT. The commit is then ordered after all transactions that had finished by
-    /// then. For explicit transactions.
+    /// The lower bound is a timestamp fetched from PD at COMMIT. This orders the commit after all transactions that
+    /// have finished before COMMIT. Meant for explicit transactions.
     #[default]
     Pd,
     /// The transaction's start timestamp is the lower bound, which saves a request to PD. Meant for an autocommit
@@ -56,8 +56,8 @@ pub enum CommitTsFloor {
     StartTs,
 }
 
-/// The upper bound of a commit timestamp: the end of the gateway's catalog lease, which can be renewed during the
-/// commit.
+/// The upper bound of a commit timestamp: the time at which the gateway's lease on its cached catalog expires. The
+/// bound moves if the lease is renewed during the commit.
 #[derive(Clone)]
 pub struct CommitBound(Arc<dyn Fn() -> Timestamp + Send + Sync>);
 
@@ -95,14 +95,13 @@ pub struct Savepoint {
     pub(crate) locks: usize,
 }
 
-/// A shared cell with the start timestamp of a session's second transaction, such as the one that queues for its
-/// advisory locks. `Txn::pair_with` takes it, so that deadlock detection treats both transactions as one waiter. The
-/// session updates it when that transaction changes.
+/// A shared cell with the start timestamp of one of a session's two transactions: its SQL transaction, or the helper
+/// transaction that queues for advisory locks. The other transaction reads it; see `Txn::pair_with`.
 #[derive(Clone, Debug, Default)]
 pub struct PairedTxnId(Arc<AtomicU64>);
 
 impl PairedTxnId {
-    /// Sets the start timestamp of the paired transaction. Zero means that there is none.
+    /// Stores the start timestamp of the session's new transaction, or zero if it has none.
     pub fn set(&self, start_ts: Timestamp) {
         self.0.store(start_ts.0, Ordering::Relaxed);
     }
@@ -111,8 +110,7 @@ impl PairedTxnId {
     }
 }
 
-/// A marker that separates the row locks taken so far from later ones, so that the later ones can be released. The
-/// default lies before all locks.
+/// A savepoint for row locks only: the locks taken after it can be released. The default is the transaction's start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LockPlace(usize);
 
@@ -131,14 +129,14 @@ pub struct LockPlace(usize);
 pub struct Txn {
     pub(crate) inner: Arc<Inner>,
     pub(crate) snapshot: Snapshot,
-    /// Set if this handle belongs to a statement: the point in the transaction's sequence of writes at which that
-    /// statement began.
+    /// The start of the statement that this clone of the transaction was made for, if any. The statement does not see
+    /// later writes, unless `reads_newest` is set.
     pub(crate) statement: Option<UndoMark>,
-    /// Whether the handle also reads the writes made since its statement began.
+    /// Whether reads also see the writes made since the current statement began.
     pub(crate) reads_newest: bool,
     /// Counts the read and row lock requests sent through this handle, for EXPLAIN ANALYZE.
     pub(crate) trips: Option<RoundTrips>,
-    /// If set, this handle reads at that timestamp instead of the transaction's snapshot. See `substitute.rs`.
+    /// If set, reads use this timestamp instead of the transaction's snapshot. Needed for bulk-loaded keys.
     pub(crate) substitute: Option<Arc<SubstituteSnapshot>>,
 }
 
@@ -157,8 +155,8 @@ pub(crate) struct Inner {
     pub(crate) state: Mutex<State>,
     /// Ensures that only one batch of writes is spilled to the stores at a time.
     pub(crate) spilling: tokio::sync::Mutex<()>,
-    /// The same session's second transaction, if it has one (see `Txn::pair_with`). It cannot release its locks while
-    /// this one waits, which deadlock detection must know.
+    /// The other transaction of the same session, which runs a helper transaction for its advisory locks. Deadlock
+    /// detection needs it, because neither transaction can release its locks while the other waits.
     twin: OnceLock<PairedTxnId>,
     /// Protects the versions that the transaction may still read from garbage collection.
     _in_use: TimestampGuard,
@@ -170,8 +168,8 @@ pub(crate) struct State {
     pub(crate) locks: HeldRows,
     /// The rows whose row locks must not be lost before all writes are prewritten. See `Txn::guard_rows`.
     pub(crate) guarded: BTreeSet<Bytes>,
-    /// Whether all rows are treated like those in `guarded` when they are sent to the stores before the commit: their
-    /// row locks must not have been lost.
+    /// Whether to verify the row locks of all written rows whenever a large transaction sends writes to the stores
+    /// before its commit. Otherwise only the rows in `guarded` are verified.
     pub(crate) guard_spills: bool,
     /// Set once the transaction has spilled, that is, sent writes to the stores before its commit.
     pub(crate) spilled: Option<SpillState>,
@@ -185,7 +183,7 @@ pub(crate) struct State {
 }
 
 impl State {
-    /// Returns the value that the transaction's in-memory writes up to `generation` have given `key`.
+    /// Looks `key` up in the transaction's in-memory writes. Ignores writes with a sequence number above `generation`.
     pub(crate) fn own(&self, key: &[u8], generation: u64) -> BufferLookup {
         match (self.buffer.own(key, generation), &self.spilled) {
             (BufferLookup::Unknown, Some(spilled)) => spilled.own(key, generation),
@@ -193,7 +191,7 @@ impl State {
         }
     }
 
-    /// Returns the transaction's in-memory writes to `range` up to `generation`, in key order.
+    /// Returns the in-memory writes to `range` in key order. Ignores those with a sequence number above `generation`.
     pub(crate) fn own_in(&self, range: &KeyRange, generation: u64) -> Vec<(Bytes, BufferLookup)> {
         let here = self.buffer.range(range, generation);
         match self.spilled.as_ref().and_then(SpillState::leaving) {
@@ -211,13 +209,13 @@ impl State {
         self.buffer.newest_write(key).or_else(|| self.spilled.as_ref()?.leaving()?.newest_write(key))
     }
 
-    /// Returns whether the transaction has in-memory writes to `range`, up to `generation`.
+    /// Returns whether `range` has in-memory writes. Ignores those with a sequence number above `generation`.
     fn has_own_in(&self, range: &KeyRange, generation: u64) -> bool {
         let mut buffers = std::iter::once(&self.buffer).chain(self.spilled.as_ref().and_then(SpillState::leaving));
         buffers.any(|buffer| buffer.range(range, generation).next().is_some())
     }
 
-    /// In a serializable transaction, adds rows to the read set because their row locks are about to be released.
+    /// Adds rows to a serializable transaction's read set before their locks are released and stop protecting them.
     fn have_read<'k>(&mut self, released: impl Iterator<Item = &'k Bytes>) {
         if let Some(reads) = &self.reads {
             reads.add_locked(released);
@@ -247,8 +245,8 @@ impl Inner {
 }
 
 impl Txn {
-    /// Creates a read-write transaction. `known` has each store's count of reads without a timestamp. It must come from
-    /// a `Client::known_reads` call made before `start_ts` was requested.
+    /// Creates a read-write transaction. `known` must be the result of a `Client::known_reads` call made before
+    /// `start_ts` was requested. The commit needs it to be ordered after latest-version reads (`newest.rs`).
     pub(crate) fn new(client: Client, start_ts: Timestamp, known: Arc<KnownReads>) -> Self {
         Self::begun(client, start_ts, Some(known), ReadSource::Leader)
     }
@@ -297,14 +295,14 @@ impl Txn {
         Txn { snapshot: Snapshot::at(ts), ..self }
     }
 
-    /// Returns the timestamp of the transaction's first snapshot. It is [`Txn::start_ts`], unless
-    /// `Client::begin_with_snapshot`, `with_late_snapshot` or `with_substitute` has set another one.
+    /// Returns the timestamp of the transaction's first snapshot, normally [`Txn::start_ts`]. It differs if the
+    /// snapshot was imported, taken late (`with_late_snapshot`), or replaced (`with_substitute`).
     pub fn first_snapshot(&self) -> Timestamp {
         self.substitute.as_ref().map_or(Timestamp(self.inner.first_snapshot.load(Ordering::Relaxed)), |other| other.ts)
     }
 
-    /// Returns a handle whose first snapshot is taken now, instead of at `start_ts`. The transaction must not have read
-    /// anything yet, and its older handles must not be used for reads afterwards.
+    /// Takes the transaction's first snapshot now, instead of at `start_ts`, and returns a clone that reads at it. The
+    /// transaction must not have read anything yet. Afterwards, do not read through older clones.
     pub async fn with_late_snapshot(&self) -> Result<Txn, Error> {
         self.inner.renewed.store(true, Ordering::Relaxed);
         loop {
@@ -337,13 +335,13 @@ impl Txn {
         self.inner.start_ts
     }
 
-    /// Tells deadlock detection that the caller also runs the transaction `twin`, which cannot release its locks while
-    /// this one waits. Only the first call has an effect.
+    /// Links this transaction to `twin`, another transaction of the same session. Deadlock detection then knows that
+    /// `twin` cannot release its locks while this transaction waits. Only the first call has an effect.
     pub fn pair_with(&self, twin: &PairedTxnId) {
         let _ = self.inner.twin.set(twin.clone());
     }
 
-    /// Returns the start timestamp of the caller's other transaction (see `pair_with`), or zero if there is none.
+    /// Returns the start timestamp of the same session's other transaction (see `pair_with`), or zero if there is none.
     pub(crate) fn twin(&self) -> Timestamp {
         self.inner.twin.get().map(PairedTxnId::get).unwrap_or_default()
     }
@@ -363,13 +361,12 @@ impl Txn {
         Txn { snapshot: Snapshot::fresh(), ..self.clone() }
     }
 
-    /// A handle with the same snapshot, whose reads and row locks are counted in `trips`.
+    /// Returns a clone of the transaction that counts its read and row lock requests in `trips`, for EXPLAIN ANALYZE.
     pub fn counting(&self, trips: &RoundTrips) -> Txn {
         Txn { trips: Some(trips.clone()), ..self.clone() }
     }
 
-    /// Returns the client to use for this handle's reads and row locks. If the handle counts its requests for EXPLAIN
-    /// ANALYZE, that client adds them to `trips`.
+    /// Returns the client to use for reads and row locks. Under EXPLAIN ANALYZE, it counts its requests in `trips`.
     pub(crate) fn asking(&self) -> Cow<'_, Client> {
         match &self.trips {
             None => Cow::Borrowed(&self.inner.client),
@@ -400,9 +397,8 @@ impl Txn {
         }
     }
 
-    /// Returns the transaction's own buffered value of `key`: `Some(None)` if it has deleted the key. Returns `None` if
-    /// the client's memory has no write of the key. A large transaction may then still have one at the stores, which
-    /// `get` finds.
+    /// Looks `key` up in the transaction's in-memory writes. Returns `Some(None)` for a delete, and `None` if there is
+    /// no write. Unlike `get`, it does not see the writes that a large transaction has already moved to the stores.
     pub fn own(&self, key: &[u8]) -> Option<Option<Bytes>> {
         match self.inner.state.lock().own(key, self.generation()) {
             BufferLookup::Value(value) => Some(Some(value)),
@@ -431,8 +427,8 @@ impl Txn {
         }
     }
 
-    /// Like `get`, for a caller that makes no other read at this handle's snapshot. If the snapshot has not been
-    /// fetched yet, reads the newest version instead, which saves the request to PD.
+    /// Like `get`, for the only read that will use this snapshot. If the snapshot's timestamp has not been fetched from
+    /// PD yet, this skips that request and reads the newest version.
     pub async fn get_alone(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         match self.own(key) {
             Some(value) => Ok(value),
@@ -493,10 +489,10 @@ impl Txn {
         Scan::new(self.asking().into_owned(), snapshot, options, own, reader, spills)
     }
 
-    /// The keys in `range` that were written or deleted between the snapshot of `earlier` and this one, without values.
+    /// Starts a scan of the keys in `range` that were written or deleted between the snapshot of `earlier` and this
+    /// transaction's. The scan returns no values, but the stores have to read the whole range.
     ///
-    /// The stores read the whole range. `earlier` must stay open meanwhile: it keeps the deletions from garbage
-    /// collection.
+    /// Keep `earlier` open during the scan, so that garbage collection does not remove the delete markers.
     pub async fn changed_since(&self, earlier: &Txn, range: KeyRange) -> Result<Scan, Error> {
         let scan = self.scan(ScanOptions { range, keys_only: true, ..ScanOptions::default() });
         Ok(scan.changed_after(earlier.read_ts().await?))
@@ -574,11 +570,12 @@ impl Txn {
         change(&mut state.buffer)
     }
 
-    /// Makes the commit verify that the row locks on `keys` were held until all writes were prewritten. It fails with
-    /// [`Error::Conflict`] if one was lost, or was never taken. Keys that this transaction has inserted are exempt.
+    /// Makes the commit verify that the row locks on `keys` were held until all writes were prewritten. The commit
+    /// fails with [`Error::Conflict`] if a lock was lost or never taken. Keys that this transaction has inserted are
+    /// exempt.
     ///
-    /// The usual write conflict check is not enough: it would miss another transaction that locked such a row, read it,
-    /// and wrote other keys.
+    /// Foreign keys need this. If the lock on a parent row is lost, another transaction can lock that row and insert a
+    /// child without writing the parent, so there would be no write conflict.
     pub fn guard_rows(&self, keys: impl IntoIterator<Item = Bytes>) {
         let mut state = self.inner.state.lock();
         let state = &mut *state;
@@ -588,7 +585,7 @@ impl Txn {
         state.guarded.extend(keys.into_iter().filter(|key| held(key) && !state.buffer.is_inserted(key)));
     }
 
-    /// Releases the locks of `keys` that were taken since `place`, for rows that turned out not to be needed.
+    /// Releases the locks on `keys`, for rows that turned out not to be needed. Locks taken before `place` stay held.
     pub fn unlock_rows(&self, keys: &[Bytes], place: LockPlace) {
         let released = {
             let mut state = self.inner.state.lock();
@@ -673,8 +670,8 @@ impl Txn {
             (state.buffer.take(), locks, guarded, reads, state.spilled.take(), state.speculative.clone())
         };
         if let Some(read) = speculative {
-            // A transaction that has read its row from a follower (`get_speculative`) must not hold any locks: neither
-            // row locks, nor writes already sent to the stores.
+            // A transaction that has read from a follower (`get_speculative`) may commit only if it holds no locks at
+            // all. Writes that it has already sent to the stores count as locks.
             if spilled.is_some() || !locks.is_empty() {
                 drop(RowLockGuard { txn: self, locks });
                 return Err(Error::Conflict { key: read.key });
@@ -715,7 +712,8 @@ impl Txn {
             // The stores release the row locks of written rows when they apply the writes. Only the others are left to
             // release.
             ending.locks.retain(&proven);
-            // Wait until the locks are released, unless all are KEY SHARE locks, which are not worth a round trip.
+            // Wait for the release, unless only KEY SHARE locks are left. Those rarely block anyone, so save the round
+            // trip.
             if !shares_keys {
                 ending.release().await;
             }
@@ -733,16 +731,15 @@ impl Txn {
         Box::pin(async move {
             let (client, start_ts) = (self.inner.client.clone(), self.inner.start_ts);
             let reads = Reads::new(self, tracked, &mutations, &proven);
-            // A write to a row from `guard_rows` needs a new timestamp from PD too. It must commit after all
-            // transactions that held a KEY SHARE lock on the row.
+            // The commit needs a new timestamp from PD if the transaction has read at a snapshot later than `start_ts`.
+            // It also needs one if it writes a row from `guard_rows`, to commit after the row's earlier KEY SHARE
+            // holders.
             let renewed =
                 self.inner.renewed.load(Ordering::Relaxed) || mutations.iter().any(|write| write.guard.is_some());
-            // If a locked row has a version newer than `start_ts`, the commit needs a new timestamp from PD. That
-            // version's timestamp plus one could be ahead of PD's clock, and later transactions would then miss the
+            // A locked row with a version newer than `start_ts` also requires a new timestamp from PD. Simply
+            // committing one above that version could run ahead of PD's clock, and later snapshots would then miss the
             // commit.
             let followed = newest > start_ts;
-            // `renewed` is set if the transaction has read at a snapshot later than `start_ts`. It must commit above
-            // that snapshot.
             let needs_pd = options.floor == CommitTsFloor::Pd || renewed || followed || reads.keeps_commit_order();
             if needs_pd && reads.tracked.is_none() && proven.is_empty() && client.leader_should_ask_pd(&mutations) {
                 let job = self.commit_job(mutations, proven, reads, start_ts.max(newest), options);
@@ -758,8 +755,9 @@ impl Txn {
             buffer::cover_up_to(&mut mutations, floor);
             let only_above_floor =
                 shares_keys && !proven.is_empty() && proven.len() <= MAX_EARLY_PROOFS && reads.spans.is_empty();
-            // A commit at exactly `floor` + 1 is only safe if the row locks were still held after PD issued `floor`.
-            // That is certain if `floor` is `start_ts`. For a later `floor`, the stores must confirm it.
+            // With `only_above_floor`, the commit uses exactly `floor` + 1 and does not verify its row locks
+            // afterwards. So they must still have been held after PD issued `floor`. If `floor` is later than
+            // `start_ts`, ask the stores.
             if only_above_floor && floor > start_ts {
                 Box::pin(client.check_rows(start_ts, proven.clone(), client.deadline())).await?;
             }
@@ -838,23 +836,23 @@ struct RowLockGuard<'a> {
 }
 
 impl RowLockGuard<'_> {
-    /// Releases the locks and waits for the stores, so that a following NOWAIT or SKIP LOCKED does not find them.
+    /// Releases the locks, and waits until the stores have done so. A following NOWAIT or SKIP LOCKED then finds the
+    /// rows free.
     async fn release(&mut self) {
         let (released, inner) = (self.locks.take_since(0), &self.txn.inner);
         Box::pin(inner.client.undo_row_locks(inner.start_ts, released, Downgrade::default())).await;
     }
 
-    /// Sets each locked row's `Mutation::seen_ts` to the commit timestamp that the row had when it was locked. For a
-    /// row in `guarded`, also sets `Mutation::guard`, so that the prewrite verifies the row lock.
+    /// Prepares the mutations of locked rows for the prewrite. Each will conflict only with versions newer than the one
+    /// seen under its lock (`seen_ts`). For rows in `guarded`, the prewrite will also verify the lock (`guard`).
     ///
-    /// Returns the mutations, and the rows that are locked but not written. The commit must verify their locks
-    /// separately.
+    /// Returns the mutations, and the locks of the unwritten rows, which the commit must verify separately.
     fn sort(&self, mut mutations: Vec<Mutation>, guarded: &BTreeSet<Bytes>) -> (Vec<Mutation>, Vec<LockToVerify>) {
         let trusting = self.txn.inner.client.inner.config.plant.has(Planted::TrustRowLocks);
         for mutation in &mut mutations {
             if let Some(seen) = self.locks.version(&mutation.key) {
-                // A row without versions has `seen` zero. Send 1 instead, because a `seen_ts` of zero stands for
-                // `start_ts`.
+                // `seen` is zero if the row had no version when it was locked. Send 1 then, because the store reads a
+                // `seen_ts` of zero as "use `start_ts`".
                 mutation.seen_ts = if trusting { u64::MAX } else { seen.0.max(1) };
             }
             if guarded.contains(&mutation.key) {

@@ -29,8 +29,8 @@ pub(crate) struct UndoMark(Arc<LiveMarks>);
 struct LiveMarks {
     generation: u64,
     all: [Option<UndoMarks>; 2],
-    /// If a statement began at this mark: a bitmap of the writes that it has made. Bit `n` stands for the writes with
-    /// the sequence number `generation + n`.
+    /// For a mark at the start of a statement: which later writes that statement made itself, as opposed to statements
+    /// nested in it. Bit `n` of this bitmap stands for the write sequence number `generation + n`.
     written: Mutex<Vec<u64>>,
 }
 
@@ -50,8 +50,8 @@ impl UndoMarks {
         self.hold_in(None)
     }
 
-    /// Creates a mark for the current point in the transaction's writes, using the write counter of the set `main`. The
-    /// mark is registered in both `main` and this set.
+    /// Creates a mark for the current point in the transaction's writes, and adds it to both this set and `main`.
+    /// `main` is the set of all marks, which owns the write counter.
     pub(crate) fn hold_with(&self, main: &UndoMarks) -> UndoMark {
         main.hold_in(Some(self.clone()))
     }
@@ -68,7 +68,7 @@ impl UndoMarks {
         self.held.lock().keys().copied().collect()
     }
 
-    /// Returns whether no `UndoMark` of this set is alive.
+    /// Returns whether the set is empty: all its savepoints or statements have ended.
     pub(crate) fn is_empty(&self) -> bool {
         self.held.lock().is_empty()
     }
@@ -80,7 +80,7 @@ impl UndoMark {
         self.0.generation
     }
 
-    /// Records that the statement that began at this mark has made the writes with the sequence number `generation`.
+    /// Records that the writes with the sequence number `generation` belong to the statement that began at this mark.
     pub(crate) fn note_write(&self, generation: u64) {
         let (bit, mut written) = (generation.saturating_sub(self.0.generation) as usize, self.0.written.lock());
         if written.len() <= bit / 64 {
@@ -89,7 +89,8 @@ impl UndoMark {
         written[bit / 64] |= 1 << (bit % 64);
     }
 
-    /// Returns whether the statement that began at this mark has made the writes with the sequence number `generation`.
+    /// Returns whether the writes with the sequence number `generation` belong to the statement that began at this
+    /// mark.
     pub(crate) fn has_written_in(&self, generation: u64) -> bool {
         let bit = generation.saturating_sub(self.0.generation) as usize;
         self.0.written.lock().get(bit / 64).is_some_and(|word| word >> (bit % 64) & 1 == 1)

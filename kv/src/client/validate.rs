@@ -19,11 +19,11 @@ use super::{
 
 /// Maximum number of regions validated in parallel.
 const MAX_PARALLEL: usize = 16;
-/// How often the validation of reads is retried while a younger transaction's lock blocks it: about 800 ms in total.
-/// After that it fails. Applies only if the validating transaction holds locks itself.
+/// Maximum number of retries when a younger transaction's lock blocks the validation of reads: about 800 ms in total.
+/// The limit applies only if the validating transaction holds locks itself, and so could deadlock.
 const ROUNDS: u32 = 25;
-/// Like `ROUNDS`, for an older transaction's lock: about 30 ms in total. It is lower, so that if two validating
-/// transactions block each other, the younger one fails first.
+/// Maximum number of retries when an older transaction's lock blocks the validation of reads: about 30 ms in total. It
+/// is lower than `ROUNDS`, so that of two transactions that block each other, the younger one fails first.
 const ROUNDS_FOR_OLDER: u32 = 5;
 
 /// The parameters for checking that a serializable transaction's reads are unchanged at its commit.
@@ -85,8 +85,8 @@ impl Client {
         Ok(parts.into_iter().map(|(_, part)| part).collect())
     }
 
-    /// Validates spans that are expected to be in one region. If its boundaries have changed, they take several
-    /// requests.
+    /// Validates spans that are expected to lie in one region. Uses several requests if the region has been split
+    /// meanwhile.
     async fn validate_part(
         &self,
         mut spans: Vec<KeyRange>,

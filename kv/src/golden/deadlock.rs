@@ -25,7 +25,8 @@ impl super::Script for Script {
                 Ok(String::new())
             }
             // Script command: `report STORE WAIT…` reports a store's waits. `A-B` means that A waits for B's row lock,
-            // and `A.B` that A is only queued behind B. `A/B` means that A and the waiting B belong to one session.
+            // and `A.B` that A is only queued behind B. `A/B` means that A is blocked because B, in the same session,
+            // waits.
             "report" => {
                 let store = next(args, "store")?;
                 let wait = |text: String| {

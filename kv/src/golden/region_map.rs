@@ -55,8 +55,8 @@ impl super::Script for Script {
                 let route = self.map.locate_before(args.next_pos().unwrap_or("").as_bytes());
                 self.locate(route)
             }
-            // Script commands: `answers` records a response, and `is_silent` a timeout, of the store that the last
-            // `locate` command returned.
+            // Script commands: `answers` records that the last located store has responded, and `is_silent` that it has
+            // timed out.
             "answers" => {
                 self.map.on_answer(&self.last()?);
                 Ok(String::new())

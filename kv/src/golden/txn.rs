@@ -81,8 +81,8 @@ fn prewrite(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     let (one_pc, async_ts): (u64, u64) = (key(args, "one_pc")?, key(args, "async")?);
     request.try_one_pc = one_pc != 0;
     request.async_commit = async_ts != 0;
-    // The option `exact` demands that commit timestamp. If the `one_pc` or `async` timestamp is higher, fall back to
-    // two-phase locks, as a leader would.
+    // The option `exact=TS` requires the commit timestamp TS. If the `one_pc` or `async` timestamp is higher, fall back
+    // to two-phase locks, as a leader would.
     request.validated_ts = key(args, "exact")?;
     let too_low = request.validated_ts != 0 && one_pc.max(async_ts) > request.validated_ts;
     let others: String = key(args, "others")?;

@@ -69,7 +69,7 @@ impl LocalKv {
         Self::start_with(borders, scan, ClientConfig::default())
     }
 
-    /// Like `start`, with the given client settings. Their planted bug also applies to the service.
+    /// Like `start`, with the given client settings. A bug injected by `config.plant` is injected into the store too.
     pub fn start_with(borders: &[Bytes], scan: Option<Arc<dyn StoreScan>>, config: ClientConfig) -> Self {
         let regions: Arc<Vec<Arc<Region>>> = Arc::new(cut(borders));
         let clock = Arc::new(LocalClock::default());

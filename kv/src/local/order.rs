@@ -1,5 +1,5 @@
-//! Tests of commit ordering. A commit timestamp must not run ahead of PD, and a write must not be ordered before a read
-//! of the newest version that did not see it.
+//! Tests of commit ordering. A commit timestamp must not run ahead of PD. And if a latest-version read has not seen a
+//! write, that write must commit after the read.
 
 use proto::wire::{
     self, GetRequest, KvRequest, Mutation, NewestReads, PrewriteRequest, RequestHeader, kv_request::Body,
@@ -57,9 +57,10 @@ async fn call(local: &LocalKv, body: Body) -> wire::KvResponse {
     response
 }
 
-/// Commits a write of "a", then sends a 1PC of "e" whose timestamp was fetched before that commit. With `looked_at`,
-/// "e" is read between the two. With `exact`, the 1PC may only commit at its old timestamp. Returns the commit
+/// Fetches a timestamp for a 1PC of "e", commits a write of "a", and only then sends the 1PC. Returns the commit
 /// timestamp of "a", and the response to the 1PC.
+///
+/// With `looked_at`, "e" is read just before the 1PC. With `exact`, the 1PC must use exactly its old timestamp.
 async fn overtaken(looked_at: bool, exact: bool) -> (Timestamp, wire::PrewriteResponse) {
     let local = local();
     // These writes make both leaders sync `max_ts` with PD.
@@ -94,7 +95,7 @@ async fn overtaken(looked_at: bool, exact: bool) -> (Timestamp, wire::PrewriteRe
 async fn a_write_comes_after_a_read_that_missed_it_and_all_that_had_ended_before() {
     let (ended, response) = overtaken(true, false).await;
     assert!(response.one_pc_commit_ts > ended.0, "{response:?}, the other one at {ended}");
-    // A write that may only commit at its validated timestamp falls back to plain locks.
+    // If the 1PC may not move to a later timestamp, it falls back to two-phase commit.
     let (_, response) = overtaken(true, true).await;
     assert!(response.one_pc_commit_ts == 0 && response.errors.is_empty() && response.min_commit_ts > 0, "{response:?}");
 }
@@ -115,7 +116,7 @@ async fn a_span_from_the_row_cache_is_read_at_its_timestamp() {
     };
     rows(&writer).await;
     assert!(local.service.row_cache_bytes() > 0);
-    // An older transaction must commit above the read's timestamp, although the row cache served that read.
+    // A read from the row cache must raise `max_ts` too: `writer` started earlier, but must commit above the read.
     let reader = local.client.begin().await.unwrap();
     let before = rows(&reader).await;
     writer.put(b("f"), b("new")).unwrap();
@@ -139,7 +140,7 @@ async fn tickets_reach_one_leader_and_end_with_their_version() {
     let local = local();
     let (client, take) = (&local.client, || local.client.take_tickets(b("e"), 7, 1));
     let (earlier, version) = (take().await.unwrap(), write(client, "e", "1").await);
-    // Tickets deposited for an earlier term are ignored: the former leader may have received them too.
+    // Sequence values given to the leader of an earlier term are ignored, because it may have handed them out.
     local.elect_again();
     client.deposit_tickets(earlier, version, 5).await.unwrap();
     let none = take().await.unwrap();

@@ -37,8 +37,8 @@ async fn count(txn: &Txn, start: &str, end: &str) -> usize {
     rows
 }
 
-/// Reads `keys` in a new transaction and commits it. Open transactions that write these keys can then no longer be
-/// reordered to an earlier time.
+/// Reads `keys` in a new transaction and commits it. An open transaction that writes one of the keys must then come
+/// after this reader in the serial order.
 async fn witness(local: &LocalKv, keys: &[&str]) {
     let txn = begin(local).await;
     txn.get_many(&Vec::from_iter(keys.iter().map(|key| b(key)))).await.unwrap();

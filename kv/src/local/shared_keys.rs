@@ -1,5 +1,5 @@
-//! Tests of the commits that foreign keys need: of a child row while its parent has a KEY SHARE lock, and of a parent
-//! row under `Txn::guard_rows`. Both take one round trip unless a lock was lost.
+//! Tests of commits with foreign keys: writing a child row under a KEY SHARE lock on its parent, and writing a parent
+//! row (`Txn::guard_rows`). Both commits take one round trip unless a row lock was lost.
 
 use std::sync::atomic::AtomicUsize;
 
@@ -32,7 +32,8 @@ impl Rpc for LockCheckCounter {
     }
 }
 
-/// Starts a store with the parent row and one commit in each region, and a client that counts row lock checks.
+/// Starts a store with three regions, and writes one row in each, including `PARENT`. Also returns a client, and the
+/// counter of its row lock checks.
 async fn start() -> (LocalKv, Client, Arc<LockCheckCounter>) {
     let local = LocalKv::start(&["d".into(), "m".into()], None);
     let proofs = Arc::new(LockCheckCounter { service: local.service.clone(), count: 0.into() });

@@ -327,7 +327,7 @@ async fn a_spilled_update_does_not_pass_an_earlier_shared_key() {
     large.lock_rows(&[key(1)], &lock).await.unwrap();
 }
 
-/// An `Rpc` that holds back every commit request until it is opened.
+/// An `Rpc` that holds back every commit request until the test lets it through.
 struct GatedRpc {
     service: Service,
     reached: Notify,

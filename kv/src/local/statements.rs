@@ -1,5 +1,5 @@
-//! Tests of the features that the executor relies on: scans of many ranges at once, `OwnChange`, and rows whose key
-//! changes during a lock wait.
+//! Tests of features that the SQL executor relies on: scanning many ranges at once, telling which statement has changed
+//! a row, and following a row whose key changes during a lock wait.
 
 use super::*;
 use crate::{CommitOptions, LockedRow, OnLocked, OwnChange, RowLock, RowLockMode, RowStatus, SpanOptions, Txn};

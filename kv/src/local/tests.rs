@@ -280,8 +280,8 @@ async fn a_row_that_a_leader_grants_anew_was_not_held_all_the_time() {
         label: Bytes::new(),
     };
     holder.lock_rows(&[b("a")], &lock).await.unwrap();
-    // Transaction `queued` joins the lock queue in Raft term 1, and is granted the row in term 3. Another leader may
-    // have granted it the same row in term 2, but that lock must not count as still held.
+    // Transaction `queued` starts to wait in Raft term 1, and gets the row lock in term 3. A check that claims a grant
+    // in term 2, when another store was the leader, must fail.
     let queued = local.client.timestamp().await.unwrap();
     assert!(waits(ask(kv_request::Body::LockRows(claim(queued))).await));
     local.elect_again();

@@ -16,7 +16,7 @@ use crate::codec;
 pub struct WalkSummary {
     /// The prefix of the requested range that was scanned.
     pub range: KeyRange,
-    /// The newest commit timestamp that the scan saw. The returned rows are valid from this timestamp on.
+    /// The highest commit timestamp among the versions that were read. The result is also valid for reads from then on.
     pub newest_ts: Timestamp,
     /// Keys with a lock or with a version above the timestamp, in key order.
     pub changed: Vec<Bytes>,
@@ -66,7 +66,8 @@ impl Reader<'_> {
                 _ => cursor.next()?,
             };
         }
-        // Examine a bounded number of lock records. Rollback records count too, because skipping them costs as much.
+        // Bound the search for locks. Rollback records count towards the limit, because they are as costly to step
+        // over.
         let (locks, rest) = self.locks_where(&range, 4 * most_changed, |_| true)?;
         changed.extend(locks.into_iter().map(|lock| lock.key));
         Ok((rest.is_none() && changed.len() <= most_changed).then(|| WalkSummary {

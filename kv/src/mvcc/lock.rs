@@ -68,12 +68,12 @@ pub struct Lock {
     pub primary: Bytes,
     /// The new value of a put.
     pub value: Bytes,
-    /// Set for an async commit: the transaction's other keys in the primary lock, and an empty list in the other locks.
+    /// Set for an async commit. In the primary lock it lists the transaction's other keys; elsewhere it is empty.
     pub secondaries: Option<Vec<Bytes>>,
     /// Set if a large transaction wrote the lock before its commit, to free the gateway's memory (a spill).
     pub spilled: Option<SpillHistory>,
-    /// Set if the transaction has changed the key of the row that was stored here, or has deleted that row and inserted
-    /// a new one. `kind` alone would show only a plain delete or update.
+    /// Set if the write ends the row that was stored under this key, in a way that `kind` does not show: the row has
+    /// moved to another key, or was deleted and replaced by a new row.
     pub row_end: Option<Box<RowEnd>>,
 }
 

@@ -22,8 +22,8 @@ use super::{
 /// The transactions whose locks do not block a read.
 #[derive(Clone, Debug, Default)]
 pub struct BypassedLocks {
-    /// Set if the reader is a large transaction whose own uncommitted writes are stored as locks. Holds its start
-    /// timestamp, and the sequence number (generation) of the last of those writes that the read sees.
+    /// Set if the reading transaction has stored uncommitted writes as locks, as large transactions do. Holds its start
+    /// timestamp, and the sequence number of the last write that the read may see.
     pub own: Option<(Timestamp, u64)>,
     /// The start timestamps of transactions that are known to commit only above the read's snapshot.
     pub passed: Vec<u64>,
@@ -70,8 +70,8 @@ pub struct LatestState {
     pub newest: Option<NewestWrite>,
     /// The current value; `None` for a key without a row.
     pub value: Option<Bytes>,
-    /// A timestamp after which the row was neither deleted nor given a new key, if one is known. A transaction that has
-    /// waited for a hot row then need not read all versions written during its wait.
+    /// A timestamp since which the key has held the same row: it was only updated, not deleted or moved. `None` if
+    /// unknown. This saves searching the many versions of a hot row for a delete.
     pub same_row_since: Option<Timestamp>,
 }
 
@@ -184,7 +184,8 @@ impl<'a> Reader<'a> {
         Ok((newest, value))
     }
 
-    /// Returns when and how the row that the key had at `ts` was deleted or moved, if it was.
+    /// Finds the first commit after `ts` that deleted the key's row or moved it to another key. Returns that commit's
+    /// timestamp and what it did, or `None` if the row is still there.
     pub fn row_end(&self, key: &[u8], ts: Timestamp) -> Result<Option<(Timestamp, Box<RowEnd>)>, MvccError> {
         if self.known(key).and_then(|latest| latest.same_row_since).is_some_and(|since| since <= ts) {
             return Ok(None);

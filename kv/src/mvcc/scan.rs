@@ -29,8 +29,8 @@ use super::{
 
 /// The number of a key's versions that the cursor steps over before it seeks. A seek costs about as much.
 pub(crate) const STEPS_BEFORE_SEEK: usize = 8;
-/// Maximum rows in a `Window`, a batch that is read before its locks are checked. Opening the lock cursor for it costs
-/// about as much as reading a few rows.
+/// Maximum number of rows that a scan reads before it checks their locks. Each such batch opens a new lock cursor,
+/// which costs about as much as reading a few rows.
 const WINDOW_ROWS: u64 = if cfg!(test) { 2 } else { 512 };
 /// Maximum bytes of rows that are read before their locks are checked, so that they stay in the CPU cache.
 const WINDOW_BYTES: u64 = 64 << 10;
@@ -126,8 +126,8 @@ pub fn scan_page(
         }
         last.clear();
         last.extend_from_slice(next);
-        // If the key just handled is also the window's next row, move past that row. It was either returned or replaced
-        // by the transaction's own write.
+        // Move past the batch's next row if it has this key. The row was either returned, or overridden by the
+        // transaction's own write.
         if key.is_some_and(|key| key == last) {
             window.step();
         }
@@ -143,8 +143,8 @@ struct Window {
     rows: Vec<(usize, usize)>,
     at: usize,
     range: KeyRange,
-    /// The key range that is still to be scanned after this batch, and the key at which a scan that stops here resumes.
-    /// `None` at the end of the scan.
+    /// The key range that is left after this batch, and the boundary key between the two. `None` at the end of the
+    /// scan.
     rest: Option<(KeyRange, Bytes)>,
     /// In a reverse scan, the last key that was examined. It becomes the lower boundary of this batch's range.
     last: Vec<u8>,
@@ -209,9 +209,9 @@ impl Window {
         self.rows.get(self.at).map(|(key_end, end)| &self.bytes[*key_end..*end])
     }
 
-    /// The fast path for a batch of rows without locks: passes them to `row`, and updates the counts `rows` and
-    /// `bytes`. Leaves the last row of the batch, or the row that would reach a limit of `spec`, to the caller, which
-    /// needs its key to resume.
+    /// The fast path for a batch without locks: passes its rows to `row`, and adds them to the counts `rows` and
+    /// `bytes`. Stops before the batch's last row and before any limit of `spec`. The caller handles those cases, which
+    /// need a resume key.
     fn hand_out(
         &mut self,
         spec: ScanSpec,
@@ -249,8 +249,8 @@ struct VersionScanner<'a> {
     visible: bool,
     /// The offset of the value within the version record that was decoded last.
     value_start: usize,
-    /// A copy of the visible value. A reverse scan has moved past a version before it knows that this is the visible
-    /// one.
+    /// In a reverse scan, a copy of the visible value. The cursor moves from old to new versions, so it has already
+    /// passed the visible version when it finds the first one that is too new.
     copy: Vec<u8>,
     seek_to: Vec<u8>,
     visited: usize,
@@ -369,8 +369,8 @@ impl<'a> VersionScanner<'a> {
         Ok(true)
     }
 
-    /// In a reverse scan, finds the current key's visible version by seeking to the read timestamp. For keys with too
-    /// many old versions to step over.
+    /// In a reverse scan, seeks directly to the current key's visible version. Used if the key has too many old
+    /// versions to step over.
     fn find_visible_back(&mut self) -> Result<(), MvccError> {
         self.visible = false;
         self.seek_visible()?;
@@ -483,8 +483,8 @@ impl<'a> LockScanner<'a> {
         Ok(())
     }
 
-    /// Examines the locks up to `key`, or all remaining ones if it is `None`. Returns the first that blocks the read or
-    /// holds a write of the reading transaction. After such a write, the next call continues with the following lock.
+    /// Advances over the locks up to `key`, or over all if it is `None`. Stops at the first lock that blocks the read,
+    /// or that holds a write of the reading transaction itself, and returns it.
     fn up_to(&mut self, key: Option<&[u8]>) -> Result<Option<ScanLockCheck>, MvccError> {
         let mut rollbacks = 0;
         while self.stands {
@@ -573,8 +573,7 @@ mod tests {
         }
     }
 
-    /// A scan over mostly deleted rows must need few calls: each returns all live rows among the `MAX_VISITED` records
-    /// that it examines.
+    /// A scan over mostly deleted rows must not need many pages. Each page should examine a full `MAX_VISITED` records.
     #[test]
     fn few_rows_among_many_deleted_ones_take_few_pages() {
         const KEYS: u32 = 10_000;
@@ -604,7 +603,7 @@ mod tests {
         }
     }
 
-    /// Deleted locks leave engine tombstones. Each page of results must step only over those in its own key range.
+    /// Each page of a scan must search for locks only in its own key range, because tombstones make that search slow.
     #[test]
     fn locks_are_looked_for_among_the_rows_of_the_page_alone() {
         let engine = MemoryEngine::new();

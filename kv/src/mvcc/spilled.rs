@@ -1,9 +1,8 @@
-//! The extra data of a spilled lock: the key's earlier writes, which a savepoint or statement may still need. Pure
+//! The extra data of a *spilled* lock: one that a transaction too large for memory has written before COMMIT. Pure
 //! logic, without I/O.
 //!
-//! A transaction that is too large for its gateway's memory spills its writes as locks. Each write has a generation,
-//! which counts the savepoints and reading statements before it. A lock holds the newest write, and the earlier ones
-//! that are still needed:
+//! Each write carries a *generation*, a counter that grows with each savepoint and statement. The lock holds the key's
+//! newest write, and the earlier ones that a savepoint or a running statement still needs:
 //!
 //! ```text
 //!   generation     1        2    savepoint (mark 2)    3        4    savepoint (mark 4)    5
@@ -11,9 +10,9 @@
 //!   the lock holds a5, and a2, a4 as earlier writes. ROLLBACK TO the first savepoint restores a2.
 //! ```
 //!
-//! No lock is removed before the transaction ends. A key that was first written after a savepoint stays locked, without
-//! a change, when the transaction rolls back to it. Each lock also records the last spill that touched it, so a delayed
-//! request of a rolled-back part is recognised and ignored.
+//! No lock is removed before the transaction ends. If a rollback to a savepoint undoes all writes of a key, the key
+//! stays locked but unchanged. Each lock also records the number of the last request that changed it, so that a delayed
+//! request cannot bring back an undone write.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -92,9 +91,9 @@ impl SpillHistory {
         Some(SpillHistory { spill, generation, earlier })
     }
 
-    /// Drops the key's earlier writes that no savepoint or running statement needs. `marks` has the sorted generations
-    /// (write sequence numbers) of those savepoints and statements. Each needs only the newest write at or below it.
-    /// Returns the bytes of the values that are kept.
+    /// Drops the key's earlier writes that no savepoint or running statement can see, and returns the bytes of the
+    /// remaining values. `marks` is sorted, and has the last write sequence number that each savepoint or statement
+    /// sees.
     pub fn prune(&mut self, marks: &[u64]) -> usize {
         let mut above = self.generation;
         let mut bytes = 0;
@@ -125,9 +124,9 @@ impl Lock {
         seen.map_or(OwnWrite::Unchanged, |earlier| own(earlier.kind, &earlier.value))
     }
 
-    /// Returns this lock without its writes after generation `keep`, for a rollback to a savepoint. `spill` is the
-    /// sequence number of that request. Returns `None` if there is nothing to undo, or if the request is a duplicate or
-    /// arrives late.
+    /// Returns this lock as it is after a rollback to a savepoint: without the writes whose sequence number is above
+    /// `keep`. `spill` is the number of the rollback request. Returns `None` if there is nothing to undo, or if the
+    /// lock has already seen this or a later request.
     pub fn back_to(&self, keep: u64, spill: u64) -> Option<Lock> {
         let spilled = self.spilled.as_ref().filter(|spilled| spilled.generation > keep && spilled.spill < spill)?;
         let mut earlier = spilled.earlier.clone();

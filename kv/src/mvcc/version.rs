@@ -43,14 +43,14 @@ impl<'a> Version<'a> {
         parse().ok_or_else(|| MvccError::corrupt(key, "version record does not decode"))
     }
 
-    /// Returns whether this version has deleted the key's previous row or moved it to another key. Returns `None` if it
-    /// only updates or keeps that row.
+    /// Returns how this version has ended the key's previous row: by a delete, or by a move to another key. Returns
+    /// `None` if the version only updates or locks the row.
     pub fn row_end(&self) -> Option<Box<RowEnd>> {
         row_end::decode(self.row_end).or_else(|| (self.kind == WriteKind::Delete).then(Box::default))
     }
 }
 
-/// Encodes a version record, without the optional `RowEnd` (the note that the previous row was deleted or moved).
+/// Encodes a plain version record, one that does not record the move or replacement of a row (`RowEnd`).
 pub fn record(kind: WriteKind, start_ts: Timestamp, value: &[u8]) -> Bytes {
     record_with_end(kind, start_ts, None, value)
 }

@@ -9,11 +9,10 @@ use raftstore::engine::{Cursor, EngineError, Snapshot};
 use super::scan::STEPS_BEFORE_SEEK;
 use crate::codec;
 
-/// The number of `next` calls that the cursor tries before it seeks, while the requested keys are far apart.
+/// How many `next` calls the cursor tries before a seek, once the requested keys have turned out to be far apart.
 const SPARSE_STEPS: usize = 1;
-/// The length of a cycle, in seeks, for adapting to the distance between keys. For the first three seeks of each cycle,
-/// the cursor tries `STEPS_BEFORE_SEEK` calls of `next` first, and otherwise only `SPARSE_STEPS`. So it notices when
-/// the keys are close together again.
+/// While the requested keys are far apart, the cursor hardly tries `next` before it seeks. Once every this many seeks
+/// it tries harder again (`STEPS_BEFORE_SEEK` calls, for three keys), to notice when the keys get closer.
 const SEEKS_FOR_A_TRIAL: usize = 16;
 
 /// An engine key and its value.
@@ -24,11 +23,10 @@ pub(super) struct VersionCursor<'a> {
     cursor: Box<dyn Cursor + 'a>,
     range: KeyRange,
     stands: bool,
-    /// The target of the last `seek`, if any. The cursor is on the first record at or after it, so it can step forward
-    /// to any later target.
+    /// The target of the last `seek`, if any. A later target at or above it can be reached by stepping forward.
     floor: Option<Vec<u8>>,
-    /// The number of seeks since the cursor last reached a key by several `next` calls instead. A high count means that
-    /// the requested keys are far apart.
+    /// The number of engine seeks since stepping with `next` last paid off. A high count means that the requested keys
+    /// are far apart.
     seeks: usize,
 }
 

@@ -10,9 +10,9 @@
 //! every level, whereas the cache needs only two binary searches. A miss loads a segment around its key, and more of
 //! the same index while memory is spare. The cache is write-through: the engine reports each batch that it writes.
 //!
-//! Scans prune the tombstones that they step over, and an empty segment is merged into the next one. So the head of a
-//! job queue is found at once, however many deleted jobs the engine still stores. Only a read that is older than the
-//! pruned deletions goes to the engine.
+//! Scans remove the tombstones (entries of deleted keys) that they step over, and an empty segment is merged into the
+//! next one. So in a table used as a job queue, the first job is found at once, however many deleted jobs precede it. A
+//! read whose snapshot is older than a removed tombstone uses the engine.
 //!
 //! Invariant: a segment has every key of its range that has a version or a lock in this store's engine, apart from
 //! pruned tombstones and a batch that is being written.
@@ -56,11 +56,11 @@ pub const SHORT_SCAN_ROWS: u64 = 1024;
 /// Once the cache is full, only one in this many misses loads rows into it. So a working set far larger than the cache
 /// costs little more than having no cache.
 const MISSES_FOR_A_FILL: u64 = 32;
-/// A read removes only those tombstones from the cache that are this much older than its timestamp, so that concurrent
-/// statements with slightly older snapshots can still use the cache.
+/// The minimum age of a tombstone (a deleted key's entry) before it is removed from the cache. Reads with snapshots
+/// older than a removed tombstone cannot use that part of the cache.
 const TOMBSTONE_LIFETIME_MS: u64 = 1000;
 
-/// How many cached segments `end_of_gap` examines when it looks for a key at which a scan can return to the cache.
+/// After a cache miss, a scan looks this many segments ahead for a key at which it can return to the cache.
 const SEGMENTS_AHEAD: usize = 4;
 
 /// Bounds of a store's row cache.
@@ -68,7 +68,7 @@ const SEGMENTS_AHEAD: usize = 4;
 pub struct RowCacheLimits {
     /// The cache's memory limit, in bytes. [`RowCache::borrow`] can allow more.
     pub memory_bytes: usize,
-    /// Maximum number of rows in a new segment. A segment that grows to twice as many is truncated.
+    /// Maximum number of rows in a new segment (cached key range). One that grows to twice as many is truncated.
     pub rows: usize,
 }
 
@@ -83,13 +83,14 @@ impl Default for RowCacheLimits {
 pub enum ScanStop {
     /// The range has no more rows.
     End,
-    /// The scan has reached the end of a cached key range, or the callback has refused a row. Call again to continue.
+    /// The scan has reached the end of a cached key range, or the callback has returned `false`. Call again to
+    /// continue.
     Border,
     /// This key is locked, or its cached version is newer than the read. The caller must read it from the engine.
     Unknown(Bytes),
     /// The cached range around this key has many old tombstones. Call [`RowCache::prune`], then continue the scan.
     Tombstones(Bytes),
-    /// The cache does not have the next keys as they were at the read's timestamp.
+    /// The next keys are not cached, or not for a timestamp as old as the read's. The caller must scan the engine.
     Gap,
 }
 
@@ -166,8 +167,8 @@ impl RowCache {
         segment.is_before_end(key).then_some(segment)
     }
 
-    /// Returns the newest state of a key, or `None` if the key is locked, is not cached, or may have a pruned
-    /// tombstone.
+    /// Returns the newest state of a key, or `None` if the key is locked or the cache does not know it. A key without
+    /// an entry is unknown if entries of deleted keys were removed from its range.
     pub fn latest(&self, key: &[u8]) -> Option<LatestState> {
         self.holding(key)?.latest(key)
     }
@@ -182,7 +183,8 @@ impl RowCache {
         self.segments_of(keys).map(move |(key, segment)| segment?.value_at(key, ts))
     }
 
-    /// Pairs each key with its segment. Consecutive keys in one segment need only one search.
+    /// Pairs each key with the segment (cached key range) that holds it. Consecutive keys in one segment share a
+    /// search.
     fn segments_of<'k>(&self, keys: &'k [Bytes]) -> impl Iterator<Item = (&'k Bytes, Option<&Segment>)> {
         let mut last: Option<&Segment> = None;
         keys.chunks(PREFETCH_KEYS).flat_map(move |keys| {
@@ -195,9 +197,9 @@ impl RowCache {
         })
     }
 
-    /// Passes the cached rows of `rest` that are visible at `ts` to `accept`, until it returns false. Removes the
-    /// scanned part from `rest`, unless the result is `End`. Reads at most one segment per call, because writers wait
-    /// for the cache's lock meanwhile.
+    /// Scans the cached rows of `rest` at `ts`, and passes them to `accept` until it returns false. Unless the result
+    /// is `End`, shrinks `rest` to the part that is left. One call reads at most one segment (cached key range), so
+    /// that it blocks writers only briefly.
     pub fn scan(
         &self,
         rest: &mut KeyRange,
@@ -209,9 +211,9 @@ impl RowCache {
         segment.map_or(ScanStop::Gap, |segment| segment.scan(rest, (ts, self.pruning(ts)), reverse, accept))
     }
 
-    /// Returns a key in `rest` at which a scan that got [`ScanStop::Gap`] should switch from the engine back to the
-    /// cache. It is the first key of a run of deleted rows: the cache skips these at once, whereas the engine would
-    /// step over each.
+    /// For a scan that has fallen back to the engine, returns the key in `rest` at which to return to the cache, if
+    /// any. That is where a stretch of deleted rows begins: the cache skips them at once, whereas the engine steps over
+    /// each.
     pub fn end_of_gap(&self, rest: &KeyRange, ts: Timestamp, reverse: bool) -> Option<Bytes> {
         let inside = |(_, segment): (&SegmentStart, &Segment)| {
             segment.first_pruned(ts, reverse).filter(|key| **key > rest.start && rest.contains(key)).cloned()
@@ -277,8 +279,8 @@ impl RowCache {
         !is_full || self.misses_while_full.fetch_add(1, Ordering::Relaxed).is_multiple_of(MISSES_FOR_A_FILL)
     }
 
-    /// Starts a *watch* before keys from `start` on are loaded into the cache: it records the writes that the load may
-    /// miss. Returns the watch's id, and the uncached range from `start` to the next segment.
+    /// Starts to record the writes to keys from `start` on, before those keys are loaded into the cache. The load's
+    /// snapshot may miss these writes. Returns the recording's id, and the uncached range that begins at `start`.
     pub fn watch(&mut self, start: Bytes) -> (u64, KeyRange) {
         let next = self.segments.range::<[u8], _>(from(&start)).next().map(|(_, next)| next.range.start.clone());
         self.last_watch += 1;
@@ -286,9 +288,11 @@ impl RowCache {
         (self.last_watch, KeyRange::new(start, next.unwrap_or_default()))
     }
 
-    /// Adds a newly loaded segment (a key range with its rows) to the cache. `watch` is the id under which concurrent
-    /// writes were recorded, and the segment is cut off at the first key that they touched. Tombstones much older than
-    /// `read_ts` are left out. Returns the end of the cached range, or `None` if nothing was cached.
+    /// Adds a newly loaded segment (a key range with its rows) to the cache. Returns the end of the cached range, or
+    /// `None` if nothing was cached.
+    ///
+    /// The segment is cut off at the first key that was written during the load, as recorded under the id `watch`. Keys
+    /// that were deleted long before `read_ts` are left out.
     pub fn offer(&mut self, watch: u64, segment: Option<Segment>, read_ts: Timestamp) -> Option<Bytes> {
         let (watch, mut segment) = (self.watches.remove(&watch)?, segment?);
         match watch.first_written.filter(|key| segment.is_before_end(key)) {

@@ -26,8 +26,7 @@ pub(super) const PREFETCH_KEYS: usize = 16;
 /// Memory overhead of a segment, in addition to its rows.
 const OVERHEAD_BYTES: usize = 2 * size_of::<Segment>() + 64;
 
-/// The cached metadata of one key's newest version. It is kept small, because it already takes more memory than the key
-/// and value of a typical index entry.
+/// The cached metadata of one key's newest version. Keep it small: it is already larger than a typical index entry.
 #[derive(Clone, Copy, Default)]
 struct Row {
     /// The commit timestamp of the newest version; zero if there is none.
@@ -38,8 +37,7 @@ struct Row {
     key_len: u32,
     /// The length of the value, at most [`LARGEST_VALUE_BYTES`].
     value_len: u16,
-    /// The length of the period before `commit_ts` in which the row was neither deleted nor given a new key, in
-    /// milliseconds. Zero if unknown.
+    /// For how many milliseconds before `commit_ts` the row was only updated, not deleted or moved. Zero if unknown.
     unbroken_ms: u16,
     /// Whether the newest version is a put, a delete, or no change. `None` if the key has no version, and is cached
     /// only because it was locked.
@@ -98,11 +96,10 @@ fn head(key: &[u8], from: usize) -> u32 {
     (from..from + 4).fold(0, |head, at| head << 8 | u32::from(key.get(at).copied().unwrap_or(0)))
 }
 
-/// Brings the rows of keys in different segments into the processor's cache.
+/// Prefetches the cached rows of a group of keys into the CPU cache, if they lie in different segments.
 ///
-/// A search misses that cache three times in a row: at the abbreviated keys, the row and the record. Taking each step
-/// for all keys before the next lets these misses overlap (group prefetching; Chen, Ailamaki, Gibbons and Mowry, ICDE
-/// 2004).
+/// A lookup has three dependent CPU cache misses: in `heads`, in `rows` and in `records`. Doing each step for all keys
+/// before the next step lets the misses overlap (group prefetching; Chen, Ailamaki, Gibbons and Mowry, ICDE 2004).
 pub(super) fn prefetch(group: &[(&Bytes, Option<&Segment>)]) {
     let [(_, Some(first)), _, .., (_, Some(last))] = group else { return };
     if std::ptr::eq(*first, *last) {
@@ -130,7 +127,7 @@ pub(super) struct TombstonePruning {
     pub least_rows: usize,
 }
 
-/// A cached key range with the newest version of all its keys, except tombstones that were pruned to save scan time.
+/// One key range of the row cache, with the newest version of each key. Keys deleted long ago may be left out.
 pub struct Segment {
     pub(super) range: KeyRange,
     rows: Vec<Row>,
@@ -150,8 +147,8 @@ pub struct Segment {
 }
 
 impl Segment {
-    /// Chooses the start key of a new segment, so that the missed key, which is the end of `gap`, falls about in its
-    /// middle. If segments always started at the missed key, caching a small gap could take several misses.
+    /// Returns the key in the uncached range `gap` at which to start a new segment. `gap` ends at the key that a read
+    /// has missed. The result is about half a segment before that key, so that its neighbours on both sides get cached.
     pub fn start_in(snapshot: &dyn Snapshot, gap: &KeyRange, most_rows: usize) -> Result<Bytes, MvccError> {
         let mut cursor = snapshot.cursor(Cf::Data, &gap.start, &gap.end);
         let (mut start, mut records, mut bytes, mut stands) = (gap.end.to_vec(), 0, 0, cursor.seek_to_last()?);
@@ -254,8 +251,8 @@ impl Segment {
         }
     }
 
-    /// Removes the tombstones older than `before`, if there are at least `least_rows`. Raises `horizon`, so that reads
-    /// from before those deletions no longer use the segment.
+    /// Removes the entries of keys that were deleted before `before`, if there are at least `least_rows` of them.
+    /// Afterwards, reads with snapshots from before those deletes cannot use the segment.
     pub(super) fn prune(&mut self, TombstonePruning { before, least_rows }: TombstonePruning) {
         let tombstones = || self.rows.iter().filter(|row| row.is_tombstone_before(before));
         if tombstones().count() < least_rows {
@@ -275,8 +272,8 @@ impl Segment {
         self.pruned = all.reduce(|(a, b), (c, d)| (a.min(c), b.max(d))).map(Box::new);
     }
 
-    /// Returns the first key, in scan order, whose tombstone was removed from this segment to save scan time. Returns
-    /// `None` if there is none, or if a read at `ts` is too old to use the segment.
+    /// Returns the first key, in scan order, of the deleted keys that were dropped from this segment. Returns `None` if
+    /// there is none, or if `ts` is too old for the segment to serve.
     pub(super) fn first_pruned(&self, ts: Timestamp, reverse: bool) -> Option<&Bytes> {
         let (lowest, highest) = self.pruned.as_deref().filter(|_| ts >= self.horizon)?;
         Some(if reverse { highest } else { lowest })
@@ -402,9 +399,8 @@ impl Segment {
         is_known.then(|| row.value(&self.records).map(Bytes::copy_from_slice))
     }
 
-    /// Returns a timestamp after which the key of `row` has not changed. If the key has no cached version, its
-    /// tombstone may have been removed from the segment. The result is then `horizon`, the newest of the removed
-    /// tombstones.
+    /// Returns a timestamp after which the key of `row` has not changed. A key without a cached version may be a
+    /// deleted key whose entry was dropped. For such a key, this returns the time of the newest dropped delete.
     fn unchanged_since(&self, row: &Row) -> Timestamp {
         if row.kind.is_some() { row.commit_ts } else { self.horizon }
     }

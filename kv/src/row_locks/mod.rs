@@ -11,19 +11,18 @@
 //!   row a   [T1 UPDATE]  T2 NO KEY UPDATE  T3 SHARE      T2 waits for T1, T3 for T2 (and so for T1)
 //! ```
 //!
-//! Three modes are FlareDB's own. NO KEY WRITE and KEY WRITE are NO KEY UPDATE and UPDATE by a transaction that writes
-//! the row; KEY WRITE inserts, deletes or changes the key. PROBE is no lock: it only waits for those two modes, as
-//! PostgreSQL's check of a unique key waits for writers and not for lockers.
+//! Three modes are FlareDB's own. NO KEY WRITE is NO KEY UPDATE taken in order to update the row. KEY WRITE is UPDATE
+//! taken in order to insert or delete the row, or to change its key. PROBE takes no lock, and only waits for these two
+//! modes: as in PostgreSQL, a uniqueness check waits for writers but not for mere lockers.
 //!
 //! Row locks live only in the leader's memory. That is safe because they are never trusted alone. A prewrite checks
 //! that nothing was committed under its key since the lock's owner read it, and a lock without a write is checked again
 //! at commit ([`RowLocks::holds`]). Locks lost in a leader change only cost their owners a serialization failure
 //! (40001).
 //!
-//! So an entry belongs to a [`LockScope`], a region and a term, and is void in any other term of that region. Entries
-//! survive a split, and can still be verified if this store is the new region's first leader. A waiter stays queued
-//! into the same store's next term, and may then be granted a row that another leader had granted it in between. A
-//! check therefore names the term of the grant that the owner received.
+//! A lock is therefore valid only in the region and Raft term in which it was granted (its [`LockScope`]). It survives
+//! a split, and can still be verified if this store is the new region's first leader. A check names the term of the
+//! grant, so that a lock that was lost and granted again in a later term does not pass.
 //!
 //! An owner loses all its locks at its expiry time, unless a request or [`RowLocks::keep`] extends it. There is no
 //! timer: expired locks are removed when a later request finds them.
@@ -50,11 +49,11 @@ const SWEEP: std::time::Duration = std::time::Duration::from_secs(10);
 /// A row with more holders and waiters than this is checked for expired transactions only once per `CROWD_REFRESH`, not
 /// at every lock request.
 const CROWD: usize = 32;
-/// The interval between checks of a row with many waiters for expired transactions. Each waiter polls the row often.
+/// How often a contended row is checked for expired transactions. Checking at every waiter's poll would be costly.
 const CROWD_REFRESH: std::time::Duration = std::time::Duration::from_millis(100);
 
-/// The number of recent region splits that a store remembers. A row lock cannot be verified if its region was split
-/// after the grant and that split is forgotten.
+/// How many recent region splits a store remembers. If a split is forgotten, row locks granted before it can no longer
+/// be verified in the new region.
 const MAX_SPLITS: usize = 4096;
 
 /// The region and leader term in which a lock is valid.
@@ -89,22 +88,22 @@ pub struct LockRequest {
     pub until: Instant,
     /// The statement text, for lock listings and deadlock reports.
     pub label: Bytes,
-    /// The start timestamp of the same session's second transaction, or zero if it has none. That transaction cannot
-    /// release its locks while this request waits, which deadlock detection must know.
+    /// The start timestamp of the same session's other transaction (SQL or advisory locks), or zero. Deadlock detection
+    /// needs it, because that transaction cannot release its locks while this request waits.
     pub twin: Timestamp,
     /// How many lock downgrades the transaction has sent so far. If one of those arrives after this request, it is
     /// ignored ([`RowLocks::downgrade`]).
     pub downgrades: u64,
 }
 
-/// The details that deadlock detection needs about a transaction that waits for other transactions to end
-/// (`RowLocks::wait_behind`). The fields are as in [`LockRequest`].
+/// Describes a waiting transaction to deadlock detection, for a wait that is not for a row lock but for other
+/// transactions to end (`RowLocks::wait_behind`).
 #[derive(Clone, Debug, Default)]
 pub struct Waiter {
     /// The text of the waiting statement.
     pub label: Bytes,
-    /// The start timestamp of the same session's second transaction, which is blocked during this wait; zero if it has
-    /// none.
+    /// The start timestamp of the same session's other transaction (SQL or advisory locks), or zero. It is blocked
+    /// during this wait too.
     pub twin: Timestamp,
 }
 
@@ -150,21 +149,21 @@ struct LockHolder {
 struct Owner {
     until: Instant,
     label: Bytes,
-    /// The start timestamp of the same session's second transaction, which is blocked while the owner waits; zero if it
-    /// has none.
+    /// The start timestamp of the same session's other transaction (SQL or advisory locks), or zero. It is blocked
+    /// whenever this transaction waits.
     twin: Timestamp,
-    /// How many lock downgrades the owner had sent before its latest lock request ([`LockRequest::downgrades`]). If one
-    /// of those arrives late, it is ignored, so that it cannot weaken the newer lock.
+    /// How many lock downgrades the transaction had sent before its latest lock request. If one of these downgrades
+    /// arrives late, the store ignores it, so that it cannot weaken the newer lock.
     downgrades: u64,
     /// The rows that the owner holds or waits for.
     keys: HashSet<Bytes>,
-    /// Set while the owner waits for other transactions to end, and not for a row lock (`wait_behind`). Holds the key
-    /// of a row that it has locked, and the start timestamps of those transactions.
+    /// Set while the transaction waits for other transactions to end, instead of for a row lock. Holds the locked row
+    /// for which the wait is reported, and the start timestamps of the awaited transactions.
     behind: Option<(Bytes, Vec<Timestamp>)>,
 }
 
 impl Owner {
-    /// Creates an owner without rows that expires at `until`.
+    /// Creates the entry of a transaction that has no locks yet. It expires at `until`.
     fn until(until: Instant) -> Self {
         Owner { until, label: Bytes::new(), twin: Timestamp::ZERO, downgrades: 0, keys: HashSet::new(), behind: None }
     }
@@ -203,8 +202,8 @@ fn queues_behind(earlier: RowLockMode, wanted: RowLockMode) -> bool {
 }
 
 impl RowLocks {
-    /// Requests a row lock, or repeats a request that is still waiting. If this removes expired locks and so grants
-    /// other transactions' requests, adds those to `grants`.
+    /// Requests a row lock, or repeats a request that is still waiting. This also removes expired locks, which may
+    /// unblock other transactions. Their granted requests are added to `grants`.
     pub fn claim(
         &mut self,
         key: &Bytes,
@@ -242,9 +241,9 @@ impl RowLocks {
             .collect()
     }
 
-    /// Hands the row lock from `claimant` to `holder`, which turns out to have a prewritten lock on the row. `claimant`
-    /// returns to the front of the queue, where deadlock detection sees its wait. The new lock expires at `until`
-    /// unless it is renewed.
+    /// Takes the row lock away from `claimant` and gives it to `holder`, a transaction that turns out to have
+    /// prewritten the row. `claimant` goes back to the front of the queue, so that deadlock detection sees it waiting.
+    /// The lock expires at `until` unless `holder` renews it.
     pub fn yield_to(&mut self, holder: Timestamp, key: &Bytes, claimant: Timestamp, until: Instant) {
         let Some(row) = self.rows.get_mut(key) else { return };
         if row.holders.iter().any(|part| part.owner == holder) {
@@ -276,9 +275,9 @@ impl RowLocks {
         grants
     }
 
-    /// Weakens the owner's locks on `keys` to `mode`, and cancels its waits for them. `number` is the sequence number
-    /// of this downgrade in the transaction, from 1. If a later lock request has overtaken it, it is ignored, because
-    /// the owner may rely on the stronger mode again.
+    /// Weakens the owner's locks on `keys` to `mode`, and cancels its waits for them. `number` counts the transaction's
+    /// downgrades, from 1. A downgrade that arrives after a later lock request is ignored, because the transaction may
+    /// need the stronger mode again.
     pub fn downgrade(&mut self, owner: Timestamp, keys: &[Bytes], mode: RowLockMode, number: u64) -> Vec<Grant> {
         let mut grants = Vec::new();
         if self.owners.get(&owner).is_none_or(|entry| entry.downgrades >= number) {
@@ -350,8 +349,8 @@ impl RowLocks {
         grants
     }
 
-    /// Releases all locks of an expired owner. A late keep-alive cannot revive them, because others may have written
-    /// the rows.
+    /// Releases all locks of the transaction `owner` if they have expired. A late keep-alive must not revive them,
+    /// because other transactions may have written the rows since.
     fn bury(&mut self, owner: Timestamp, now: Instant, grants: &mut Vec<Grant>) {
         let dead = self.owners.get(&owner).filter(|entry| entry.until <= now);
         if let Some(keys) = dead.map(|entry| BTreeSet::from_iter(entry.keys.iter().cloned())) {
@@ -389,8 +388,8 @@ impl RowLocks {
         self.rows.get(key).is_some_and(|row| row.holders.iter().any(held)) && self.is_alive(owner, now)
     }
 
-    /// Records that this store has split the region `child` off `parent`, which it leads. `child.term` is the first
-    /// term in which the new region can have a leader.
+    /// Records that the region `child` was split off `parent`, which this store leads. `child.term` is the term of the
+    /// new region's first leader.
     pub fn split(&mut self, parent: LockScope, child: LockScope) {
         if self.splits.len() == MAX_SPLITS {
             self.splits.pop_front();
@@ -398,9 +397,8 @@ impl RowLocks {
         self.splits.push_back((parent, child));
     }
 
-    /// Returns whether row locks granted in the region and term `granted` are still valid in the region and term
-    /// `present`. That is so if the two are equal, or if this store has split `present` off `granted`, in one or more
-    /// steps.
+    /// Returns whether row locks are still valid in `present`, a region and term, if they were granted in `granted`.
+    /// They are if the two are equal, or if `present` descends from `granted` only through splits on this store.
     pub fn continues(&self, granted: LockScope, mut present: LockScope) -> bool {
         let mut splits = self.splits.iter().rev();
         while present != granted {
@@ -424,8 +422,8 @@ impl RowLocks {
         self.owners.get(&owner).is_some_and(|entry| entry.until > now)
     }
 
-    /// Removes a row's expired holders and waiters. If the current region and term `place` is given, also removes the
-    /// holders from other Raft terms, and carries the waiters over into the current term.
+    /// Removes a row's expired holders and waiters. If `place` gives the current region and Raft term, this also
+    /// removes the locks granted in other terms. Waiters from other terms stay queued.
     fn refresh(&mut self, key: &Bytes, place: Option<LockScope>, now: Instant, grants: &mut Vec<Grant>) {
         let Some(row) = self.rows.get_mut(key) else { return };
         let stale = |part: &&LockHolder| place.is_some_and(|place| part.is_stale(place));
@@ -482,8 +480,8 @@ impl RowLocks {
         }
     }
 
-    /// Removes expired owners, at most once per `SWEEP`. Otherwise rows that are never requested again would stay
-    /// forever, for example after the store has lost the region's leadership.
+    /// Removes the locks of all expired transactions, at most once per `SWEEP`. Otherwise a lock on a row that is never
+    /// requested again would stay forever, for example after the store has lost the region's leadership.
     pub fn sweep(&mut self, now: Instant) {
         if now.since(self.swept) < SWEEP {
             return;
@@ -491,8 +489,8 @@ impl RowLocks {
         self.swept = now;
         let dead = |entry: &&Owner| entry.until <= now;
         let keys: BTreeSet<Bytes> = self.owners.values().filter(dead).flat_map(|entry| entry.keys.clone()).collect();
-        // Skip rows that have a live waiter: this sweep could grant it the lock, but cannot wake it. That waiter's next
-        // request removes the expired locks.
+        // Skip rows that have a live waiter, because this sweep has no way to wake it. The waiter's next poll removes
+        // the expired locks instead.
         let waited_for = |key: &Bytes| {
             self.rows.get(key).is_some_and(|row| row.queue.iter().any(|part| self.is_alive(part.owner, now)))
         };
@@ -503,8 +501,8 @@ impl RowLocks {
 }
 
 impl LockHolder {
-    /// Returns whether the lock is void because it was granted in the same region as `place`, but in another Raft term.
-    /// A lock from a different region stays valid: a split or merge has only put its row into a new region.
+    /// Returns whether the lock is from another Raft term of the current region `place`, and therefore void. Terms of
+    /// different regions cannot be compared, so a lock from before a split or merge does not count as stale.
     fn is_stale(&self, place: LockScope) -> bool {
         self.place.region == place.region && self.place.term != place.term
     }

@@ -35,11 +35,11 @@ impl LockPack {
 }
 
 impl RowLocks {
-    /// Replaces the owner's shared locks on the sorted `keys` by a compact `LockPack`, and locks the key `anchor` to
-    /// represent it. Idempotent.
+    /// Replaces the owner's shared locks on the sorted `keys` by one compact `LockPack`. An ordinary lock on the
+    /// synthetic key `anchor` then stands for all of them. Idempotent.
     ///
-    /// Returns `false` and changes nothing if the limits on packs are reached, or if a key is not held in `mode` under
-    /// the region and term `place`.
+    /// All keys must be locked in `mode`, and granted in the region and term `place`. If not, or if the store has no
+    /// room for another pack, returns `false` and changes nothing.
     pub fn pack(
         &mut self,
         owner: Timestamp,
@@ -68,8 +68,8 @@ impl RowLocks {
         self.owners.entry(owner).and_modify(|entry| _ = entry.keys.insert(anchor.clone()));
         self.packs.push(LockPack { owner, mode, anchor, range, hashes });
         for key in keys {
-            // Remove the row's waiters from its queue. Otherwise the release of the single row locks below would grant
-            // them the row. They repeat their requests, and then wait for the new `LockPack`.
+            // Drop the row's waiters, or releasing the individual locks below would grant them the row. They will
+            // repeat their requests, and then wait for the pack.
             let queue = self.rows.get_mut(key).map(|row| std::mem::take(&mut row.queue)).unwrap_or_default();
             queue.iter().for_each(|waiter| drop(self.give_up(waiter.owner, key)));
         }

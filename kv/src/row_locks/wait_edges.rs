@@ -15,7 +15,7 @@ pub struct WaitEdge {
     pub waiter: Timestamp,
     /// The transaction that is waited for: it holds the row, or is ahead in its queue.
     pub holder: Timestamp,
-    /// The key of the row that is waited for. Empty for the artificial waits between two transactions of one client
+    /// The key of the row that is waited for. Empty if the edge only links two transactions of the same session
     /// ([`RowLocks::reported`]).
     pub key: Bytes,
     /// The text of the waiting statement, for deadlock reports.
@@ -59,8 +59,8 @@ impl RowLocks {
 
     /// Returns the edges of the wait-for graph for all waiters.
     ///
-    /// Redundant edges are left out. If an earlier request in the queue is at least as strong as a waiter's, the waiter
-    /// needs no edges to anything ahead of that request, which already waits for all of it.
+    /// Transitive edges are left out. For example, if T3 queues behind T2 and T2 requests a mode at least as strong, T3
+    /// gets an edge to T2 but none to the row's holders.
     pub fn waits(&self) -> Vec<WaitEdge> {
         let mut waits = self.waits_behind();
         for (key, row) in first_in_key_order(self.rows.iter().filter(|(_, row)| !row.queue.is_empty()), usize::MAX) {
@@ -97,10 +97,10 @@ impl RowLocks {
         waits
     }
 
-    /// Returns the waits to report to the deadlock detector. `asks` tells whether a waiter still has an active request.
-    /// Other waiters are left out, because a cycle through an abandoned queue entry is no deadlock.
+    /// Returns the waits to report to the deadlock detector. Only waiters for which `asks` returns true, because they
+    /// are still polling, are included: an abandoned queue entry cannot be part of a deadlock.
     ///
-    /// If a waiter's session has a second transaction, that one is blocked too, and gets an edge to the waiter.
+    /// If a waiter's session has another open transaction, an edge from that transaction to the waiter is added.
     pub fn reported(&self, asks: impl Fn(Timestamp, &Bytes) -> bool) -> Vec<WaitEdge> {
         let mut waits = self.waits();
         waits.retain(|wait| asks(wait.waiter, &wait.key));

@@ -21,7 +21,7 @@ use crate::{
     planted::Planted,
 };
 
-/// Collects the writes to a range while a scan builds its block. Ends when dropped.
+/// Records the writes to a key range while a scan builds a column block for it. Dropping it stops the recording.
 pub(super) struct Watch<'a> {
     cache: &'a Mutex<BlockCache>,
     id: u64,
@@ -67,8 +67,8 @@ impl Call<'_> {
         Ok(Reply { chunk: None, ..self.page_through_blocks(watch, &snapshot, range, request) })
     }
 
-    /// Returns the first page of scan results for `range`. If `watch` is set, the scan is one that can use the cache of
-    /// column blocks, and tries that first. Otherwise it reads the engine.
+    /// Returns the first page of scan results for `range`. Tries the cache of column blocks first, and otherwise reads
+    /// the engine. `watch` is `None` if the scan cannot use that cache.
     pub(super) fn page_through_blocks(
         &self,
         watch: Option<Watch<'_>>,
@@ -78,7 +78,8 @@ impl Call<'_> {
     ) -> Reply {
         match watch.map_or(Ok(None), |watch| self.block_page(&watch, snapshot, range, request)) {
             Ok(Some(page)) => page,
-            // Fall back to the row store: the block may have failed to decode a column that the request does not need.
+            // Fall back to the engine, even after a decoding error. That may be in a column that this request does not
+            // need.
             Ok(None) | Err(MvccError::Pushdown(_)) => self.page(snapshot, range, request),
             Err(fault) => scan_refused(fault.into()),
         }
@@ -110,9 +111,8 @@ impl Call<'_> {
             BlockLookup::Block(block, changed) => {
                 match scan.widen(&block.spec, &request.pushdown).map_err(MvccError::Pushdown)? {
                     Some(wider) => {
-                        // The cached block cannot serve this scan, so rebuild it. Limit it to the region's current
-                        // range,
-                        // which may have been split since the block was built.
+                        // The cached block lacks something that this scan needs, so rebuild it. The region may have
+                        // been split since the block was built, so clip the block to the region.
                         let own = block.range.intersect(&snapshot.region.range).unwrap_or_else(|| range.clone());
                         Block::build(&read, &own, wider, limits)?.map(offer)
                     }

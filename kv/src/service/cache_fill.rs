@@ -4,9 +4,9 @@
 //!   read ── miss ──► queue ──► one blocking task ──► read-ahead in the index, then the segments of the missed keys
 //! ```
 //!
-//! Loading one segment (a cached key range) costs as much as ten uncached reads, so no request waits for it. Loading in
-//! key order is far cheaper per row than loading miss by miss. So while memory is spare, each miss also reads ahead
-//! several segments, like InnoDB's read-ahead of an extent.
+//! The cache is loaded in segments (small key ranges). Loading one costs as much as ten uncached reads, so no request
+//! waits for it. Loading in key order is far cheaper per row than loading after each miss. So while the cache has spare
+//! memory, each miss also reads ahead several segments, like InnoDB's read-ahead.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -26,8 +26,8 @@ const MAX_QUEUED: usize = 64;
 pub(super) const MISSES_OF_A_REQUEST: usize = 4;
 /// The number of row cache segments that are read ahead for one miss: about a millisecond of work.
 const READ_AHEAD_SEGMENTS: usize = 32;
-/// Maximum number of row cache segments loaded for one miss. It is large enough to cache all the deleted rows that one
-/// scan request may have stepped over.
+/// Maximum number of segments (key ranges) that one miss loads into the row cache. It is high because a scan may have
+/// stepped over very many deleted rows, and all of them should be cached.
 const MAX_SEGMENTS: usize = 2048;
 
 /// Keys that a read has not found in the row cache.
@@ -35,7 +35,7 @@ struct CacheMiss {
     target: Target,
     first: Bytes,
     last: Bytes,
-    /// The timestamp of the scan that missed, or zero for a point read. Much older tombstones are not cached.
+    /// The timestamp of the scan that missed, or zero for a point read. Keys deleted long before it are not cached.
     read_ts: Timestamp,
 }
 
@@ -48,8 +48,8 @@ pub(super) struct FillQueue {
 }
 
 impl Call<'_> {
-    /// After a point read, queues those of its keys that are not in the row cache for loading. Each key comes with the
-    /// length of its value (0 if it has no row), because large values are not cached.
+    /// Queues the rows of a point read for loading into the row cache, unless they are cached or too large. `rows` has
+    /// each key with the length of its value.
     pub(super) fn cache_rows<'r>(&self, rows: impl Iterator<Item = (&'r Bytes, usize)>) {
         let small = rows.filter(|(_, bytes)| *bytes <= LARGEST_VALUE_BYTES);
         small.take(MISSES_OF_A_REQUEST).for_each(|(key, _)| self.cache_span(key, key, Timestamp::ZERO));

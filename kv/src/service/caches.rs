@@ -77,8 +77,8 @@ fn extent(ops: &[WriteOp]) -> Option<(&[u8], &[u8])> {
 pub(super) type CachedValues = Vec<Option<Option<Bytes>>>;
 
 impl Call<'_> {
-    /// Returns the row cache's values of `keys` at `ts`. They are only current if the caller has called `announce_read`
-    /// and checked the leader lease before.
+    /// Looks up `keys` at `ts` in the row cache. The caller must first wait for in-flight writes (`announce_read`) and
+    /// check the leader lease, or the values may be stale.
     pub(super) fn cached_values(&self, keys: &[Bytes], ts: Timestamp) -> CachedValues {
         let ts = if self.inner.plant.has(Planted::CachedFromTheFuture) { Timestamp::MAX } else { ts };
         self.inner.caches.rows.read().values_at(keys, ts).collect()

@@ -8,8 +8,9 @@
 //!   a write of an earlier process    ─► latches ─► later boot id recorded? refused
 //! ```
 //!
-//! After that response, this store evaluates no write of the earlier process. If this store restarts later, it has no
-//! connection to that process. Entries that another leader left in the log are applied before any read.
+//! After that response, this store executes no write of the earlier process. The boot ids need not be persisted: if
+//! this store restarts, it has no connection to that process any more. Writes that are already in the Raft log are
+//! applied before any read.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -37,8 +38,8 @@ impl From<&RequestHeader> for Caller {
 struct State {
     /// The latest boot id that each store has announced.
     latest: BTreeMap<u64, u64>,
-    /// For each calling process, the number of its writes that hold latches. An entry stays, even at 0, until a later
-    /// process replaces that one.
+    /// For each calling process, the number of its writes that hold latches. Entries are removed only when the caller's
+    /// node has restarted.
     writing: BTreeMap<Caller, usize>,
 }
 
@@ -48,15 +49,15 @@ impl State {
     }
 }
 
-/// Tracks the running writes of each process, and the processes whose writes are refused.
+/// Counts the running writes of each calling process, and refuses writes from processes that have ended.
 #[derive(Default)]
 pub(super) struct Callers {
     state: Mutex<State>,
     ended: Notify,
 }
 
-/// Counts a write as running on behalf of its calling process. It is held from when the write has its latches until the
-/// write can no longer be executed.
+/// Counts one write as running for the process that sent it. The guard is created once the write has its latches, and
+/// dropped once the write is applied or has failed for good.
 pub(super) struct WriteGuard {
     callers: Arc<Callers>,
     caller: Caller,
@@ -73,8 +74,7 @@ impl Callers {
         Some(WriteGuard { callers: self.clone(), caller })
     }
 
-    /// Records that `caller` has replaced the earlier processes of its store, and waits until their writes on this
-    /// store have finished.
+    /// Records that the node of `caller` has restarted, and waits for the running writes of its earlier processes.
     async fn outlived(&self, caller: Caller) {
         let latest = {
             let mut state = self.state.lock();
@@ -116,7 +116,8 @@ impl Drop for WriteGuard {
 }
 
 impl Call<'_> {
-    /// Records that the caller's process has replaced its store's earlier ones, and waits for their running writes.
+    /// Handles a restarted node's announcement: refuses new writes of its earlier processes, and waits for running
+    /// ones.
     pub(super) async fn outlive(&self) -> Result<Reply, RegionError> {
         self.within("waiting for writes of earlier processes", self.inner.callers.outlived(self.caller)).await?;
         Ok(reply(Body::Outlive(OutliveResponse {})))

@@ -6,10 +6,10 @@
 //!   follower  (R, i) ─► has it applied i? ─► serves reads at or below R, without max_ts and without the leader
 //! ```
 //!
-//! Publishing R amounts to reading the whole region at R in advance, so it is correct for the same reasons as any read.
-//! Stored locks need not hold R back. Every commit at or below R has its version or its lock at index i, and a read
-//! that finds such a lock is sent to the leader to resolve it. A later lock takes its commit timestamp from PD or from
-//! `max_ts`, above R. So a long transaction delays only reads of its own keys, not its whole region.
+//! Publishing R is like reading the whole region at R in advance, so it is correct for the same reasons as any read.
+//! Stored locks need not hold R back. A transaction that commits at or below R has a version or a lock at index i, and
+//! a follower sends reads that find a lock to the leader. A transaction that locks later commits above R. So a long
+//! transaction delays only reads of its own keys, not of its whole region.
 //!
 //! A new leader need not know R: before its first 1PC it takes a timestamp from PD, which is above R. Every replica
 //! checks the safe point itself, as always after taking its snapshot.
@@ -109,8 +109,8 @@ impl Call<'_> {
         }
     }
 
-    /// Returns this replica's newest version of `key`. Reports the key as absent if it is locked, or the store has no
-    /// usable replica.
+    /// Returns this replica's newest version of `key`, which may be stale. Returns no row if the key is locked or the
+    /// store has no usable replica; the client then asks the leader.
     pub(super) fn get_speculative(&self, key: &Bytes) -> Result<Reply, RegionError> {
         let mut response = GetResponse::default();
         if let Some(snapshot) = self.inner.store.past_snapshot(&self.target, Timestamp::ZERO) {
@@ -168,8 +168,8 @@ impl Call<'_> {
         self.for_the_leader()
     }
 
-    /// Handles a follower read that only the leader can serve. Returns `None` if this store may be the leader, and
-    /// otherwise fails with the region error that redirects the client.
+    /// Called when a read cannot be served as a follower read. If this store may be the leader, returns `None`, and the
+    /// caller serves a normal leader read. Otherwise fails with the region error that redirects the client.
     pub(super) fn for_the_leader(&self) -> Result<Option<Reply>, RegionError> {
         match self.inner.store.try_snapshot(&self.target) {
             Some(Err(error)) => Err(error),

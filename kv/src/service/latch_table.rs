@@ -36,7 +36,7 @@ impl LatchTable {
         self.queue(|latches, id| latches.acquire(id, keys.iter().map(|key| key.as_ref()))).await
     }
 
-    /// Takes the latches of all keys.
+    /// Takes a latch that excludes all other commands, whatever their keys.
     pub(super) async fn take_all(self: &Arc<Self>) -> LatchGuard {
         self.queue(Latches::acquire_all).await
     }
@@ -54,7 +54,7 @@ impl LatchTable {
             state.waiting.insert(id, call);
             (turn, come)
         };
-        // The sender is only dropped unused together with the latch table itself.
+        // This cannot fail: the sender lives in the latch table until it has sent.
         let _ = come.await;
         turn
     }
@@ -66,7 +66,7 @@ impl Drop for LatchGuard {
         state.waiting.remove(&self.id);
         for ready in state.latches.release(self.id) {
             if let Some(call) = state.waiting.remove(&ready) {
-                // A command that has stopped waiting releases its latches when its own `LatchGuard` is dropped.
+                // The send fails if the command was cancelled. Its own `LatchGuard` then releases the latches.
                 let _ = call.send(());
             }
         }

@@ -29,8 +29,8 @@ impl Call<'_> {
             return answer(Some(MvccError::corrupt(&[], "a load has no rows").into()));
         };
         self.throttle(request.run.len()).await;
-        // Register the write with the GC safe point, so that a delayed load cannot restore rows that have since been
-        // deleted and garbage-collected.
+        // Make garbage collection wait for this load. Otherwise a delayed load could bring back rows that were deleted
+        // and collected in the meantime.
         let begun = self.inner.safe_point.begin_write(ts);
         let snapshot = self.snapshot().await?;
         check_keys(&snapshot.region, [first, last])?;

@@ -66,13 +66,13 @@ pub(super) enum LockAttempt {
     Full,
     /// The request must be repeated later, because the region's row locks are being drained for a leader transfer.
     Gated,
-    /// The row is in another transaction's conflicting `LockPack` (many shared locks held as one). The caller must wait
-    /// for the lock on this key, which represents the pack.
+    /// Another transaction has a conflicting lock on the row, as part of a group of merged shared locks (`LockPack`).
+    /// The caller must wait for the lock on this synthetic key, which stands for the group.
     Packed(Bytes),
 }
 
-/// A request that waits in a row's lock queue. Dropping it leaves the queue entry, so a repeated request keeps its
-/// position until the entry expires.
+/// A request that waits in a row's lock queue. Dropping it does not remove the queue entry, so that the transaction
+/// keeps its position when it repeats the request.
 pub(super) struct LockWaiter {
     rows: Arc<RowLockTable>,
     name: (Timestamp, Bytes),
@@ -148,8 +148,9 @@ impl RowLockTable {
         })
     }
 
-    /// Drains a region's row locks for a leader transfer. From now on, transactions that are younger than all current
-    /// lock owners get no locks there. Returns `true` if no owner is left; all lock requests are then refused.
+    /// One step in draining a region's row locks for a leader transfer. Blocks new locks for transactions that are
+    /// younger than all current lock owners. Returns `true` if the region has no owners left; then it blocks all new
+    /// locks.
     pub(super) fn narrow_gate(&self, region: RegionId, range: &KeyRange) -> bool {
         let mut state = self.state.lock();
         let youngest = state.locks.owners_in(range).last().copied();
@@ -168,8 +169,8 @@ impl RowLockTable {
         self.change(|state, _| state.locks.yield_to(holder, key, claimant, until));
     }
 
-    /// Registers that `owner`, which holds the row, waits for `others` to end. Returns `None` if it does not hold the
-    /// row.
+    /// Tells deadlock detection that `owner` waits for the transactions `others` to end. Returns `None` unless `owner`
+    /// holds the row lock on `key`.
     pub(super) fn wait_behind(
         self: &Arc<Self>,
         owner: Timestamp,
@@ -209,8 +210,8 @@ impl RowLockTable {
         self.change(|state, grants| *grants = state.locks.downgrade(owner, keys, mode, number));
     }
 
-    /// Merges the owner's shared row locks into a compact pack; see [`RowLocks::pack`]. The first of `keys` is the
-    /// synthetic key whose lock represents the pack.
+    /// Merges the owner's shared row locks into one compact lock; see [`RowLocks::pack`]. `keys` starts with the
+    /// synthetic key for the merged lock, followed by the rows.
     pub(super) fn pack(&self, owner: Timestamp, keys: &[Bytes], mode: RowLockMode, granted: LockScope) -> bool {
         let now = self.clock.now();
         keys.split_first().is_some_and(|keys| self.change(|state, _| state.locks.pack(owner, keys, mode, granted, now)))
@@ -255,7 +256,8 @@ impl RowLockTable {
         keys.iter().all(|key| state.locks.excludes(key, owner, place, now))
     }
 
-    /// Returns whether the owner has held `keys` continuously from `granted` until `present`.
+    /// Returns whether the owner's locks on `keys` were held without interruption. `granted` is the region and Raft
+    /// term in which they were granted, and `present` the current one.
     pub(super) fn holds(&self, keys: &[Bytes], owner: Timestamp, granted: LockScope, present: LockScope) -> bool {
         let (state, now) = (self.state.lock(), self.clock.now());
         state.locks.continues(granted, present) && keys.iter().all(|key| state.locks.holds(key, owner, granted, now))
@@ -305,7 +307,7 @@ impl RowLockTable {
                 count = waits.len();
                 if waits.is_empty() {
                     rows.reporting.store(false, Ordering::SeqCst);
-                    // Check again: a new waiter may have seen the flag still set, and relies on this task.
+                    // Check again. A new waiter may have arrived before `reporting` was cleared, and started no task.
                     if rows.reported().is_empty() || rows.reporting.swap(true, Ordering::SeqCst) {
                         return;
                     }
@@ -323,8 +325,9 @@ impl RowLockTable {
 
     /// Resolves a deadlock, normally by ending the victim's wait with an error.
     ///
-    /// If the cycle is caused only by queue order, the waiter jumps the queue instead. If it is caused by a row holder
-    /// that waits for other transactions to end (`wait_behind`), that holder is woken, so that it can release the row.
+    /// If reordering a lock queue is enough, the victim jumps the queue instead. If the cycle passes through a row's
+    /// holder that is only waiting for other transactions to end (`wait_behind`), the holder gets the error and can
+    /// release the row.
     fn break_up(&self, deadlock: crate::deadlock::Deadlock) {
         let Some(wait) = deadlock.cycle.first() else { return };
         let soft = wait.soft;
@@ -361,7 +364,7 @@ impl LockWaiter {
     }
 }
 
-/// Registers a row lock holder's wait for other transactions to end, for deadlock detection, until it is dropped.
+/// Keeps a transaction's wait for other transactions registered with deadlock detection, until it is dropped.
 pub(super) struct WaitEdgeGuard(LockWaiter);
 
 impl WaitEdgeGuard {
@@ -377,7 +380,7 @@ impl WaitEdgeGuard {
 impl Drop for WaitEdgeGuard {
     fn drop(&mut self) {
         let mut state = self.0.rows.state.lock();
-        // End the registered wait, unless a later request of the same transaction has taken it over.
+        // Unregister the wait, unless a newer request of the same transaction has registered it again.
         if state.waiting.get(&self.0.name).is_none_or(|call| call.id == self.0.id) {
             state.locks.go_on(self.0.name.0);
         }

@@ -5,13 +5,13 @@
 //!                                                  (earlier writes of these rows are applied by then)
 //! ```
 //!
-//! A row that was just granted may have another transaction's prewritten lock. That transaction then becomes the row's
-//! holder, and the requester waits in the queue as usual. Usually it has already committed, and its lock is resolved in
-//! a moment. If not, or if the lock is a spilled one, the client is told of the lock and checks its primary.
+//! A row whose lock was just granted may turn out to be prewritten by another transaction, the writer. The row lock
+//! then passes to the writer, and the requester waits in the queue. Usually the writer has already committed, and its
+//! lock is resolved in a moment. Otherwise, or if the writer is a large transaction, the client gets the lock record
+//! and checks the writer's status.
 //!
-//! A request for existing rows does not wait for the holder of a key that has no committed row. Such a request also
-//! waits only at its first key. If a later key is held, it returns the keys before that one instead, so that those
-//! without a row are released before the client waits.
+//! A request that locks only existing rows does not wait for a key that has no committed row. It also waits only at its
+//! first key. If a later key is locked, it returns the results for the keys before it, and the client asks again.
 //!
 //! A request waits at most [`SLICE`], and the client then repeats it. It keeps its position in the queue, and the
 //! client notices if the leader has changed.
@@ -49,16 +49,16 @@ use super::{
 
 /// Maximum number of rows in one request.
 const MAX_LOCK_KEYS: usize = 4096;
-/// Maximum number of locks in a store's list, which must fit into one message.
+/// Maximum number of locks that a store returns when asked to list them. The list must fit into one message.
 const MAX_LISTED: usize = 10_000;
-/// Maximum number of transactions that one `Await` request reports as waited for. A deadlock with one of the others is
-/// only found after some of the reported ones have ended.
+/// When a transaction waits for many others to end, only this many are reported to deadlock detection. A deadlock with
+/// one of the rest is found later, once some of the reported transactions have ended.
 const MAX_AWAITED: usize = 1_000;
 /// How long a row lock request waits for another transaction's prewrite on the row to be resolved. After that, the
 /// client is told to resolve it.
 const SOON: Duration = Duration::from_millis(50);
-/// How long a large transaction counts as the holder of a row's in-memory lock, after a waiter has found its prewritten
-/// lock on that row. Meanwhile the waiting client checks whether the transaction is still alive.
+/// The TTL of a row lock that the store takes on behalf of a large transaction, after a waiter has found that
+/// transaction's prewritten lock. During this time, the waiter's client checks whether the transaction is alive.
 const SPILLED_STANDS_IN: Duration = Duration::from_secs(2);
 /// The longest wait of one request. The caller then repeats it.
 const SLICE: Duration = Duration::from_millis(500);
@@ -155,18 +155,17 @@ impl Call<'_> {
         self.read_taken(request, place, &unlocked, &own).await
     }
 
-    /// Releases the row locks that this request has newly taken on keys after `key`, at which a large transaction's
-    /// prewritten lock blocks it. The client will request them again.
+    /// Releases the row locks that this request has newly taken after `key`. Called when the request is blocked at
+    /// `key` by a large transaction's prewritten lock. The client will request the rows again.
     ///
-    /// The large transaction may have written those rows too. If the locks were kept, it would mistake the requester
-    /// for an earlier KEY SHARE holder, and wait for it.
+    /// The large transaction may have written those rows too, and must not end up waiting for this request's locks.
     fn release_behind(&self, request: &LockRowsRequest, key: &Bytes) {
         let new = request.keys.iter().filter(|later| *later > key && request.held.binary_search(later).is_err());
         self.inner.rows.release(Timestamp(request.start_ts), &Vec::from_iter(new.cloned()));
     }
 
-    /// Reads the rows whose locks were just granted. If one has another transaction's prewritten lock, waits briefly
-    /// for it to be resolved, or else reports it to the client.
+    /// Reads the rows whose locks were just granted. If another transaction has prewritten one of them, waits briefly
+    /// for that write to be resolved. If it is not, returns its lock to the client.
     async fn read_taken(
         &self,
         request: &LockRowsRequest,
@@ -213,12 +212,12 @@ impl Call<'_> {
         Ok(own)
     }
 
-    /// Returns the results for the requested keys that another transaction has locked, but that have no committed row.
-    /// The request need not wait for those. Keys with a prewritten lock are left out, because that write may already be
+    /// Finds the requested keys that another transaction has locked but that have no committed row, and returns them as
+    /// absent. The request need not wait for those. A prewritten key is never among them, because its write may be
     /// committed.
     ///
-    /// If the request is for a single row, must wait, and has no `snapshot_ts`, this sets `snapshot_ts` to the commit
-    /// timestamp of the row's newest version.
+    /// If a single-row request has no `snapshot_ts` and must wait, this also sets `snapshot_ts` to the row's current
+    /// commit timestamp. A delete or move during the wait can then be reported.
     fn uncommitted_rows(
         &self,
         snapshot: &RegionSnapshot,
@@ -247,8 +246,8 @@ impl Call<'_> {
         Ok(rows)
     }
 
-    /// Waits for the transactions that hold KEY SHARE on a row that the caller has already prewritten. The prewritten
-    /// lock blocks only later lock requests, so earlier holders may remain.
+    /// Handles a request for an exclusive lock on a row that the requester has already prewritten. Waits for the
+    /// transactions that had taken KEY SHARE locks before that prewrite.
     async fn outwait_sharers(
         &self,
         key: &Bytes,
@@ -258,8 +257,9 @@ impl Call<'_> {
         let (rows, owner) = (&self.inner.rows, Timestamp(request.start_ts));
         let row = self.take_row(key, place, request, SLICE).await?;
         let (Row::Held, Some(sharer)) = (&row, rows.blocker(key, owner, request.mode(), place)) else { return Ok(row) };
-        // The caller holds the row, although `sharer` still has a conflicting KEY SHARE lock. That happens if a third
-        // transaction found the caller's prewritten lock and handed it the row. So wait for `sharer` explicitly.
+        // The requester holds the row although `sharer` still has a conflicting lock. This happens if the store took
+        // the row lock on the requester's behalf (`yield_to`). The queue cannot represent this wait, so wait
+        // explicitly.
         let who = Waiter { label: request.label.clone(), twin: Timestamp(request.twin) };
         let mut behind = match request.policy() {
             RowLockPolicy::Skip => return Ok(Row::Skipped),
@@ -323,8 +323,8 @@ impl Call<'_> {
                 clock.sleep(super::quiesce::POLL).await;
                 return Ok(Row::Waiting);
             }
-            // As in PostgreSQL, a request for an existing row skips the queue if it conflicts with no holder. Requests
-            // that may lock absent keys always wait their turn.
+            // As in PostgreSQL, a request to lock an existing row skips the queue if it conflicts with no holder. A
+            // request that also locks absent keys, as for an INSERT, always waits its turn.
             LockAttempt::Waits(waiting) if !request.absent && waiting.jump_queue() => return Ok(Row::Held),
             LockAttempt::Waits(waiting) => waiting,
         };
@@ -359,9 +359,8 @@ impl Call<'_> {
         })
     }
 
-    /// Reads the newest versions of the rows just locked, after waiting for in-flight writes to them. If a row has
-    /// another transaction's prewritten lock, returns that lock instead. The row lock is then usually handed to that
-    /// transaction.
+    /// Reads the newest versions of the rows just locked, after waiting for in-flight writes to them. If another
+    /// transaction has prewritten one of the rows, returns that key and its lock instead.
     async fn read_locked(
         &self,
         request: &LockRowsRequest,
@@ -382,16 +381,16 @@ impl Call<'_> {
         let rows = match read {
             Ok(Ok(rows)) => rows,
             Ok(Err((key, lock))) => {
-                // Hand the row lock to the transaction that has prewritten the row. The latch is still held, so that
-                // transaction's commit comes afterwards, and wakes this request.
+                // Give the row lock to the transaction that has prewritten the row, and queue this request behind it.
+                // That transaction cannot commit while this call holds the latch, so its commit will wake this request.
                 match (&lock.spilled, request.policy()) {
                     (Some(_), _) => {
                         self.inner.rows.yield_to(lock.start_ts, &key, owner, SPILLED_STANDS_IN);
                         self.release_behind(request, &key);
                     }
                     (None, RowLockPolicy::Wait) => self.inner.rows.yield_to(lock.start_ts, &key, owner, SOON),
-                    // For NOWAIT and SKIP LOCKED, do not hand over the row lock. The client resolves the prewritten
-                    // lock and retries, and that retry must find the row free.
+                    // With NOWAIT and SKIP LOCKED, the requester keeps the row lock. Its client resolves the prewritten
+                    // lock and retries, and the retry would be refused if the row lock had gone to the writer.
                     (None, RowLockPolicy::Refuse | RowLockPolicy::Skip) => {}
                 }
                 return Ok(Err((key, lock)));
@@ -419,8 +418,8 @@ impl Call<'_> {
         let owner = Timestamp(request.start_ts);
         match request.action() {
             RowLocksAction::Release => {
-                // The releasing transaction may have read these rows, so their next writer must commit after it. This
-                // store does not know its commit timestamp, so record a read of each row now (`newest.rs`).
+                // The releasing transaction may have read these rows, so their next writer must commit after it. To
+                // ensure that, treat the release as a latest-version read of each row (`newest.rs`).
                 request.keys.iter().for_each(|key| self.inner.concurrency.newest().note(key));
                 if self.inner.rows.has_packs(owner) {
                     self.inner.concurrency.newest().note_all();

@@ -215,7 +215,7 @@ impl Service {
         self.inner.safe_point.granted(asked, grant);
     }
 
-    /// Returns the timestamp below which this store refuses reads, and writes by their `start_ts`.
+    /// Returns the oldest timestamp that this store accepts, as a read's snapshot or as a write's `start_ts`.
     pub fn refuse_below(&self) -> Timestamp {
         self.inner.safe_point.refuse_below()
     }
@@ -237,9 +237,9 @@ impl Service {
         self.inner.rows.split(parent, LockScope { region: child, term: first_term });
     }
 
-    /// Registers this node's only client, so that other nodes can check the reads of its serializable transactions.
-    /// Call it before the client is used. `is_restart` is true if an earlier process of the node may have run such
-    /// transactions.
+    /// Registers this node's transaction client, so that other nodes can check for conflicts with its serializable
+    /// reads. Call it before the client is used. `is_restart` is true if the node has run before, so that earlier reads
+    /// are unknown.
     pub fn serve_client(&self, client: &Client, is_restart: bool) {
         if is_restart {
             client.conflicts().note_restart();
@@ -344,9 +344,8 @@ impl Call<'_> {
         Ok(Reply { response: KvResponse { body, ..KvResponse::default() }, chunk: None })
     }
 
-    /// Returns a current snapshot of the region: at once under the lease, otherwise after asking the quorum. Waits
-    /// briefly for a running election or merge, because both usually take a few milliseconds, less than a refused
-    /// client's backoff.
+    /// Returns a current snapshot of the region: at once under the leader lease, otherwise after a ReadIndex. If an
+    /// election or merge is in progress, waits briefly for it, which is usually faster than a retry by the client.
     async fn snapshot(&self) -> Result<RegionSnapshot, RegionError> {
         let store = &self.inner.store;
         let mut view = store.try_snapshot(&self.target);

@@ -1,8 +1,8 @@
 //! Checks that a request's timestamp can have been issued by PD.
 //!
-//! A timestamp from the future would push `max_ts`, and with it commits, beyond what later snapshots see. So a store
-//! remembers its last timestamp from PD and extrapolates it by the elapsed time. It checks any higher timestamp with
-//! PD.
+//! A read at a timestamp from the future would force later commits into the future too, where new snapshots do not see
+//! them. So a store estimates PD's time from the last timestamp that it fetched. It asks PD again before it accepts a
+//! timestamp above that estimate.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,7 +20,7 @@ const SLACK: Duration = Duration::from_millis(20);
 pub(super) struct PdTime {
     pd: Arc<dyn Pd>,
     clock: Arc<dyn Clock>,
-    /// The newest timestamp seen, and when it was asked for.
+    /// The newest timestamp fetched from PD, and the local time at which it was requested.
     seen: RwLock<(Timestamp, Instant)>,
 }
 

@@ -14,16 +14,16 @@ use raftstore::{ProposeError, Target};
 
 use crate::{RegionStore, Spawn};
 
-/// A future of a proposal's result. If it is dropped early, the proposal continues in the background and retains its
-/// latches and in-memory locks. Otherwise the next write could miss a batch that is still to be applied.
+/// A future of a Raft proposal's result. If it is dropped early, the proposal continues in the background, and keeps
+/// its latches and in-memory locks. Releasing them early would let the next write miss this one.
 pub(super) struct Proposal {
     running: Option<BoxFuture<'static, Result<(), ProposeError>>>,
     spawn: Arc<dyn Spawn>,
 }
 
 impl Proposal {
-    /// Proposes `batch`. Once the outcome is known, `then` is called with whether the batch was applied. `then` owns
-    /// everything that must be held until that time.
+    /// Proposes `batch`. Once the outcome is known, `then` is called with whether the batch was applied. The closure
+    /// should own the latches and other guards that must be held until then.
     pub(super) fn start(
         store: Arc<dyn RegionStore>,
         spawn: Arc<dyn Spawn>,

@@ -12,12 +12,12 @@ use proto::{Region, RegionId};
 
 use super::{Service, lock_table::RowLockTable};
 
-/// The initial interval between checks whether a region's row locks have drained before a leader transfer. Lock
-/// requests that are refused during the drain are also retried after this pause.
+/// The initial polling interval while a leader transfer waits for a region's row locks to be released. Lock requests
+/// that are refused during this time also pause this long.
 pub(super) const POLL: Duration = Duration::from_millis(2);
-/// How long to wait for the current lock owners to finish.
+/// How long a leader transfer waits for the region's current lock owners to finish, before it is given up.
 const WATCH: Duration = Duration::from_millis(500);
-/// The longest time for which new transactions are refused row locks before a leadership transfer begins.
+/// How long a leader transfer may block new transactions from locking rows while it waits for the remaining locks.
 const GATE: Duration = Duration::from_millis(250);
 
 /// Keeps a region free of row locks during a leader transfer: all lock requests are refused until the guard is dropped.

@@ -28,7 +28,7 @@ use tokio::sync::Notify;
 
 use crate::{Clock, Pd, PdError};
 
-/// A lease is shortened by one part in this many, to allow for clock drift.
+/// The store treats its lease on the GC safe point as 5% shorter than PD has granted it, to allow for clock drift.
 const DRIFT_DIVISOR: u32 = 20;
 
 /// A store's copy of the GC safe point, with the lease for which PD has granted it.
@@ -65,7 +65,7 @@ impl SafePoint {
         }
     }
 
-    /// Returns the timestamp below which reads, and writes by their `start_ts`, are refused.
+    /// Returns the oldest timestamp that the store accepts, as a read's snapshot or as a write's `start_ts`.
     pub(super) fn refuse_below(&self) -> Timestamp {
         Timestamp(self.refuse_below.load(Ordering::SeqCst))
     }
@@ -126,8 +126,8 @@ impl SafePoint {
         PrewriteGuard { writing: self.writing.clone(), start_ts }
     }
 
-    /// Completes when no prewrite below `safe_point` is running. Later ones are refused once this store knows the safe
-    /// point.
+    /// Completes when no prewrite with a `start_ts` below `safe_point` is running. Call `raise` first, so that no new
+    /// one can start.
     pub(super) async fn writes_ended(&self, safe_point: Timestamp) {
         loop {
             let ended = self.writing.ended.notified();

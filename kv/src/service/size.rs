@@ -9,8 +9,8 @@ use raftstore::engine::Snapshot;
 use super::{Call, read::reply};
 use crate::{Reply, mvcc::MvccError};
 
-/// A range estimated below this size is measured by reading it, which takes milliseconds. The engine's estimate counts
-/// only whole blocks, and omits memtables.
+/// If the engine estimates a range below this many bytes, the range is read to get its exact size. The estimate is poor
+/// for small ranges, because it counts only whole SST blocks and omits memtables.
 const READ_BYTES: u64 = 4 << 20;
 
 impl Call<'_> {

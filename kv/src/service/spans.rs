@@ -1,8 +1,8 @@
 //! Plain scans of key ranges (no push-down). Rows come from the row cache where possible, otherwise from the engine.
 //!
-//! An engine snapshot is taken only when the cache cannot answer. Different keys may thus be read at different
-//! instants. That is safe because the read first raises `max_ts`: every write visible to it already has a version or a
-//! lock.
+//! An engine snapshot is taken only when the cache cannot answer, so different keys may be read at different instants.
+//! The result is still consistent: before reading, the scan waits for in-flight writes and makes later ones commit
+//! above its timestamp.
 
 use bytes::Bytes;
 use proto::{
@@ -77,7 +77,7 @@ impl Pages {
         self.rows += 1;
     }
 
-    /// Returns the boundary of `rest` at which the scan continues.
+    /// Returns the end of the range `rest` from which the scan continues: its start key, or its end key in reverse.
     fn position<'r>(&self, rest: &'r mut KeyRange) -> &'r mut Bytes {
         if self.spec.reverse { &mut rest.end } else { &mut rest.start }
     }
@@ -111,8 +111,7 @@ impl Call<'_> {
         Ok(page_reply(end, pairs.len() as u64, pairs))
     }
 
-    /// Serves the spans as a follower read. Returns `None` if only the leader can answer and this store may be the
-    /// leader.
+    /// Scans `spans` as a follower read. Returns `None` if the caller must serve them as a leader read instead.
     async fn spans_past(&self, spans: &[KeyRange], pages: Pages) -> Result<Option<Reply>, RegionError> {
         let Some(snapshot) = self.past_snapshot(pages.spec.read_ts) else { return self.for_the_leader() };
         check_spans(&snapshot.region, spans)?;
@@ -176,9 +175,8 @@ impl Call<'_> {
         })
     }
 
-    /// Reads one page of rows from the key range `rest`, using the row cache where possible. Returns `None` if it needs
-    /// an engine snapshot; the caller then calls again with one, and `rest` has been advanced past the rows already
-    /// read.
+    /// Reads one page of rows from the key range `rest`, using the row cache where possible. Shrinks `rest` as it goes.
+    /// Returns `None` if it needs the engine but `snapshot` is `None`; the caller then calls again with a snapshot.
     fn read_span(
         &self,
         rest: &mut KeyRange,
@@ -224,8 +222,8 @@ impl Call<'_> {
         Ok(Some(PageEnd::Done))
     }
 
-    /// Scans `rest` in the engine, up to the key at which the row cache can take over. If it gets there, it advances
-    /// `rest` to that key and returns `None`. Otherwise it returns why the scan has stopped.
+    /// Scans the part of `rest` that the row cache cannot serve, from the engine. Returns `None` if the caller should
+    /// continue in the cache, at the updated `rest`. Otherwise returns why the page has ended.
     fn scan_gap(
         &self,
         rest: &mut KeyRange,

@@ -30,7 +30,7 @@ const MAX_LOCKS: usize = 1024;
 const MAX_VISITED: usize = 16_384;
 
 impl Call<'_> {
-    /// Stores a batch of a large transaction's uncommitted writes as locks. `stage` holds the latches of `keys`.
+    /// Stores a batch of a large transaction's uncommitted writes as locks. The caller has latched `keys` in `stage`.
     pub(super) async fn spill(
         &self,
         request: PrewriteRequest,

@@ -23,7 +23,8 @@ use super::{Call, locking::place_of, read::reply, write::LatchedSnapshot};
 const MAX_SPANS: usize = 4096;
 
 impl Call<'_> {
-    /// Validates reads at a timestamp from PD. Raises `max_ts` like a read at that timestamp.
+    /// Checks that a serializable transaction's reads are unchanged at `request.at_ts`. Like a read, this makes later
+    /// commits on the store choose a timestamp that is not lower.
     pub(super) async fn validate(&self, request: ValidateRequest) -> Result<Reply, RegionError> {
         let answer = |response| reply(Body::Validate(response));
         let refuse = |error| answer(ValidateResponse { error: Some(error), ..Default::default() });
@@ -55,16 +56,15 @@ impl Call<'_> {
         })
     }
 
-    /// Handles a transaction's request to be serialized before its commit timestamp. This node's conflict tracker
-    /// refuses it if its writes conflict with reads on this node (`client/reorder.rs`).
+    /// Handles a transaction's request to come earlier in the serial order than its commit timestamp. The request is
+    /// refused if the transaction's writes conflict with reads on this node (`client/reorder.rs`).
     pub(super) fn reorder(&self, request: ReorderRequest) -> Reply {
         let accepted = self.inner.node.conflicts.get().is_some_and(|conflicts| conflicts.receive(request));
         reply(Body::Reorder(ReorderResponse { accepted }))
     }
 
-    /// Runs a 1PC that commits only if the transaction's reads, all in this region, are unchanged. `stage` holds the
-    /// latches. The written keys are first locked in memory, then the reads are validated at the chosen commit
-    /// timestamp.
+    /// Runs the 1PC of a serializable transaction whose reads and writes all lie in this region. Locks the written keys
+    /// in memory, chooses the commit timestamp, and commits only if the reads are unchanged at that timestamp.
     pub(super) async fn prewrite_read(
         &self,
         request: PrewriteRequest,
@@ -90,8 +90,8 @@ impl Call<'_> {
         while let Some(write) = spans.iter().find_map(|span| concurrency.in_flight_before(chosen, span)) {
             self.within("waiting for a write in flight", write.done()).await?;
         }
-        // This new snapshot includes the writes that were waited for. If it is from another term, the proposal is
-        // refused.
+        // Take a new snapshot, which includes the writes just waited for. Its term needs no check: if the leader has
+        // changed since the first snapshot, the proposal is refused.
         let snapshot = self.snapshot().await?;
         if let Err(refused) = self.check_age(owner).await? {
             return Ok(match txn::prewrite_too_old(&self.reader(&snapshot), &request, refused) {

@@ -136,8 +136,8 @@ impl Call<'_> {
         Ok((Some(commit_ts), published))
     }
 
-    /// Returns the transaction whose row lock conflicts with a write, if any. If the write requires the writer's own
-    /// row lock (`guard`) and that lock was lost, returns timestamp zero, which stands for an unknown transaction.
+    /// Returns the transaction whose row lock conflicts with `write`, if any. Returns timestamp zero (an unknown
+    /// transaction) if the writer had to keep its own row lock (`Mutation::guard`), but has lost it.
     pub(super) fn write_blocker(
         &self,
         write: &Mutation,
@@ -154,11 +154,11 @@ impl Call<'_> {
         !self.inner.plant.has(Planted::ForgetNewestReads) && published.was_read_since(known)
     }
 
-    /// Returns the lower bound for a write's commit timestamp, normally `floor`.
+    /// Returns the lower bound for a write's commit timestamp, normally `floor`. If a latest-version read may have read
+    /// one of the keys after PD issued `floor`, returns a new timestamp from PD, so that the write commits after that
+    /// read.
     ///
-    /// `known` is the store's count of reads without a timestamp, as the client knew it before PD issued `floor`. If
-    /// one of the keys has had such a read since, the write must commit after it. The bound is then a new timestamp
-    /// from PD (`newest.rs`).
+    /// `known` is the count of such reads that the store had reported before `floor` was fetched (`newest.rs`).
     pub(super) async fn floor_above_reads(
         &self,
         published: &MemoryLockGuard,
@@ -247,8 +247,8 @@ impl Call<'_> {
         Ok(reply(Body::Resolve(ResolveResponse { resume_key, ..response })))
     }
 
-    /// Extends a resolve request by the same transaction's locks on the following keys, so that all are resolved in one
-    /// batch. The search takes no latches, so the locks are read again later.
+    /// Adds the transaction's next locks in key order to a resolve request, so that they are resolved in the same
+    /// batch. The search takes no latches, so the caller must read those locks again under latches.
     async fn add_neighbours(&self, request: &mut ResolveRequest) -> Result<Result<(), MvccError>, RegionError> {
         let Some(last) = request.keys.last() else { return Ok(Ok(())) };
         let snapshot = self.snapshot().await?;
@@ -274,8 +274,8 @@ impl Call<'_> {
         if range.is_empty() {
             return Ok(reply(Body::UnsafeDeleteRange(UnsafeDeleteRangeResponse {})));
         }
-        // Exclude all other writes. Otherwise a concurrent commit, which copies values from its locks when it is
-        // applied, could find those locks deleted.
+        // Exclude all other writes. A commit copies its values out of its locks when it is applied, so this delete must
+        // not remove those locks in between.
         let turn = self.within("waiting for latches", self.inner.turns.take_all()).await?;
         let snapshot = self.snapshot().await?;
         if !snapshot.region.range.covers(&range) {
@@ -372,7 +372,7 @@ impl Call<'_> {
     }
 }
 
-/// Returns the row lock mode that a write implies if its transaction has taken no lock.
+/// Returns the row lock mode that a write of this kind counts as, when it is checked against others' row locks.
 pub(super) fn row_lock_of(kind: MutationKind) -> RowLockMode {
     match kind {
         MutationKind::Put => RowLockMode::NoKeyUpdate,

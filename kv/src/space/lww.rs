@@ -26,8 +26,8 @@ pub struct Stamp {
 }
 
 impl Stamp {
-    /// Returns a stamp above `self`, for the store's next write. It has the time `wall_ms` if that is later than
-    /// `self`'s. Otherwise only the counter is incremented.
+    /// Returns the stamp for the store's next write, which is always above `self`. It uses the current time `wall_ms`
+    /// if that is later than `self`'s time. Otherwise it increments the counter.
     pub fn next(self, wall_ms: u64, store: StoreId) -> Stamp {
         if wall_ms > self.wall_ms {
             return Stamp { wall_ms, count: 0, store };

@@ -182,7 +182,7 @@ impl Namespaces {
         let keyspace = u32::try_from(id).ok().filter(|id| *id > NAMESPACES_KEYSPACE);
         let keyspace = keyspace.ok_or_else(|| Error::TooLarge("the ids of namespaces are used up".into()))?;
         txn.insert(key, keys::encode_namespace(mode, keyspace))?;
-        // If another client has just created this name, retry, so that its namespace is read.
+        // Another client may have just created this namespace. Make that error retryable: the next attempt finds it.
         let again = |e| if matches!(e, Error::AlreadyExists { .. }) { Error::Aborted } else { e };
         txn.commit(OWN_START).await.map_err(again)?;
         Ok(self.learn(Namespace { name: name.into(), mode, keyspace }))

@@ -10,11 +10,11 @@ use crate::mvcc::{MvccError, Reader};
 
 use super::keep_out;
 
-/// Checks whether an async commit has locked all of the given keys. A key that it has neither locked nor committed gets
-/// a rollback record, so that it can never commit.
+/// Checks whether an async commit has locked all of the given keys. Writes a rollback record on each key that is
+/// neither locked nor committed, so that the transaction can never commit.
 ///
-/// If a key has a plain two-phase lock, the transaction has fallen back to two-phase commit. Its primary alone then
-/// decides the outcome.
+/// A plain two-phase lock means that the transaction has fallen back to two-phase commit, and is also reported as
+/// `RolledBack`. The caller then tries to roll back the primary, which decides the outcome.
 pub fn check_secondaries(
     reader: &Reader<'_>,
     request: &CheckSecondariesRequest,

@@ -1,7 +1,7 @@
 //! Checks a transaction's status at its primary key, for a client that found one of its locks. Pure logic, without I/O.
 //!
-//! A spilled transaction may run for long. Its commit timestamp is pushed above the reader's snapshot, so that the
-//! reader need not wait.
+//! A large transaction that writes its locks before COMMIT may hold them for long. If a reader is blocked by one, the
+//! transaction is forced to commit above the reader's snapshot, so that the reader need not wait.
 
 use proto::{
     Batch, Cf, Timestamp,
@@ -12,8 +12,8 @@ use crate::mvcc::{Lock, MvccError, Reader};
 
 use super::{keep_out, key_error};
 
-/// Determines a transaction's status from its primary key. Rolls it back if its TTL has expired at `current_ts`, unless
-/// it is an async commit. That may already be committed, so the caller has to check its secondaries.
+/// Determines a transaction's status from its primary key, and rolls it back if its TTL has expired at `current_ts`. An
+/// expired async commit is not rolled back, because it may have succeeded: the caller must check its other keys.
 pub fn check_txn(reader: &Reader<'_>, request: &CheckTxnRequest) -> Result<(Batch, CheckTxnResponse), MvccError> {
     let (start_ts, now) = (Timestamp(request.start_ts), Timestamp(request.current_ts));
     let primary = &request.primary;
@@ -22,8 +22,8 @@ pub fn check_txn(reader: &Reader<'_>, request: &CheckTxnRequest) -> Result<(Batc
         if let Some(secondaries) = lock.secondaries.as_ref().filter(|_| lock.is_expired(now)) {
             Outcome::AsyncLock(AsyncLock { min_commit_ts: lock.min_commit_ts.0, secondaries: secondaries.clone() })
         } else if lock.is_expired(now) {
-            // Always write a rollback record, even if the lock names another key as its primary. It keeps a late
-            // prewrite from contradicting this answer.
+            // Always write a rollback record, so that a late prewrite cannot revive the transaction after this answer.
+            // `roll_back_lock` would skip the record if the lock named another key as its primary.
             batch.delete(Cf::Lock, primary.clone());
             keep_out(&mut batch, primary, start_ts);
             Outcome::RolledBack(true)

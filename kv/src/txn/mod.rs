@@ -58,11 +58,11 @@ fn key_error(kind: Kind) -> wire::KeyError {
     wire::KeyError { kind: Some(kind) }
 }
 
-/// A commit of at least this many keys counts as large. Normally each replica copies the values from the locks when it
-/// applies a commit, but that many lookups would stall the store's Raft loop.
+/// A commit of at least this many keys puts its short values directly into the Raft entry. Normally each replica copies
+/// them from the locks, but that many lookups would stall the store's Raft loop.
 const LARGE_BATCH_KEYS: usize = 64;
-/// The size of the largest value that a commit of many keys puts into its Raft entry, in bytes. For such short values,
-/// that is cheaper than having each replica look them up in the locks.
+/// The longest value, in bytes, that a commit of many keys puts directly into its Raft entry. Each replica copies
+/// longer values from their locks.
 const SHORT_VALUE_BYTES: usize = 512;
 
 /// Adds the operations that turn a lock into a version. `keys` is the number of keys in the batch.
@@ -85,8 +85,8 @@ fn roll_back_lock(batch: &mut Batch, key: &Bytes, lock: &Lock) {
     }
 }
 
-/// Adds a rollback record of transaction `start_ts` for `key`, so that a late prewrite of that key fails. Prewrites
-/// check such records only on the primary key, or on all keys in an async commit.
+/// Adds a rollback record of transaction `start_ts` for `key`, so that a late prewrite of that key fails. Two-phase
+/// commit checks these records only on the primary key; async commit checks them on all keys.
 fn keep_out(batch: &mut Batch, key: &[u8], start_ts: Timestamp) {
     batch.put(Cf::Lock, codec::versioned(key, start_ts), rollback_record());
 }

@@ -27,8 +27,8 @@ pub enum PrewriteMode {
     Locks,
     /// One-phase commit: write versions at this timestamp. The request has all keys of the transaction.
     OnePc(Timestamp),
-    /// Async commit: write locks with this minimum commit timestamp. The transaction is committed once all its keys
-    /// have one.
+    /// Async commit: write locks with this minimum commit timestamp. The transaction is committed once all its keys are
+    /// locked.
     Async(Timestamp),
 }
 
@@ -140,8 +140,8 @@ pub(super) fn obstacle(
     let (key, start_ts) = (&mutation.key, Timestamp(request.start_ts));
     if let Some(lock) = lock {
         return Ok(Some(match lock.start_ts == start_ts {
-            // A repeated prewrite must find the same kind of lock (async or two-phase) that it asks for. But an async
-            // commit that demands a specific timestamp may have fallen back to a two-phase lock.
+            // A retried prewrite that finds its own lock expects the kind that it asks for, async or two-phase. A
+            // mismatch is corruption, unless the leader may have fallen back from 1PC or async commit to two-phase.
             true if lock.secondaries.is_some() != request.async_commit
                 && !request.try_one_pc
                 && (lock.secondaries.is_some() || (request.validated_ts == 0 && !request.only_above_floor)) =>
@@ -155,8 +155,8 @@ pub(super) fn obstacle(
             false => PrewriteConflict::Error(Kind::Locked(lock.to_wire(key))),
         }));
     }
-    // Only the primary's rollback record matters: a late lock on another key is resolved through its primary. In an
-    // async commit, every key's rollback record matters.
+    // Two-phase commit checks for a rollback record only on the primary, which decides the outcome of all other locks.
+    // In an async commit every lock helps to decide the outcome, so every key is checked.
     let decides = *key == request.primary || request.async_commit;
     if decides && reader.is_rolled_back(key, start_ts)? {
         return Ok(Some(PrewriteConflict::Error(Kind::Aborted(Aborted { start_ts: start_ts.0 }))));
@@ -170,8 +170,8 @@ pub(super) fn obstacle(
         let conflict = WriteConflict { key: key.clone(), start_ts: start_ts.0, conflict_start_ts, conflict_commit_ts };
         Ok(Some(PrewriteConflict::Error(Kind::Conflict(conflict))))
     };
-    // With `is_speculative`, the write was computed from a follower's version of the row. If the leader no longer has
-    // that version, the row has since been deleted and garbage-collected, which is a conflict.
+    // A speculative write is based on a version that was read from a follower. If the leader's newest version is older
+    // or missing, the row was deleted and garbage-collected since. That is a conflict.
     if mutation.is_speculative && newest.is_none_or(|newest| newest.commit_ts.0 < mutation.seen_ts) {
         return conflict((Timestamp::ZERO, Timestamp::ZERO));
     }

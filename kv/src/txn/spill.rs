@@ -135,8 +135,8 @@ fn over(
             return Ok(OwnLockAction::Refused(Kind::AlreadyExists(AlreadyExists { key: key.clone() })));
         }
     }
-    // Keep the first delete or key change that was recorded for the key, because it applies to the committed row. Later
-    // ones apply to rows that this transaction has inserted itself.
+    // If the key was deleted or moved more than once, keep the first record. Only that one concerns the committed row,
+    // which other transactions may be waiting for.
     let deleted = (own.kind == WriteKind::Delete)
         .then(|| Box::new(RowEnd { generation: spilled.generation, ..RowEnd::default() }));
     let row_end = own.row_end.clone().or(deleted).or_else(|| mutation.row_end.clone());

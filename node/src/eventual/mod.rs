@@ -1,5 +1,5 @@
-//! Eventually consistent namespaces: this node accepts writes locally, and merges them into the regions in the
-//! background.
+//! The eventually consistent namespaces of the public KV service. This node timestamps each write and queues it on its
+//! own disk. A background task later writes it to the replicated regions.
 //!
 //! ```text
 //!   write ──▶ stamp ──▶ queue, synced here ──▶ answer            get ──▶ the later of: queue, this store's replica
@@ -8,10 +8,9 @@
 //!              a transaction that overwrites older values (`kv::space::Namespaces::merge`)
 //! ```
 //!
-//! A write needs no quorum, leader or PD, and neither does a read of a key that this store has a replica of. An
-//! accepted write survives a restart of this node, but is lost with its disk while it is still queued. Of two writes of
-//! a key, the one with the later stamp wins on all nodes. Stamps come from wall clocks, so a node whose clock is ahead
-//! wins over others.
+//! A write needs no quorum, leader or PD. Neither does a read, if this store has a replica of the key. A queued write
+//! survives a restart of this node, but not the loss of its disk. Of two writes of a key, the one with the later
+//! timestamp wins on all nodes. Timestamps come from wall clocks, so a node whose clock is ahead wins over others.
 
 pub mod queue;
 
@@ -75,7 +74,7 @@ impl EventualWriter {
         Ok(EventualWriter { engine, store, spaces, clock, queue: Mutex::new(queue), accepted: watch::Sender::new(0) })
     }
 
-    /// Accepts `changes`. They are durable on this node when the call returns.
+    /// Adds `changes` to this node's write queue, and syncs them to the local disk. They are replicated later.
     pub fn write(&self, namespace: &Namespace, changes: &[Change]) -> Result<(), SpaceError> {
         space::check_changes(changes)?;
         // Sync while holding the lock, so that readers see only durable writes, and records are written in timestamp
@@ -95,8 +94,8 @@ impl EventualWriter {
         Ok(())
     }
 
-    /// Returns the values of the keys in the requested order. Each is the newer of this node's queued write and the
-    /// stored value, and may be stale.
+    /// Returns the values of the keys, in the requested order; they may be stale. If this node still has a queued write
+    /// for a key, the newer of that write and the replicated value is returned.
     pub async fn get(&self, namespace: &Namespace, asked: &[Bytes]) -> Result<Vec<Option<Bytes>>, SpaceError> {
         space::check_keys(asked)?;
         let mut values = Vec::with_capacity(asked.len());
@@ -146,7 +145,7 @@ impl EventualWriter {
         Ok(space::SpacePage { rows, ..page })
     }
 
-    /// Merges queued writes into the regions until the node stops.
+    /// Flushes this node's queue of eventually consistent writes to the replicated regions. Runs until the node stops.
     pub async fn carry(self: Arc<Self>) {
         let (mut accepted, mut failing) = (self.accepted.subscribe(), false);
         loop {

@@ -28,7 +28,7 @@ const CARRIED_BYTES: usize = 4 << 20;
 /// A namespace's keyspace id, and a key in it.
 pub type NamespacedKey = (u32, Bytes);
 
-/// Key of a queued write's record.
+/// Returns the engine key under which the queued write with this serial number is persisted.
 pub fn record_key(number: u64) -> Bytes {
     let mut key = BytesMut::with_capacity(10);
     key.put_slice(&NUMBERED);
@@ -80,7 +80,8 @@ struct QueuedWrite {
 #[derive(Debug, Default)]
 pub struct Queue {
     waiting: BTreeMap<NamespacedKey, QueuedWrite>,
-    /// The record numbers of queued writes that a later write has replaced.
+    /// The serial numbers of queued writes that a later write of the same key has replaced. Their on-disk records still
+    /// have to be deleted.
     replaced: Vec<u64>,
     bytes: usize,
     next: u64,
@@ -163,8 +164,8 @@ impl Queue {
         Ok(stamped.collect())
     }
 
-    /// Returns the engine keys of persisted queue entries that are obsolete, for the caller to delete. An entry is
-    /// obsolete once a later queued write of the same user key is durable.
+    /// Returns the engine keys of the queued writes that a later write of the same key has replaced, and forgets them.
+    /// The caller deletes these records from disk.
     pub fn replaced(&mut self) -> Vec<Bytes> {
         std::mem::take(&mut self.replaced).into_iter().map(record_key).collect()
     }
@@ -174,7 +175,7 @@ impl Queue {
         accepted.into_iter().for_each(|a| self.put(a.place, a.waiting));
     }
 
-    /// Returns the queued write of a key.
+    /// Returns the write of this key that is still waiting in the queue, if there is one.
     pub fn get(&self, place: &NamespacedKey) -> Option<&StampedWrite> {
         self.waiting.get(place).map(|w| &w.write)
     }
@@ -201,9 +202,10 @@ impl Queue {
         Some(carried)
     }
 
-    /// Removes a batch from the queue after it has been written to its regions. Returns the engine keys of the batch's
-    /// persisted copies, for the caller to delete. Also returns the encoded timestamp of the last write, which the
-    /// caller must persist before that deletion.
+    /// Removes a batch of writes from the queue, once they have reached their regions.
+    ///
+    /// Returns the engine keys of their on-disk records, and the encoded timestamp of the newest write. The caller must
+    /// persist that timestamp and then delete the records.
     pub fn arrived(&mut self, carried: FlushBatch) -> (Vec<Bytes>, Bytes) {
         for (key, write) in carried.writes {
             let place = (carried.keyspace, key);

@@ -59,8 +59,8 @@ pub enum Step {
 #[derive(Clone, Debug)]
 pub struct FoundingState {
     me: Founder,
-    /// The addresses of the cluster's initial members (`--join`), sorted and deduplicated. They must all have the same
-    /// list.
+    /// The addresses of the cluster's initial members (`--join`), sorted and deduplicated. Every initial member must be
+    /// started with this same list.
     founders: Vec<String>,
     /// The cluster id and settings to use if this node is the one that bootstraps the cluster.
     proposal: Proposal,

@@ -55,8 +55,8 @@ pub fn compose(proposal: Proposal, founders: &[Founder]) -> FoundingRecord {
     });
     let (mut next_peer, count) = (1, founders.len());
     let regions = ranges(user_regions).into_iter().zip(0..).map(|(range, index)| {
-        // Shift each region's stores by one from the previous region's, to spread leaders and replicas over the initial
-        // nodes.
+        // Assign the replicas round-robin (stores 1, 2, 3, then 2, 3, 4, …), to spread leaders and replicas over the
+        // initial nodes.
         let peers = (0..count.min(REPLICAS)).map(|i| {
             let store = StoreId(((index + i) % count) as u64 + 1);
             next_peer += 1;
@@ -70,8 +70,8 @@ pub fn compose(proposal: Proposal, founders: &[Founder]) -> FoundingRecord {
     FoundingRecord { format: RECORD_FORMAT, cluster_id, regions, founders, cluster_version }
 }
 
-/// Returns the key ranges of a new cluster's regions. The first is PD's keyspace. The user regions cover all later
-/// keys, and are split at tables 101, 102, …
+/// Returns the key ranges of a new cluster's regions. The first range holds PD's keys. The rest of the keys are divided
+/// into `user_regions` ranges, at the starts of the tables with ids 101, 102, …
 fn ranges(user_regions: u32) -> Vec<KeyRange> {
     let pd = keyspace::keyspace_range(keyspace::PD_KEYSPACE);
     let cut = |i| keyspace::table_prefix(keyspace::SQL_KEYSPACE, keyspace::FIRST_USER_TABLE + i);

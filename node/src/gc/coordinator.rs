@@ -10,8 +10,8 @@ use crate::pd::role::{PdRole, now};
 
 /// The interval between checks for a new safe point.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The timeout for resolving all locks below a GC safe point, which takes a few minutes with 10,000 regions. After a
-/// timeout the work starts over, because a live transaction may be blocking it, or PD may have moved.
+/// The timeout for resolving all locks below a GC safe point, which takes a few minutes with 10,000 regions. After the
+/// timeout, the coordinator checks that this node is still PD, and tries again.
 const PATIENCE: Duration = Duration::from_secs(20 * 60);
 
 /// The task that advances the safe point while this node is PD.

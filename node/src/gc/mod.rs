@@ -7,10 +7,11 @@
 //!   sweeps    on each leader's store: region by region, a page at a time, through the log
 //! ```
 //!
-//! Garbage is deleted through the region's Raft log, so replicas stay identical and `verify` needs no special case. A
-//! sweep reads this store's engine without confirming leadership, so it wakes no hibernating region that has no
-//! garbage. That is safe, because garbage stays garbage whatever is written meanwhile ([`kv::gc`]). The proposal is
-//! refused if this store no longer leads.
+//! Garbage is deleted through the region's Raft log, so all replicas stay identical.
+//!
+//! A sweep scans the local engine without confirming its leadership, so that a hibernating region without garbage is
+//! not woken. Stale data is safe here, because no later write makes garbage visible again ([`kv::gc`]). If this store
+//! no longer leads the region, the proposal to delete is refused.
 
 pub mod coordinator;
 
@@ -36,7 +37,7 @@ use raftstore::{
     engine::{Engine, Snapshot},
 };
 
-/// The interval between checks for regions to sweep.
+/// The interval between checks for regions that need garbage collection.
 const PAUSE: Duration = Duration::from_secs(1);
 /// The limits of one step of a GC sweep: the records read (a few milliseconds of work) and the records deleted. One
 /// step's deletions form one Raft log entry.
@@ -118,8 +119,8 @@ impl OldVersions {
 
     /// Deletes obsolete versions in the regions that this store leads, until the node stops.
     pub async fn run(self: Arc<Self>) {
-        // The store's change counter and the GC safe point, as of the last pass that left nothing to collect. While
-        // both are unchanged, passes are skipped.
+        // The value of `store.changes()` and the GC safe point after the last pass that left no garbage. While both
+        // stay the same, there can be no new garbage, so the pass is skipped.
         let mut done = None;
         loop {
             self.clock.sleep(PAUSE).await;
@@ -203,8 +204,8 @@ impl OldVersions {
         let lowest = |a: Option<Timestamp>, b: Option<Timestamp>| a.into_iter().chain(b).min();
         let page = |view: &dyn Snapshot, from: &[u8]| {
             let (page, stay) = rollbacks(view, from, end, safe_point, PAGE).map_err(|e| e.to_string())?;
-            // The oldest rollback record that was kept becomes garbage as soon as the GC safe point passes its
-            // timestamp.
+            // `stay` is the timestamp of the oldest rollback record that was too new to delete. That record becomes
+            // garbage once the GC safe point passes it.
             next = lowest(next, stay.map(Timestamp::next));
             Ok(page)
         };
@@ -221,8 +222,8 @@ impl OldVersions {
         let (mut from, mut proposals) = (start.clone(), 0);
         loop {
             let Page { goes, resume } = job.batch(async { page(&*self.engine.snapshot(), &from) }).await?;
-            // Put all these deletions into one Raft proposal. Only the injected test bug `GcMarkerFirst` proposes them
-            // one by one, so that a test can observe its wrong order of deletion.
+            // Normally all these deletions form one Raft proposal. The injected bug `GcMarkerFirst` deletes in the
+            // wrong order, and proposes each deletion separately so that a test can observe that order.
             let part = if self.plant.has(Planted::GcMarkerFirst) { 1 } else { goes.len().max(1) };
             for part in goes.chunks(part) {
                 job.batch(self.propose(target, part)).await?;

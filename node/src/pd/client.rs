@@ -1,7 +1,7 @@
 //! The PD client: finds PD's node, and retries requests until a deadline.
 //!
-//! PD is the leader of region 1. The client tries this node itself (without sending anything), the store that answered
-//! last or that a leader hint names, and otherwise the stores of region 1 in turn.
+//! PD is the leader of region 1. If this node is PD, a request is served locally. Otherwise it goes to the last known
+//! leader, and failing that, to each peer of region 1 in turn.
 
 use std::{
     sync::{
@@ -37,7 +37,8 @@ use crate::{AddressBook, CallError, NodeRpc};
 
 /// How long a call keeps searching for PD: the time of several elections.
 const DEADLINE: Duration = Duration::from_secs(10);
-/// The timeout of one attempt before another store is tried, in addition to any wait that the request asks for.
+/// How long the client waits for one store's response before it tries another store. For a long poll, the requested
+/// wait is added to this.
 const ATTEMPT: Duration = Duration::from_secs(2);
 /// Pause after the first failed attempt, doubled up to [`MAX_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
@@ -50,7 +51,7 @@ const PUBLISH_WAIT_MS: u64 = 5_000;
 /// The deadline for publishing a catalog version to all gateways. Any lease expires long before it.
 const PUBLISH_DEADLINE: Duration = Duration::from_secs(60);
 
-/// The number of extra timestamps that each request to a remote PD fetches, beyond those that callers wait for.
+/// The number of extra timestamps that are prefetched with each timestamp request to a remote PD.
 const SPARE_TIMESTAMPS: u32 = 32;
 /// How long a prefetched timestamp may be used after it was requested. This is far shorter than the time for which GC
 /// retains old versions.
@@ -82,7 +83,7 @@ struct Inner {
     local: RwLock<Option<(StoreId, Arc<PdRole>)>>,
     /// This process's boot id: a counter that grows with every start of the node.
     boot_id: AtomicU64,
-    /// Whether all stores have confirmed that they reject requests from this node's earlier processes.
+    /// Whether all stores have confirmed that they reject any request that this node sent before its last restart.
     outlived: AtomicBool,
     target: Mutex<Target>,
     timestamps: Mutex<Queue>,
@@ -155,8 +156,8 @@ impl PdClient {
         }));
     }
 
-    /// Records that all stores now reject requests from this node's processes before its last restart. Later catalog
-    /// lease requests tell PD so, and PD can then end the leases of those processes early.
+    /// Records that all stores reject any request that this node sent before its last restart. The client passes this
+    /// on to PD, which can then end the node's catalog leases from before the restart early.
     pub fn has_outlived(&self) {
         self.inner.outlived.store(true, Ordering::Relaxed);
     }
@@ -182,7 +183,8 @@ impl PdClient {
 
     /// Records that `asked` is not PD, and that `hint` may be.
     fn learn(&self, asked: StoreId, hint: Option<StoreId>) {
-        // Ignore a hint that names the store just asked. That store is between leadership terms, so try the others.
+        // Ignore a hint that points back to `asked`, which has just said that it is not PD. Try the other stores
+        // instead.
         self.inner.target.lock().leader = hint.filter(|h| *h != asked);
     }
 
@@ -219,7 +221,7 @@ impl PdClient {
         }
         let store = self.pick().ok_or("region 1 has no known peers")?;
         match local {
-            // This node is not PD, but its replica of region 1 may have a leader hint.
+            // Ask this node even though it is not PD, because its refusal may name the current leader of region 1.
             Some((own, role)) if own == store => Ok(PdEndpoint::Here(own, role)),
             _ => match self.inner.drivers.book.address(store) {
                 Some(address) => Ok(PdEndpoint::There(store, address)),

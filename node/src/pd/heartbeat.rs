@@ -1,9 +1,11 @@
 //! The store's heartbeats to PD: their content and their timing.
 //!
-//! A heartbeat every second shows that the store is alive, and lists its regions that have made progress. A change of
-//! its leaderships is reported within 200 ms, or within milliseconds if PD ordered it. A new PD knows nothing yet, and
-//! at once gets all regions that the store leads. The responses carry scheduling steps, such as splits, for
-//! [`StepRunner`]. Between heartbeats the store long-polls for more steps.
+//! The store sends a heartbeat every second, which lists its regions that have made progress. If it gains or loses a
+//! leader, it reports that within 200 ms, or within milliseconds if PD ordered the change. After a PD fail-over, it at
+//! once reports all regions that it leads.
+//!
+//! PD's responses carry scheduling steps, such as splits, which [`StepRunner`] executes. Between heartbeats the store
+//! long-polls for more steps.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -53,9 +55,9 @@ const LISTEN: Duration = Duration::from_secs(2);
 /// The size and free space of the store's disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskSpace {
-    /// The total size, in bytes.
+    /// The disk's total size, in bytes.
     pub capacity_bytes: u64,
-    /// The free space, in bytes.
+    /// The disk's free space, in bytes.
     pub available_bytes: u64,
 }
 
@@ -82,10 +84,11 @@ impl ReportedRegion {
 /// milliseconds with 10,000 replicas.
 #[derive(Default)]
 struct ReplicaSummary {
-    /// The value of [`StoreHandle::changes`] before the status was read.
+    /// The store's change counter ([`StoreHandle::changes`]) just before `replicas` was read. If the counter has
+    /// advanced since, `replicas` is out of date.
     changes: u64,
-    /// The status of each replica, sorted by region id. That of PD's own region comes first, and is refreshed every
-    /// time.
+    /// The status of each replica, sorted by region id. The change counter does not cover PD's own region, so that
+    /// region's status (the first) is always read afresh.
     replicas: Vec<ReplicaStatus>,
 }
 
@@ -126,7 +129,8 @@ struct Reporter {
 /// The contents of a heartbeat to PD that is due now.
 struct DueReport<'a> {
     full: bool,
-    /// Whether this is a periodic heartbeat, which also includes regions whose only change is their applied index.
+    /// Whether this is the regular once-a-second heartbeat. Only such a heartbeat includes the regions in which nothing
+    /// but the applied index has changed.
     beat: bool,
     changes: u64,
     regions: Vec<&'a ReplicaStatus>,
@@ -187,7 +191,8 @@ impl Reporter {
         (beat || !regions.is_empty()).then_some(DueReport { full: false, beat, changes, regions, leaders })
     }
 
-    /// Records that PD has accepted a heartbeat. Returns true if it is a new PD that still needs a full report.
+    /// Records that PD has accepted a heartbeat. Returns `true` if PD has failed over, and the new PD still needs the
+    /// full list of this store's regions.
     fn taken(&mut self, now: Instant, pd_term: u64, due: &DueReport<'_>) -> bool {
         self.last = Some(now);
         if due.beat {
@@ -365,8 +370,7 @@ impl Heartbeat {
         }
     }
 
-    /// Returns the error message for a node that must stop because PD reports its store as removed. A removed store's
-    /// data lives on other stores, and its id is never used again.
+    /// Returns the error message with which this node stops after its store was removed from the cluster.
     fn removal_reason(&self) -> String {
         format!(
             "store {} was removed from the cluster: this node ends. With an empty data directory it joins as a new store",
@@ -418,7 +422,8 @@ impl Heartbeat {
         {
             tracing::error!(%error, "region 1's peers could not be remembered");
         }
-        // Also refresh the addresses when the number of stores changes: a new store may soon get a replica from here.
+        // Fetch the stores' addresses after a full heartbeat, and whenever the number of stores changes. This store may
+        // soon have to send Raft messages to a new store.
         if !full && answer.store_count as usize == self.book.stores().len() {
             return;
         }
@@ -432,8 +437,8 @@ impl Heartbeat {
     }
 }
 
-/// Returns a report for a replica that may have been removed from its region without noticing: it has no leader, or is
-/// a hibernating follower.
+/// Returns the identity of a replica that does not hear from a leader, so that PD can check whether it is still a
+/// member of its region. That applies to replicas that know no leader, and to hibernating followers.
 fn orphan(replica: &ReplicaStatus) -> Option<StaleReplica> {
     let view = &replica.view;
     let hears = view.leader.is_some() && !(view.asleep && view.role == Role::Follower);

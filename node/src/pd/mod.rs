@@ -1,4 +1,4 @@
-//! This node's part of PD: the role that it may hold, its heartbeats, and the client that finds the current PD.
+//! The node's code for PD (the placement driver): running the PD service, sending heartbeats to PD, and the PD client.
 
 pub mod client;
 pub mod heartbeat;

@@ -27,8 +27,8 @@ use tokio::sync::watch;
 use super::region_one::RegionOne;
 use crate::load::LoadMeter;
 
-/// How often PD checks whether to extend its persisted timestamp limit: a few times within
-/// [`pd::tso::REFRESH_BELOW_MS`].
+/// How often PD checks whether to raise the persisted upper bound of its timestamps. The check must run a few times per
+/// [`pd::tso::REFRESH_BELOW_MS`], so that requests never reach the bound.
 const TICK: Duration = Duration::from_millis(250);
 /// The pause between attempts to start PD while region 1 can't be read.
 const RETRY: Duration = Duration::from_millis(100);
@@ -100,8 +100,8 @@ impl PdRole {
         self.running.read().as_ref().map(|service| service.counts(now(&*self.clock)))
     }
 
-    /// Subscribes to future changes of region 1's leader, as this store's replica sees them. Without a replica there is
-    /// no leader.
+    /// Subscribes to future changes of region 1's leader, as the local replica sees them. If this store has no replica
+    /// of region 1, the channel shows no leader.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         let mut leadership = self.leadership.clone();
         leadership.mark_unchanged();
@@ -202,9 +202,9 @@ impl PdRole {
         Some(last)
     }
 
-    /// Like `try_timestamps`, but allocates one start timestamp for a transaction that does not need the very latest
-    /// one. Such requests do not influence which node PD moves to, because remote nodes get them just as cheaply by
-    /// prefetching.
+    /// Allocates one start timestamp if this node is PD, for a transaction that could also use a prefetched one. Unlike
+    /// `try_timestamps`, it does not count as load that attracts PD to this node. Moving PD would not speed up such
+    /// transactions, because every node can prefetch.
     pub fn try_spare_timestamp(&self) -> Option<Timestamp> {
         self.running.read().as_ref()?.try_timestamps(now(&*self.clock), 1)
     }
@@ -259,8 +259,8 @@ impl PdRole {
         }
     }
 
-    /// Adds a store's row lock waits to the deadlock detector. No leadership check is needed, because the reported
-    /// waits are real even if this node is no longer PD.
+    /// Adds a store's row lock waits to the deadlock detector, and returns the deadlocks found. It does not confirm
+    /// PD's leadership, because a deadlock is real no matter which node detects it.
     fn waits_reported(&self, report: wire::ReportWaitsRequest) -> PdResponse {
         let waits = report.waits.into_iter().map(Into::into).collect();
         let found = self.deadlocks.lock().report(report.store_id, waits, self.clock.now());

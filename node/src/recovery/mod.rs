@@ -167,8 +167,8 @@ impl StoppedStore {
         Ok(regions)
     }
 
-    /// Applies the remaining log entries of all regions that are recovered on this store. This must be done before any
-    /// region's membership is rewritten, because a merge entry is refused if either of its regions has changed.
+    /// Applies the remaining Raft log entries of all regions that this store recovers. Call it before rewriting any
+    /// region's membership: a rewrite changes the region's epoch, and a pending merge entry would then be refused.
     fn catch_up(&self, plan: &RecoveryPlan) -> Result<(), RecoveryError> {
         let here = |id: RegionId| self.engine.snapshot().get(Cf::Meta, &raftstore::keys::region_key(id));
         let mine = plan.rescues.iter().filter(|r| r.store_id == self.store.0).map(region_of);
@@ -207,13 +207,12 @@ impl StoppedStore {
         Ok(go_on_alone(&self.engine, &*self.log, self.store, region, floor, also)?)
     }
 
-    /// Recovers the regions that came into being when splits in a surviving replica's log were applied. The recovery
-    /// plan does not list these regions, but they lack a quorum just like their parents.
+    /// Recovers the regions that were split off while the recovery applied the remaining Raft logs. The recovery plan
+    /// does not list them, but they have lost their quorum just like their parents.
     fn born(&self, plan: &RecoveryPlan) -> Result<Vec<Region>, RecoveryError> {
         let lost = plan.lost_stores.iter().map(|id| StoreId(*id)).collect();
         let found = remains(&*self.engine, &*self.log)?;
-        // Find the regions that a split created while the recovery applied the log. They have applied no entry, and are
-        // not in the plan.
+        // A region that was just split off has applied no entry yet, and is unknown to the plan.
         let born = found.into_iter().filter(|r| r.applied == INITIAL && !plan.known_regions.contains(&r.region.id.0));
         let mut regions = Vec::new();
         for remains in born {

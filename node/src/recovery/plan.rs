@@ -1,9 +1,11 @@
 //! Plans an unsafe recovery: chooses the replica that each region continues with. The input is a report (survey) from
 //! each surviving store, and the list of lost stores.
 //!
-//! Among the surviving replicas of a region without a quorum, the one with the newest log wins, as in an election: it
-//! has every committed entry that any survivor has. Planning fails in doubtful cases: if a store is neither surveyed
-//! nor declared lost, or if newer regions cover a stale survivor's whole range or cut it into several pieces.
+//! For a region without a quorum, the surviving replica with the newest log is chosen, as in a Raft election. That
+//! replica has every committed entry that any survivor has.
+//!
+//! Planning fails if a store is neither surveyed nor declared lost. It also fails if a chosen replica is so stale that
+//! newer regions cover its whole key range, or cut that range into several pieces.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -192,8 +194,8 @@ fn narrow(regions: &[&KnownReplicas<'_>], rescue: &mut Rescue) -> Result<(), Str
     for other in regions.iter().map(|k| &k.region).filter(|other| other.id != region.id) {
         let Some(common) = other.range.intersect(&region.range) else { continue };
         if other.epoch.version <= region.epoch.version {
-            // The overlapping region is not newer, so this region keeps the shared keys. If the other region is being
-            // recovered too, it is shrunk when its turn comes. If it still has a quorum, neither range changes.
+            // `other` is not newer, so it takes no keys away from this region. If `other` is being recovered too, its
+            // own call of `narrow` resolves the overlap.
             continue;
         }
         rescue.version_floor = rescue.version_floor.max(other.epoch.version);

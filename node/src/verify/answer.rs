@@ -1,5 +1,5 @@
-//! A store's side of a replica comparison. As leader, it proposes a *mark*: a log entry at which all replicas hash
-//! their data. It also reports its own replica's hash.
+//! Handles the requests of a replica consistency check on one store. The region's leader proposes a log entry at which
+//! all replicas hash their data. Each store then reports the hash of its own replica.
 
 use std::sync::Arc;
 

@@ -1,17 +1,15 @@
 //! Checks that all replicas of a region hold the same data, on request and in the background.
 //!
-//! ```text
-//!   leader's store ◄── begin(mark) ── Verifier ── root? ──► every store with a replica      (over `NodeRpc`)
-//!                                        │ roots differ
-//!                                        └──── all hashes? ──► one store of each kind ──► the key ranges that differ
-//! ```
+//! A comparison has three steps:
+//! 1. The region's leader proposes a log entry at which every replica hashes its data into a Merkle tree.
+//! 2. `Verifier` fetches the root hash from every store with a replica.
+//! 3. If the roots differ, it fetches the full trees, and finds the key ranges that differ.
 //!
 //! Any node can run a comparison. The stores compute the hashes ([`raftstore::verify`]); this module collects and
 //! compares them. If a replica does not answer, it is listed, and the result is never "equal".
 //!
-//! No replica is taken out of service when replicas differ: two of three may be wrong, and a region without its leader
-//! is unavailable. An administrator decides which replica is wrong, moves it (which rebuilds it from the leader's), and
-//! verifies again. See `docs/operations.md`.
+//! Replicas that differ stay in service, because the majority is not necessarily right. An administrator decides which
+//! replica is wrong, moves it (which rebuilds it from the leader's), and verifies again. See `docs/operations.md`.
 //!
 //! - [`answer`]: a store's side of a comparison.
 //! - [`periodic`]: the background pass over all regions.
@@ -39,7 +37,7 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 /// The number of attempts to start a region's comparison. Its leader or epoch may change between lookup and request.
 const BEGIN_ATTEMPTS: u32 = 10;
-/// The pause between attempts to start a region's comparison. An election takes several such pauses.
+/// The pause before another attempt to start a region's replica comparison, for example while the region has no leader.
 const BEGIN_AGAIN: Duration = Duration::from_millis(200);
 
 /// Compares the replicas of a region by asking their stores for hashes.

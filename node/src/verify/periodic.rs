@@ -21,7 +21,8 @@ use proto::{
 use super::{Verifier, WAIT_MAX};
 use crate::pd::role::PdRole;
 
-/// Maximum number of polls for one comparison. A large region on a slow disk takes a minute or two.
+/// The maximum number of times that one replica comparison polls for the hashes. Each poll waits a few seconds, and
+/// hashing a large region on a slow disk takes a minute or two.
 const LOOKS_AT_MOST: u32 = 24;
 
 /// Counts the outcomes of the background comparisons since the node started.
@@ -41,11 +42,11 @@ pub struct PeriodicVerifier {
     pub verifier: Arc<Verifier>,
     /// This node's PD role. The check runs only while this node is PD.
     pub role: Arc<PdRole>,
-    /// The pause between two regions.
+    /// How long the check pauses before it compares the next region's replicas.
     pub every: Duration,
     /// The node's clock.
     pub clock: Arc<dyn Clock>,
-    /// The counters of the outcomes.
+    /// Counts the comparisons whose replicas were equal, differed, or did not all answer.
     pub counts: Arc<VerifyCounts>,
 }
 

@@ -10,7 +10,7 @@ use crate::{
 /// Plans the move of one of the region's voters from a disallowed store to an allowed one.
 pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     let eligibility = survey.eligibility(view);
-    // The leader's replica moves last, so that an allowed store can take over the leadership by then.
+    // Move the leader's replica last. By then an allowed store has a replica that can take over the leadership.
     let misplaced = view.voters().map(|peer| peer.store).filter(|store| !eligibility.allows(*store));
     let from = misplaced.min_by_key(|store| (survey.is_live(*store), view.is_led_by(*store)))?;
     if !survey.may_leave(from) {

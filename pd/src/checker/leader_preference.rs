@@ -22,8 +22,8 @@ pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     if eligibility.prefers_any(&stores) {
         let to = placement::best_leader(survey, view, &[]).filter(|to| eligibility.prefers(*to))?;
         let reason = format!("{leader} is outside {preference}");
-        // Use the low priority `Kind::Improve`, so that the leader transfer waits until transactions have released
-        // their row locks.
+        // Use the low priority `Kind::Improve`. A store delays such a transfer until the region's row locks are
+        // released, so that no transaction is aborted.
         return Some(plan(view, Kind::Improve, RULE, vec![Step::TransferLeader { to }], reason));
     }
     if !view.is_settled() {

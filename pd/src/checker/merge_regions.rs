@@ -1,5 +1,5 @@
-//! Merges two adjacent regions that are small and idle. It never merges across a table boundary, because the region
-//! would probably be split there again, or across two placement policies.
+//! Merges two adjacent regions that are small and idle, and have the same placement policy. It never merges across a
+//! table boundary, because the region would probably be split there again.
 
 use proto::{KeyRange, PD_REGION, StoreId, keyspace};
 
@@ -10,8 +10,8 @@ use crate::{
     scheduling_view::SchedulingView,
 };
 
-/// Two regions count as idle enough to merge if their total load is at most the split threshold `split_load` divided by
-/// this number.
+/// Two regions are idle enough to merge if their total load is at most 1/100 of the load at which a region is split
+/// (`split_load`).
 const IDLE_PART: u64 = 100;
 
 /// Plans a merge of the region with its right neighbour. The smaller of the two is merged into the larger.

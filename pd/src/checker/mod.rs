@@ -32,7 +32,6 @@ pub const CHECKERS: &[Checker] = &[
     merge_regions::check,
 ];
 
-/// The checkers that also run on a region while a scheduler's operator (a multi-step change) is in progress, and may
-/// preempt it. The other checkers would mistake the operator's intermediate state for a fault, for example its new
-/// learner for a leftover one.
+/// The checkers that may interrupt a scheduler's running change to a region, such as a balancing move. The other
+/// checkers skip that region, because they would mistake the half-finished change for a fault.
 pub const URGENT: &[Checker] = &[store_down::check];

@@ -1,5 +1,5 @@
-//! Keeps the number of voters at the placement policy's count, limited by the available stores. The count is always
-//! odd, because two voters are less available than one.
+//! Adds or removes voters until a region has as many as its placement policy asks for, or as the available stores
+//! allow. The count is rounded down to an odd number, because one more voter would tolerate no more failures.
 
 use proto::wire::StoreState;
 
@@ -13,8 +13,8 @@ use crate::{
 
 /// How many voters the region should have.
 pub fn wanted(survey: &SchedulingView<'_>, view: &RegionView) -> usize {
-    // Count the stores that could hold a voter. A store that already has a replica counts even if its disk is full or
-    // its labels do not match, unless it is lost or draining.
+    // Count the stores that could hold a voter: those that may receive a new replica, and those that already have one
+    // and are neither lost nor draining.
     let eligibility = survey.eligibility(view);
     let may = |s: &crate::scheduling_view::StoreStats| {
         (s.takes_replicas() && eligibility.allows(s.store))
@@ -58,11 +58,16 @@ fn too_few(survey: &SchedulingView<'_>, view: &RegionView, missing: usize) -> Op
 
 /// Plans the removal of one surplus voter. Voters on draining stores are left to the `store_leaving` checker.
 ///
-/// The criteria, most important first: the store is dead; the placement policy disallows it; it is not the last
-/// preferred store; it shares its failure domain most; the voter is a follower; the store has the most data.
+/// The voter is chosen by these preferences, most important first:
+/// 1. Its store is dead.
+/// 2. The placement policy does not allow its store.
+/// 3. It is not the only voter that matches the leader preference.
+/// 4. The remaining voters are spread best over failure domains.
+/// 5. It is a follower.
+/// 6. Its store has the most data.
 fn too_many(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     let (wanted, eligibility) = (wanted(survey, view), survey.eligibility(view));
-    // Do not remove a voter just because few stores are usable at present: the region would lose a copy for nothing.
+    // Remove voters only down to the policy's count, even if fewer stores are usable at present.
     if wanted < eligibility.replicas {
         return None;
     }

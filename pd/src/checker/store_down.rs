@@ -9,7 +9,7 @@ use crate::{
     scheduling_view::SchedulingView,
 };
 
-/// Whether the store's replicas count as lost.
+/// Returns whether the store's replicas count as lost: the store is down or unknown, or is removed and not running.
 pub fn is_lost(survey: &SchedulingView<'_>, store: StoreId) -> bool {
     match survey.site(store) {
         None => true,

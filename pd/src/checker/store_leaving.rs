@@ -1,4 +1,5 @@
-//! Moves a replica off a store that is draining, or removed but still running. The replica count never drops.
+//! Moves replicas off a store that is draining, or that was removed but is still running. Each new replica is added
+//! before the old one is removed.
 
 use proto::wire::StoreState;
 

@@ -7,8 +7,7 @@ use proto::{
 
 use crate::ClockReading;
 
-/// A learner that lags by at most this many log entries counts as caught up. That is about a second of writes, which
-/// the learner receives while PD sends the command to promote it.
+/// A peer that lags by at most this many log entries (about a second of writes) counts as caught up.
 pub const CAUGHT_UP_ENTRIES: u64 = 256;
 
 /// A peer as the region's leader sees it.
@@ -39,10 +38,11 @@ pub struct Load {
 
 /// The number of bytes that count as one request in [`Load::score`]: about the size of a response with a few rows.
 const BYTES_A_REQUEST: u64 = 4 << 10;
-/// How long after a leader change the reported load is unreliable, in ms. It is a moving average that starts from zero.
+/// How long a new leader's reported load counts as unreliable, in ms. The load is a moving average that restarts from
+/// zero on a new leader.
 const LOAD_IS_KNOWN_AFTER_MS: u64 = 15_000;
-/// How long PD remembers a region's affinity (which gateway or regions its requests are tied to) after the last report
-/// of it. Otherwise a leader would move away during a pause in the load, and return to cold caches.
+/// How long PD remembers a region's main SQL gateway after the region's reports stop naming it, in ms. Without this
+/// memory, the leader would be moved away during a pause in the load, and later return to cold caches.
 const AFFINITY_KEPT_MS: u64 = 600_000;
 
 impl Load {
@@ -95,11 +95,11 @@ pub struct RegionView {
     pub load: Load,
     /// The previous leader's load, and when the leader changed (monotonic clock, ms).
     pub load_before: (Load, u64),
-    /// The SQL gateway that sends most of the region's short requests, or the regions that it commits with. PD moves
-    /// the leader near them. The value is kept across leader changes and idle periods.
+    /// Which SQL gateway uses the region most, and which other regions it commits with. PD places the region's leader
+    /// accordingly. The value is kept across leader changes and idle periods.
     pub affinity: Option<wire::Affinity>,
-    /// When the leader's reports stopped naming a SQL gateway as the region's main user, in ms on PD's monotonic clock.
-    /// Until it expires, `affinity` keeps the earlier value. `None` while the reports name one.
+    /// Since when the region's reports have included no `affinity`, in ms on PD's monotonic clock. `None` if the last
+    /// report had one. PD keeps the old `affinity` for `AFFINITY_KEPT_MS` from this time.
     pub affinity_unreported_ms: Option<u64>,
     /// Since when the same SQL gateway has been the region's main user, in ms on PD's monotonic clock.
     pub gateway_since_ms: u64,
@@ -146,8 +146,8 @@ impl RegionView {
         self.gateway_since_ms = if gateway(self) == gateway(old) { old.gateway_since_ms } else { now.monotonic_ms };
     }
 
-    /// Returns whether the two views are equivalent for planning. Log indexes matter only for which peers are caught
-    /// up.
+    /// Returns whether two reports of a region would lead to the same planning decisions. Log indexes are ignored, as
+    /// long as the same peers are caught up.
     pub fn looks_like(&self, other: &RegionView) -> bool {
         let follows = |v: &RegionView| v.region.peers.iter().map(|p| v.is_caught_up(p)).collect::<Vec<_>>();
         let rest = |v: &RegionView| (v.approximate_bytes, v.approximate_keys, v.term, v.leader, v.load.score());

@@ -36,7 +36,7 @@ pub struct OperatorId(pub u64);
 pub enum Kind {
     /// The lowest priority, for optimizations: balancing, or a split or merge because of size or load.
     Improve,
-    /// A repair, such as a checker's fix of a region's replicas.
+    /// The priority of repairs, such as replacing a replica on a store that is down.
     Repair,
     /// Requested by an administrator.
     Admin,
@@ -72,8 +72,8 @@ pub enum Step {
         /// The learner's peer id, assigned when PD starts to execute the plan.
         peer: PeerId,
     },
-    /// Promotes learners and demotes voters atomically, through a Raft joint configuration (a single change needs
-    /// none). With both lists empty, the step leaves a joint configuration that an earlier change left behind.
+    /// Promotes learners and demotes voters atomically, through a Raft joint configuration. If both lists are empty,
+    /// the step only ends a joint configuration that an interrupted change left behind.
     Joint {
         /// The stores whose learners become voters.
         promote: Vec<StoreId>,
@@ -105,7 +105,7 @@ pub enum Step {
     },
 }
 
-/// A proposed change to a region, from a checker, a scheduler or an administrator.
+/// A proposed change to a region, such as a split or a replica move. PD's planning or an administrator creates it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
     /// The region to change.
@@ -212,8 +212,8 @@ pub struct Operator {
     pub plan: Plan,
     /// The stores of the region's peers when the operator started, sorted.
     pub(crate) stores: Vec<StoreId>,
-    /// The stores on which a learner may still appear or disappear, because of a step that was sent for the operator
-    /// that this one replaced. This operator ignores peer changes on these stores.
+    /// The stores on which this operator ignores unexpected peer changes. It has replaced another operator, whose last
+    /// step may still add or remove a learner on these stores.
     pub(crate) loose: Vec<StoreId>,
     /// The index in `plan.steps` of the current step, which is the first one that is not done.
     pub(crate) at: usize,
@@ -225,7 +225,7 @@ pub struct Operator {
     pub(crate) sent: Option<(u64, proto::Term)>,
     /// The number of times that the region's leader has refused the current step.
     pub(crate) refusals: u32,
-    /// The latest reason why the current step was refused or held back.
+    /// Why the current step last failed or could not be sent, as shown to administrators.
     pub(crate) trouble: String,
 }
 

@@ -20,7 +20,7 @@ pub fn limit_ms(step: &Step) -> u64 {
 pub enum OperatorProgress {
     /// The operator is under way, and this many of its steps are done.
     At(usize),
-    /// The region has changed in a way that the steps cannot explain; the string says how.
+    /// The region has changed in a way that none of the operator's steps would cause. The string describes the change.
     Astray(String),
 }
 
@@ -96,8 +96,8 @@ fn astray(op: &Operator, at: usize, view: &RegionView) -> Option<String> {
     let mut now: Vec<_> = view.region.peers.iter().map(|p| p.store).collect();
     now.sort_unstable();
     let now = own(now);
-    // Accept the peers from before or after the current step. A step that adds a learner changes the peers at once, but
-    // is done only when the learner has caught up.
+    // The region's peers must be those expected either before or after the current step. Both are valid, because a new
+    // learner appears at once, but its step counts as done only when it has caught up.
     if now != own(stores_at(op, at)) && now != own(stores_at(op, at + 1)) {
         let list: Vec<_> = now.iter().map(ToString::to_string).collect();
         return Some(format!("somebody else changed its peers, they are on {} now", list.join(" ")));

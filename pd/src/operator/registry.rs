@@ -14,12 +14,12 @@ use crate::{
     cluster::{Cluster, RegionView},
 };
 
-/// The number of finished operators kept for inspection: about a working day of a busy cluster.
+/// The number of finished operators (region changes) that PD remembers, for administrators to inspect.
 pub const HISTORY: usize = 1_000;
 /// The time after which PD sends a scheduling step again if it has had no effect, in ms. The store may have restarted.
 pub const RESEND_MS: u64 = 1_000;
-/// How long a checker or scheduler leaves a region alone after its change to that region has failed or timed out, in
-/// ms. For repairs the pause is a sixth of this.
+/// After a region change has failed or timed out, the rule that planned it must leave that region alone for this many
+/// ms. Repairs wait only a sixth of this.
 const COOL_DOWN_MS: u64 = 60_000;
 /// The number of times that a region's leader may refuse a step before PD gives up the whole operator. It is more than
 /// one, because a leader also refuses a step that merely comes too early, such as the promotion of a lagging learner.
@@ -40,7 +40,7 @@ pub struct Operators {
     /// The operator that is running on each region. A merge also occupies its target region.
     holders: BTreeMap<RegionId, OperatorId>,
     finished: VecDeque<FinishedOperator>,
-    /// The number of finished operators, by the checker or scheduler that created them and by outcome.
+    /// The number of finished operators, keyed by (name of the rule that planned them, outcome).
     ended: BTreeMap<(&'static str, &'static str), u64>,
     /// Whether to skip the quorum safety check of each step. Set only by tests, to inject
     /// `Planted::RemovalBelowQuorum`.
@@ -272,11 +272,11 @@ impl Operators {
     }
 }
 
-/// Adapts `plan` to the running operators that it replaces (`others`). A step that they have already sent to a store
-/// may still take effect.
+/// Adapts `plan` to the running operators that it replaces (`others`), whose current steps may still take effect.
 ///
-/// If such a step adds a learner where `plan` wants one too, `plan` reuses its peer id. Returns the other stores whose
-/// peers those steps may change; the new operator must tolerate changes there.
+/// If an old operator is adding a learner on the same store as `plan`, `plan` reuses that learner's peer id. Returns
+/// the remaining stores on which an old operator may still add or remove a learner. The new operator must ignore such
+/// changes.
 fn take_over<'a>(plan: &mut Plan, others: impl Iterator<Item = &'a Operator>) -> Vec<StoreId> {
     let mut loose = Vec::new();
     for other in others.filter(|other| other.plan.region == plan.region) {
@@ -300,12 +300,12 @@ fn take_over<'a>(plan: &mut Plan, others: impl Iterator<Item = &'a Operator>) ->
     loose
 }
 
-/// The maximum number of leader transfers in one operator (a multi-step region change). PD inserts a transfer whenever
-/// the next step would demote the current leader.
+/// The maximum number of leader transfers in one operator (a multi-step region change). PD adds a transfer whenever the
+/// next step would demote the current leader, and this limit keeps that from repeating forever.
 const DETOURS_MAX: usize = 3;
 
-/// Inserts a leader transfer if the current step would demote the leader, which can happen after an election or an
-/// in-flight step of a replaced operator. Returns whether it inserted one.
+/// If the operator's current step would demote the region's leader, inserts a leader transfer before that step. This is
+/// needed when the leader has changed since planning. Returns whether a transfer was inserted.
 fn lead_elsewhere_first(op: &mut Operator, now: ClockReading, cluster: &Cluster) -> bool {
     let Some(Step::Joint { demote, .. }) = op.plan.steps.get(op.at) else { return false };
     let Some(view) = cluster.region(op.plan.region).filter(|v| !v.is_joint()) else { return false };

@@ -1,10 +1,11 @@
-//! Moves leaders from stores that lead many regions to stores that lead few, idle regions first. A busy region never
-//! moves to a store that already has more load.
+//! Moves leaders from stores that lead many regions to stores that lead few, idle regions first. A busy region's leader
+//! is not moved if that would unbalance the stores' load.
 //!
 //! A leader is not moved:
 //! - if `colocate_leader` keeps it near the clients that use it;
-//! - if it is in use on PD's store, where commits get their timestamps locally, unless that store is overloaded;
-//! - if it would leave the stores that its placement policy prefers.
+//! - if it serves requests on PD's store and that store is not overloaded, because commits get their timestamps faster
+//!   there;
+//! - if the move would violate the leader preference of its placement policy.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,7 @@
-//! Moves replicas from the stores with the most data to those with the least, while the gain outweighs the cost.
+//! Balances disk usage by moving replicas from the stores with the most data to those with the least.
 //!
-//! A store's weight is its bytes, and an empty region has a minimum weight, so that an empty cluster is balanced too. A
-//! move never makes the target heavier than the source, so no replica moves back.
+//! Each replica counts as its size plus a fixed overhead, so that empty regions are balanced too. A move never leaves
+//! the target store with more data than the source, so no replica moves back.
 
 use std::{
     cmp::Reverse,
@@ -19,10 +19,10 @@ use crate::{
 };
 
 const RULE: &str = "balance-region";
-/// Roughly how many replica moves one planning round examines, over all pairs of stores. Labels and placement policies
-/// can keep stores uneven permanently. Without this limit, every round would then try every region for every pair.
+/// Roughly how many candidate replica moves one planning round examines in total. Placement policies can keep stores
+/// uneven forever, and without a limit every round would then try every region on every pair of stores.
 const TRIES_A_ROUND: usize = 200_000;
-/// The minimum number of regions that a round tries for one pair of stores.
+/// The minimum number of candidate regions that a planning round examines for each pair of source and target store.
 const TRIES_A_PAIR_MIN: usize = 16;
 
 /// The movable regions on each store.
@@ -98,8 +98,8 @@ impl<'a> Balance<'a> {
         None
     }
 
-    /// Returns the best plan that moves a replica from `from` to `to`. It examines only `tries` of the replicas, and
-    /// that sample changes with the time and the target store.
+    /// Returns the best plan that moves a replica from store `from` to store `to`. To bound the work, it examines only
+    /// `tries` of the source's replicas, and later rounds examine other ones.
     fn best_move(&self, from: &StoreStats, to: &StoreStats, tries: usize) -> Option<Plan> {
         let (survey, views) = (&self.survey, self.replicas.get(&from.store)?);
         let turn = (survey.now.monotonic_ms / 1_000).wrapping_add(to.store.0) as usize;

@@ -1,9 +1,10 @@
-//! Moves a region's leader to the store on the node whose SQL gateway uses the region most. Without such a gateway, it
-//! moves the leader to the store that leads the other regions of the same transactions.
+//! Moves a region's leader to the node whose SQL gateway uses the region most, which saves a network round trip per
+//! request.
 //!
-//! A request to the gateway's own store needs no network message, and commits on one store share their log syncs. PD's
-//! own region moves to the gateway that requests the most timestamps. [`SchedulingView::home`] chooses the store. A
-//! placement policy's leader preference overrides that choice.
+//! If no gateway dominates, the leader moves to the store that leads the other regions of the same transactions, so
+//! that their commits share log syncs. PD's own leader moves to the node that requests the most timestamps.
+//!
+//! [`SchedulingView::home`] chooses the store, unless a placement policy's leader preference overrides it.
 
 use proto::PD_REGION;
 
@@ -17,7 +18,8 @@ use crate::{
 /// The scheduler's name.
 pub const RULE: &str = "colocate-leader";
 
-/// Plans leader transfers that bring each region's leader to the gateway or the other regions that it works with most.
+/// Plans leader transfers that move each region's leader to the node whose SQL gateway uses the region most. If there
+/// is no such gateway, the leader moves next to the regions that it commits with.
 pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     let (mut survey, mut plans) = (survey.clone(), Vec::new());
     let (users, pd): (Vec<_>, Vec<_>) =

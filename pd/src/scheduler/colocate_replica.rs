@@ -1,11 +1,12 @@
-//! Moves the regions that one gateway uses to the same stores: the gateway's own store and the next ones by id.
+//! Moves the replicas of the regions that one SQL gateway uses onto one group of stores. The group consists of the
+//! store on the gateway's own node, and the stores with the next higher ids.
 //!
 //! `colocate-leader` can then make the gateway's requests local. Commits that span these regions also need the same
 //! followers, so they share network messages and log syncs, however large the cluster is. Such a group of stores is a
 //! copyset (Cidon et al., USENIX ATC 2013).
 //!
-//! Balance has priority: no replica moves to a store that is much heavier than the mean, and `balance-region` may move
-//! any replica off a store that has become heavier still.
+//! Balancing has priority. No replica moves to a store that has much more data than the average, and `balance-region`
+//! may move any replica off a store that has grown even larger.
 
 use std::collections::BTreeMap;
 
@@ -21,16 +22,17 @@ use crate::{
 
 /// The scheduler's name.
 pub const RULE: &str = "colocate-replica";
-/// How long one gateway must have used a region before it is moved, in ms, because a move costs a snapshot.
+/// How long the same SQL gateway must have been a region's main user before PD moves the region's replicas near it, in
+/// ms. Brief use does not justify the snapshots that a move needs.
 const STEADY_MS: u64 = 10_000;
-/// A region is worth moving near its SQL gateway only if it is busy for its size: at least one request per second for
-/// every this many bytes.
+/// A region is moved near its SQL gateway only if it is busy for its size. With this value, it needs at least one
+/// request per second for each MiB.
 const BYTES_A_REQUEST: u64 = 1 << 20;
-/// The size limit for a store that receives a replica to be near its SQL gateway, as a percentage of the mean store
-/// size. The store may exceed it by twice the size of the moved region.
+/// A replica is moved near its SQL gateway only if the target store stays below this percentage of the average store
+/// size. Twice the size of the moved region is allowed on top.
 const ARRIVE_PERCENT: u64 = 125;
-/// The store size, as a percentage of the mean over all stores, up to which a store keeps the replicas that were moved
-/// there to be near their SQL gateway. It is above `ARRIVE_PERCENT`, so that replicas do not move back and forth.
+/// A replica stays near its SQL gateway as long as its store is below this percentage of the average store size. The
+/// value is above `ARRIVE_PERCENT`, so that replicas do not move back and forth.
 const STAY_PERCENT: u64 = 150;
 
 /// The copysets of one planning round. A copyset is the group of stores that should hold one gateway's regions.
@@ -46,8 +48,8 @@ impl Copysets {
         Copysets { known: BTreeMap::new(), mean_weight: weights.iter().sum::<u64>() / weights.len().max(1) as u64 }
     }
 
-    /// Returns the stores that should hold the region, starting with the store of the gateway that uses it. Empty if
-    /// there is no such gateway, or its store may not lead the region.
+    /// Returns the stores that should hold the region's replicas. The first is on the node whose SQL gateway uses the
+    /// region most. The list is empty if there is no such gateway, or if that store is unfit to lead the region.
     fn of(&mut self, survey: &SchedulingView<'_>, view: &RegionView) -> &[StoreId] {
         let gateway = view.affinity.as_ref().and_then(|affinity| survey.site(StoreId(affinity.gateway_store)));
         let eligibility = survey.eligibility(view);
@@ -90,8 +92,8 @@ impl Copysets {
         let from = strays.filter(|from| may_move(survey, view, *from, to)).min_by_key(|from| view.is_led_by(*from))?;
         let reason =
             format!("the gateway of {gateway} sends most of its requests, and its regions gather on the same stores");
-        // If the leader's replica must move, first transfer the leadership in a separate plan, which waits until row
-        // locks are released. A transfer inside a replica move would abort the lock holders with SQLSTATE 40001.
+        // If the replica to move is the leader, plan only a leader transfer for now. A transfer on its own waits until
+        // the region's row locks are released, whereas one within a move would abort the transactions that hold them.
         let steps = match view.is_led_by(from) && view.region.peers.len() > 1 {
             true => vec![Step::TransferLeader { to: placement::best_leader(survey, view, &[from])? }],
             false => placement::replace(survey, view, &[to], &[from])?,

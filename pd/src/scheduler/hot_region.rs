@@ -29,9 +29,9 @@ pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     plans
 }
 
-/// Returns whether it is worthwhile to move a region that carries `load` from a store with the total load `from` to one
-/// with `to`. `load` must be between an eighth and a half of the two stores' difference. A smaller load is noise, and a
-/// larger one would reverse the imbalance.
+/// Returns whether moving a leader with this `load` helps to balance two stores, whose total loads are `from` and `to`.
+/// It does if the source is busy, and `load` is between an eighth and a half of `from - to`. A smaller move would be
+/// noise, and a larger one would reverse the imbalance.
 pub(super) fn evens_out(load: u64, from: u64, to: u64) -> bool {
     let gap = from.saturating_sub(to);
     from >= BUSY_FROM && load > 0 && load * 8 >= gap && load * 2 <= gap

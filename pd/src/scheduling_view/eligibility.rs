@@ -9,9 +9,10 @@ use crate::{Cluster, Rules, placement::IsolationScore};
 pub struct Eligibility {
     /// The number of voters that a region should have, if there are enough stores.
     pub replicas: usize,
-    /// The least sharing of failure domains (zone, rack, …) achievable on the allowed stores that can take replicas.
+    /// The best spread over failure domains (zones, racks, …) that a region can reach on the stores that the policy
+    /// allows.
     pub least_crowding: IsolationScore,
-    /// The stores that match the constraints, sorted. `None`: all.
+    /// The stores that match the policy's label constraints, sorted. `None` means that all stores are allowed.
     allowed: Option<Vec<StoreId>>,
     /// The allowed stores that match the leader preference, sorted; `None` if there is no preference.
     preferred: Option<Vec<StoreId>>,
@@ -37,7 +38,7 @@ impl Eligibility {
         self.allowed.as_ref().is_none_or(|stores| stores.binary_search(&store).is_ok())
     }
 
-    /// Returns whether the store matches the leader preference. Without a preference every store does.
+    /// Returns whether the store matches the policy's leader preference. If the policy has none, every store matches.
     pub fn prefers(&self, store: StoreId) -> bool {
         self.preferred.as_ref().is_none_or(|stores| stores.binary_search(&store).is_ok())
     }
@@ -47,8 +48,9 @@ impl Eligibility {
         stores.iter().any(|store| self.prefers(*store))
     }
 
-    /// Returns whether a region on `stores` may move a replica from `from` to `to`: `to` must be allowed, and the
-    /// region must not lose its last preferred store.
+    /// Returns whether the policy lets a region with replicas on `stores` move one from `from` to `to`. The target must
+    /// match the constraints. The move must also not remove the region's last replica that matches the leader
+    /// preference.
     pub fn permits_move(&self, stores: &[StoreId], from: StoreId, to: StoreId) -> bool {
         let keeps_preferred = || stores.iter().any(|store| *store != from && self.prefers(*store));
         self.allows(to) && (self.prefers(to) || !self.prefers(from) || keeps_preferred())

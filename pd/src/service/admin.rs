@@ -1,5 +1,5 @@
-//! Administrators' requests: region operations and store state changes. A request is admitted, or refused with a
-//! reason. Requesting the current state is not an error.
+//! Handles administrators' requests to change regions (split, merge, move) or the state of a store (drain, remove). A
+//! request that is already fulfilled succeeds without doing anything.
 
 use std::collections::BTreeMap;
 

@@ -2,8 +2,9 @@
 //! commit under an older catalog version.
 //!
 //! With each new version PD also sends the catalog change itself, so that the gateways need not read it from storage.
-//! PD persists the version number only if some gateway has not acknowledged it, since that gateway may ask the next PD
-//! for a lease.
+//!
+//! PD persists the new version number only if some gateway has not acknowledged it. Otherwise, after a PD fail-over,
+//! that gateway could get a lease on its outdated version.
 
 use std::collections::BTreeSet;
 
@@ -24,13 +25,13 @@ use crate::{
 };
 
 impl State {
-    /// Handles a store's restart as `process`: ends the catalog leases that the SQL gateways of its earlier processes
-    /// held. Returns whether any lease ended.
+    /// Ends the catalog leases that a node held before it restarted. `process` is the node's new process. Returns
+    /// whether any lease ended.
     fn outlived(&mut self, process: Process, granted: Option<LeaseGrant>) -> bool {
         let over = self.gateways.outlived(process);
         self.catalog.end(&over);
-        // Count this gateway only once it has a lease from this PD. Until then it may still use a lease from the
-        // previous PD, on an older catalog version.
+        // A gateway that has no lease from this PD yet may still be using one from the previous PD. So leases from
+        // before the fail-over can be ruled out only once every store's gateway has a new one.
         let has_lease = granted.is_some_and(|grant| grant.expires_at > Timestamp::ZERO);
         let knows_all = has_lease && self.gateways.knows(process.store, self.cluster.store_ids());
         if knows_all {
@@ -73,8 +74,8 @@ impl Service {
         let grant = granted.ok_or_else(|| {
             Failure::Refused(format!("{MAX_GATEWAYS} gateways hold a catalog lease already; try again in a minute"))
         })?;
-        // Wake the waiting calls only if something has changed. If every lease renewal woke them, the long-polling
-        // renewals would wake each other forever.
+        // Wake the long-polling calls only if this request has changed something. Lease renewals are long polls
+        // themselves, so otherwise they would keep waking each other.
         if grant.news || ended {
             self.changed();
         }
@@ -89,8 +90,8 @@ impl Service {
         GatewayAliveResponse { alive: self.state.lock().gateways.is_alive(gateway, now.monotonic_ms) }
     }
 
-    /// Lists the SQL gateways that may still hold a catalog lease. A lease counts until it has expired both by PD's
-    /// timestamps and by the monotonic clock that its gateway uses.
+    /// Lists the SQL gateways that may still hold a catalog lease. A gateway is left out only once its lease has
+    /// expired by both measures: PD's timestamps, and elapsed monotonic time.
     pub(super) async fn live_gateways(&self, now: ClockReading) -> Result<LiveGatewaysResponse, Failure> {
         let at = self.allocate(now, 1).await?;
         let state = self.state.lock();

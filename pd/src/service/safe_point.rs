@@ -10,8 +10,8 @@ use crate::{
 };
 
 impl Service {
-    /// Records a node's GC report and returns the safe points that the node may rely on. Call it before
-    /// [`crate::MetaStore::confirm`]: the result is valid only if this PD was still leader after computing it.
+    /// Records a node's GC report, and returns the safe points to send to that node. The caller must confirm PD's
+    /// leadership afterwards ([`crate::MetaStore::confirm`]), because a deposed PD's result may be outdated.
     pub(super) fn safe_point_reported(
         &self,
         now: ClockReading,
@@ -32,7 +32,7 @@ impl Service {
         to_wire(grant, state.rules.gc.lease_ms)
     }
 
-    /// Returns the current safe points for display only, with a lease of zero.
+    /// Returns the current GC safe points, for display. The grant's lease duration is zero, so no store may rely on it.
     pub(super) fn safe_point(&self) -> wire::SafePointGrant {
         to_wire(self.state.lock().safe_point.now(), 0)
     }

@@ -12,7 +12,8 @@ use proto::{
 use super::{Failure, Service};
 use crate::{ClockReading, MetaError, MetaStore, MetaWrite, cluster::DISCONNECTED_AFTER_MS, ids::Sequence, keys};
 
-/// The maximum number of stores. It is far above what one PD can serve, and only bounds a faulty client.
+/// The maximum number of stores that can register. It is far above any real cluster, and only stops a faulty client
+/// from registering stores without end.
 const MAX_STORES: usize = 1_000;
 /// Length of a data directory's UUID.
 const UUID_LEN: usize = 16;
@@ -85,9 +86,8 @@ impl Service {
         Ok(id)
     }
 
-    /// Prepares giving `address` to a new store, after a data directory was wiped or a machine moved. Returns the
-    /// records of the stores that had this address, with the address cleared. Fails if one of them is still live,
-    /// because two nodes would keep taking the address from each other.
+    /// Frees `address` for a new store, for example after a data directory was wiped. Returns the records of the old
+    /// stores at that address, with the address cleared. Fails if such a store is still sending heartbeats.
     fn evicted_by(&self, now: ClockReading, address: &str) -> Result<Vec<wire::Store>, Failure> {
         let state = self.state.lock();
         if state.cluster.store_count() >= MAX_STORES {

@@ -400,7 +400,8 @@ async fn timestamps_do_not_wait_for_the_picture() {
     assert!(pd.try_timestamps(now(1), 1).is_some());
 }
 
-/// Reports a store whose build supports cluster versions 1 to `max_version`, and which has synced `synced_version`.
+/// Sends a heartbeat from store `id`. Its build supports cluster versions 1 to `max_version`, and it has persisted the
+/// cluster version `synced_version`.
 async fn report_build(pd: &Service, id: u64, max_version: u32, synced_version: u32) -> wire::HeartbeatResponse {
     let build = Some(wire::Build { release: format!("0.{max_version}"), min_version: 1, max_version });
     let mut request = beat(id, now(0));

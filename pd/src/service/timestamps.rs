@@ -26,8 +26,8 @@ impl TimestampOracle {
 }
 
 impl Service {
-    /// The fast path: allocates `count` timestamps and returns the last, if they fit below the persisted bound and the
-    /// leader lease is valid. On `None`, use [`Service::call`].
+    /// Allocates `count` timestamps without any I/O, and returns the last. Returns `None` if PD would first have to
+    /// raise the persisted timestamp bound or confirm its leadership; use [`Service::call`] then.
     pub fn try_timestamps(&self, now: ClockReading, count: u32) -> Option<Timestamp> {
         if !(1..=MAX_COUNT).contains(&count) || self.has_failed() {
             return None;
@@ -45,7 +45,8 @@ impl Service {
         Ok(TimestampResponse { last: last.0, count })
     }
 
-    /// Allocates timestamps, persisting a higher bound if necessary. The caller must then confirm PD's leadership.
+    /// Allocates `count` timestamps and returns the last. If they exceed the persisted upper bound of timestamps, it
+    /// raises that bound first. The caller must confirm PD's leadership before it uses them.
     pub(super) async fn allocate(&self, now: ClockReading, count: u32) -> Result<Timestamp, Failure> {
         loop {
             let shortage = match self.oracle.lock().allocate(now, count) {

@@ -17,7 +17,8 @@ pub(super) fn load(durable: &BTreeMap<Bytes, Bytes>, founded: u32) -> Result<Clu
 }
 
 impl Service {
-    /// Begins to finalize an upgrade, and returns the version. Repeating the call changes nothing.
+    /// Starts to finalize a rolling upgrade: raises the target cluster version to the highest that all stores support,
+    /// and returns the result. Idempotent.
     pub(super) async fn finalize_upgrade(&self, now: ClockReading) -> Result<ClusterVersion, Failure> {
         let _writer = self.writer.lock().await;
         let (before, raised) = {
@@ -34,7 +35,7 @@ impl Service {
         Ok(raised)
     }
 
-    /// Activates the upgrade's target cluster version once every store has synced that version to its data directory.
+    /// Completes a rolling upgrade: activates the new cluster version, once every store has persisted it.
     pub(super) async fn activate_version(&self) -> Result<(), MetaError> {
         let activated = || {
             let state = self.state.lock();

@@ -1,8 +1,8 @@
-//! Applies log entries that carry sorted (SST) files. The engine ingests a file outside its write batches, and the file
-//! is durable at once.
+//! Applies log entries that carry SST files. Ingesting a file is durable at once, and cannot be part of the write batch
+//! that advances the applied index.
 //!
-//! All earlier entries are therefore made durable first. After a crash, the state is then ahead of its applied index by
-//! at most this entry's files. The entry is committed, so the replica applies it again, with the same result.
+//! So all earlier entries are synced before a file is ingested. A crash can then leave at most this one entry partly
+//! applied. After the restart the replica applies that entry again, with the same result.
 
 use proto::Region;
 

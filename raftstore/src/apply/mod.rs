@@ -4,8 +4,9 @@
 //! depends only on the log and the state. Any other failure is nondeterministic or means corruption, and stops the
 //! store.
 //!
-//! The applier learns of region changes first: the next entry already sees the change, while the store's Raft state
-//! machine (the core) learns of it through [`ApplyResult`] and may still send tasks with the old metadata.
+//! The applier is the first to learn of a split, merge or membership change, and applies the next entry with the new
+//! metadata. `StoreCore` learns of it later through [`ApplyResult`], and until then still sends tasks with the old
+//! metadata.
 //!
 //! - `region_change`: entries that split the region or change its peers.
 //! - `ingest`: entries with sorted files.
@@ -44,8 +45,8 @@ use crate::{
 
 pub(crate) use destroy::{burial, destruction};
 
-/// The new metadata of regions that the applier has changed, for as long as `StoreCore` has not learned of the change
-/// and still sends tasks with the old metadata. That is only one or two iterations of the store loop.
+/// The new metadata of regions that the applier has just changed, for example by a split. The applier needs this copy
+/// because `StoreCore` keeps sending tasks with the old metadata until it has processed the result.
 type PendingRegionStates = BTreeMap<RegionId, Arc<Region>>;
 
 /// Applies the committed entries of all regions of a store.
@@ -55,8 +56,8 @@ pub struct Applier {
     ahead: Mutex<PendingRegionStates>,
     /// The engine snapshots taken for replica comparison that have not been collected for hashing yet.
     marked: Mutex<Vec<HashTask>>,
-    /// The regions merged away on this store; apply tasks that still arrive for them are ignored. Region ids are never
-    /// reused, and the set grows by only one per merge.
+    /// The regions that were merged into a neighbour on this store. Apply tasks that still arrive for them are ignored.
+    /// The set is never pruned, because it grows by only one id per merge.
     absorbed: Mutex<BTreeSet<RegionId>>,
     torn: bool,
     trusts_any_epoch: bool,
@@ -145,8 +146,8 @@ struct ApplyBatch<'a> {
     /// An engine snapshot, taken on first use. It does not include this apply batch's pending operations (`ops`).
     before: OnceLock<Arc<dyn Snapshot>>,
     ops: Vec<WriteOp>,
-    /// The values that `ops[..seen]` write, so that reads see writes that are not in the engine yet. `value` updates
-    /// this map lazily.
+    /// The values written by the first `seen` operations of `ops`, so that reads see writes that are not in the engine
+    /// yet. Each read first brings this map up to date.
     pending: HashMap<(Cf, Bytes), Option<Bytes>>,
     /// The key ranges that the range deletions in `ops[..seen]` cover.
     deleted: Vec<(Cf, Bytes, Bytes)>,
@@ -217,7 +218,8 @@ impl<'a> ApplyBatch<'a> {
         self.ops.push(WriteOp::Put(Cf::Meta, keys::apply_key(region.id), keys::encode_apply(state)));
     }
 
-    /// Writes the operations collected so far to the engine. The last of them must update the applied index to match.
+    /// Writes the operations collected so far to the engine. The caller must already have added the matching update of
+    /// the applied index.
     fn write_so_far(&mut self) -> Result<(), EngineError> {
         self.engine.write(WriteBatch { ops: std::mem::take(&mut self.ops) })?;
         // Later reads must see what was just written, so drop the cached state.
@@ -228,8 +230,8 @@ impl<'a> ApplyBatch<'a> {
         Ok(())
     }
 
-    /// Returns the region's latest metadata: `known` from the apply task, or the applier's own copy if that has a newer
-    /// epoch.
+    /// Returns the region's latest metadata. That is `known`, which came with the apply task, unless the applier has
+    /// changed the region since.
     fn current(&mut self, known: Arc<Region>) -> Arc<Region> {
         match self.ahead.get(&known.id) {
             Some(ahead) if ahead.epoch > known.epoch => ahead.clone(),
@@ -347,8 +349,8 @@ impl<'a> ApplyBatch<'a> {
                     self.pending.insert((*cf, k.clone()), None);
                 }
                 WriteOp::DeleteRange(cf, start, end) => {
-                    // Mark this batch's own earlier writes in the range as deleted. Keys that exist only in the engine
-                    // are covered by remembering the range itself, for `range_deleted`.
+                    // Mark this batch's earlier writes inside the range as deleted. Also remember the range, so that
+                    // later reads in this batch do not find the deleted keys in the engine.
                     self.pending
                         .iter_mut()
                         .filter(|((c, k), _)| c == cf && k >= start && (end.is_empty() || k < end))

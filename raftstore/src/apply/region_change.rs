@@ -19,7 +19,8 @@ use crate::{
     region::{membership, message, split},
 };
 
-/// The region change that an entry made, or its refusal, which is the same on all replicas.
+/// The result of applying a split, merge or membership change: the change made, or the error that rejected it. All
+/// replicas get the same result.
 pub(super) type RegionChangeResult = Result<RegionChange, RegionError>;
 
 impl ApplyBatch<'_> {
@@ -64,9 +65,9 @@ impl ApplyBatch<'_> {
         Ok(Ok(RegionChange::Split { regions, born }))
     }
 
-    /// Writes the initial metadata of a region that a split creates, and returns `true`. Returns `false` if this store
-    /// is not a member of the new region, or already has a tombstone for it. The data in the new region's range is then
-    /// deleted.
+    /// Creates the local replica of a region that was just split off, by writing its initial metadata. Returns whether
+    /// it did so. If this store is not a member of the new region or has a tombstone for it, it deletes that region's
+    /// data instead.
     fn gives_birth(&mut self, new: &Region, position: Position) -> Result<bool, EngineError> {
         let peer = new.peer_on(self.store);
         let before = self.before.get_or_init(|| self.engine.snapshot());

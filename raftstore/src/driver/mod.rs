@@ -10,11 +10,11 @@
 //! The store loop calls `StoreCore::turn`, writes the log and applies entries, so a commit costs one fdatasync on each
 //! store of the quorum. Events that arrive during a disk write wait in the inbox and form one batch: the busier the
 //! store, the bigger the batches. A stalled disk stalls the loop, so heartbeats stop and other stores elect new
-//! leaders. `StoreCore` does not rely on this design, because it receives completions as events.
+//! leaders.
 //!
-//! While the loop is parked, a worker thread that queues an event calls `turn` itself (flat combining: Hendler et al.,
-//! 2010). A proposal is then sent, and later applied and answered, without a thread switch. A worker never writes the
-//! log, and applies only a leader's small entries that need no sync. It wakes the loop for everything else.
+//! While the loop is parked, a worker thread (such as a SQL session's) that queues an event calls `turn` itself. This
+//! is flat combining (Hendler et al., 2010), and saves a thread switch. A worker never writes the log, and applies only
+//! small entries of regions that this store leads. For everything else it wakes the loop.
 
 mod hasher;
 mod maintenance;
@@ -49,26 +49,27 @@ use time_slice::{DEFAULT_SLICE_NS, SHORT_SLICE_NS, set_slice};
 /// The approximate byte limit of one batch of Raft messages passed to the transport. A single message may exceed it.
 const FRAME_BYTES_ABOUT: usize = 4 << 20;
 
-/// The time above which a worker thread counts as slow when it processes the store's events in place of the store loop.
-/// Such a delay means that it has hit a write stall, or had to tick many regions.
+/// A worker thread, such as a SQL session's, may process the store's events while the store loop sleeps. If that takes
+/// longer than this, for example in a write stall, workers stop doing so for `AFTER_SLOW_TURN`.
 const SLOW_TURN: Duration = Duration::from_millis(20);
-/// After a worker thread was slow to process the store's events, only the store loop's own thread processes them for
-/// this long.
+/// How long worker threads leave all events to the store loop, after one of them has exceeded `SLOW_TURN`.
 const AFTER_SLOW_TURN: Duration = Duration::from_secs(1);
 
 thread_local! {
     static IS_WORKER: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Declares the calling thread a worker: it mostly waits, has ordinary priority, and holds no lock while it calls a
-/// store. A worker gets short scheduler time slices, and processes a store's events itself while the store loop sleeps.
+/// Lets the calling thread process a store's events itself while the store loop sleeps, which saves a thread switch. It
+/// also gives the thread short scheduler time slices.
+///
+/// The thread must mostly wait, have ordinary priority, and hold no lock while it calls a store.
 pub fn become_worker() {
     set_slice(SHORT_SLICE_NS);
     IS_WORKER.set(true);
 }
 
-/// Undoes [`become_worker`], which lets this thread run a store's event loop. Call it before long CPU-bound work. The
-/// kernel may preempt a CPU-bound thread for a long time, which would stall the store.
+/// Stops the calling thread from processing a store's events, which [`become_worker`] allowed. Call it before long
+/// CPU-bound work. The kernel may preempt such a thread for a long time, and that would stall the store.
 pub fn cease_to_be_worker() {
     set_slice(DEFAULT_SLICE_NS);
     IS_WORKER.set(false);
@@ -86,8 +87,8 @@ pub struct Drivers {
     pub clock: Arc<dyn MonotonicClock>,
     /// How many bytes this process may still write to the disk.
     pub free_bytes: Arc<dyn Fn() -> u64 + Send + Sync>,
-    /// Called, from any thread, when the store cannot continue: a log write or sync failed, or a record is corrupt.
-    /// Promised data may not be on disk, so the process must exit without running anything that depends on it.
+    /// Called, from any thread, when the store cannot continue: a log write or sync failed, or a record is corrupt. The
+    /// process must then exit at once, because acknowledged writes may not be on disk.
     pub failed: Arc<dyn Fn(String) + Send + Sync>,
 }
 
@@ -180,9 +181,8 @@ fn caught<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     std::panic::catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(panic_message(&*panic)))
 }
 
-/// Runs the store's event loop on its dedicated thread. While that thread sleeps, it leaves the `StoreLoop` in
-/// `shared`, so that worker threads can process events themselves. Otherwise `shared` is empty, also after the loop has
-/// ended.
+/// Runs the store's event loop on its dedicated thread. Before the thread sleeps, it puts the `StoreLoop` into
+/// `shared`, so that worker threads can process events meanwhile. At all other times `shared` is empty.
 fn run(shared: &Mutex<Option<StoreLoop>>, held: &mut Option<StoreLoop>, stopping: &AtomicBool) -> Result<(), String> {
     // Run the first iteration at once, so that committed entries are applied and a sole voter becomes leader without
     // waiting for a tick.
@@ -219,8 +219,8 @@ fn run(shared: &Mutex<Option<StoreLoop>>, held: &mut Option<StoreLoop>, stopping
 struct Workers {
     /// When the parked store loop will wake on its timer; `None` until it first parks.
     loop_wakes_at: Option<Instant>,
-    /// The time until which worker threads must leave the store's events to the store loop, because a worker was too
-    /// slow.
+    /// Worker threads must not process the store's events before this time. It is set when one of them took longer than
+    /// `SLOW_TURN`.
     not_before: Option<Instant>,
     failure: Option<String>,
 }
@@ -249,8 +249,8 @@ impl StoreLoop {
         self.writes.is_empty() && self.applies.is_empty() && self.workers.failure.is_none()
     }
 
-    /// Processes the store's queued events on the calling worker thread, in place of the parked store loop. Returns
-    /// `false` if work is left for which the store loop must be woken.
+    /// Processes the store's queued events on the calling worker thread, while the store loop's own thread sleeps.
+    /// Returns `false` if work remains, so that the caller must wake that thread.
     fn turn_on_worker(&mut self) -> bool {
         let begun = self.clock.now();
         if self.workers.loop_wakes_at.is_none() || !self.is_at_rest() || Some(begun) < self.workers.not_before {
@@ -274,8 +274,8 @@ impl StoreLoop {
     /// Alternates event processing and log writes until no completion event or write is pending.
     fn finish(&mut self, mut completed: Vec<Event>) -> Result<(), String> {
         while (!completed.is_empty() || !self.writes.is_empty()) && !self.stopping.load(Ordering::Acquire) {
-            // Process the results of the applied entries first, so that their responses do not wait for the next disk
-            // write.
+            // Handle finished work before starting the next log write, so that the replies to applied proposals do not
+            // wait for the disk.
             if !completed.is_empty() {
                 completed = self.turn(completed)?;
             }
@@ -287,10 +287,10 @@ impl StoreLoop {
         Ok(())
     }
 
-    /// Passes events to the state machine, and applies entries unless that can wait. Returns the completion events.
+    /// Passes events to the state machine, and then applies the committed entries. Followers put that off until after
+    /// the pending log write. Returns the events that report the applied entries.
     fn turn(&mut self, events: Vec<Event>) -> Result<Vec<Event>, String> {
-        // On followers, postpone applying until after the log write. The leader's commit waits for a follower's write
-        // and acknowledgement, but not for its apply.
+        // Followers write their log before they apply, because the leader's commit waits only for the log write.
         let was_put_off = !self.applies.is_empty();
         let may_wait = !self.decide(events) && !was_put_off && !self.writes.is_empty();
         if may_wait || self.applies.is_empty() { Ok(Vec::new()) } else { self.apply() }

@@ -1,9 +1,10 @@
 //! Short scheduler time slices, which let a thread run sooner after disk or network I/O completes.
 //!
-//! When all cores are busy, Linux lets a CPU-bound thread finish its slice (a 4 ms tick at 250 Hz) before it runs one
-//! that just woke up. The store loop mostly sleeps and computes for microseconds; with a short slice of its own (Linux
-//! 6.12 and later, no privilege needed) it is scheduled at once. Measured on two busy cores: a loop of small writes and
-//! fdatasync takes 0.15 ms per round instead of 4.0 ms.
+//! When all cores are busy, Linux lets a CPU-bound thread finish its time slice (about 4 ms) before it runs a thread
+//! that just woke up. A thread that asks for a short slice is scheduled at once instead (Linux 6.12 and later, no
+//! privilege needed). That suits the store loop, which mostly sleeps.
+//!
+//! Measured on two busy cores, a small write plus fdatasync takes 0.15 ms instead of 4.0 ms.
 
 /// The time slice of threads that mostly wait, in ns: the minimum that the kernel accepts.
 pub(super) const SHORT_SLICE_NS: u64 = 100_000;

@@ -1,7 +1,7 @@
 //! The interface to the state engine, which stores the applied state of all regions.
 //!
-//! Writes are not synced individually. After a crash the state is a prefix of the writes, which includes everything
-//! before the last [`Engine::sync`]. Acknowledged writes are durable through the synced Raft log.
+//! Writes are not synced individually, so a crash may lose the most recent ones, but none before the last
+//! [`Engine::sync`]. Lost writes are replayed from the Raft log, which is synced.
 
 #[cfg(test)]
 mod contract;
@@ -35,7 +35,7 @@ pub enum EngineError {
     Corrupt(String),
 }
 
-/// One change to the state.
+/// One operation of a write batch for the state engine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WriteOp {
     /// Sets a key.
@@ -100,10 +100,10 @@ pub trait Engine: Send + Sync + 'static {
     /// Exports the user data and locks of `range` in `snapshot` as new sorted files in `folder`. It reads the whole
     /// range, so never call it on the store loop.
     fn export(&self, snapshot: &dyn Snapshot, range: &KeyRange, folder: &str) -> Result<Vec<Part>, EngineError>;
-    /// Ingests the exported files of one column family on top of the existing data. The files are not deleted. The
-    /// result is visible on return, and is durable even if earlier writes are not.
+    /// Ingests the exported files of one column family on top of the existing data, without deleting the files.
     ///
-    /// So a caller that replaces data must delete the old data again when it retries after a crash.
+    /// On return the ingested data is visible and durable, but earlier writes may not be durable yet. A caller that
+    /// deleted old data first must therefore repeat that deletion after a crash.
     fn ingest(&self, folder: &str, parts: &[Part], cf: Cf) -> Result<(), EngineError>;
     /// Builds an in-memory sorted file (for RocksDB, an SST) of `data` column family records, without changing the
     /// engine. Any engine of the same type accepts it in [`Engine::ingest_file`].
@@ -118,8 +118,9 @@ pub trait Snapshot: Send + Sync {
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
     /// Returns a cursor over `lower..upper`; an empty `upper` means no upper bound. It starts invalid: seek first.
     fn cursor<'a>(&'a self, cf: Cf, lower: &[u8], upper: &[u8]) -> Box<dyn Cursor + 'a>;
-    /// A cursor over the data family that supports only [`Cursor::seek`] and [`Cursor::next`]. The range and every seek
-    /// must stay in one key group ([`GROUP_SUFFIX_LEN`]), so that the engine may skip files without that group.
+    /// Returns a cursor over the versions of one row: keys of the `data` column family that differ only in their last
+    /// [`GROUP_SUFFIX_LEN`] bytes. It is faster than `cursor`, because the engine can skip files without that row. It
+    /// supports only [`Cursor::seek`] and [`Cursor::next`], and every seek must stay within the row.
     fn group_cursor<'a>(&'a self, lower: &[u8], upper: &[u8]) -> Box<dyn Cursor + 'a> {
         self.cursor(Cf::Data, lower, upper)
     }

@@ -31,7 +31,7 @@ use super::{
 /// RocksDB's memory and thread settings. The defaults let three processes fit on a small machine.
 #[derive(Clone, Copy, Debug)]
 pub struct RocksOptions {
-    /// Cache of uncompressed blocks, bytes, shared by the column families.
+    /// The size of the cache of uncompressed blocks, in bytes. All column families share it.
     pub block_cache_bytes: usize,
     /// The size of one memtable of the `data` column family, in bytes. The `lock` column family's memtables are half as
     /// big.
@@ -73,9 +73,9 @@ const LEVEL_0_FILES: (u64, u64) = (10, 20);
 /// `soft_pending_compaction_bytes_limit`.
 const PENDING_COMPACTION_BYTES: (u64, u64) = (16 << 30, 64 << 30);
 
-/// A RocksDB option that delays needless compactions by 30 days, since they cannot be turned off. Without it, RocksDB
-/// immediately rewrites each file that was ingested while a snapshot was open (see
-/// `findings/rocksdb_ingest_rewrite.sh`).
+/// A RocksDB option that works around needless compactions. By default, RocksDB immediately rewrites each file that was
+/// ingested while a snapshot was open (see `findings/rocksdb_ingest_rewrite.sh`). That cannot be turned off, so it is
+/// delayed by 30 days.
 const REWRITE_LATE: &str = "bottommost_file_compaction_delay=2592000";
 
 const CF_NAMES: [(Cf, &str); 3] = [(Cf::Data, "data"), (Cf::Lock, "lock"), (Cf::Meta, "meta")];
@@ -101,7 +101,7 @@ pub struct RocksEngine {
 
 /// The subdirectory for snapshot folders. It is inside RocksDB's directory, because ingestion hard-links from it.
 const FILES: &str = "snapshots";
-/// The directory of sorted files while they are built or ingested. Emptied at the start.
+/// The subdirectory for temporary SST files that are being built or ingested. It is emptied at startup.
 const SCRATCH: &str = "scratch";
 
 impl RocksEngine {
@@ -170,9 +170,9 @@ fn table_options() -> BlockBasedOptions {
     table
 }
 
-/// Returns the SST options for the column family `cf`. For `data`, Bloom filters hold keys without their version
-/// suffix, and for the others whole keys. With `cf` = `None`, filters hold both, so that the file suits any column
-/// family.
+/// Returns the SST options for the column family `cf`. The Bloom filters of `data` index keys without their version
+/// suffix, and those of the other families index whole keys. With `None`, filters index both, so that the file can be
+/// ingested into any family.
 fn file_options(mut table: BlockBasedOptions, cf: Option<Cf>) -> Options {
     let mut options = Options::default();
     if cf == Some(Cf::Data) {
@@ -204,7 +204,7 @@ fn family_options(cf: Cf, memtable_bytes: usize, cache: &Cache) -> Options {
     family.add_compact_on_deletion_collector_factory(DELETIONS_WINDOW, DELETIONS_IN_WINDOW, DELETIONS_PART);
     match cf {
         Cf::Data => {
-            // Give the memtable a Bloom filter, because most rows have no version in it.
+            // Most reads are for rows that are not in the memtable, and a Bloom filter lets them skip it.
             family.set_memtable_prefix_bloom_ratio(0.02);
             family.set_write_buffer_size(memtable_bytes);
         }
@@ -243,8 +243,8 @@ fn io(error: rocksdb::Error) -> EngineError {
     }
 }
 
-/// Returns an explicit upper bound for a range, which RocksDB requires. An empty (unbounded) `end` becomes a key above
-/// all stored keys, which start with a small keyspace number.
+/// Returns the end of a range as an explicit key, which RocksDB requires. An empty `end` means "unbounded", and becomes
+/// a key above all stored keys.
 fn end_key(end: &[u8]) -> &[u8] {
     const AFTER_ALL: [u8; 16] = [0xff; 16];
     if end.is_empty() { &AFTER_ALL } else { end }
@@ -515,7 +515,7 @@ mod tests {
         let ingested = files();
         engine.write(WriteBatch { ops: vec![WriteOp::Put(Cf::Meta, "a".into(), "1".into())] }).unwrap();
         drop(snapshot);
-        // A rewrite would show as a pending compaction, a running one, or changed files, so check them in that order.
+        // RocksDB must not rewrite the ingested file: no compaction is pending or running, and the files are unchanged.
         for property in ["rocksdb.compaction-pending", "rocksdb.num-running-compactions"] {
             assert_eq!(engine.db.property_int_value_cf(engine.family(Cf::Data).unwrap(), property), Ok(Some(0)));
         }

@@ -17,8 +17,8 @@ thread_local! {
     static LATER: RefCell<Option<Vec<Waker>>> = const { RefCell::new(None) };
 }
 
-/// Runs `send`, and wakes the stores that it queued events for only when it returns. Requests to several regions are
-/// then processed as one batch, with one log sync and one message to each peer.
+/// Runs the closure `send`, and postpones waking any store loop until it returns. The requests that it queues for
+/// several regions are then processed as one batch, with one log sync and one message to each peer.
 pub fn together<T>(send: impl FnOnce() -> T) -> T {
     /// A guard that calls the deferred wakers on drop, even if `send` panics.
     struct WakeGuard;
@@ -37,7 +37,7 @@ pub fn together<T>(send: impl FnOnce() -> T) -> T {
     send()
 }
 
-/// Calls `wake` when the enclosing [`together`] ends, or at once outside of one.
+/// Calls `wake` at once, or, if this thread is inside a call of [`together`], when that call ends.
 pub fn wake_together(wake: &Arc<dyn Fn() + Send + Sync>) {
     let is_put_off = LATER.with_borrow_mut(|later| later.as_mut().map(|later| later.push(wake.clone())).is_some());
     if !is_put_off {

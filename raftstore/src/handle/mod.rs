@@ -50,7 +50,7 @@ pub struct ReplicaStatus {
     pub progress: Vec<PeerProgress>,
 }
 
-/// Access to a store; cheap to clone.
+/// The handle through which any thread proposes to, reads from and administers a store's regions. Cheap to clone.
 #[derive(Clone)]
 pub struct StoreHandle {
     shared: Arc<Shared>,
@@ -190,8 +190,8 @@ impl StoreHandle {
         }
         let applied = replica.applied();
         let engine = self.shared.engine.snapshot();
-        // Check that the replica was not removed or overwritten by a Raft snapshot meanwhile. Either change is
-        // published before it touches the engine.
+        // Check that the replica was not removed or overwritten by a Raft snapshot while the engine snapshot was taken.
+        // Both show in the replica's published state before they change any data.
         let here = self.shared.replicas.get(target.region).is_some_and(|now| Arc::ptr_eq(&now, &replica));
         let after = replica.view();
         let unchanged = after.restorations == before.restorations || config.has(Planted::ReadRestoring);
@@ -204,9 +204,10 @@ impl StoreHandle {
         self.shared.replicas.led_awake()
     }
 
-    /// Advances these regions' resolved timestamp to `ts`. The caller guarantees that all writes visible at `ts` are
-    /// applied and that no later proposal is visible there. The store tells the followers of each region that it leads
-    /// under a lease in the given epoch, so that they can serve reads.
+    /// Advances the resolved timestamp of these regions to `ts`, so that their followers can serve reads up to `ts`. A
+    /// region is skipped unless this store holds its leader lease in the given epoch.
+    ///
+    /// The caller guarantees that all writes visible at `ts` are already applied, and that no more will be proposed.
     pub fn resolve(&self, ts: Timestamp, regions: Vec<(RegionId, Epoch)>) {
         // A stopping store leads nothing, so the error can be ignored.
         let _ = self.shared.inbox.push(Event::Resolve(ts, regions));
@@ -403,7 +404,7 @@ impl StoreHandle {
         }
     }
 
-    /// Makes the region's replica start an election now. Does nothing shortly after a restart.
+    /// Makes the region's replica start an election now. Does nothing in the first election timeout after a restart.
     pub fn campaign(&self, region: RegionId) {
         let _ = self.shared.inbox.push(Event::Campaign(region));
     }
@@ -413,8 +414,8 @@ impl StoreHandle {
         let _ = self.shared.inbox.push(Event::DiskFree(bytes));
     }
 
-    /// Returns the store's disk space level. At any level below `Enough`, the store leads only regions that no other
-    /// store can lead.
+    /// Returns how full the store's disk is. Unless the result is `Enough`, the store hands its leaders to other stores
+    /// where it can.
     pub fn disk_room(&self) -> DiskRoom {
         DiskRoom::try_from(self.shared.metrics.disk_room.get() as i32).unwrap_or_default()
     }
@@ -424,9 +425,9 @@ impl StoreHandle {
         self.shared.replicas.all().iter().map(|replica| status(replica)).collect()
     }
 
-    /// Returns the status of all replicas as of some time after the call, and an engine snapshot taken after that. No
-    /// leader lease is checked, so the snapshot may be stale. No hibernating region is woken. The list is empty if the
-    /// store is stopping or too busy.
+    /// Returns the current status of all replicas, and then takes an engine snapshot. It neither checks leader leases
+    /// nor wakes hibernating regions, so the snapshot may be stale. The list is empty if the store is stopping or too
+    /// busy.
     pub async fn look(&self) -> (Vec<ReplicaStatus>, Arc<dyn Snapshot>) {
         let answer = match self.shared.ask(Event::Look) {
             Ok(answer) => answer.await.ok(),
@@ -436,7 +437,7 @@ impl StoreHandle {
         (replicas, self.shared.engine.snapshot())
     }
 
-    /// Registers `observer` for all later changes to the state, replacing any earlier observer.
+    /// Registers `observer` to be notified of all later writes to the state engine. It replaces any earlier observer.
     pub fn observe(&self, observer: Arc<dyn Observer>) {
         self.shared.engine.observer().set(observer);
     }
@@ -451,8 +452,9 @@ impl StoreHandle {
         self.shared.replicas.with(region, status)
     }
 
-    /// Returns a counter that grows whenever [`StoreHandle::statuses`] changes, so that callers can skip unchanged
-    /// scans. It ignores lease renewals, and PD's region, which changes all the time.
+    /// Returns a counter that grows whenever a replica's status changes. While it stays the same, callers need not call
+    /// [`StoreHandle::statuses`] again. Lease renewals and changes in PD's own region do not count, because they happen
+    /// constantly.
     pub fn changes(&self) -> u64 {
         self.shared.replicas.changes()
     }
@@ -491,9 +493,10 @@ impl StoreHandle {
         let _ = self.shared.inbox.push(event);
     }
 
-    /// Publishes the replica states in `effects`, and delivers its answers to the waiting callers. Call it before
-    /// sending the Raft messages in `effects`, because readers must see a lease end before TimeoutNow lets another peer
-    /// lead.
+    /// Publishes the replica states in `effects`, and delivers its replies to the waiting callers.
+    ///
+    /// Call it before sending the Raft messages in `effects`. In a leader transfer, readers must stop using the old
+    /// lease before TimeoutNow lets another peer take over.
     pub fn answer(&self, effects: &mut Effects) {
         for seen in effects.seen.drain(..) {
             self.shared.replicas.publish(seen);
@@ -539,8 +542,8 @@ fn not_taken(reason: InboxRejection, region: RegionId) -> RegionError {
 /// Checks that this replica leads the target region in the expected term and epoch, and is not being merged.
 fn check(config: &StoreConfig, view: &ReplicaView, target: &Target) -> Result<(), RegionError> {
     if view.role != Role::Leader || target.term.is_some_and(|term| term != view.term) {
-        // A caller with an outdated epoch may not even know the store that leads now. So return EpochMismatch with the
-        // current metadata, instead of NotLeader.
+        // If the caller's epoch is outdated, the new leader may be a peer that the caller does not know. So return
+        // EpochMismatch, which carries the current peers, instead of NotLeader.
         if moved_on(view.region.epoch, target.epoch) && !config.has(Planted::StaleEpoch) {
             return Err(view.epoch_mismatch());
         }

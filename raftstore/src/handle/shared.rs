@@ -55,11 +55,11 @@ impl Leadership {
 
 /// The published state of one replica.
 pub(crate) struct ReplicaShared {
-    /// The replica's last published state, which is replaced at each lease renewal. It is not an `ArcSwap`, whose
-    /// writes get slower with the number of threads, and there is one thread for each session.
+    /// The replica's last published state. It uses a lock and not an `ArcSwap`, because it is replaced at every lease
+    /// renewal, and `ArcSwap` writes get slow with one thread per SQL session.
     view: RwLock<Arc<ReplicaView>>,
-    /// The channel on which subscribers watch this region's leadership; unset until there is one. It outlives the
-    /// replica.
+    /// The channel that notifies subscribers of this region's leader changes. It is unset until the first subscription,
+    /// and outlives the replica.
     leadership: OnceLock<watch::Sender<Leadership>>,
     /// Notified when the view changes or the replica is removed.
     changed: Notify,
@@ -237,8 +237,8 @@ impl Replicas {
                     led.remove(&region)
                 };
             }
-            // Background tasks skip their scan of all replicas while the change counter stays the same. So do not count
-            // changes of PD's region, which changes all the time.
+            // Background tasks rescan all replicas whenever the change counter advances. PD's region changes
+            // constantly, so it must not advance the counter.
             if known.publish(seen) && region != PD_REGION {
                 self.changed();
             }
@@ -316,8 +316,8 @@ impl Replicas {
         let now = replica.as_ref().map_or(Leadership::NONE, |r| Leadership::from(&*r.view()));
         let sender = watched.entry(region).or_insert_with(|| watch::Sender::new(now));
         if let Some(replica) = replica {
-            // Send the leadership again, because it may have changed between the read above and attaching the sender to
-            // the replica.
+            // Publish the leadership once more, in case it changed after `now` was read and before the replica had the
+            // sender.
             replica.tell(replica.leadership.get_or_init(|| sender.clone()));
         }
         sender.subscribe()

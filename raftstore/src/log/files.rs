@@ -170,7 +170,8 @@ impl LogEngine for FileLog {
     }
 
     fn sync(&self) -> Result<(), LogError> {
-        // raft-engine 0.4 skips an empty batch, even in its own `sync`, so write a record to notice a disk that hangs.
+        // Write a dummy record to force a real sync, which reveals a hanging disk. raft-engine 0.4 skips the sync of an
+        // empty batch.
         let mut writes = raft_engine::LogBatch::default();
         writes.put(NO_REGION, SYNCED.to_vec(), Vec::new()).map_err(io)?;
         durably(|| self.engine.write(&mut writes, true))

@@ -1,7 +1,7 @@
 //! The Raft log of all regions of a store: entries, hard states and truncation points.
 //!
-//! One batch carries what all dirty regions have to write and is synced once: the only sync on the commit
-//! path. Implemented by raft-engine and by memory (the simulator); both pass one contract suite.
+//! The log changes of all regions are written in one batch with one sync, which is the only sync on the commit path.
+//! There are two implementations: raft-engine on disk, and one in memory for the simulator.
 
 #[cfg(test)]
 mod contract;
@@ -46,8 +46,8 @@ pub struct RegionLog {
     pub hard_state: Option<HardState>,
     /// If set, the log is compacted: the entry at this position and all entries before it are removed.
     pub truncated: Option<Position>,
-    /// Whether to delete all of the region's log first, because its replica was destroyed or installs a snapshot. After
-    /// a snapshot the log restarts at `truncated`.
+    /// Whether to delete the region's whole log before the other changes. Set when its replica is destroyed, or
+    /// installs a snapshot. In the second case, the new log starts after `truncated`.
     pub removed: bool,
 }
 

@@ -131,8 +131,8 @@ impl Replica {
         }
     }
 
-    /// Returns whether handling raft-rs's `Ready` must wait for a snapshot installation. The installation starts only
-    /// once the replica's log writes and apply tasks have finished, because none may run concurrently with it.
+    /// Returns whether raft-rs's next `Ready` must wait until a received snapshot is installed. Also starts that
+    /// installation, once the replica's pending log writes and apply tasks have finished.
     pub(super) fn waits_for_snapshot(&mut self, out: &mut Outbox) -> bool {
         let still = self.applied.index == self.writes.applying && self.writes.held <= self.writes.persisted;
         let (raft, own) = (self.node.raft.hard_state(), &self.region);
@@ -160,9 +160,9 @@ impl Replica {
         self.snapshots.end_with(ending);
     }
 
-    /// Cancels the pending installation's duty to destroy the replicas of regions that were merged into this one.
-    /// Returns those replicas, for the caller to destroy. Used when this replica is removed before the installation
-    /// starts.
+    /// Called when this replica is removed before it could install its pending snapshot. The installation would have
+    /// destroyed the local replicas of regions that were merged into this one. Returns those replicas, so that the
+    /// caller can destroy them instead.
     pub(crate) fn abandon_ending(&mut self) -> Vec<EndingReplica> {
         self.snapshots.abandon_ending()
     }
@@ -190,7 +190,8 @@ impl Replica {
         self.restore_merges(merges);
     }
 
-    /// Tells raft-rs that the snapshot is applied, once the log writes up to the snapshot's `Ready` are durable.
+    /// Called when the log writes up to the raft-rs `Ready` with this `number` are durable. If that completes a
+    /// snapshot installation, reports the snapshot to raft-rs as applied.
     pub(super) fn snapshot_persisted(&mut self, number: u64) {
         if let Some(position) = self.snapshots.persisted(number) {
             (self.applied, self.writes.applying) = (position, position.index);
@@ -198,7 +199,8 @@ impl Replica {
         }
     }
 
-    /// Returns the index up to which the leader will not send entries to any peer again, so that they may be truncated.
+    /// Returns the index up to which this leader allows the Raft log to be truncated. That is normally the lowest index
+    /// that all peers have. It is higher if the log has grown too large to keep for a lagging peer.
     pub(super) fn dispensable(&self) -> LogIndex {
         let progress = self.node.raft.prs();
         let least = |active_only: bool| {

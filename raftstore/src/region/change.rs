@@ -30,7 +30,7 @@ use crate::{
 /// A learner may be promoted when it lags by at most this many entries: about one or two round trips under load.
 const CAUGHT_UP_ENTRIES: u64 = 1024;
 
-/// The region change in progress, and the regions that the last split created.
+/// A region's split, merge, membership change or leader transfer in progress, and the regions last split off it.
 #[derive(Default)]
 pub(super) struct Changes {
     under_way: Option<PendingChange>,
@@ -172,7 +172,8 @@ impl Changes {
 }
 
 impl Replica {
-    /// Starts a requested region change, or refuses it. For a merge, `neighbour` is the target's local metadata.
+    /// Starts a requested split, merge, membership change or leader transfer, or answers with a refusal. For a merge,
+    /// `neighbour` is the region to merge into, as its replica on this store knows it.
     pub(crate) fn admin(&mut self, now: Instant, request: AdminRequest, neighbour: Option<&Region>, out: &mut Outbox) {
         self.wake();
         let AdminRequest { ticket, target, change } = request;
@@ -278,8 +279,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Proposes the next step of a change of the membership, once the last one is applied. Also ends a joint state that
-    /// an earlier leader has left behind.
+    /// Proposes the next step of a membership change, once the previous step is applied. Also leaves a joint
+    /// configuration, even one that an earlier leader entered.
     pub(super) fn drive_membership(&mut self, now: Instant, out: &mut Outbox) {
         if !self.leads() || !self.node.raft.apply_to_current_term() || self.node.raft.has_pending_conf() {
             return;
@@ -378,7 +379,8 @@ impl Replica {
         }
     }
 
-    /// Answers the caller whose change was proposed at the index of the applied entry `at`.
+    /// Called when the entry at `at` is applied. If the pending split or merge was proposed at that index, answers its
+    /// caller.
     fn answer_change(&mut self, at: Position, result: Result<Vec<Region>, AdminError>, out: &mut Outbox) {
         let Some(position) = self.changes.under_way.as_ref().and_then(PendingChange::position) else { return };
         if position.index != at.index {
@@ -398,7 +400,7 @@ impl Replica {
                 record.prepared = Some(Box::new(PreparedMerge { into, at: position }));
                 self.becomes(region);
                 self.changes.merging.becomes(record);
-                // Fail pending reads, because it is no longer known which region serves their keys.
+                // Fail pending reads, because a region that is being merged away serves none.
                 let error = self.epoch_mismatch();
                 self.reads.fail(&error, &mut out.replies);
                 self.node.skip_bcast_commit(true);
@@ -423,7 +425,8 @@ impl Replica {
         }
     }
 
-    /// Adopts the region's new metadata, and withdraws the offered snapshot if the key range may have changed.
+    /// Adopts the region's new metadata. After a split or merge, an outgoing Raft snapshot with the old key range is no
+    /// longer sent.
     pub(super) fn becomes(&mut self, region: Arc<Region>) {
         if let Some(peer) = region.peer(self.peer.id) {
             self.peer = peer;
@@ -470,7 +473,8 @@ impl Replica {
         match leader_transfer.stage {
             Stage::CatchingUp => {
                 let last = self.node.raft.raft_log.last_index();
-                // The target must also be responsive, or the transfer would block proposals for nothing.
+                // Start the transfer only if the new leader is responsive and nearly caught up, because proposals are
+                // blocked until it ends.
                 let near = |p: &PeerProgress| p.peer == to && p.active && last - p.matched.0 <= LAG_ENTRIES;
                 if self.progress(now).iter().any(near) {
                     self.node.transfer_leader(to.0);

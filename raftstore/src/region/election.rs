@@ -9,10 +9,9 @@
 //! random timeouts, about one election in seven collides. When a store with a thousand leaders dies, some regions then
 //! need three attempts.
 //!
-//! Each voter therefore has its own time slot (its turn). The slots come from a ranking that all replicas compute alike
-//! from the region and term. The ranking differs by region and term, so leaders spread out, and a voter that cannot win
-//! is not always first. Slots can coincide while replicas disagree on the members or the dead leader. A rejected
-//! candidate then waits only for its next slot.
+//! Each voter therefore campaigns in its own time slot after the timeout. All replicas compute the same order of slots
+//! from the region id and the term. The order differs by region and term, so leaders spread out, and a voter that
+//! cannot win is not always first. If two voters still collide, a rejected candidate waits only for its next slot.
 
 use proto::{Epoch, Peer, PeerId, PeerRole, Region, Term};
 use raft::StateRole;
@@ -28,7 +27,7 @@ const SPREAD_TENTHS: u32 = 6;
 pub(super) struct ElectionState {
     pub(super) term: Term,
     pub(super) role: StateRole,
-    /// The term's leader. It is left out of the campaign order, because an election means that it is dead.
+    /// The leader of this term. It gets no place in the order in which voters campaign, because it is presumed dead.
     pub(super) leader: Option<PeerId>,
 }
 
@@ -41,21 +40,21 @@ pub(super) struct Election {
     drawn_for: Option<(ElectionState, Epoch)>,
     /// The remaining ticks during which the replica neither votes nor campaigns.
     silent_ticks: u32,
-    /// Whether this replica campaigns at every tick, without waiting for a timeout. Only the designated first leader of
-    /// one of a new cluster's initial regions does.
+    /// Whether this replica campaigns at every tick, without waiting for a timeout. Set only in a new cluster, for the
+    /// first peer of each region.
     eager: bool,
     /// The number of consecutive ticks for which the replica has postponed its campaign.
     waited: u32,
     /// The last observed leadership state: (is leader, term).
     pub(super) led: (bool, Term),
-    /// The replica has stepped down in its own term, and has heard of no leader since.
+    /// Whether the replica stepped down as leader because it lost its quorum, and has heard of no new leader since.
     pub(super) lost_quorum: bool,
 }
 
 impl Election {
-    /// Creates the state for an election timeout of `ticks`. A restarted replica must not vote during the first
-    /// timeout, because a leader's lease may rely on it. A `fresh` replica, which has never heard from a leader, may
-    /// vote at once.
+    /// Creates the election state; `ticks` is the election timeout. Unless it is `fresh` (it never had a leader), the
+    /// replica does not vote during its first timeout. Before a restart it may have acknowledged a heartbeat on which a
+    /// leader's lease still rests.
     pub(super) fn new(ticks: u32, seed: u64, fresh: bool, eager: bool) -> Self {
         let silent_ticks = if fresh { 0 } else { ticks };
         let led = (false, Term::default());
@@ -90,8 +89,9 @@ impl Election {
         self.eager && matches!(role, StateRole::Follower | StateRole::PreCandidate)
     }
 
-    /// Returns whether to keep postponing a campaign that is `due`, on a store that is unfit to lead (its disk is full
-    /// or hangs). The campaign is postponed for at most one election timeout, so that another voter can win first.
+    /// Returns whether a replica on a full or hanging disk should postpone its campaign for another tick, so that a
+    /// healthier voter can win. `due` tells whether its election timer has expired. It postpones for at most one
+    /// election timeout.
     pub(super) fn waits_for_others(&mut self, due: bool) -> bool {
         self.waited = if due { self.waited + 1 } else { 0 };
         due && self.waited <= self.ticks
@@ -104,7 +104,7 @@ impl Election {
             self.drawn_for = Some((standing, region.epoch));
             self.random = mix(self.random.wrapping_add(standing.term.0));
             let turn = turn(region, own, standing, self.ticks, self.random);
-            // raft-rs requires a value below two election timeouts.
+            // raft-rs requires the randomized election timeout to be less than twice the configured one.
             self.timeout = (self.ticks + 1 + turn).min(2 * self.ticks - 1) as usize;
         }
         self.timeout
@@ -112,7 +112,8 @@ impl Election {
 }
 
 /// Returns how many ticks this voter waits after the election timeout before it campaigns. Each voter gets a different
-/// delay. If the timeout allows, the delays are at least two ticks apart, because the stores' ticks are not aligned.
+/// delay, so that they do not split the vote. The delays are at least two ticks apart where possible, because stores do
+/// not tick in step.
 fn turn(region: &Region, own: PeerId, standing: ElectionState, ticks: u32, random: u64) -> u32 {
     let place = |peer: PeerId| mix(mix(region.id.0 ^ standing.term.0.rotate_left(32)) ^ peer.0);
     let may_stand = |peer: &&Peer| peer.role != PeerRole::Learner && Some(peer.id) != standing.leader;
@@ -120,7 +121,8 @@ fn turn(region: &Region, own: PeerId, standing: ElectionState, ticks: u32, rando
     let rank = voters().filter(|peer| (place(*peer), peer.0) < (place(own), own.0)).count() as u32;
     let voters = voters().count().max(1) as u32;
     let gap = (ticks * SPREAD_TENTHS / 10).div_ceil(voters);
-    // Add jitter, so that a store's thousands of replicas that are first in line do not all campaign in one tick.
+    // Add jitter within the slot, so that a store with thousands of regions does not start all their campaigns in one
+    // tick.
     let within = random % u64::from(gap.saturating_sub(1).max(1));
     rank * gap + within as u32
 }

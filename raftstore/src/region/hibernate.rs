@@ -9,8 +9,7 @@
 //! ```
 //!
 //! A hibernating leader's lease expires, because no heartbeats are acknowledged. The next read then asks the quorum,
-//! which wakes the region. A hibernating voter never votes earlier than it would have awake: its election timer stops,
-//! and resumes from the time that has really passed.
+//! which wakes the region. Hibernation never shortens a follower's election timeout, so the lease stays safe.
 
 use std::collections::BTreeSet;
 
@@ -28,8 +27,8 @@ const IDLE_ELECTIONS: u32 = 2;
 #[derive(Default)]
 pub(super) struct Hibernation {
     asleep: bool,
-    /// When this follower last got the leader's request to hibernate, if it has heard nothing from the leader since. It
-    /// is a clock time, because a hibernating replica counts no ticks.
+    /// When this follower began to hibernate; `None` once it has heard from the leader again. If the leader's store
+    /// fails, the election timeout is counted from this time.
     quiet_since: Option<Instant>,
     idle_ticks: u32,
     /// The followers that have agreed to hibernate.
@@ -45,7 +44,7 @@ impl Hibernation {
         *self = Hibernation { quiet_since, grace_ticks, ..Hibernation::default() };
     }
 
-    /// Records that a message from the leader has arrived, which ends the leader's period of silence.
+    /// Records that a message from the leader has arrived, so that `quiet_since` no longer applies.
     pub(super) fn heard(&mut self) {
         self.quiet_since = None;
     }
@@ -119,7 +118,8 @@ impl Replica {
         self.hibernation.idle_ticks >= IDLE_ELECTIONS * self.config.election_ticks
     }
 
-    /// Returns whether an outgoing message of this type should ask for, or confirm, hibernation (its `sleeps` flag).
+    /// Returns whether to set the `sleeps` flag on an outgoing message of this type. On a heartbeat the flag asks the
+    /// follower to hibernate, and on the response it confirms that.
     pub(super) fn says_sleep(&self, kind: MessageType) -> bool {
         match kind {
             MessageType::MsgHeartbeat => self.leads() && self.wants_sleep(),
@@ -145,8 +145,8 @@ impl Replica {
         }
     }
 
-    /// Handles a heartbeat that asks for hibernation: hibernates if this follower is caught up and idle, or else wakes
-    /// it.
+    /// Handles the leader's request to hibernate. This follower hibernates if it is caught up and idle, and otherwise
+    /// stays awake.
     pub(super) fn sleep_if_level(&mut self, now: Instant, commit: u64) {
         let follows = !self.leads() && self.node.raft.leader_id != raft::INVALID_ID && !self.election.silent();
         let level = self.node.raft.raft_log.last_index() == commit && self.is_idle();
@@ -158,9 +158,10 @@ impl Replica {
         }
     }
 
-    /// Handles a store that fell silent or restarted; `lives` tells which stores are alive. A follower whose leader was
-    /// on that store resumes its election timer as if it had never hibernated. A hibernating leader without a live
-    /// quorum wakes, to find out whether it still leads. Returns whether this replica was affected.
+    /// Wakes this replica if necessary, after another `store` has fallen silent or restarted. Returns whether it woke.
+    ///
+    /// A follower wakes if its leader was on that store. A leader wakes if most of its voters' stores are dead
+    /// according to `lives`, so that it can find out whether it still leads.
     pub(crate) fn lost_store(&mut self, now: Instant, store: StoreId, lives: impl Fn(StoreId) -> bool) -> bool {
         let Some(leader) = self.leader() else { return false };
         if self.leads() {
@@ -177,8 +178,8 @@ impl Replica {
         let Some(since) = self.hibernation.quiet_since.filter(|_| leader.store == store) else { return false };
         info!(region = self.region.id.0, peer = self.peer.id.0, store = store.0, "woken: the leader's store is lost");
         let quiet = now.since(since).as_nanos() / self.config.tick.as_nanos().max(1);
-        // Cap the elapsed time at one election timeout, so that voters still campaign one after another, not all at
-        // once.
+        // Count the hibernation towards the election timer, but for at most one election timeout. Otherwise all voters
+        // would be overdue, and would campaign at the same moment.
         let quiet = usize::try_from(quiet).unwrap_or(usize::MAX).min(self.config.election_ticks as usize);
         self.node.raft.election_elapsed = self.node.raft.election_elapsed.max(quiet);
         self.wake();

@@ -17,7 +17,7 @@ use tracing::{debug, info};
 use super::Replica;
 use crate::{api::PeerProgress, clock::Instant, config::Planted, effect::RequestId};
 
-/// The maximum lag of the target when Raft's transfer starts: one message's worth of entries.
+/// A leader transfer starts only once the new leader lags by at most this many log entries.
 pub(super) const LAG_ENTRIES: u64 = 128;
 
 /// A leader transfer that a caller waits for.
@@ -43,8 +43,8 @@ pub(super) enum Stage {
 }
 
 impl Replica {
-    /// Picks a responsive, caught-up voter on an `able` store as the next leader. The choice varies with the region id,
-    /// to spread the thousands of leaders that a store may give up.
+    /// Picks the next leader: a responsive, caught-up voter on a store that `able` accepts. The choice varies with the
+    /// region id, so that this store's leaders do not all move to the same store.
     fn heir(&self, now: Instant, able: impl Fn(StoreId) -> bool) -> Option<PeerId> {
         let last = self.node.raft.raft_log.last_index();
         let near = |p: &PeerProgress| p.active && last - p.matched.0 <= LAG_ENTRIES;
@@ -95,8 +95,8 @@ impl Replica {
         true
     }
 
-    /// Postpones this replica's campaign by one election timeout, because its store should not lead. After that it
-    /// campaigns anyway, since a region without a leader cannot even be read.
+    /// Postpones this replica's campaign, because its store's disk is full or hangs. If no other voter has won after
+    /// one more election timeout, it campaigns anyway, so that the region can at least be read.
     pub(super) fn let_others_stand(&mut self) {
         let (leads, alone) = (self.leads(), self.alone());
         let raft = &mut self.node.raft;

@@ -7,13 +7,13 @@
 //!
 //! A voter that received a heartbeat votes for no other candidate for (election ticks − 1) ticks (raft-rs's
 //! check-quorum), so no other leader can be elected or commit before the lease ends. The lease counts from when the
-//! heartbeat was *sent*: its context starts with that time, which the response echoes. raft-rs's own context
-//! (ReadIndex) follows.
+//! heartbeat was *sent*. The leader puts that time into the heartbeat's context, and the response echoes it.
 //!
-//! There is no lease until an entry of the leader's own term is applied. After TimeoutNow is sent there is none for the
-//! rest of the term, because a transfer's campaign bypasses the voters' check. The lease is not renewed between a
-//! split's commit and its apply, because the new regions' replicas on other stores may already exist and know nothing
-//! of it.
+//! There are three restrictions:
+//! - A leader has no lease until it has applied an entry of its own term.
+//! - After it sends TimeoutNow, it has none for the rest of the term, because voters do not wait in a leader transfer.
+//! - The lease is not renewed while a split is committed but not applied here. Other stores may already have created
+//!   the new regions, which know nothing of this lease.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -28,7 +28,7 @@ const STAMP_LEN: usize = 8;
 /// Prepends the send time to a heartbeat's context.
 pub(super) fn stamp(sent: Instant, context: &[u8]) -> Bytes {
     let mut stamped = BytesMut::with_capacity(STAMP_LEN + context.len());
-    // 2^64 ns are 584 years of uptime.
+    // The conversion overflows only after 584 years of uptime.
     stamped.put_u64(u64::try_from(sent.0.as_nanos()).unwrap_or(u64::MAX));
     stamped.put_slice(context);
     stamped.freeze()
@@ -70,8 +70,8 @@ impl Lease {
         *self = Lease { term, since: now, ..Lease::new(self.duration) };
     }
 
-    /// Records a peer's response to the heartbeat sent at `sent`. Times before this leadership or after `now` are
-    /// ignored.
+    /// Records that a peer has responded to the heartbeat sent at `sent`. The response is ignored if `sent` is in the
+    /// future, or is from before this replica became leader.
     pub(super) fn acknowledge(&mut self, peer: PeerId, sent: Instant, now: Instant) {
         if self.since <= sent && sent <= now {
             let latest = self.acknowledged.entry(peer).or_default();
@@ -100,8 +100,8 @@ impl Lease {
         Some(start + self.duration)
     }
 
-    /// Returns the start of the lease: the latest time such that a majority has acknowledged a heartbeat sent at or
-    /// after it. The majority is taken among the peers whose role `counts`.
+    /// Returns the start of the lease: the newest send time such that a majority has acknowledged that heartbeat or a
+    /// later one. Only peers whose role passes `counts` take part.
     fn quorum_start(
         &self,
         region: &Region,

@@ -6,9 +6,10 @@
 //!   conf_ver       +1                   +2                                      +2      +1
 //! ```
 //!
-//! Voter changes go through a joint state, which needs majorities of both the old and the new voters. The leader leaves
-//! it as soon as it is applied; raft-rs's auto-leave is not used, because a leader elected in the middle would not do
-//! it. A voter is demoted to learner before it is removed, so that the peers' roles alone describe the joint state.
+//! Voter changes go through a joint state, which needs majorities of both the old and the new voters. The leader
+//! proposes to leave that state as soon as it is applied. raft-rs's auto-leave is not used, because it does not survive
+//! a leader change. A voter is demoted to learner before it is removed, so that the peers' roles alone describe the
+//! joint state.
 //!
 //! At most one step is proposed at a time, because raft-rs silently turns a second one into an empty entry.
 
@@ -22,7 +23,7 @@ use crate::api::PeerChange;
 /// The maximum number of peers of a region: more than any placement needs, and few enough for one message.
 const PEERS_AT_MOST: usize = 32;
 
-/// The changes of one entry: adding or removing one learner, or voter changes that enter a joint state.
+/// One Raft configuration change. It adds or removes one learner, or promotes and demotes peers through a joint state.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Step(Vec<PeerChange>);
 

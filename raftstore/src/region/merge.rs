@@ -1,4 +1,5 @@
-//! Merges two adjacent regions. On each store, the target's replica takes over the source's range and data in place.
+//! Merges a region (the source) into an adjacent one (the target). Both have their replicas on the same stores, so no
+//! data moves.
 //!
 //! ```text
 //!   source   ──PrepareMerge──► blocked ──(all its peers have that entry)──► asks the target ─┬─► taken over
@@ -8,20 +9,21 @@
 //!              or another change of its epoch (AbandonMerge does only that), which rules the merge out
 //! ```
 //!
-//! The target's log decides the outcome, because only one entry can end the epoch that the source was prepared for. If
-//! a target replica that was a member in that epoch has reached a newer one without taking the source over, the merge
-//! can never commit, and the source may serve again. That holds even if the replica has since been merged into a third
-//! region. The source's keys are never served twice: its leader's lease ends when PrepareMerge is applied, and only
-//! then does that leader ask the target.
+//! The target's log decides the outcome. A merge is prepared for one epoch of the target, and only one entry can end
+//! that epoch. If that entry is not CommitMerge, the merge can never commit, and the source may serve again. Any target
+//! replica that was a member in that epoch can prove this, even after it has been merged into a third region.
 //!
-//! The target never fetches the source's log: before CommitMerge is proposed, all the source's peers, which are on the
-//! target's stores, have acknowledged all of it. A target replica holds back CommitMerge and later entries until the
-//! source's local replica has applied PrepareMerge; CommitMerge itself proves that entry committed. A replica with
-//! CommitMerge in its log is told that it is committed, and applies it before any snapshot.
+//! The source's keys are never served twice. The source's leader loses its lease when it applies PrepareMerge, and only
+//! then asks the target to commit.
 //!
-//! A source replica that missed the merge learns of it from the other stores' tombstones. It is destroyed at once,
-//! unless the target's local replica has not reached CommitMerge yet. Then it is destroyed with that entry, or with the
-//! target's snapshot that replaces the entry.
+//! The target never fetches the source's log, because all of the source's peers have that whole log before CommitMerge
+//! is proposed. On each store, the target holds back CommitMerge and later entries until the local source replica has
+//! applied PrepareMerge. A target replica with CommitMerge in its log applies that entry before it accepts any
+//! snapshot.
+//!
+//! A source replica that missed the merge learns of it from the other stores' tombstones, and is destroyed. If the
+//! local target replica has not applied CommitMerge yet, the destruction waits for that entry, or for a snapshot that
+//! includes it.
 
 use prost::Message as _;
 use proto::{Epoch, KeyRange, LogIndex, PD_REGION, Peer, PeerRole, Region, RegionId, Term, wire};
@@ -99,12 +101,13 @@ pub(super) struct MergeProgress {
     ticks: u32,
     /// The ticks until the source's leader may again ask the target region to commit or abandon the merge.
     pause: u32,
-    /// Whether the target has confirmed that it will never commit the merge.
+    /// Whether the region that this one wants to merge into has answered that it will never commit the merge.
     never: bool,
     /// The term in which a rollback was proposed, if one was.
     rollback: Option<Term>,
     held: Option<DeferredEntries>,
-    /// If the region is known to be merged away: the target, and its epoch version after the merge.
+    /// Set if this region is known to have been merged into a neighbour: that neighbour's id, and its epoch version
+    /// after the merge.
     merged_away: Option<(RegionId, u64)>,
 }
 
@@ -122,20 +125,19 @@ pub(crate) enum CommitMergeWait {
     Closed,
     /// The CommitMerge entry waits for nothing, because it is invalid or will be refused when it is applied.
     Open,
-    /// The CommitMerge entry waits until the local replica of this source region has applied the entry at this
-    /// position, and has this epoch.
+    /// The CommitMerge entry waits for the local replica of the region being merged in to apply its PrepareMerge entry.
+    /// The fields are that region's id, the entry's position, and the epoch that the region must then have.
     Source(RegionId, Position, Epoch),
 }
 
 impl MergeProgress {
-    /// Replaces the region's applied merge state with `record`, and resets the timers and flags of the previous merge
-    /// attempt.
+    /// Replaces the region's merge state with `record`, and resets the timeouts and flags of any earlier merge attempt.
     pub(super) fn becomes(&mut self, record: MergeState) {
         let (held, merged_away) = (self.held.take(), self.merged_away);
         *self = MergeProgress { record, held, merged_away, ..MergeProgress::default() };
     }
 
-    /// Resets the timers and the pending rollback after a leadership change.
+    /// Resets the merge's timers after a leader change, and forgets any rollback that was already proposed.
     pub(super) fn led_anew(&mut self) {
         (self.ticks, self.pause, self.rollback) = (0, 0, None);
     }
@@ -154,7 +156,8 @@ pub(crate) fn moved_on(now: Epoch, from: Epoch) -> bool {
     now.conf_ver > from.conf_ver || now.version > from.version
 }
 
-/// Checks that two regions can be merged: adjacent, not PD's, and with only voters, on the same stores.
+/// Checks that two regions can be merged. They must be adjacent, have their peers on the same stores, and have only
+/// voters. PD's region is never merged.
 pub(crate) fn check(source: &Region, into: &Region) -> Result<(), String> {
     if source.id == into.id {
         return Err(format!("{} can't be merged into itself", source.id));
@@ -223,7 +226,7 @@ impl Replica {
         self.changes.merging.becomes(record);
     }
 
-    /// Returns the merge that this region has prepared, if it waits for a neighbour to take it over.
+    /// Returns this region's pending merge into a neighbour, if it has applied a PrepareMerge entry.
     pub(crate) fn prepared(&self) -> Option<&PreparedMerge> {
         self.changes.merging.record.prepared.as_deref()
     }
@@ -277,8 +280,8 @@ impl Replica {
         }
     }
 
-    /// Proposes PrepareMerge if all peers are active and caught up, and otherwise fails the merge. A leader that has
-    /// just left hibernation first waits for its peers' responses.
+    /// Proposes PrepareMerge if all peers are responsive and caught up, and otherwise fails the merge. If this leader
+    /// has only just left hibernation, it waits for its peers to respond instead of failing.
     fn prepare(&mut self, now: Instant, into: &Region, here: Option<&Region>, out: &mut Outbox) {
         let there = self.check_all_there(now);
         if there.is_err() && self.has_just_woken() {
@@ -321,8 +324,8 @@ impl Replica {
         merging.pause = merging.pause.saturating_sub(1);
     }
 
-    /// Advances a merge on the source region's leader: proposes PrepareMerge, asks the target region to commit, or
-    /// rolls the merge back. `target` is the metadata of the target's replica on this store.
+    /// Runs the next step of merging this region into a neighbour, on this region's leader. The step is to propose
+    /// PrepareMerge, ask the neighbour to commit, or roll back. `target` is the neighbour's metadata on this store.
     pub(crate) fn drive_merge(&mut self, now: Instant, target: Option<&Region>, out: &mut Outbox) {
         if let Some(into) = self.changes.merge_waits().cloned() {
             return self.prepare(now, &into, target, out);
@@ -396,9 +399,9 @@ impl Replica {
         }
     }
 
-    /// Returns whether this leader of a merge's target region may propose CommitMerge. The local replica of the source
-    /// region must match the request. Also, every peer of the target must be nearly caught up and have an entry of the
-    /// current term, so that none of them will need a snapshot.
+    /// Returns whether this leader may propose CommitMerge, to take over the neighbour `source`. The local replica of
+    /// `source` must match the request `ask`. Also, all peers of this region must be nearly caught up in the current
+    /// term, so that none will need a snapshot.
     fn may_absorb(&self, source: &Region, prepared: &PreparedMerge, ask: &wire::MergeAsk) -> bool {
         let told = ask.source_epoch.map(Epoch::from);
         let fits = Some(source.epoch) == told
@@ -468,8 +471,8 @@ impl Replica {
         })
     }
 
-    /// Passes the CommitMerge entry that waited for the merge's source to the applier. The entries behind it follow, up
-    /// to the next CommitMerge.
+    /// Releases a CommitMerge entry for apply, after it was held back until the merge's source had caught up. Later
+    /// entries are released too, up to the next CommitMerge.
     pub(crate) fn open_gate(&mut self, out: &mut Outbox) {
         let Some(DeferredEntries { mut entries, .. }) = self.changes.merging.held.take() else { return };
         let rest = entries.split_off(1);
@@ -484,8 +487,8 @@ impl Replica {
         self.applied.index >= at.index && self.region.epoch == epoch && !self.snapshots.incoming()
     }
 
-    /// Advances the commit index to `at`, which a merge has proven committed, if the local log has that entry. Returns
-    /// whether the commit index changed.
+    /// Marks the log as committed up to `at`, if the local log has that entry. The caller knows from a merge that the
+    /// entry is committed. Returns whether the commit index changed.
     pub(crate) fn commit_through(&mut self, at: Position) -> bool {
         let log = &mut self.node.raft.raft_log;
         let news = log.committed < at.index.0 && has_entry(log, at);
@@ -501,8 +504,8 @@ impl Replica {
         self.changes.merging.record.absorbed
     }
 
-    /// Handles the leader's notice that the region's last CommitMerge entry is at `absorbed`. If the local log has that
-    /// entry, this marks it as committed. The replica then applies the merge itself, instead of skipping it through a
+    /// Handles the leader's notice that the CommitMerge entry at `absorbed` is committed. If the local log has that
+    /// entry, the commit index advances to it. The replica then applies the merge from its own log, and not through a
     /// snapshot.
     pub(super) fn told_of_merge(&mut self, absorbed: Position) {
         if absorbed.index > self.applied.index && self.is_initialised() {
@@ -510,8 +513,8 @@ impl Replica {
         }
     }
 
-    /// Returns whether a snapshot must wait, because it includes a CommitMerge that is in the local log and not yet
-    /// applied. That entry must be applied first, since it destroys the source's replica.
+    /// Returns whether this replica must apply the CommitMerge entry at `absorbed` from its own log before it accepts a
+    /// snapshot. Applying that entry destroys the local replica of the merged region.
     pub(super) fn merge_first(&mut self, absorbed: Position) -> bool {
         let ahead = self.is_initialised() && absorbed.index > self.applied.index;
         self.told_of_merge(absorbed);

@@ -10,7 +10,7 @@
 //!   messages now · log changes · messages held until they are synced · committed entries · answers
 //! ```
 //!
-//! The one impurity is raft-rs's own: it reads old entries through `LogStorage` when it wants them.
+//! The only I/O happens when raft-rs reads old log entries through `LogStorage`.
 //!
 //! Regions change through log entries: see `split`, `membership` and `merge`; `change` admits one change at a time.
 //! `leader_transfer` transfers leadership, `hibernate` suspends idle regions, and `resolved_ts` enables follower reads.
@@ -80,8 +80,8 @@ const APPLY_BYTES_AT_ONCE: u64 = 4 << 20;
 /// The backoff suggested to a caller when the region's queue of proposals or reads is full, in ms. It is about the time
 /// of one log sync and apply.
 const BUSY_BACKOFF_MS: u64 = 20;
-/// How long an outgoing snapshot is kept after its last use, in election timeouts. A live peer that still needs the
-/// snapshot may take that long to respond.
+/// How long a leader keeps a built snapshot after its last use, in election timeouts. Another lagging peer may ask for
+/// it in that time.
 const SNAPSHOT_LINGERS_ELECTIONS: u32 = 3;
 
 /// One region's replica on one store: its raft-rs node, and the state around it.
@@ -136,8 +136,8 @@ impl Replica {
             check_quorum: true,
             pre_vote: true,
             batch_append: true,
-            // Followers learn of a commit with the next append or heartbeat. That is soon enough, because they serve no
-            // linearizable reads.
+            // Send no separate message for a commit: followers learn of it with the next append or heartbeat. That is
+            // soon enough, because followers serve no linearizable reads.
             skip_bcast_commit: true,
             max_committed_size_per_ready: APPLY_BYTES_AT_ONCE,
             ..Config::default()
@@ -149,11 +149,11 @@ impl Replica {
         // replica, with term 0, counts too.
         let unled = node.raft.term <= INITIAL.term.0;
         let fresh = unled || config.has(Planted::VoteAfterRestart);
-        // Count learners too when deciding whether this replica is the only one. A learner may be a leader that was
-        // just demoted, and whose lease still relies on this voter not starting an election.
+        // A region's only peer may vote right after a restart, because no other peer can hold a lease. Being the only
+        // voter is not enough: a learner may be a just-demoted leader whose lease is still valid.
         let alone = region.peers.len() == 1;
-        // Only a new cluster's initial regions elect a leader early. For a region created by a split, the parent's
-        // leader may still hold a lease that covers its keys.
+        // In a new cluster, each region's first peer campaigns without waiting for a timeout. A region created by a
+        // split must not do that, because the parent's leader may still hold a lease on its keys.
         let founded = region.epoch == Epoch { conf_ver: 1, version: 1 };
         let preferred = founded && region.peers.first().is_some_and(|first| first.id == peer.id);
         let mut replica = Replica {
@@ -233,7 +233,7 @@ impl Replica {
     }
 
     /// Advances the replica's timers by one tick. `may_lead` is false if the store's disk is full or hangs. Returns
-    /// whether the replica may now have output for `collect`, so that the store can skip idle followers.
+    /// whether the replica may now have messages or writes, so that the store must call `collect` on it.
     pub(crate) fn tick(&mut self, now: Instant, may_lead: bool, out: &mut Outbox) -> bool {
         self.election.tick();
         if self.snapshots.tick(&mut out.snapshots) {
@@ -300,7 +300,8 @@ impl Replica {
         self.refuse_in_frame(&message)?;
         let asks_for_vote = matches!(kind, MessageType::MsgRequestVote | MessageType::MsgRequestPreVote);
         if asks_for_vote && (self.election.silent() || !self.is_initialised()) {
-            // An uninitialised replica has no log to record its vote in, so it could vote twice.
+            // Do not vote. A just-restarted replica may still back a leader's lease, and an uninitialised one has no
+            // log in which to record its vote.
             debug!(region = self.region.id.0, from = from.id.0, "no vote without data, or right after the restart");
             return Ok(());
         }
@@ -321,8 +322,8 @@ impl Replica {
                 self.told_of_merge(Position { index, term });
             }
             MessageType::MsgTimeoutNow if !current || message.from != self.node.raft.leader_id => {
-                // Accept TimeoutNow only from the current leader. It starts an election in which voters ignore that
-                // leader's lease.
+                // Accept TimeoutNow only from the current leader. The election that it starts bypasses the leader's
+                // lease, which is safe only if that leader has given the lease up.
                 return Err(message::DroppedMessage("only the leader hands over"));
             }
             MessageType::MsgTimeoutNow if !self.may_stand() => {
@@ -344,8 +345,8 @@ impl Replica {
                 out.needed.push(from.store);
             }
             MessageType::MsgRequestVoteResponse if current && message.reject && role == StateRole::Candidate => {
-                // A rejected vote shows that the voter is alive and chose another candidate. Count the election timeout
-                // as elapsed, so that this replica retries in its next campaign time slot.
+                // The voter has chosen another candidate, so this may be a split vote. Treat the election timeout as
+                // elapsed, so that this replica retries after only its short per-voter delay.
                 let raft = &mut self.node.raft;
                 raft.election_elapsed = raft.election_elapsed.max(self.config.election_ticks as usize);
             }
@@ -621,8 +622,9 @@ impl Replica {
         let (snapshots, messages) =
             ready.take_messages().into_iter().partition(|m| m.get_msg_type() == MessageType::MsgSnapshot);
         let mut promises = ready.take_persisted_messages();
-        // A leader may send appends while it is still writing its own log, but only once its term is on disk. Otherwise
-        // a sole voter could crash, win the same term again, and send different entries for the same indexes.
+        // A leader may send appends while it is still writing its own log, but not before its new term is on disk.
+        // Otherwise a sole voter could crash, be elected in the same term again, and send different entries for the
+        // same indexes.
         match self.writes.voted > self.writes.persisted {
             true => promises.splice(..0, messages).for_each(drop),
             false => out.messages.extend(self.envelopes(messages, now)),
@@ -718,7 +720,8 @@ impl Replica {
         (alone && self.region.epoch == epoch).then_some(self.applied.index)
     }
 
-    /// Returns whether this replica leads and has applied an entry of its own term, and so everything committed before.
+    /// Returns whether this replica leads and has applied an entry of its own term. It has then also applied everything
+    /// that earlier leaders committed.
     fn knows_all_before(&self) -> bool {
         self.leads() && self.node.raft.apply_to_current_term()
     }

@@ -39,8 +39,8 @@ pub(crate) struct Outbox {
     /// Whether the batch must be synced.
     pub(crate) sync: bool,
     pub(crate) apply: Vec<ApplyTask>,
-    /// The pending log changes that create or delete a region's Raft log. In the write batch they must precede the same
-    /// region's other changes.
+    /// The pending creations and deletions of regions' Raft logs. They are kept apart, because they must be written
+    /// before any other log change of the same region.
     begun: BTreeMap<RegionId, RegionLog>,
     pub(crate) snapshots: SnapshotOrders,
     /// The regions whose replica was removed while this batch of events was processed.
@@ -71,8 +71,8 @@ impl Outbox {
         Outbox { snapshots, ..Outbox::default() }
     }
 
-    /// Returns the region's changes in the pending log batch, adding them if needed. Only the batch's last element is
-    /// checked, because replicas add their output one after another.
+    /// Returns the region's entry in the pending log batch, adding one if needed. Replicas add their output one after
+    /// another, so an existing entry can only be the last one.
     fn change(&mut self, region: RegionId) -> &mut RegionLog {
         if self.batch.regions.last().is_none_or(|(last, _)| *last != region) {
             let begun = self.begun.remove(&region).unwrap_or_default();

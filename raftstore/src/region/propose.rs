@@ -1,4 +1,5 @@
-//! Tracks proposals from arrival to answer. Queued proposals are batched into one entry, and each gets an answer.
+//! Tracks a replica's proposals from arrival until their result is known. Queued proposals are batched into one log
+//! entry.
 //!
 //! ```text
 //! wait ──propose──► in flight ──applied──► Ok, or the refusal of apply (certainly not applied)
@@ -161,7 +162,8 @@ impl Proposals {
         }
     }
 
-    /// Answers the proposals that wait at the applied entry's index.
+    /// Answers the proposals that were appended at the index of the entry that has just been applied. If another
+    /// leader's entry took that index, they fail.
     pub(super) fn applied(&mut self, outcome: EntryOutcome, replies: &mut Replies) {
         let at = outcome.position.index;
         let mut settled: Vec<InFlight> =

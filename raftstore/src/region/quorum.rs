@@ -15,7 +15,8 @@ impl Replica {
         (others.filter_map(|peer| Some((peer, self.node.raft.prs().get(peer.id.0)?))), voters().count() / 2)
     }
 
-    /// Whether a quorum needs the acknowledgement of `index` that `from` has just sent.
+    /// Returns whether the acknowledgement of log `index` by the peer `from` helps to commit it, that is, whether
+    /// `index` had no quorum yet.
     pub(super) fn needs_acknowledgement(&self, from: Peer, index: u64) -> bool {
         let (others, needed) = self.voters_progress();
         self.leads()
@@ -23,9 +24,9 @@ impl Replica {
             && others.filter(|(_, progress)| progress.matched >= index).count() < needed
     }
 
-    /// Returns whether appends to the follower on `store` may be delayed and batched, because commits do not wait for
-    /// it. That requires that the leader has a quorum with the voters of lower `rank`, and that no split, merge or
-    /// membership change is in progress.
+    /// Returns whether appends to the follower on `store` may be delayed and batched. They may if the followers ranked
+    /// before it (lower `rank`) already form a quorum with the leader. They are never delayed during a split, merge,
+    /// membership change or leader transfer.
     pub(crate) fn is_spare(&self, store: StoreId, rank: impl Fn(StoreId) -> usize) -> bool {
         let is_steady = self.leads()
             && self.node.raft.lead_transferee.is_none()

@@ -52,7 +52,7 @@ impl ReadIndexQueue {
     }
 
     /// Starts one ReadIndex request for all queued reads. Returns the request's id, encoded as the context for raft-rs.
-    /// Ids may repeat after a restart, which is safe because the earlier requests belong to an older term.
+    /// Ids start over after a restart, but raft-rs ignores responses from an older term, so they cannot be confused.
     pub(super) fn start_round(&mut self, limit_ticks: u32) -> Vec<u8> {
         self.last_id += 1;
         let tickets = std::mem::take(&mut self.waiting);

@@ -1,5 +1,5 @@
-//! Resolved timestamps for follower reads: the timestamp R up to which a replica has every write. This module does no
-//! I/O.
+//! Resolved timestamps for follower reads. A resolved timestamp R promises that no more writes will become visible at
+//! or below R. This module does no I/O.
 //!
 //! ```text
 //!   leader     `kv` keeps later writes above R ─► under the lease, every write visible at R is applied by index i
@@ -7,11 +7,10 @@
 //!   follower   a read at or below R: same epoch? applied up to i? no snapshot or merge in progress? ─► read the engine
 //! ```
 //!
-//! The meaning of timestamps, and keeping writes above R, are up to the caller (`kv`). A `ResolvedTsMark` is equivalent
-//! to a leaseholder's read of the whole region at R, so the same read is correct on any replica that has applied at
-//! least as much. A mark therefore stays valid across elections, and even on a removed replica. It is valid only in its
-//! epoch, because a merge adds keys that it does not cover. The leader of a prepared merge source has no lease and
-//! sends no marks.
+//! The caller (`kv`) is responsible for keeping later writes above R. The leader announces R together with its applied
+//! index i, as a `ResolvedTsMark`. Any replica that has applied the log up to i can then serve reads at R, even after
+//! an election or its own removal. A mark is valid only in its region epoch, because a merge adds keys that it does not
+//! cover. A region that is being merged away sends no marks.
 //!
 //! Followers apply entries slightly after the leader, so a replica keeps two marks: one that it has reached and one
 //! pending. It ignores newer marks until it has reached the pending one; otherwise a lagging replica would never reach
@@ -60,7 +59,8 @@ impl ResolvedTsState {
         self.reached.filter(|mark| mark.epoch == epoch).map(|mark| mark.ts)
     }
 
-    /// Returns the newest recorded resolved timestamp, whether or not the replica has applied its log index.
+    /// Returns the newest recorded resolved timestamp, even if the replica has not caught up enough to serve reads at
+    /// it.
     pub fn latest(&self) -> Option<Timestamp> {
         self.coming.or(self.reached).map(|mark| mark.ts)
     }

@@ -7,8 +7,8 @@
 //!
 //! Installing a snapshot also destroys the local replicas of regions that were merged into this one.
 //!
-//! An outgoing snapshot is kept for a while after its last transfer. Another peer may need it, and the log after it
-//! must not be truncated until the receiver has asked for those entries.
+//! An outgoing snapshot is kept for a while after its last transfer, because another peer may need it. Meanwhile the
+//! log entries after the snapshot are kept too, because the receiver needs them next.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -81,10 +81,10 @@ enum IncomingSnapshotState {
     Accepted(SnapshotMeta, String, Vec<EndingReplica>),
     /// The snapshot is being written to the state engine in the background.
     Taking(SnapshotMeta, Vec<RegionId>),
-    /// Installed in the state engine; raft-rs's `Ready` for the snapshot comes next.
+    /// The snapshot is installed in the state engine, but raft-rs's `Ready` for it has not been handled yet.
     Taken(SnapshotMeta),
-    /// The snapshot is installed. raft-rs's `Ready` for it, which has this number, is still being written to the Raft
-    /// log.
+    /// The snapshot is installed, and the log write for its raft-rs `Ready` is still in flight. The fields are that
+    /// `Ready`'s number and the snapshot's log position.
     Persisting(u64, Position),
 }
 
@@ -111,9 +111,9 @@ impl Snapshots {
         Snapshots { region, linger_ticks, kept: None, incoming: None, taken: 0 }
     }
 
-    /// Starts building a snapshot for a lagging peer, after raft-rs has asked for one. It will include at least the
-    /// entries up to `applied`. Returns whether an older snapshot was discarded; the caller must then stop offering
-    /// that to raft-rs.
+    /// Starts building a snapshot for a lagging peer, unless one is already being built or sent. It will include at
+    /// least the entries up to `applied`. Returns `true` if it replaces an older snapshot, which raft-rs must then no
+    /// longer send.
     pub(super) fn wanted(&mut self, applied: LogIndex, orders: &mut SnapshotOrders) -> bool {
         let stale = match &self.kept {
             Some(kept) if !kept.offered || !kept.sending.is_empty() => return false,
@@ -140,7 +140,8 @@ impl Snapshots {
         self.kept.iter_mut().for_each(|kept| kept.outdated = true);
     }
 
-    /// Records the built snapshot's index, or `None` if building failed. Returns whether raft-rs may send the snapshot.
+    /// Records the result of building an outgoing snapshot: `made` is its log index, or `None` if building failed.
+    /// Returns whether raft-rs may send the snapshot.
     pub(super) fn made(&mut self, id: SnapshotId, made: Option<LogIndex>, orders: &mut SnapshotOrders) -> bool {
         match (&mut self.kept, made) {
             (Some(kept), Some(index)) if kept.id == id && !kept.outdated => {
@@ -205,8 +206,8 @@ impl Snapshots {
         self.kept.is_none() && self.incoming.is_none()
     }
 
-    /// Returns whether a snapshot is being installed. Meanwhile the replica passes incoming messages to raft-rs, but
-    /// does nothing else.
+    /// Returns whether a received snapshot is being installed. Until that is done, the replica sends no messages and
+    /// applies no entries.
     pub(super) fn incoming(&self) -> bool {
         self.incoming.is_some()
     }
@@ -243,8 +244,8 @@ impl Snapshots {
         }
     }
 
-    /// Takes back the replicas of merged regions that were to be destroyed with the accepted snapshot (`end_with`). The
-    /// caller then destroys them itself. Returns none once the installation has started.
+    /// Takes back the replicas that `end_with` registered for destruction, so that the caller can destroy them itself.
+    /// The list is empty if the snapshot's installation has already started.
     pub(super) fn abandon_ending(&mut self) -> Vec<EndingReplica> {
         match &mut self.incoming {
             Some(IncomingSnapshotState::Accepted(.., ending)) => std::mem::take(ending),
@@ -252,9 +253,8 @@ impl Snapshots {
         }
     }
 
-    /// Returns whether the replica must put off handling raft-rs's `Ready` until a snapshot is installed. Also starts
-    /// the installation of an accepted snapshot if `still` is true, which means that no log write or apply task is
-    /// pending.
+    /// Returns whether raft-rs's next `Ready` must wait until a received snapshot is installed. `still` tells that the
+    /// replica has no log write or apply task pending. If so, a waiting installation is started.
     pub(super) fn blocks(
         &mut self,
         still: bool,

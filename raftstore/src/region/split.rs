@@ -6,8 +6,10 @@
 //!   after    r2@1/5  ├──────────┤ r7@1/5 ├────────┤ r8@1/5 ├──┤
 //! ```
 //!
-//! No data moves; each store splits its replica when it applies the entry. The leader calls [`plan`] before proposing
-//! and every replica calls it at apply. With equal epochs, all get the same result.
+//! In the drawing, `r2@1/3` is region 2 with conf_ver 1 and version 3.
+//!
+//! No data moves; each store splits its replica when it applies the entry. The leader calls [`plan`] to validate the
+//! split before proposing it, and every replica calls it again at apply.
 
 use std::collections::BTreeSet;
 
@@ -39,7 +41,7 @@ pub(crate) fn plan(region: &Region, at: &[NewRegion]) -> Result<Vec<Region>, Str
         }
         below = &new.start;
     }
-    // The version grows by one per new region, so that no part ever looks older than its parent.
+    // All resulting regions get the same new epoch: the parent's version plus the number of new regions.
     let epoch = Epoch { version: region.epoch.version + at.len() as u64, ..region.epoch };
     let end_of = |i: usize| at.get(i).map_or(region.range.end.clone(), |next| next.start.clone());
     let mut all = vec![Region { range: KeyRange::new(region.range.start.clone(), end_of(0)), epoch, ..region.clone() }];

@@ -9,12 +9,13 @@
 //!   unknown, older epoch     anything else               dropped
 //! ```
 //!
-//! A replica's epoch is one in which it was a member, so a receiver with a newer epoch that does not list it knows that
-//! it was removed. An uninitialised replica has no epoch, so a receiver may simply not have applied its addition yet.
+//! Each message carries an epoch in which its sender was a member. If the receiver has a newer epoch that does not list
+//! the sender, the sender must have been removed. An uninitialised sender has no epoch, so it may just as well be a new
+//! peer whose addition the receiver has not applied yet.
 //!
-//! A replica that hears no leader for a long time asks the peers it knows whether it is still a member. One that was
-//! removed while it was down finds out this way, and pre-vote keeps it from disrupting the group until then. The
-//! question also wakes hibernating replicas.
+//! A replica that hears from no leader for a long time asks its peers whether it is still a member (the `asks` flag).
+//! That is how a replica that was removed while it was down finds out. Until then, pre-vote keeps it from disrupting
+//! the group.
 
 use std::collections::VecDeque;
 
@@ -31,8 +32,8 @@ use super::{
     outbox::{Outbox, Removal},
 };
 
-/// The number of unknown peers that a replica remembers: senders of Raft messages that are not in its copy of the
-/// membership yet. It is more than one membership change can add.
+/// The maximum number of peers that a replica remembers although they are not in its copy of the membership yet. Such a
+/// peer has sent it Raft messages, and may need a response.
 const REMEMBERED: usize = 16;
 /// After this many election timeouts without a leader, a replica asks whether it is still a member.
 const ASKS_AFTER_TIMEOUTS: u32 = 5;
@@ -115,8 +116,8 @@ impl Replica {
             return true;
         }
         if envelope.asks && self.region.peer(from.id).is_some() {
-            // A member that has had no leader for a long time is asking. It may be a learner, which never campaigns, so
-            // this replica leaves hibernation to find out whether the region has a leader.
+            // The asking peer is still a member, but has had no leader for a long time. If it is a learner, it cannot
+            // start an election itself. So wake up, and campaign if the region really has no leader.
             self.wake();
         }
         envelope.asks

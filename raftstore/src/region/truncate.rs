@@ -5,10 +5,10 @@
 //!      ├──────────────────┼───────────────────────┼──────────────────┼────────────────┤
 //! ```
 //!
-//! The log is never truncated past what the local state engine holds durably. Entries that a peer still needs are kept
-//! up to a limit ([`crate::config::LogBounds`]); beyond it a snapshot is cheaper, and half of the log is dropped. A
-//! live peer that is catching up or installing a snapshot gets a multiple of that limit. The leader decides, and tells
-//! the followers in its heartbeats.
+//! The log is never truncated past the state engine's last sync. Entries that a lagging peer still needs are kept up to
+//! a limit ([`crate::config::LogBounds`]). Beyond it, the older half of the log is dropped, and that peer gets a
+//! snapshot. The limit is higher for a live peer that is catching up. The leader decides, and tells the followers in
+//! its heartbeats.
 
 use std::collections::VecDeque;
 
@@ -17,10 +17,10 @@ use raft::eraftpb::Entry;
 
 use crate::{config::LogBounds, log::Position};
 
-/// The factor by which the log may exceed its limits for a live peer that is catching up while writes continue.
+/// While a live peer is catching up, the Raft log may grow to this many times its normal size limits.
 pub(super) const CATCHING_UP_TIMES: u64 = 4;
-/// The number of size samples taken while a Raft log grows by its byte limit. The samples are used to find the index
-/// that halves the log by bytes.
+/// How often the Raft log's size is sampled: once per 1/64 of its byte limit. The samples tell at which index to
+/// truncate in order to drop half of the log's bytes.
 const MILESTONES: u64 = 64;
 
 /// Tracks the size of a Raft log: the total bytes ever appended, and samples of that total at some log indexes.
@@ -74,7 +74,7 @@ impl Truncation {
         self.synced = self.synced.max(applied);
     }
 
-    /// Counts the size of appended entries. Entries that they overwrite stay counted, since those are few.
+    /// Adds the appended entries to the log's size. Overwritten entries are not subtracted, because they are rare.
     pub(super) fn appended(&mut self, entries: &[Entry]) {
         let Some(last) = entries.last() else { return };
         self.size.total += entries.iter().map(|e| (e.data.len() + e.context.len()) as u64).sum::<u64>();
@@ -84,8 +84,8 @@ impl Truncation {
         }
     }
 
-    /// If the log exceeds `times` times its entry or byte limit, returns the index of its middle. The log is then
-    /// truncated there, even if peers still need those entries.
+    /// Returns the index in the middle of the log if the log is too large, and otherwise `None`. Too large means above
+    /// its entry limit or byte limit, multiplied by `times`.
     pub(super) fn excess(&self, last: LogIndex, times: u64) -> Option<LogIndex> {
         let entries = last.0.saturating_sub(self.truncated.0);
         if entries > self.bounds.entries * times {

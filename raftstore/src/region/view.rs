@@ -63,7 +63,8 @@ pub struct ReplicaView {
     pub serves: bool,
     /// Whether the region is being merged into a neighbour, and serves no requests until that commits or rolls back.
     pub merging: bool,
-    /// Whether the region is known to be merged away, while the target's local replica has not applied the merge yet.
+    /// Whether this region is known to have been merged into a neighbour. Its replica still exists, because the
+    /// neighbour's replica on this store has not applied the merge yet.
     pub merged_away: bool,
     /// The end of the leader lease, if there is one. Until then only this store serves current reads of the region.
     pub lease_until: Option<Instant>,

@@ -69,8 +69,8 @@ impl SnapshotDriver {
         Ok(())
     }
 
-    /// Runs a task, but only starts an installation: the caller runs its steps and then calls
-    /// [`SnapshotDriver::taken`].
+    /// Runs a snapshot task. If the task is an installation, returns its installer instead of running it. The caller
+    /// then runs the installer's steps, and calls [`SnapshotDriver::taken`].
     pub fn start(&self, task: SnapshotTask) -> Option<SnapshotInstaller> {
         match task {
             SnapshotTask::Make(id) => {

@@ -1,4 +1,5 @@
-//! Installs a received snapshot as a region's state, in steps that tolerate a crash between any two.
+//! Installs a received Raft snapshot as a region's state. The installation runs in steps, and survives a crash between
+//! any two of them.
 //!
 //! ```text
 //!  mark      write a marker to `meta`, synced; after a crash, startup resumes at `cut`
@@ -8,12 +9,12 @@
 //!  purge     delete the folder
 //! ```
 //!
-//! If the snapshot includes merges into this region, the local replicas of the merged regions are destroyed in
-//! `settle`. If that happened sooner, the old state would lack a source replica that its log tells it to take over. If
-//! it happened later, two replicas would hold the same keys.
+//! If other regions were merged into this one before the snapshot, their local replicas are destroyed in `settle`. Any
+//! sooner, and a crash could leave a log that merges a replica which no longer exists. Any later, and two replicas
+//! would hold the same keys.
 //!
-//! The marker precedes the log reset, because a state older than the log's start cannot catch up from it. The log reset
-//! precedes the new apply state, because the applied index must not be ahead of the log.
+//! The order matters. Once the log is cut, the old state can no longer catch up from it, so the marker must come first.
+//! The applied index must never be ahead of the log, so the cut must come before `settle`.
 
 use std::sync::Arc;
 
@@ -49,13 +50,12 @@ pub struct InstallTask {
     pub merged_away: Vec<MergedSource>,
 }
 
-/// A local replica to destroy when a snapshot is installed, because the snapshot includes the merge of that replica's
-/// region.
+/// The local replica of a region that was merged into the snapshot's region. Installing the snapshot destroys it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MergedSource {
     /// The id of the region that was merged away.
     pub region: RegionId,
-    /// The source's tombstone, which names the merge's target.
+    /// The tombstone to write for the destroyed replica. It names the region that took over its keys.
     pub tombstone: Tombstone,
 }
 

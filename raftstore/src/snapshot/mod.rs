@@ -11,7 +11,7 @@
 //!   files, even across a restart; the leader is told (`report_snapshot`) and retries with the next heartbeat.
 //! - While a snapshot is being installed, its replica sends nothing and nothing else writes its log or state. Earlier
 //!   log writes and apply tasks must finish first ([`crate::region`], [`crate::store`]).
-//! - After a crash at any step the replica has the old state or, once the marker is durable, the new one (`install`).
+//! - After a crash, the replica either keeps its old state or finishes the installation at startup (see `install`).
 //! - A store limits its outgoing snapshots (`KEPT_AT_MOST`), its incoming transfers, and each transfer's bandwidth.
 //!
 //! [`SnapshotDriver`] does this work both in production and in the simulator. `region::snapshot` decides when a

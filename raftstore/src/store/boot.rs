@@ -39,9 +39,8 @@ pub enum BootError {
     },
 }
 
-/// Durably writes the first records of those `regions` that have a peer on `store`. Existing replicas are left alone.
-/// Destroyed ones are not recreated, because a removed peer would campaign with its old membership. After a crash, call
-/// it again.
+/// Durably creates this store's replicas of the cluster's initial `regions`. It is safe to call at every start:
+/// existing replicas are left alone, and destroyed ones are not recreated.
 pub fn bootstrap(
     engine: &dyn Engine,
     log: &dyn LogEngine,
@@ -138,8 +137,9 @@ fn bury(
 ) -> Result<(), EngineError> {
     let mut batch = WriteBatch::default();
     for region in left {
-        // The tombstone needs the removed peer's id, which is no longer known. Use the region's highest peer id
-        // instead: any peer that is added later has a higher one, so the tombstone does not block it.
+        // The tombstone needs the removed peer's id, which the region's metadata no longer has. Use the region's
+        // highest peer id instead. A peer that is added later gets a higher id, so the tombstone will not block that
+        // peer.
         let highest = region.peers.iter().map(|p| p.id).max().unwrap_or_default();
         let tombstone = Tombstone { peer: highest, epoch: region.epoch, merged: None };
         info!(region = region.id.0, "a replica that was removed is destroyed");
@@ -212,8 +212,8 @@ fn replica(
     Ok(replica)
 }
 
-/// Checks that the Raft log agrees with the applied index, or raft-rs would panic. Returns the commit index to start
-/// with.
+/// Checks that the Raft log is consistent with the applied index, because raft-rs would panic otherwise. Returns the
+/// commit index to start raft-rs with.
 pub(super) fn check_log(log: &LogState, apply: &ApplyState) -> Result<LogIndex, String> {
     let commit = apply.commit.0.max(log.hard_state.commit);
     if apply.applied.index < log.truncated.index {

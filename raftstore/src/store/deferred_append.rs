@@ -7,10 +7,10 @@
 //!   spare follower   e1             e2-e4        one network message and one log sync for each pause
 //! ```
 //!
-//! The followers that last completed a quorum are the prompt ones, and the others are spare. If a prompt follower
-//! stalls, a spare one answers first and takes its place. That delays a commit by at most one pause
-//! (`StoreConfig::spare_pause`). Appends that are further apart than the pause go to all followers at once. Any other
-//! kind of message is sent at once, after the delayed appends for the same store.
+//! The followers whose acknowledgements last completed a quorum are *prompt*, and get each append at once. The others
+//! are *spare*, and get at most one batch per pause (`StoreConfig::spare_pause`). If a prompt follower stalls, a spare
+//! one answers first and takes its place, which delays a commit by at most one pause. Messages other than appends are
+//! never delayed.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -18,7 +18,7 @@ use proto::{StoreId, wire::RaftMessage};
 
 use crate::clock::Instant;
 
-/// The maximum bytes of delayed appends for one store. A larger batch would save nothing more.
+/// The appends that are delayed for one store are sent at once when they exceed this many bytes.
 const HELD_BYTES_AT_MOST: usize = 64 << 10;
 
 /// The unsent messages for one store.
@@ -47,13 +47,14 @@ impl DeferredAppends {
         }
     }
 
-    /// Returns the store's position among the followers' stores. 0 is the store whose acknowledgement a quorum needed
-    /// most recently, and a store that was never needed is last.
+    /// Returns the rank of a follower's store, which decides whose appends are delayed. Rank 0 is the store whose
+    /// acknowledgement most recently helped to commit an entry. A store that never did ranks last.
     pub(super) fn rank(&self, store: StoreId) -> usize {
         self.order.iter().position(|known| *known == store).unwrap_or(usize::MAX)
     }
 
-    /// Queues a message. `may_wait` marks an append for a follower that the quorum does not need.
+    /// Queues a Raft message for `store`. If `may_wait` is true, it may be delayed for batching. Otherwise the store's
+    /// whole queue becomes due at once.
     pub(super) fn push(&mut self, store: StoreId, message: RaftMessage, may_wait: bool) {
         let lane = self.lanes.entry(store).or_default();
         lane.bytes += message.message.len();
@@ -61,8 +62,8 @@ impl DeferredAppends {
         lane.pause_ends = lane.pause_ends.filter(|_| may_wait && lane.bytes <= HELD_BYTES_AT_MOST);
     }
 
-    /// Returns the queued messages that must be sent now, by store. Further delayable appends to those stores are then
-    /// held for `pause`.
+    /// Takes the queued messages that are due, grouped by destination store. Each of those stores then starts a new
+    /// `pause`, during which appends that can wait are batched.
     pub(super) fn take_due(&mut self, now: Instant, pause: Duration) -> BTreeMap<StoreId, Vec<RaftMessage>> {
         let is_due = |lane: &StoreQueue| !lane.held.is_empty() && lane.pause_ends.is_none_or(|end| end <= now);
         let take = |lane: &mut StoreQueue| {
@@ -71,7 +72,7 @@ impl DeferredAppends {
         self.lanes.iter_mut().filter(|(_, lane)| is_due(lane)).map(|(store, lane)| (*store, take(lane).held)).collect()
     }
 
-    /// Returns when the next delayed message must be sent.
+    /// Returns when the next batch of delayed appends is due to be sent; `None` if none is delayed.
     pub(super) fn next_due(&self) -> Option<Instant> {
         self.lanes.values().filter(|lane| !lane.held.is_empty()).filter_map(|lane| lane.pause_ends).min()
     }

@@ -7,11 +7,11 @@
 //!                                      │ leadership and no snapshot      │
 //! ```
 //!
-//! The reserve exists so that followers can keep appending: a region accepts writes while most of its voters' disks
-//! have enough space, whoever leads. PD's region is tiny and essential, so it may use the reserves too.
+//! The reserve lets a nearly full store keep appending as a follower. A region accepts writes while most of its voters
+//! have free space above their reserve. PD's region is tiny and essential, so it accepts writes even when they do not.
 //!
-//! If no other store can lead (all disks are full, or the others are dead), the store keeps its leaders and campaigns
-//! after all others, so that reads continue.
+//! If no other store can lead (all disks are full, or the others are dead), the store keeps its leaders, so that reads
+//! continue. In an election it lets the other voters campaign first.
 
 use std::time::Duration;
 
@@ -24,11 +24,11 @@ use tracing::{info, warn};
 use super::StoreCore;
 use crate::{clock::Instant, region::membership};
 
-/// Log appends stop when the free disk space falls below `StoreConfig::disk_reserve` divided by this value. The
-/// remaining space is needed to flush the memtables.
+/// The store stops appending to its Raft log when only a quarter of `StoreConfig::disk_reserve` is free. That last part
+/// is needed to flush the memtables.
 const LAST_PART: u64 = 4;
-/// The hysteresis of the disk space levels, as a divisor of the disk reserve. A store counts as recovered only once its
-/// free space is that much above the threshold. Each change of level moves leaders, so it should not flap.
+/// A store that was short of disk space counts as recovered only once it is an eighth of its disk reserve above the
+/// threshold. This hysteresis keeps leaders from moving back and forth.
 const RETURN_PART: u64 = 8;
 /// The backoff suggested to a client while the leadership moves to another store.
 const BACKOFF_MS: u64 = 20;
@@ -100,7 +100,7 @@ impl StoreCore {
         self.room == DiskRoom::Enough && waits < self.config.election_timeout()
     }
 
-    /// Transfers leaders to healthy stores if this one may not lead. Call it every tick.
+    /// Transfers this store's leaders to healthy stores if its own disk is full or hangs. Call it every tick.
     pub(super) fn hand_over(&mut self, now: Instant) {
         if self.may_lead(now) {
             return;

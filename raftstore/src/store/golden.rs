@@ -77,7 +77,7 @@ struct Node {
     disk_held: bool,
     /// Whether the store is partitioned from all others.
     cut_off: bool,
-    /// How often the store was started.
+    /// The number of times that the store has been started.
     boots: u64,
     /// Makes a snapshot installation on this store stall after this many steps.
     steps_at_most: usize,
@@ -615,7 +615,7 @@ impl Script {
         Ok(())
     }
 
-    /// `pace` prints how slow each store's log disk is, from 0 to 100.
+    /// Runs the script command `pace`, which prints how slow each store's log disk is, from 0 to 100.
     fn pace(&mut self) -> Outcome {
         for (id, node) in &self.nodes {
             let Some(life) = &node.life else { continue };

@@ -1,17 +1,18 @@
 //! Creates and destroys replicas while the store runs.
 //!
-//! ```text
-//!   created    by a split                Its region state and apply state are in the parent's synced apply batch.
-//!                                        Only then does it send messages and start its log.
-//!              by a leader's message     Nothing is on disk until its first snapshot. It is created only if no local
-//!              to a missing peer         replica overlaps its range, as a parent that has not applied the split does.
-//!   destroyed  removed or replaced       The replica stops at once. After pending apply tasks its state is deleted,
-//!                                        the tombstone is synced, and then the log is deleted.
-//!              merged into another       Its data stays in place (`merges`), or a snapshot replaces it (`snapshots`).
-//! ```
+//! A replica is created in one of two ways:
+//! - By a split. It sends no messages and starts no log until the split is synced to disk.
+//! - By a leader's message to a peer that does not exist here yet, provided that no local replica overlaps its range.
+//!   Nothing is on disk until its first snapshot.
 //!
-//! A region created by a split campaigns at once only on the store of the parent's leader, because elsewhere that would
-//! conflict with the parent's lease. Vote requests that arrive before the split is applied here are buffered.
+//! A replica is destroyed in one of two ways:
+//! - It is removed from its region, or replaced by a newer peer. It stops at once. After the pending apply tasks, its
+//!   data is deleted and its tombstone is synced. Only then is its log deleted.
+//! - Its region is merged into another. The data stays in place (`merges`), or a snapshot replaces it (`snapshots`).
+//!
+//! After a split, only the store of the parent's leader campaigns for the new region at once. A leader on any other
+//! store would conflict with the parent's lease. Vote requests that arrive before the split is applied here are
+//! buffered.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -48,10 +49,11 @@ pub(super) struct AbsentReplicas {
     pub(super) tombstones: BTreeMap<RegionId, Tombstone>,
     /// Stopped replicas whose state is still being deleted, so that their ranges are not free yet.
     pub(super) dying: BTreeMap<RegionId, Arc<Region>>,
-    /// Merged-away regions whose logs are kept, because the merge is not yet synced in the state engine.
+    /// The regions that were merged into a neighbour since the last state engine sync began. Their Raft logs must be
+    /// kept until the merge is durable.
     pub(super) absorbed: Vec<RegionId>,
-    /// The regions that were merged into a neighbour, and whose merge the running sync of the state engine makes
-    /// durable. Their Raft logs are deleted when that sync ends.
+    /// The merged-away regions whose Raft logs can be deleted once the running state engine sync has made their merge
+    /// durable.
     pub(super) syncing: Vec<RegionId>,
     /// Vote requests for regions whose split is not applied here yet, by region and sender, with their remaining ticks.
     waiting: BTreeMap<(RegionId, u64), (u32, wire::RaftMessage)>,
@@ -70,7 +72,8 @@ impl AbsentReplicas {
         });
     }
 
-    /// Buffers a candidate's latest vote request for one election timeout, after which it would ask again.
+    /// Buffers a vote request for a region that does not exist here yet, replacing the sender's earlier one. It expires
+    /// after `ticks`, by which time the candidate asks again.
     fn wait(&mut self, region: RegionId, from: u64, ticks: u32, envelope: wire::RaftMessage) {
         if self.waiting.len() < WAITING_AT_MOST || self.waiting.contains_key(&(region, from)) {
             self.waiting.insert((region, from), (ticks, envelope));
@@ -107,8 +110,9 @@ impl StoreCore {
         };
         self.dirty.insert(region);
         let (epoch, own) = (envelope.epoch.map(Epoch::from).unwrap_or_default(), replica.peer().id);
-        // A message with a newer epoch for a different peer id means that this store was removed from the region and
-        // added again. An uninitialised replica has no epoch to compare, so compare peer ids instead, which only grow.
+        // If a newer message is addressed to a different peer id, this store was removed from the region and added
+        // again. "Newer" is judged by the epoch. An uninitialised replica has no epoch, so it compares peer ids, which
+        // only grow.
         let newer = match replica.is_initialised() {
             true => epoch.conf_ver > replica.region().epoch.conf_ver,
             false => to.is_some_and(|to| to.id > own),
@@ -139,8 +143,8 @@ impl StoreCore {
         let for_us = to.filter(|to| to.store == self.config.store);
         let (Some(to), Some(from)) = (for_us, envelope.from.and_then(|p| Peer::try_from(p).ok())) else { return };
         let epoch = envelope.epoch.map(Epoch::from).unwrap_or_default();
-        // Given the tombstone of a destroyed replica, a message is stale in three cases: the region was merged away,
-        // the message is for the destroyed peer, or its epoch predates that peer's removal.
+        // A delayed message must not recreate a destroyed replica. It is dropped if the region was merged away, if it
+        // is addressed to the destroyed peer, or if its epoch predates that peer's removal.
         let late = |buried: &Tombstone| {
             buried.merged.is_some() || to.id == buried.peer || epoch.conf_ver < buried.epoch.conf_ver
         };
@@ -168,9 +172,8 @@ impl StoreCore {
         }
     }
 
-    /// Returns a region on this store whose keys overlap `range`, other than the live regions in `but`. Besides the
-    /// replicas, it checks replicas that are being deleted and snapshots that are being installed. (Snapshots from
-    /// before and after a split can arrive at the same time.)
+    /// Returns a region on this store whose keys overlap `range`, ignoring the live replicas listed in `but`. Replicas
+    /// that are still being deleted count too, and so do the ranges of snapshots that are being installed.
     pub(super) fn covered_by(&self, range: &proto::KeyRange, but: &[RegionId]) -> Option<RegionId> {
         let held = self.replicas.values().map(|replica| &**replica.region());
         let arriving = self.replicas.values().filter_map(Replica::arriving);

@@ -69,7 +69,7 @@ impl StoreLiveness {
         self.neighbours.get(&store).map_or(DiskRoom::Enough, |neighbour| neighbour.room)
     }
 
-    /// Returns whether all other stores have enough disk space. It is cheap, since every proposal calls it.
+    /// Returns whether all other stores have enough disk space. Every proposal calls this, so it must stay cheap.
     pub(super) fn all_have_room(&self) -> bool {
         self.full.is_empty()
     }

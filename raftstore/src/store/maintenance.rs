@@ -6,7 +6,7 @@ use proto::{LogIndex, RegionId};
 
 use crate::clock::Instant;
 
-/// A sync starts before its interval is over once this many entries have been applied.
+/// The state engine is synced early once this many log entries have been applied since its last sync.
 const ENTRIES: u64 = 32 << 10;
 
 /// The schedule of state engine syncs.
@@ -16,7 +16,7 @@ pub(super) struct MaintenanceState {
     interval: Duration,
     last_at: Instant,
     entries_since: u64,
-    /// The regions' applied indexes at the start of the running sync, if one is running.
+    /// While a state engine sync is running: each region's applied index when it began, which that sync makes durable.
     running: Option<BTreeMap<RegionId, LogIndex>>,
 }
 
@@ -29,8 +29,8 @@ impl MaintenanceState {
         self.entries_since += entries as u64;
     }
 
-    /// Returns whether the state engine should be synced now. If so, it records each region's applied index from
-    /// `applied`, as the state that this sync will make durable.
+    /// Returns whether to start a sync of the state engine now. If so, it calls `applied` for the regions' applied
+    /// indexes, which `done` returns once they are durable.
     pub(super) fn start(&mut self, now: Instant, applied: impl FnOnce() -> BTreeMap<RegionId, LogIndex>) -> bool {
         let due = self.entries_since >= ENTRIES || (self.entries_since > 0 && now.since(self.last_at) >= self.interval);
         if self.running.is_some() || !due {

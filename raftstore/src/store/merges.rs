@@ -1,14 +1,13 @@
-//! Coordinates the replicas of a merge's source and target on one store.
+//! Coordinates a region merge on one store, between the replica of the source and that of the target, which takes over
+//! the source's range.
 //!
-//! ```text
-//!   source's leader ──MergeAsk──► every peer of the target   The target's leader proposes. A peer with a newer epoch
-//!                   ◄─MergeVerdict─                          reports the outcome, as does the tombstone of a target
-//!                                                            that was itself merged away.
-//!   target's replica at CommitMerge ──► waits for the local source replica, and advances its commit index
-//!                                   ──► applied: the source replica is destroyed; synced: its log is deleted
-//!   source replica that missed the merge ──vote request──► a tombstone ──MergeVerdict──► it is destroyed: at once, or
-//!                                                            when the local target applies CommitMerge or a snapshot
-//! ```
+//! 1. The source's leader sends MergeAsk to every peer of the target, and the target's leader proposes CommitMerge. A
+//!    target peer whose epoch has already moved on answers with the outcome (MergeVerdict).
+//! 2. On each store, the CommitMerge entry waits until the local source replica has caught up.
+//! 3. Applying the entry destroys the source replica. Its log is deleted once the merge is synced.
+//!
+//! A source replica that missed the merge eventually requests votes, and other stores answer with a MergeVerdict from
+//! their tombstones. That replica is destroyed as soon as the local target replica has the merge.
 
 use std::sync::Arc;
 
@@ -32,7 +31,7 @@ use crate::{
 };
 
 impl StoreCore {
-    /// Returns the metadata of the local replica of `source`'s merge target.
+    /// Returns the region that `source` is being merged into, as that region's replica on this store knows it.
     pub(super) fn merge_target(&self, source: RegionId) -> Option<Arc<Region>> {
         let into = self.replicas.get(&source)?.merges_into()?;
         self.replicas.get(&into).filter(|target| target.is_initialised()).map(|target| target.region().clone())
@@ -53,8 +52,8 @@ impl StoreCore {
                         }
                         false
                     }
-                    // A missing source replica means corruption. Let the entry be applied, so that the applier reports
-                    // it.
+                    // A missing source replica means corruption. Release the entry, so that the applier reports the
+                    // error.
                     None => true,
                 },
             };
@@ -67,8 +66,8 @@ impl StoreCore {
         }
     }
 
-    /// Removes the source's replica after the target has applied CommitMerge. Its log is kept until the merge is
-    /// durable, because a crash may undo it.
+    /// Removes the replica of a merge's source, after the target has applied CommitMerge. The source's Raft log is kept
+    /// until the merge is synced, because a crash before that would bring the replica back.
     pub(super) fn absorb(&mut self, target: &Arc<Region>, source: RegionId, out: &mut Outbox) {
         if self.silence(source, target, out).is_none() {
             return;
@@ -152,9 +151,9 @@ impl StoreCore {
         }
     }
 
-    /// Returns whether this store's replica `own` of the merge target `target` got an epoch newer than `then`, and was
-    /// later merged away itself. If the source has no tombstone here, that proves that the target never took the source
-    /// over.
+    /// Returns whether the local tombstone of the merge target shows that its peer `own` moved past the epoch `then`,
+    /// and was later merged into a third region. Unless the source has a tombstone here too, the source's merge can
+    /// then never commit.
     fn ended_behind(&self, target: RegionId, own: Peer, then: Epoch) -> bool {
         let ended =
             |buried: &Tombstone| buried.peer == own.id && buried.merged.is_some() && moved_on(buried.epoch, then);
@@ -183,7 +182,8 @@ impl StoreCore {
         out.removed.push(Removal { region: source, epoch, reason, merged: Some(merged) });
     }
 
-    /// Tells a replica of a merged-away region about the merge, when it requests votes or asks about its membership.
+    /// Answers a peer that does not know yet that its region was merged away. If its message requests a vote or asks
+    /// about its membership, it is told of the merge.
     pub(super) fn answer_orphan(&self, region: RegionId, from: Peer, envelope: &wire::RaftMessage, out: &mut Outbox) {
         let Some(buried) = self.absent.tombstones.get(&region) else { return };
         let (Some((into, version)), Some(own)) = (buried.merged, envelope.to.and_then(|p| Peer::try_from(p).ok()))

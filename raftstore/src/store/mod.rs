@@ -1,6 +1,6 @@
-//! All replicas of a process. One call of `turn` takes the pending events of all regions, and returns one log write,
-//! one batch of messages per store, and the committed entries. A pure state machine, with no thread, clock or disk of
-//! its own.
+//! The state machine of a store, which holds all replicas of one process. It has no thread, clock or disk of its own.
+//! One call of `turn` takes the pending events of all regions. It returns one log write, one batch of messages per
+//! store, and the committed entries to apply.
 //!
 //! ```text
 //!  handles, transport, completions ──► Inbox ──► turn(now, events) ──► Effects
@@ -171,7 +171,7 @@ impl StoreCore {
 
     fn tick(&mut self, now: Instant, out: &mut Outbox) {
         let may_lead = self.may_lead(now);
-        // A replica that has just left hibernation is always in `dirty`, so this adds it to the ones that tick.
+        // Only the replicas in `awake` tick. Add those that have just left hibernation, which are always in `dirty`.
         self.awake.extend(&self.dirty);
         for region in std::mem::take(&mut self.awake) {
             let Some(replica) = self.replicas.get_mut(&region).filter(|r| !r.is_asleep()) else { continue };
@@ -221,8 +221,8 @@ impl StoreCore {
                 Some(replica) => replica.read(ticket, &target, out),
                 None => out.replies.push(no_region_to_read(ticket, target.region)),
             },
-            // `Look` needs no work besides the reply, because replica states are always published before replies are
-            // delivered.
+            // `Look` asks for the replicas' current state to be published. That always happens before replies are
+            // delivered, so replying is enough.
             Event::Look(ticket) => out.replies.push((ticket, RequestOutcome::Seen)),
             Event::Admin(request) => self.admin(now, request, out),
             Event::Campaign(region) => {
@@ -365,15 +365,15 @@ impl StoreCore {
             let sequence = self.writes.begin(now, out.held, sync);
             effects.log = Some(LogWrite { sequence, batch, sync });
         } else if !out.held.is_empty() {
-            // There is nothing new to write, so the held messages wait for the last log write that is already in
-            // flight.
+            // These messages may be sent only once the log is durable. There is no new log write, so attach them to the
+            // last one in flight.
             self.writes.hold(out.held);
         }
         let (last, first_open) = (self.writes.last(), self.writes.first_open());
         effects.snapshots = self.snapshots.tasks(out.snapshots, last, first_open);
         let replicas = &self.replicas;
-        // Remember the applied index only of replicas that have unsynced changes. Each remembered replica must be
-        // processed again when the engine sync completes, which would be wasted work for the others.
+        // Tell the engine sync only about replicas with unsynced changes. Each of them is processed again when the sync
+        // completes, and idle replicas can be spared that work.
         let unsynced = || replicas.iter().filter(|(_, r)| r.wants_engine_sync());
         effects.maintenance =
             self.maintenance.start(now, || unsynced().map(|(id, r)| (*id, r.applied_index())).collect());

@@ -6,9 +6,9 @@
 //!   3  write a region record with only this peer, and an epoch above any that the lost stores knew   synced
 //! ```
 //!
-//! The order matters. Entries check the epoch at apply, so under the new one all would be refused, including
-//! acknowledged writes; and a membership change still in the log would bring the lost peers back. After a crash between
-//! the steps the replica is still a member of the old region, and the steps are repeated.
+//! The log must be applied first. Under the new epoch its entries would be refused, including acknowledged writes, and
+//! a membership change left in the log could bring the lost peers back. After a crash between two steps, all steps are
+//! simply repeated.
 //!
 //! Never use this while a quorum is alive or may return: it commits entries that were uncommitted, and loses what only
 //! the lost stores held. An administrator makes that decision, through `node`'s recovery plan.
@@ -92,8 +92,8 @@ fn stored(engine: &dyn Engine, region: RegionId) -> Result<Region, BootError> {
     Ok(keys::decode_region(&value).map_err(|e| EngineError::Corrupt(e.to_string()))?)
 }
 
-/// Applies all entries in the Raft log of a replica, while its store is stopped. If the log ends a merge, the source
-/// region must be caught up first. Otherwise the call fails, and can be repeated after that is done.
+/// Applies all entries in a replica's Raft log, while its store is stopped. If the log contains a CommitMerge, call
+/// this for the merge's source region first. Otherwise the call fails, and can be repeated later.
 pub fn catch_up(
     engine: &Arc<dyn Engine>,
     log: &dyn LogEngine,
@@ -104,9 +104,9 @@ pub fn catch_up(
     apply_all(engine, log, store, &region).map(drop)
 }
 
-/// Unsafe recovery: durably makes a stopped store's replica the only member of its region. `also` returns further
-/// writes for the same atomic batch. The call can be repeated after a crash: it does nothing if the region already has
-/// one peer and an epoch above `floor`.
+/// Unsafe recovery: makes a stopped store's replica the only member of its region, and returns the new metadata. The
+/// callback `also` supplies extra writes that are committed atomically with that change. The call is idempotent, so it
+/// can be repeated after a crash.
 pub fn go_on_alone(
     engine: &Arc<dyn Engine>,
     log: &dyn LogEngine,
@@ -136,7 +136,8 @@ pub fn go_on_alone(
     Ok(now)
 }
 
-/// Shrinks the region to `keeps`, and returns the deletions of the other keys, which belong to newer regions.
+/// Shrinks the region's range to `keeps`. Returns the writes that delete the data outside it, which belongs to newer
+/// regions.
 fn narrowed(region: &mut Region, keeps: &KeyRange, version: u64) -> Result<Vec<WriteOp>, BootError> {
     let old = region.range.clone();
     let Some(range) = old.intersect(keeps) else {
@@ -308,7 +309,8 @@ mod tests {
         assert!(bed.has("c") && bed.has("d"), "the last one was never committed");
         let log = bed.log.load(ID).unwrap().unwrap();
         assert_eq!((log.hard_state.term, log.hard_state.vote, log.hard_state.commit), (51, 0, 8));
-        // The region created by the split has lost its quorum too, and has no log yet.
+        // Applying the log has split off region 7. It has no quorum either, and must be recovered although it has no
+        // log yet.
         let found = remains(&*bed.engine, &*bed.log).unwrap();
         assert_eq!(found.iter().map(|r| r.region.id.0).collect::<Vec<_>>(), [2, 7]);
         let born = bed.alone(RegionId(7)).unwrap();

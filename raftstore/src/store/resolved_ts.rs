@@ -13,12 +13,13 @@ use crate::{
     },
 };
 
-/// The maximum number of regions in one message, which then has some tens of kilobytes.
+/// The maximum number of regions in one resolved timestamp message, which keeps it at some tens of kilobytes.
 const REGIONS_AT_MOST: usize = 2048;
 
 impl StoreCore {
-    /// Announces `ts` as resolved for those `regions` that this store leads under a lease, with the index that a
-    /// follower must have applied. The caller guarantees that no later proposal is visible at `ts`.
+    /// Tells the followers of `regions` that they may serve reads up to `ts`, once they reach the leader's applied
+    /// index. Regions for which this store holds no leader lease are skipped. The caller guarantees that no later write
+    /// is visible at `ts`.
     pub(super) fn resolve(&mut self, now: Instant, ts: Timestamp, regions: &[(RegionId, Epoch)], out: &mut Outbox) {
         let mut told = BTreeMap::<StoreId, Vec<wire::ResolvedRegion>>::new();
         for (id, epoch) in regions {

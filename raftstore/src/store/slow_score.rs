@@ -2,8 +2,9 @@
 //! module does no I/O.
 //!
 //! ```text
-//!   log writes   ▁▁▁▁▁▁▁▁▁▁▁▁████▁███████████▁▁▁▁▁▁▁▁▁▁▁▁▁▁      █ takes a tenth of an election timeout or more
-//!   score        0 ────────────╱╱──╱╱╱╱╱╱╱╱──────────╲           up by 15 a second of them, down by 1 a second without
+//!   log writes   ▁▁▁▁▁▁▁▁▁▁▁▁████▁███████████▁▁▁▁▁▁▁▁▁▁▁▁▁▁      █ slow: at least a tenth of an election timeout
+//!   score        0 ────────────╱╱──╱╱╱╱╱╱╱╱──────────╲           +15 per second of slow writes, otherwise -1 per
+//! second
 //! ```
 //!
 //! The score depends on the time spent in slow writes and not on their number, so idle and busy disks are judged alike.
@@ -24,8 +25,8 @@ const WORST: f64 = 100.0;
 /// A log write counts as slow if it takes at least the election timeout divided by this value. That is 100 ms by
 /// default, ten times what a busy spinning disk needs.
 const SLOW_PART: u32 = 10;
-/// The most slow-write time counted between two ticks, so that a paused process (a debugger, a suspend) is not mistaken
-/// for a slow disk.
+/// At most this much time in slow writes is counted per tick. Otherwise a paused process (in a debugger, or suspended)
+/// would be mistaken for a slow disk.
 const STALL_MAX: Duration = Duration::from_secs(3);
 
 /// Rates how slow one disk is, from 0 (healthy) to 100.
@@ -33,7 +34,8 @@ const STALL_MAX: Duration = Duration::from_secs(3);
 pub(super) struct SlowScore {
     slow_from: Duration,
     score: f64,
-    /// When the last write ended. A write queued behind it counts as starting then.
+    /// When the last log write ended. The next write is timed from here at the earliest, so that queueing is not
+    /// counted.
     ended: Instant,
     looked: Instant,
     /// The time spent in slow log writes since the score was last updated (`looked`).
@@ -54,7 +56,7 @@ impl SlowScore {
         }
     }
 
-    /// Updates the score at a tick, and returns it: 0 (healthy) to 100.
+    /// Updates the disk's slowness score and returns it, from 0 (healthy) to 100. Call it every tick.
     pub(super) fn look(&mut self, now: Instant) -> u32 {
         let elapsed = now.since(std::mem::replace(&mut self.looked, now));
         let slow = std::mem::take(&mut self.slow).min(STALL_MAX);

@@ -35,8 +35,8 @@ impl Snapshots {
         self.deferred.push(removal);
     }
 
-    /// Returns an empty collector for the snapshot tasks of one batch of events, with the number of outgoing snapshots
-    /// that may still be built. `full` are the stores whose disks are too full to receive one.
+    /// Returns an empty `SnapshotOrders`, in which the replicas collect their snapshot tasks during one batch of
+    /// events. `full` lists the stores whose disks are too full to receive a snapshot.
     pub(super) fn orders(&self, full: Arc<BTreeSet<StoreId>>) -> SnapshotOrders {
         let fresh = SnapshotOrders::default();
         SnapshotOrders { room: self.room.unwrap_or(fresh.room), full, last_number: self.last_number, ..fresh }
@@ -56,9 +56,9 @@ impl Snapshots {
 }
 
 impl StoreCore {
-    /// Handles a snapshot whose files have arrived. The snapshot is refused if its range overlaps another local
-    /// replica, which has yet to apply a split or merge. The exception is a replica known to be merged into the
-    /// snapshot's region: that one is destroyed when the snapshot is installed.
+    /// Handles a Raft snapshot whose files have arrived. It is refused if its range overlaps another local replica,
+    /// which must first apply a pending split or merge. A replica that was merged into the snapshot's region is no
+    /// obstacle, because the installation destroys it.
     pub(super) fn snapshot_arrived(&mut self, now: Instant, arrived: ArrivedSnapshot, out: &mut Outbox) {
         let id = RegionId(arrived.message.region_id);
         let content = message::decode_snapshot(&arrived.message).map_err(|refused| refused.to_string());
@@ -87,9 +87,8 @@ impl StoreCore {
         }
     }
 
-    /// Returns the local replicas that a snapshot of `region` replaces, because they were merged into that region.
-    /// Fails if any other replica overlaps the snapshot. Also fails while a merged replica still has committed entries
-    /// to apply, because those may include an earlier merge into it.
+    /// Returns the local replicas that a snapshot of `region` will replace, because they were merged into that region.
+    /// Fails if any other replica overlaps the snapshot, or if one of the merged replicas is still applying entries.
     fn make_room(&self, region: &Region) -> Result<Vec<RegionId>, String> {
         let ends = |other: &&Replica| {
             let overlaps = other.id() != region.id && other.region().range.intersect(&region.range).is_some();

@@ -10,15 +10,13 @@
 //!  roots differ: [`differences`] names the key ranges
 //! ```
 //!
-//! The hash covers what the region's log determines: every record of the column families `data` and `lock` in its
-//! range. The region's metadata (range, epoch, peers) is compared directly. Store-local records (apply state, log,
-//! tombstones) are left out. A mark is an ordinary operation, checked for epoch and term at apply, and the hashed state
-//! is that after its whole entry, so all replicas hash the same moment. This relies on old versions being collected
-//! through the log; if compaction removed them, a mark would have to carry a safe point.
+//! The hash covers every record of the column families `data` and `lock` in the region's range. The region's metadata
+//! (range, epoch, peers) is compared directly. Each replica hashes its state right after the mark's log entry, so all
+//! of them must have the same data. This relies on garbage collection deleting old versions through the Raft log, and
+//! not during local compaction.
 //!
-//! A store hashes one region at a time, with a short queue, and keeps the latest trees in memory. A replica that was
-//! down, or skipped the mark by a snapshot, has no tree; the requester reports that and retries later. Nothing here
-//! repairs a difference or decides which replica is correct.
+//! A store hashes one region at a time, and keeps the latest trees in memory. A replica has no tree if it was down, or
+//! caught up past the mark through a snapshot. Nothing here repairs a difference or decides which replica is correct.
 
 mod recent_hashes;
 pub mod tree;

@@ -1,4 +1,5 @@
-//! A Merkle tree over a range of records, whose shape depends on nothing but the keys.
+//! A Merkle tree over a range of records. The keys themselves determine the node boundaries, so two replicas build the
+//! same nodes wherever their data agrees.
 //!
 //! ```text
 //!  8 bits  │            a ──────────────────────────────────────── │     a node of a level begins at every key whose
@@ -7,10 +8,9 @@
 //!  records │ (border)   a b c d e f g h …  m …  q …           w …  │
 //! ```
 //!
-//! Replicas with nearly the same data have nearly the same nodes: a changed record changes only the nodes above it, and
-//! a missing one may also join two nodes. Two trees are therefore compared from the top, descending only where they
-//! differ. The lowest levels of a large region are dropped ([`NODES_KEPT`]), which keeps the tree small but makes the
-//! reported ranges wider.
+//! A changed or missing record affects only the nodes above it, so two trees are compared from the top, descending only
+//! where they differ. For a large region the lowest levels are dropped ([`NODES_KEPT`]). That keeps the tree small, but
+//! makes the reported ranges wider.
 
 use std::collections::BTreeSet;
 
@@ -18,13 +18,12 @@ use bytes::Bytes;
 use proto::{Cf, KeyRange};
 use sha2::{Digest, Sha256};
 
-/// Sets the fan-out of the Merkle tree. A node begins at each key whose CRC-32 ends in enough zero bits, and each level
-/// requires this many more zero bits than the one below. So a node has 4 children on average.
+/// Sets the fan-out of the Merkle tree to about 2² = 4 children per node. A key starts a new node if its CRC-32 has
+/// enough trailing zero bits, and each level needs this many more than the level below.
 const STEP_BITS: u32 = 2;
 /// A leaf starts at each key whose CRC-32 ends in this many zero bits, which gives it 16 records on average.
 const LOWEST_BITS: u32 = 4;
-/// The upper limit on the trailing zero bits that a Merkle tree level requires of a key's CRC-32, which has only 32
-/// bits.
+/// The largest possible `Level::bits` of a Merkle tree level, since a key's CRC-32 has only 32 bits.
 const HIGHEST_BITS: u32 = 32;
 /// The maximum number of nodes in one level of a finished Merkle tree. Larger levels are dropped to bound its size, but
 /// the top level is always kept.
@@ -36,7 +35,7 @@ pub type Hash = [u8; 32];
 /// A tree node, which covers a part of the range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// The node's first key. It ends where the next node of its level begins.
+    /// The first key that the tree node covers. Its range ends at the `start` of the next node on the same level.
     pub start: Bytes,
     /// The hash of all records in the node.
     pub hash: Hash,
@@ -45,7 +44,8 @@ pub struct Node {
 /// One level of the tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Level {
-    /// A node begins at each key whose checksum ends in this many zero bits.
+    /// Determines this level's node boundaries: a key starts a new node if its CRC-32 has at least this many trailing
+    /// zero bits.
     pub bits: u32,
     /// The level's nodes in key order. The first starts at the start of the range.
     pub nodes: Vec<Node>,
@@ -190,7 +190,7 @@ fn within(range: &KeyRange, a: &[Node], b: &[Node]) -> Vec<KeyRange> {
     different
 }
 
-/// The nodes that begin in a range.
+/// Returns those of the sorted Merkle tree `nodes` whose first key lies in `range`.
 fn inside<'a>(range: &KeyRange, nodes: &'a [Node]) -> &'a [Node] {
     let first = nodes.partition_point(|n| n.start < range.start);
     let end = if range.end.is_empty() { nodes.len() } else { nodes.partition_point(|n| n.start < range.end) };

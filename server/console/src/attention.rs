@@ -12,12 +12,13 @@ const DISK_FREE_PERCENT_MIN: u64 = 10;
 /// The console warns about a disk whose slowness score is at least this. At the maximum score of 100, a write takes as
 /// long as an election timeout.
 const SLOW_SCORE_MIN: u32 = 50;
-/// The console warns about a process that uses at least this percentage of its memory limit. At 87.5 %, nodes refuse
-/// large statements.
+/// The console warns about a process that uses more than this percentage of its memory limit. The warning comes before
+/// the node starts to refuse large statements, at 87.5 %.
 const MEMORY_PERCENT_MIN: u64 = 80;
 /// The console warns about a statement that waits for a lock and has run for longer than this many seconds.
 pub const LOCK_WAIT_SECONDS: u64 = 5;
-/// A transaction is reported at this age, because it keeps old versions from being deleted.
+/// The console warns about a transaction that has been open for more than this many minutes, because it holds back
+/// garbage collection.
 pub const TRANSACTION_MINUTES: u64 = 10;
 
 /// How urgent a finding is.

@@ -76,7 +76,8 @@ impl StoreView {
     }
 }
 
-/// A region. Its JSON is the array `[id, label, leader, voters, learners, bytes, reads, writes]`, because a cluster has many regions.
+/// The status of one region, as the web console shows it. To keep responses small, its JSON form is an array:
+/// `[id, label, leader, voters, learners, bytes, reads, writes]`.
 #[derive(Clone, Debug, Default)]
 pub struct RegionView {
     /// The region's id.
@@ -113,7 +114,7 @@ impl Serialize for RegionView {
 pub struct TableNames(Vec<(KeyRange, String)>);
 
 impl TableNames {
-    /// Builds the list from each table's storage id (the table id in its keys) and name.
+    /// Builds the lookup table from (storage id, table name) pairs. The storage id is the table id used in keys.
     pub fn new(tables: impl Iterator<Item = (u32, String)>) -> TableNames {
         let mut tables: Vec<_> = tables.collect();
         tables.sort_unstable();

@@ -1,7 +1,7 @@
 //! The web console's event log: region splits, merges and moves, elections, and changes of store state.
 //!
-//! Each node keeps its own log, because a newly elected PD leader does not know which region changes its predecessor
-//! scheduled.
+//! Each node records the events itself. PD cannot supply the history, because a newly elected PD leader does not know
+//! which region changes its predecessor scheduled.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
@@ -29,22 +29,22 @@ pub struct Event {
     pub reason: String,
     /// If the event is a region change that PD scheduled, its state as in `flaredb.operators`. Empty for other events.
     pub state: String,
-    /// If the event is a region change that PD scheduled and that failed, the reason. Otherwise empty.
+    /// Why the region change failed, if this event is a failed change that PD scheduled. Otherwise empty.
     pub outcome: String,
-    /// If the event is a region change that PD scheduled: PD's Raft term and the id of the change (operator), which
-    /// together identify it.
+    /// Identifies the PD operator (scheduled region change) behind this event, if any, as (PD's Raft term, operator
+    /// id).
     #[serde(skip)]
     operator: Option<(u64, u64)>,
 }
 
-/// The latest events, and the state that the next snapshot is compared with.
+/// The web console's event log. It also remembers the last known cluster state, in order to detect changes.
 #[derive(Debug, Default)]
 pub struct EventLog {
     /// The logged events, newest first.
     events: VecDeque<Event>,
     pd_store: u64,
     store_states: HashMap<u64, String>,
-    /// The last known leader's store of each region.
+    /// Maps each region id to the id of the store that was last known to lead the region.
     leaders: HashMap<u64, u64>,
     previous_ms: u64,
 }
@@ -85,8 +85,8 @@ impl EventLog {
         }
     }
 
-    /// Logs the Raft leader changes since the previous cluster snapshot as elections. Skips regions that PD has
-    /// recently scheduled (see `operators`), because PD caused their change.
+    /// Logs each Raft leader change since the previous cluster snapshot as an election. Regions with a running or
+    /// recent PD operator are skipped, because the operator is the likely cause of their leader change.
     fn record_elections(&mut self, snapshot: &Snapshot, operators: &[OperatorStatus]) {
         let since_ms = snapshot.at_ms.saturating_sub(self.previous_ms) + snapshot.refresh_ms();
         let is_recent = |operator: &&OperatorStatus| {

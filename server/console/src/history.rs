@@ -27,7 +27,7 @@ fn latency_bound(bucket: usize) -> f64 {
     FIRST_LATENCY_BOUND * 2_f64.powi(bucket as i32)
 }
 
-/// The latency in seconds that the share `quantile` of the statements stays below, interpolated within its bucket.
+/// Returns a quantile (such as 0.99) of the statement latency in seconds, interpolated within its histogram bucket.
 fn latency_quantile(samples: &[&Sample], quantile: f64) -> Option<f64> {
     let count = |bucket| samples.iter().filter_map(|s| s.latency_counts.get(bucket)).map(|n| f64::from(*n)).sum();
     let counts: Vec<f64> = (0..=LATENCY_BOUNDS).map(count).collect();

@@ -12,7 +12,7 @@ const IDLE_MAX: Duration = Duration::from_secs(30 * 60);
 /// A console login expires at this age, even if the browser keeps sending requests.
 const AGE_MAX: Duration = Duration::from_secs(12 * 3_600);
 
-/// The two random values that a browser presents with each request.
+/// The two random secrets of a console login, a cookie and a token. The browser sends both with each API request.
 #[derive(Clone, Copy)]
 pub struct Secrets<'a> {
     /// The value of the session cookie, which scripts cannot read.

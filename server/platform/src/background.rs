@@ -15,15 +15,15 @@ use std::{cell::RefCell, fs::File, os::unix::fs::FileExt, sync::OnceLock, time::
 use raftstore::Instant;
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// The background threads' nice value, which gives them a sixth of an ordinary thread's CPU share. With less, one that
-/// is preempted while holding a store lock could keep it for longer than an election timeout.
+/// The nice value of background threads. It gives them a sixth of an ordinary thread's CPU share. At an even lower
+/// priority, a preempted thread could hold a store's mutex for longer than a Raft election timeout.
 const NICENESS: i32 = 8;
-/// A background scan pauses this many times as long as its thread has waited for a CPU core.
+/// Throttles background scans: a scan pauses for the time that its thread waited for a CPU core, times this factor.
 const PAUSE_PER_WAIT: u32 = 3;
-/// The maximum ratio of a background scan's pause to its preceding run time. The limit ensures that the scan always
-/// makes progress.
+/// A throttled background scan pauses for at most its last run time times this factor, so that it always makes
+/// progress.
 const PAUSE_PER_RUN: u32 = 15;
-/// The longest pause after one batch of rows, which limits how long a slow batch holds up the thread's other scans.
+/// The longest throttling pause after one batch of rows. It is capped because all scans on the thread must wait it out.
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 
 thread_local! {
@@ -67,8 +67,8 @@ struct Throttle {
 }
 
 impl Throttle {
-    /// Lengthens the throttling pause in proportion to the time that the thread has run and has waited for a core since
-    /// the last call. Returns how long the pause still lasts from `now`.
+    /// Extends the thread's throttling pause, and returns how much of it is left at `now`. The extension is
+    /// proportional to the time that the thread has waited for a CPU core since the last call, up to a limit.
     fn pause(&mut self, now: Duration, times: SchedStats) -> Duration {
         let before = std::mem::replace(&mut self.counted, times);
         let (ran, waited) = (times.ran.saturating_sub(before.ran), times.waited.saturating_sub(before.waited));
@@ -89,7 +89,7 @@ pub fn pause(now: Instant) -> Option<Duration> {
 
 static BULK: OnceLock<Runtime> = OnceLock::new();
 
-/// The process's runtime of low priority, with a thread for each core.
+/// Returns the process-wide, low-priority tokio runtime, which has one thread per core.
 pub fn runtime(stack_bytes: usize) -> std::io::Result<Handle> {
     static BACKGROUND: OnceLock<Runtime> = OnceLock::new();
     started(&BACKGROUND, "background", stack_bytes, || {
@@ -108,8 +108,8 @@ pub fn bulk_runtime(stack_bytes: usize) -> std::io::Result<Handle> {
     started(&BULK, "bulk", stack_bytes, raftstore::driver::cease_to_be_worker)
 }
 
-/// Returns the runtime for the calling thread's bulk work: the low-priority one if the caller is on it, or else the
-/// bulk runtime. `None` before [`bulk_runtime`] was called.
+/// Returns the runtime on which to spawn long-running work. Callers on the low-priority runtime stay there; all others
+/// get the bulk runtime. Returns `None` if [`bulk_runtime`] has not been called yet.
 pub fn runtime_for_bulk() -> Option<Handle> {
     let own = PACE.with_borrow(Option::is_some).then(Handle::try_current).and_then(Result::ok);
     own.or_else(|| BULK.get().map(|runtime| runtime.handle().clone()))

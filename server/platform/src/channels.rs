@@ -18,13 +18,13 @@ use crate::{inline::Executor, tls::Tls};
 /// The timeout for connecting to a node. Within a data centre that takes milliseconds, so a slower host counts as down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The ping interval of an idle connection. With the timeout, it bounds how long a vanished host goes unnoticed.
+/// The interval between HTTP/2 keep-alive pings, which detect a host that has vanished.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a ping may go unanswered before the connection is closed. See [`KEEP_ALIVE_INTERVAL`].
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The HTTP/2 stream window. With the default 64 KiB, every large Raft batch or scan response would wait for its
-/// reader.
+/// The HTTP/2 flow-control window of each stream. With the default of 64 KiB, the sender of a large Raft batch or scan
+/// response would keep stalling for window updates.
 pub const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 /// The HTTP/2 connection window, enough for several full stream windows.
 pub const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
@@ -46,12 +46,13 @@ pub struct Channels {
 }
 
 impl Channels {
-    /// With `tls` every connection uses mutual TLS, with the certificate that is current when the connection is made.
+    /// Creates an empty connection cache. With `tls`, each connection uses mutual TLS with the latest certificate.
     pub fn new(tls: Option<Arc<Tls>>) -> Channels {
         Channels { known: Mutex::default(), tls, runtime: tokio::runtime::Handle::try_current().ok() }
     }
 
-    /// Returns a cache with the same settings but its own connections, whose traffic does not delay that of `self`.
+    /// Returns a second connection cache with the same settings. It opens its own connections, so that its traffic does
+    /// not delay calls made through `self`.
     pub fn separate(&self) -> Channels {
         Channels { known: Mutex::default(), tls: self.tls.clone(), runtime: self.runtime.clone() }
     }
@@ -61,7 +62,7 @@ impl Channels {
         Ok(self.lazily(address, limit.into_iter().fold(endpoint(address)?, Endpoint::timeout)))
     }
 
-    /// A connection that is not shared, whose tasks run on `executor`.
+    /// Returns a new, unshared connection to `address`, whose HTTP/2 tasks run on `executor`.
     pub fn open_on(&self, address: &str, executor: Executor) -> Result<Channel, tonic::transport::Error> {
         Ok(self.lazily(address, endpoint(address)?.executor(executor)))
     }

@@ -18,7 +18,8 @@ pub struct SystemClock;
 impl MonotonicClock for SystemClock {
     fn now(&self) -> Instant {
         let t = clock_gettime(ClockId::Boottime);
-        // The kernel's seconds since boot and nanoseconds below 10^9 are never negative.
+        // The casts are safe: the kernel's seconds and nanoseconds are never negative, and the nanoseconds are below
+        // 10^9.
         Instant(Duration::new(t.tv_sec as u64, t.tv_nsec as u32))
     }
 }
@@ -38,7 +39,8 @@ impl kv::Clock for SystemClock {
     }
 }
 
-/// Returns a probe of this process's CPU time divided by its cores. A container's quota counts as the number of cores.
+/// Returns a function that reports this process's CPU time, divided by the number of cores. In a container, the CPU
+/// quota determines that number.
 pub fn cpu_probe() -> node::CpuProbe {
     let cores = std::thread::available_parallelism().map_or(1, usize::from) as u32;
     std::sync::Arc::new(move || {
@@ -58,14 +60,15 @@ pub fn thread_cpu_time() -> Duration {
 pub struct Tasks {
     tracker: TaskTracker,
     runtime: Handle,
-    /// The tasks for long-running (bulk) work. They run on process-wide threads, which outlive `runtime`.
+    /// Tracks the long-running (bulk) tasks. They run on a separate, process-wide runtime, so dropping `runtime` does
+    /// not end them.
     bulk: TaskTracker,
     bulk_ends: CancellationToken,
 }
 
 impl Default for Tasks {
-    /// Binds to the current runtime, so that tasks started later from a low-priority thread still run at normal
-    /// priority.
+    /// Creates an empty task set that always spawns on the current tokio runtime. Tasks thus get normal priority even
+    /// if a low-priority thread spawns them.
     fn default() -> Self {
         let (tracker, bulk, bulk_ends) = Default::default();
         Tasks { tracker, runtime: Handle::current(), bulk, bulk_ends }
@@ -132,13 +135,13 @@ impl kv::Spawn for Tasks {
     }
 }
 
-/// Runs work that computes or blocks on a thread of its own, so that sessions do not wait behind it.
+/// Runs CPU-heavy or blocking `work` on tokio's blocking thread pool, so that it does not hold up sessions.
 pub async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     #[allow(clippy::disallowed_methods, reason = "the simulator runs nothing of this crate")]
     match tokio::task::spawn_blocking(work).await.map_err(|error| error.try_into_panic()) {
         Ok(done) => done,
         Err(Ok(panic)) => std::panic::resume_unwind(panic),
-        // The runtime is shutting down, and will drop the caller next.
+        // The work was cancelled because the runtime is shutting down. Wait until the runtime drops this task too.
         Err(Err(_)) => std::future::pending().await,
     }
 }

@@ -27,8 +27,8 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Creates the directory if needed, restricts it to its owner, and locks it. If it is in use, the error names the
-    /// pid.
+    /// Creates the data directory if needed, restricts access to its owner, and locks it. If another process holds the
+    /// lock, the error gives that process's pid.
     ///
     /// Fails without changing anything if `build` does not support the directory's cluster version.
     pub fn open(path: &Path, build: &Build) -> anyhow::Result<DataDir> {

@@ -19,8 +19,8 @@ use tokio::runtime::Handle;
 
 type Task = BoxFuture<'static, ()>;
 
-/// The maximum number of times that one call polls the tasks. Sending a message needs two rounds: one for the request
-/// body's task, then one for the connection's.
+/// The maximum number of polling rounds in one call of `InlineTasks::poll`. Sending a message needs two rounds: one for
+/// the request body's task, then one for the HTTP/2 connection's task.
 const ROUNDS: usize = 4;
 
 /// The waker that all tasks of the connection share.
@@ -29,8 +29,8 @@ struct Signal {
     /// Whether the tasks have been woken since their last poll. The flag is cleared only while holding the tasks'
     /// mutex, right before the next poll.
     is_woken: AtomicBool,
-    /// Set while a thread polls the tasks directly (in `inline`), or is about to. That thread checks `is_woken` again
-    /// when it is done, so a wake-up need not go to the runtime.
+    /// Whether a thread is inside `InlineTasks::inline`, where it polls the tasks itself. Meanwhile the waker need not
+    /// notify tokio, because that thread checks `is_woken` again before it leaves.
     is_inline: AtomicBool,
     runtime_task: AtomicWaker,
 }
@@ -48,8 +48,8 @@ impl Wake for Signal {
     }
 }
 
-/// A set of tasks that the thread which wakes them can poll directly, avoiding a thread switch. Otherwise a task on the
-/// tokio runtime polls them.
+/// A set of async tasks that a thread can poll directly after waking them, which saves a thread switch. At all other
+/// times, an ordinary tokio task polls them.
 pub struct InlineTasks {
     running: Mutex<FuturesUnordered<Task>>,
     added: Arc<Mutex<Vec<Task>>>,
@@ -72,7 +72,7 @@ impl hyper::rt::Executor<Task> for Executor {
 }
 
 impl InlineTasks {
-    /// An empty set, whose tasks use the sockets and timers of `runtime`.
+    /// Creates an empty set of tasks. The tasks will use the sockets and timers of `runtime`.
     pub fn new(runtime: Handle) -> Self {
         InlineTasks { running: Mutex::default(), added: Arc::default(), signal: Arc::default(), runtime }
     }
@@ -114,8 +114,7 @@ impl InlineTasks {
         self.hand_over();
     }
 
-    /// If the tasks were woken and the calling thread has not polled them since, wakes the tokio task in `run` to do
-    /// so.
+    /// If a wake-up is still pending, passes it on to the tokio task in `run`, which then polls the tasks.
     fn hand_over(&self) {
         if self.signal.is_woken.load(SeqCst) {
             self.signal.wake_by_ref();

@@ -21,11 +21,11 @@ use super::{
 
 /// The number of key ranges that are exported concurrently.
 const WORKERS: usize = 2;
-/// The throttling factor of a backup: while SQL clients are busy, a worker sleeps this many times as long as its last
-/// export took.
+/// Throttles a backup while SQL clients are busy: after each export call, the worker sleeps for the call's duration
+/// times this factor.
 const REST_FACTOR: u32 = 9;
-/// The cap on the export duration from which a backup computes its throttling sleep. An export that took longer was not
-/// working, but waiting for a lock or an election.
+/// For throttling, the duration of an export call is capped at this value. A longer call was probably waiting for a
+/// lock or an election, which is no reason to sleep longer.
 const WORK_MAX: Duration = Duration::from_millis(400);
 /// The interval between checks of the SQL clients' activity.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -91,8 +91,8 @@ impl BackupJob<'_> {
         let exports = stream::iter(pieces).map(|piece| self.export(piece)).buffer_unordered(WORKERS);
         let mut files: Vec<FileEntry> = exports.inspect(|_| progress.inc(1)).try_concat().await?;
         files.sort_by(|a, b| a.start.cmp(&b.start));
-        // Renew the snapshot's protection from garbage collection once more. Success proves that it never lapsed, so no
-        // dropped table has lost its rows during the export.
+        // Renew the snapshot's protection from garbage collection one last time. If this succeeds, the protection has
+        // never lapsed, so GC cannot have removed rows during the export.
         self.nodes.call(None, async |node| service(node).renew_backup(self.hold).await).await?;
         let manifest = Manifest {
             format: FORMAT,
@@ -137,8 +137,8 @@ impl BackupJob<'_> {
     async fn keep_hold(&self) -> Infallible {
         loop {
             for mut node in self.nodes.each() {
-                // Ignore failures. Only the final renewal, which `run` makes before it writes the manifest, has to
-                // succeed.
+                // A failed renewal is harmless here. Only the last renewal has to succeed, which `run` makes just
+                // before it writes the manifest.
                 let _ = timeout(RENEW_PATIENCE, node.renew_backup(self.hold)).await;
             }
             SystemClock.sleep(RENEW_EVERY).await;

@@ -21,7 +21,7 @@ const LEVEL: i32 = 1;
 /// catalog has to fit into a single file.
 const RUN_BYTES_MAX: u64 = 256 << 20;
 
-/// The description of one complete backup, independent of any other manifest.
+/// Describes one backup and lists all its files. A restore needs no earlier manifest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     /// The format version, [`FORMAT`].
@@ -30,7 +30,8 @@ pub struct Manifest {
     pub id: u64,
     /// The id of the cluster that was backed up.
     pub cluster: u64,
-    /// An upper bound on the ids that PD had allocated when the backup's snapshot was taken.
+    /// A value above all ids that PD had allocated at the time of the backup. A restore advances PD's id allocator past
+    /// it.
     pub next_id: u64,
     /// The file with the system tables.
     pub catalog: FileEntry,

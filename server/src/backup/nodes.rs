@@ -21,14 +21,14 @@ use proto::{
 };
 use tonic::{Code, Response, Status, transport::Channel};
 
-/// How long a call is retried. That covers elections and restarts, and is shorter than the time for which the backup's
-/// snapshot is protected from garbage collection.
+/// How long a failed call is retried. This is long enough for an election or a node restart, but ends before the
+/// backup's snapshot loses its protection from garbage collection.
 const PATIENCE: Duration = Duration::from_secs(90);
 /// The pause before a failed call to a node is retried.
 const PAUSE: Duration = Duration::from_millis(200);
 
 struct Node {
-    /// The node's store id, or 0 for the endpoint that the user named.
+    /// The node's store id, or 0 for the node given by `--endpoint`.
     store: u64,
     channel: Channel,
     /// The number of calls to this node that have failed since its last successful one.
@@ -47,8 +47,8 @@ pub(super) fn service(channel: Channel) -> BackupClient<Channel> {
 }
 
 impl Nodes {
-    /// Builds the list of nodes to call: `endpoint`, and the stores in the cluster `status` that it returned. Calls
-    /// succeed even if only `endpoint` is reachable.
+    /// Builds the list of nodes to call: `endpoint` itself, plus every store in the cluster `status`. Keeping
+    /// `endpoint` in the list lets the command work even if it cannot reach the stores' own addresses.
     pub fn new(channels: &Channels, endpoint: &str, status: &ClusterStatusResponse) -> anyhow::Result<Nodes> {
         let stores = status
             .stores

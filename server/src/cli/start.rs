@@ -35,7 +35,8 @@ pub fn run(command: StartCommand) -> anyhow::Result<()> {
 
 /// Builds the main runtime for sockets and sessions, with one thread per core.
 pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
-    // The usual soft limit of 1,024 open files is less than sessions, pending logins and RocksDB need together.
+    // Raise the limit on open files. The usual soft limit of 1,024 is too low for the client sockets plus RocksDB's
+    // files.
     let files = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }) {
         tracing::warn!(%error, limit = files.current, "the limit of open files could not be raised");

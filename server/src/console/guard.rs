@@ -22,7 +22,7 @@ use super::{
 /// The settings of the console's HTTP port that the security checks need.
 #[derive(Clone, Debug)]
 pub struct Site {
-    /// The node's advertised `host:port`. Requests may name its host in their `Host` header.
+    /// The node's advertised `host:port`. This host name is accepted in a request's `Host` header.
     pub advertised: Arc<str>,
     /// Whether plain HTTP is refused.
     pub requires_tls: bool,

@@ -29,18 +29,18 @@ use super::{
 };
 use crate::process::Server;
 
-/// The maximum SCRAM iteration count; a verifier with more matches no password. The node hashes the password itself
-/// here, so a role could otherwise choose a verifier that ties up its CPU.
+/// The maximum SCRAM iteration count for a console login. A password verifier with a higher count is rejected. The
+/// server does the hashing for these logins, so a huge count would let a user tie up its CPU.
 const ITERATIONS_MAX: usize = 100_000;
 
-/// A browser's login to the web console: the SQL role, the database and the credential that was required.
+/// A browser's login to the web console, as a SQL role in one database.
 pub(super) struct Login {
     user: String,
-    /// The role's oid, which tells it from a later role of the same name.
+    /// The role's oid. It invalidates the login if the role is dropped and recreated under the same name.
     role_oid: u32,
     database: String,
-    /// The credential that the host-based login rules required when the user logged in. The login ends if the required
-    /// credential changes, for example with the password.
+    /// The credential that the user had to prove at login, according to the host-based login rules. If the required
+    /// credential changes later, for example by a new password, the login ends.
     proof: RequiredCredential,
 }
 
@@ -77,8 +77,8 @@ fn role_oid(gateway: &Gateway, user: &str) -> Option<u32> {
 }
 
 impl Login {
-    /// Returns whether this login is still allowed. If the node has lost its catalog lease, the cached roles decide, so
-    /// that an administrator can keep watching a cluster that has lost its quorum.
+    /// Returns whether this console login is still allowed. A node that has lost its catalog lease checks only its
+    /// cached copy of the roles, so that an administrator can keep watching a cluster without a quorum.
     async fn is_valid(&self, gateway: &Gateway, peer: &Peer) -> Result<bool, SqlError> {
         if !gateway.may_monitor(&self.user) || role_oid(gateway, &self.user) != Some(self.role_oid) {
             return Ok(false);
@@ -123,7 +123,8 @@ struct Credentials {
     database: String,
 }
 
-/// `POST /api/login`: sets the session cookie and answers with the token.
+/// `POST /api/login`: checks the credentials, sets the session cookie, and returns the token that later API requests
+/// must send.
 pub(super) async fn log_in(
     State(server): State<Arc<Server>>,
     Extension(peer): Extension<Peer>,

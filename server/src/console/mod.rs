@@ -32,9 +32,9 @@ use web_console::{history::History, logins::Logins, wire::Sample};
 use self::{guard::Site, login::Login, snapshots::Snapshots};
 use crate::process::Server;
 
-/// The number of SQL sessions that the console has open at once. They do not count towards `--max-connections`.
+/// The maximum number of SQL sessions that the console opens at once. They do not count towards `--max-connections`.
 const SQL_SESSIONS_MAX: usize = 8;
-/// The number of passwords that are hashed at once, so that logins cannot take all cores.
+/// The maximum number of passwords that are hashed at once, so that console logins cannot occupy all cores.
 const PASSWORD_CHECKS_MAX: usize = 2;
 
 /// The client of an HTTP connection.

@@ -15,8 +15,8 @@ use crate::process::Server;
 
 /// The maximum number of rows that the console fetches for one list, such as that of sessions.
 const ROWS_MAX: usize = 500;
-/// A recorded statement text of at least this many bytes may have been truncated. `flaredb.statements` keeps at most
-/// 1,024 bytes of a text, and cuts at a character boundary.
+/// A statement text of at least this many bytes may have been truncated. `flaredb.statements` cuts texts at 1,024
+/// bytes, or up to three bytes earlier so as not to split a character.
 const CUT_TEXT_BYTES: usize = 1_021;
 /// The first words of the statements that have a plan.
 const PLANNED_COMMANDS: [&str; 8] = ["select", "insert", "update", "delete", "merge", "with", "values", "table"];
@@ -29,8 +29,8 @@ const SESSIONS: &str = "\
     FROM pg_stat_activity WHERE pid <> pg_backend_pid() \
     ORDER BY wait_event_type IS DISTINCT FROM 'Lock', xact_start NULLS LAST, pid";
 
-/// The query for lock waits, with the process ids of the blockers. `flaredb.locks` identifies a blocker by its
-/// transaction. The holder of a weak table lock has no row in that view, so `flaredb.transactions` is searched too.
+/// The query that lists lock waits, with the process ids of the blockers. It looks up each blocking transaction's pid
+/// in both `flaredb.locks` and `flaredb.transactions`, because the first view omits some table locks.
 const LOCK_WAITS: &str = "\
     WITH locks AS MATERIALIZED (SELECT * FROM flaredb.locks), \
       owners AS MATERIALIZED (SELECT transaction, pid FROM locks UNION SELECT transaction, pid FROM flaredb.transactions) \
@@ -137,8 +137,8 @@ pub(super) async fn plan(State(server): State<Arc<Server>>, viewer: Viewer, body
     }
     check_plannable(&query).map_err(ApiError::bad_request)?;
     let author = Identity { user: role, database, address: viewer.identity.address };
-    // EXPLAIN runs as the role that issued the statement, which may be unable to log in. Passing on that 401 would log
-    // the console's user out, so report all errors as status 400.
+    // Report all errors as status 400. EXPLAIN runs as the role that issued the statement. If that role cannot log in,
+    // the browser would mistake the resulting status 401 for the end of its own login.
     let lines = sql::run(&server, &viewer.gateway, &author, Work::Plan { statement: query, search_path }).await;
     json(&serde_json::json!({ "plan": lines.map_err(|error| ApiError::bad_request(error.message))? }))
 }

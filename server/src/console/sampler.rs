@@ -20,8 +20,8 @@ use web_console::{
 
 use crate::{memory, pgwire::Phase, process::Server};
 
-/// Other nodes are asked for a sample only this many milliseconds after it was due, so that they have had time to take
-/// it.
+/// How long to wait after a sampling time before fetching the other nodes' metric samples, in milliseconds. The delay
+/// gives them time to take the sample.
 const SAMPLE_DELAY_MS: u64 = 500;
 /// The interval for fetching the other nodes' metric samples while no browser shows the console.
 const COLLECT_PAUSE: Duration = Duration::from_secs(15);
@@ -115,8 +115,8 @@ pub(super) async fn collect_regularly(server: Arc<Server>) {
     }
 }
 
-/// Fetches the other nodes' new metric samples, at most once per sampling interval. Returns the time of the newest
-/// samples that were due, in milliseconds since 1970.
+/// Fetches the other nodes' new metric samples, at most once per sampling interval. Returns the sampling time up to
+/// which samples were fetched, in milliseconds since 1970.
 pub(super) async fn collect(server: &Server) -> u64 {
     let mut collected_ms = server.console.collected_ms.lock().await;
     let due_ms = SystemClock.wall_ms().saturating_sub(SAMPLE_DELAY_MS) / SAMPLE_MS * SAMPLE_MS;
@@ -131,8 +131,7 @@ pub(super) async fn collect(server: &Server) -> u64 {
     due_ms
 }
 
-/// Fetches one node's new metric samples. A failure only leaves a gap in the charts, since the console reports
-/// unreachable nodes separately.
+/// Fetches one node's new metric samples. Errors are ignored, because the console reports unreachable nodes elsewhere.
 async fn collect_from(server: &Server, store: u64, address: Arc<str>) -> Option<()> {
     let console = &server.console;
     let after_ms = console.history.lock().latest(store).map_or(0, |sample| sample.at_ms);

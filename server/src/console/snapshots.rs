@@ -1,4 +1,5 @@
-//! Fetches snapshots of the cluster from PD. All consoles of a node share them, so PD's load does not grow with the number of viewers.
+//! Fetches snapshots of the cluster's state from PD for the web console. All browsers connected to one node share these
+//! snapshots, so PD's load does not grow with the number of viewers.
 
 use std::{sync::Arc, time::Duration};
 

@@ -17,8 +17,7 @@ const RESULT_BYTES_MAX: usize = 8 << 20;
 
 /// The name of the prepared statement that the console uses for EXPLAIN.
 const PREPARED_NAME: &str = "explained";
-/// When a recorded statement fails to prepare, at most this many of its parameters are tried as integers (see
-/// `prepare`).
+/// The maximum number of parameters whose type `prepare` guesses (as integer) when the server cannot infer it.
 const GUESSED_PARAMETERS_MAX: usize = 16;
 /// `pg_type.oid` of `integer`.
 const INTEGER_OID: u32 = 23;

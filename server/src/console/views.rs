@@ -56,7 +56,7 @@ pub(super) async fn cluster(State(server): State<Arc<Server>>, _: Viewer, uri: U
     })
 }
 
-/// `GET /api/region?id=ID`: the borders and the tables of a region.
+/// `GET /api/region?id=ID`: returns a region's start and end keys, its tables, and its placement violations.
 pub(super) async fn region(State(server): State<Arc<Server>>, viewer: Viewer, uri: Uri) -> Reply {
     let (snapshot, id) = (snapshots::current(&server).await.latest.clone(), parameter(&uri, "id"));
     let region = snapshot.regions.iter().find(|region| Some(region.id) == id);

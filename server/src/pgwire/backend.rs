@@ -24,7 +24,7 @@ impl Backend<'_> {
     /// libpq would close the connection.
     pub fn message(&mut self, message: impl Message) {
         let at = self.0.len();
-        // `pgwire` has already written the type byte when it finds that the message is too long.
+        // Encoding fails if the message is too long. Remove the type byte, which `pgwire` has already written by then.
         if message.encode(self.0).is_err() {
             self.0.truncate(at);
         }
@@ -149,8 +149,8 @@ fn text(text: &str) -> String {
     }
 }
 
-/// Returns the error's routine field where drivers depend on it: pgjdbc and asyncpg use it to prepare a statement
-/// again.
+/// Returns the ErrorResponse field "routine" for the one error where drivers need it. pgjdbc and asyncpg read it to
+/// detect a stale prepared statement, which they then prepare again.
 fn routine(report: &Report) -> Option<&'static str> {
     (report.message == "cached plan must not change result type").then_some("RevalidateCachedQuery")
 }

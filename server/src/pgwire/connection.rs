@@ -96,7 +96,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         Connection { wire, session, phase, skipping: false, at_rest: false, counters }
     }
 
-    /// Runs until the client leaves, the connection breaks or the process ends. A final error is buffered, not flushed.
+    /// Handles messages until the client leaves, the connection breaks or the node shuts down. If an error ends the
+    /// connection, it is written to the output buffer, and the caller must flush it.
     pub async fn run(mut self) {
         self.ready();
         let end = loop {
@@ -157,8 +158,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         let outside_transaction = self.session.status() == TransactionStatus::Idle;
         let cancel = self.session.cancel_token();
         let over = |phase: &Phase| *phase == Phase::Closing || (*phase == Phase::Draining && outside_transaction);
-        // Check for a shutdown before waiting. On a dedicated thread, the read blocks without yielding, so the
-        // `select!` below might never notice the shutdown.
+        // Check for a shutdown before waiting. If the session has its own thread, the socket read blocks that thread,
+        // so the `select!` below might never notice the shutdown.
         if session::thread::is_dedicated() && over(&self.phase.borrow()) {
             return Err(MessageError::Statement(SqlError::terminated()));
         }
@@ -403,7 +404,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     }
 }
 
-/// Turns a statement's panic into its error.
+/// Logs a panic that occurred during a statement, and converts it into a SQL error for the client.
 fn recover(session: &mut Session, panic: &(dyn Any + Send)) -> SqlError {
     tracing::error!(panic = platform::clock::panic_message(panic), "a statement panicked");
     session.recover_from_panic()

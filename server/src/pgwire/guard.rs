@@ -34,8 +34,8 @@ use pgwire::messages::{
     startup::{GssEncRequest, SslRequest},
 };
 
-/// The maximum message size. PostgreSQL allows 1 GiB, but here one session must not be able to use up the memory of
-/// all, and a value has to fit in a Raft entry anyway.
+/// The maximum size of a client's message, in bytes. It is lower than PostgreSQL's 1 GiB, so that one session cannot
+/// exhaust the memory that all sessions share. A value has to fit into a Raft entry anyway.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
 /// The maximum size of a short message such as Describe or Sync, including its length field. PostgreSQL has the same
@@ -136,7 +136,8 @@ impl Frame {
         self.0[0]
     }
 
-    /// Returns whether this is an extended-protocol message, whose error skips all messages until Sync.
+    /// Returns whether this is an extended-protocol message. If such a message fails, all messages until Sync are
+    /// skipped.
     pub fn is_extended(&self) -> bool {
         b"PBDECH".contains(&self.kind())
     }
@@ -146,8 +147,8 @@ impl Frame {
     pub fn decode(mut self) -> Result<PgWireFrontendMessage, MalformedMessage> {
         let body = Body(&self.0[HEADER_BYTES..]);
         if self.kind() == MESSAGE_TYPE_BYTE_QUERY {
-            // The text is already validated, so skip the decoder, whose byte-by-byte search for the end would be most
-            // of the work.
+            // Build the Query message here instead of calling `pgwire`'s decoder, which would search the text for its
+            // terminator again, slowly and byte by byte.
             return Ok(PgWireFrontendMessage::Query(Query::new(body.only_string()?.to_owned())));
         }
         check(self.kind(), body)?;

@@ -72,8 +72,7 @@ pub struct ListenerConfig {
     pub max_connections: usize,
     /// How many of `max_connections` are reserved for superusers.
     pub reserved_connections: usize,
-    /// The time within which a client must authenticate. It is shorter than PostgreSQL's authentication_timeout of a
-    /// minute, which allows for typing a password.
+    /// The time within which a client must authenticate, like PostgreSQL's `authentication_timeout`.
     pub startup_deadline: Duration,
     /// The certificate for clients that request TLS.
     pub tls: Option<Arc<Tls>>,
@@ -105,8 +104,7 @@ pub struct SqlListener {
     phase: watch::Sender<Phase>,
     tasks: Tasks,
     counters: Counters,
-    /// When the last readiness probe succeeded. A probe succeeds if admission control lets it start, as it would a
-    /// statement.
+    /// When the last readiness probe succeeded. A probe checks that admission control would let a statement start.
     probed_at: Mutex<Instant>,
 }
 
@@ -173,8 +171,8 @@ impl SqlListener {
         }
     }
 
-    /// Checks once a second whether a statement could start, and records the time of success for `/readyz`. Runs until
-    /// the node starts to drain.
+    /// Checks once a second that admission control would let a statement start, and records the time of each success
+    /// for `/readyz`. Runs until the node starts to drain.
     pub async fn probe(self: Arc<Self>) {
         while self.phase() == Phase::Serving {
             if SessionThread::new(&ADMISSION).probe().await.is_ok() {
@@ -211,7 +209,7 @@ impl SqlListener {
         *self.phase.borrow()
     }
 
-    /// Lets sessions end by themselves for `grace`, then ends them with 57P01.
+    /// Waits up to `grace` for sessions to end, and then terminates the rest with SQLSTATE 57P01 (admin shutdown).
     pub async fn drain(&self, grace: Duration) {
         self.phase.send_replace(Phase::Draining);
         self.tasks.close();
@@ -252,7 +250,8 @@ impl SqlListener {
         });
     }
 
-    /// Serves one connection, with TLS if requested. Its stages are boxed, so that only the current one takes memory.
+    /// Serves one connection, with TLS if requested. The futures of its phases are boxed, so that only the current
+    /// phase takes up memory.
     async fn talk(&self, stream: TcpStream, permit: PreauthPermit) -> io::Result<()> {
         rustix::net::sockopt::set_socket_keepalive(&stream, true)?;
         let deadline = Instant::now() + self.config.startup_deadline;
@@ -272,7 +271,8 @@ impl SqlListener {
         let Some(tls) = &self.config.tls else { return Ok(()) };
         let accepted =
             timeout_at(deadline, caller.permit.unless_evicted(Box::pin(tls.accept(stream, PROTOCOL)))).await??;
-        // Require ALPN, or an attacker could redirect a client's traffic for another protocol to this port.
+        // Direct TLS requires ALPN. It prevents cross-protocol attacks, in which a TLS connection meant for another
+        // service is redirected to this port.
         if direct && accepted.stream.get_ref().1.alpn_protocol() != Some(PROTOCOL) {
             return Err(io::Error::other("the client began with TLS and did not name the protocol (ALPN)"));
         }

@@ -5,8 +5,8 @@
 //!                          └─ Proof::Password ── SCRAM-SHA-256, -PLUS over TLS ─▶ welcome, or 28P01
 //! ```
 //!
-//! The server stores a [`Verifier`], never the password, and the exchange reveals neither. Over TLS, channel binding to
-//! the certificate keeps a man in the middle from relaying it. The crate `pgwire` implements the exchange.
+//! The server stores a [`Verifier`], never the password, and the SCRAM exchange reveals neither. Over TLS, channel
+//! binding keeps a man in the middle from relaying the exchange. The crate `pgwire` implements SCRAM.
 //!
 //! `session::login` decides which client has to authenticate, and how.
 

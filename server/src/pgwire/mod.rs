@@ -9,7 +9,8 @@
 //!                                            decoders and encoders of pgwire
 //! ```
 //!
-//! The crate `pgwire` encodes and decodes messages. It accepts much that PostgreSQL refuses, so [`guard`] checks first.
+//! The crate `pgwire` encodes and decodes messages. Its decoders accept much input that PostgreSQL refuses, so
+//! [`guard`] validates each message first.
 //!
 //! Executing statements, encoding values (`session::types`) and managing roles are left to the SQL crates.
 

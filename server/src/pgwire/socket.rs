@@ -23,8 +23,8 @@ use tokio::{
 /// The timeout of a blocking read from the client. It is also the longest time by which such a read can delay a NOTIFY
 /// message or the session's termination.
 const BLOCKING_TIMEOUT: Duration = Duration::from_millis(10);
-/// The buffer sizes for a blocking read. The buffer is zeroed for every read, so the long size is used only after a
-/// read has filled its buffer.
+/// The two buffer sizes for a blocking read, in bytes. Every read first zeroes its buffer, so the large size is used
+/// only while the client is sending a lot of data.
 const SHORT_READ_BYTES: usize = 1 << 10;
 const LONG_READ_BYTES: usize = 64 << 10;
 

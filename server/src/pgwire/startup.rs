@@ -18,7 +18,8 @@ use super::{
     wire::{MessageStream, WireError},
 };
 
-/// The maximum number of startup packets. A correct client sends SSLRequest and GSSENCRequest at most once each.
+/// The maximum number of packets that a client may send during startup. A correct client needs at most three:
+/// SSLRequest, GSSENCRequest and StartupMessage.
 const OPENINGS_MAX: usize = 4;
 
 /// Why a connection does not become a session.
@@ -170,7 +171,7 @@ pub fn welcome<S: AsyncRead + AsyncWrite + Unpin>(
 /// Generates a session's cancel key for protocol 3.`minor`. Before 3.2 the key has exactly four bytes.
 fn secret(minor: u16) -> Bytes {
     const BYTES_3_0: usize = 4;
-    // A version 4 UUID holds 122 bits of the system's randomness; its first four bytes are all random.
+    // Use a version 4 UUID as the source of secure random bytes. Its first four bytes are fully random.
     let random = Bytes::copy_from_slice(Uuid::new_v4().as_bytes());
     if minor < 2 { random.slice(..BYTES_3_0) } else { random }
 }

@@ -1,8 +1,8 @@
 //! A connection's socket with its read and write buffers, seen as a stream of messages.
 //!
-//! Responses are buffered, and sent when the client waits for them: at ReadyForQuery and Flush, unless another complete
-//! message has already arrived, so that a pipelining client gets few packets. They are also sent whenever
-//! [`OUTPUT_BYTES_HIGH`] have accumulated, which bounds the memory of a long result.
+//! Responses are buffered, and normally sent at ReadyForQuery and Flush. If the client's next message has already
+//! arrived, sending is postponed, so that a pipelining client gets few packets. The buffer is also sent whenever it
+//! reaches [`OUTPUT_BYTES_HIGH`], which bounds the memory of a long result.
 
 use std::{io, sync::Arc};
 
@@ -97,7 +97,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
         }
     }
 
-    /// Returns whether unread input is buffered. Before a TLS handshake, a man in the middle could have injected it.
+    /// Returns whether the read buffer holds unprocessed bytes. It must be empty before a TLS handshake, because a man
+    /// in the middle could have injected that plaintext.
     pub fn has_unread_input(&self) -> bool {
         !self.input.is_empty()
     }
@@ -139,8 +140,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
         }
     }
 
-    /// Returns whether the client's next message (apart from one Describe) is an Execute of this portal. Waiting for it
-    /// cannot deadlock, because a client must send Flush or Sync before it waits for a response.
+    /// Waits for the client's next message, and returns whether it is an Execute of `portal`. One Describe may come
+    /// first. The wait cannot deadlock, because a client must send Flush or Sync before it expects a response.
     pub async fn executes_next(&mut self, portal: &str) -> Result<bool, WireError> {
         loop {
             if let Some(executes) = guard::begins_with_execute(&self.input, portal) {
@@ -192,7 +193,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
         self.stream.flush().await
     }
 
-    /// One byte that is not a message: the answer to SSLRequest and GSSENCRequest.
+    /// Sends a single unframed byte, the answer to an SSLRequest or a GSSENCRequest.
     pub async fn send_byte(&mut self, byte: u8) -> io::Result<()> {
         self.stream.write_all(&[byte]).await?;
         self.stream.flush().await

@@ -1,4 +1,5 @@
-//! The Backup gRPC service, which converts between compressed files and the sorted runs of `session::backup`.
+//! The Backup gRPC service. It compresses exported rows into backup files, and decompresses such files for a restore.
+//! `session::backup` does the export and import.
 
 use std::sync::atomic::Ordering;
 

@@ -38,8 +38,8 @@ const SHORT_REQUEST_BYTES: usize = 16 << 10;
 const BATCH_REQUESTS: usize = 64;
 /// The size, in bytes, at which a batch of responses is sent without adding more.
 const BATCH_BYTES: usize = 256 << 10;
-/// The maximum number of gRPC streams for batched KV calls to one node. Up to this limit, there is one stream for every
-/// two cores, because a single thread serves each stream.
+/// The maximum number of gRPC streams for batched kv calls to one node. One stream keeps only one thread busy, so a
+/// node opens one stream per two CPU cores, up to this limit.
 const MAX_STREAMS: usize = 8;
 
 /// Returns whether a request is small and quick enough to share a stream with others, without delaying them much.
@@ -59,7 +59,7 @@ pub struct BatchCalls {
     channels: Arc<Channels>,
     tasks: Tasks,
     lanes: usize,
-    /// The batch streams to each node, by address. A node has up to `lanes` streams, each opened on first use.
+    /// The gRPC streams to each node, by address. Each node has `lanes` slots, whose streams are opened on first use.
     streams: RwLock<HashMap<String, Vec<Option<Arc<BatchStream>>>>>,
 }
 
@@ -166,10 +166,11 @@ impl BatchCalls {
             futures::future::select(closed, pin!(polled.run())).await;
         });
         let flush = move || match tokio::task::try_id() {
-            // On the runtime a plain wake-up is cheap, since the stream's task runs next on the same worker.
+            // The caller is a tokio task. Waking the stream's task is cheap here, because it runs next on the same
+            // worker.
             Some(_) => woken.sender.wake(),
-            // Outside tokio, this is a session's dedicated thread. Poll the gRPC connection on it, to avoid waking a
-            // tokio worker.
+            // The caller is a session that runs on its own thread. Poll the gRPC connection on this thread, to avoid
+            // waking a tokio worker.
             None => connection.inline(|| woken.sender.wake()),
         };
         Ok(Arc::new(BatchStream { calls, flush: Arc::new(flush) }))
@@ -219,8 +220,8 @@ impl StreamCalls {
     }
 }
 
-/// The server side of a stream. The calls run in their own task, so a caller that stops reading responses cannot stall
-/// calls that hold key latches.
+/// Serves a gRPC stream of batched kv calls. The calls run in a separate task, so they finish and release their key
+/// latches even if the client stops reading responses.
 pub fn answer_batches<F>(
     tasks: &Tasks,
     mut batches: impl Stream<Item = Result<KvRequestBatch, Status>> + Send + Unpin + 'static,

@@ -17,8 +17,8 @@ use tonic::{Response, Status, Streaming};
 
 /// The maximum number of idle streams per method and address. Each holds about 40 KiB on each side.
 const IDLE_STREAMS: usize = 128;
-/// The message size, in bytes, above which a gRPC stream is closed instead of reused, because its buffers would stay
-/// that large.
+/// A gRPC stream is not reused after it has carried a message of more than this many bytes, because it would keep its
+/// enlarged buffers.
 const KEPT_MESSAGE_BYTES: usize = 64 << 10;
 
 /// The channel from which a newly opened gRPC stream takes the requests that it sends.
@@ -119,7 +119,8 @@ mod tests {
         },
     };
 
-    /// A test server that reports what happens to its streams. It leaves any request that has a header unanswered.
+    /// A test server that reports events on its streams. A test makes a call hang by setting the request's `header`
+    /// field.
     struct ReportingService(Arc<UnboundedSender<&'static str>>);
 
     struct DropReporter(Arc<UnboundedSender<&'static str>>);

@@ -25,14 +25,16 @@ use super::{
 /// for.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The extra wait after a call's deadline, so that the callee's more informative timeout error can arrive.
+/// How long the client keeps waiting after a call's deadline. That lets the server's own timeout error arrive, which is
+/// more informative than the client's.
 const ANSWER_GRACE: Duration = Duration::from_millis(200);
 
 /// Makes a node's kv and PD calls to other nodes over gRPC, using the connections of [`Channels`].
 pub struct GrpcRpc {
     channels: Arc<Channels>,
     short_kv: BatchCalls,
-    /// Separate connections for bulk kv calls, so that large messages do not delay timestamps and leases.
+    /// Separate connections for large kv calls, so that they do not delay urgent calls such as timestamp and lease
+    /// requests.
     bulk_channels: Channels,
     bulk_kv: CallStreams<KvRequest, KvResponse>,
     pd: CallStreams<PdRequest, PdResponse>,
@@ -62,7 +64,8 @@ impl GrpcRpc {
     }
 }
 
-/// Returns the connection to `address`. A failure is reported as a connect error, so [`was_never_sent`] is true for it.
+/// Returns the connection to `address`. An error is wrapped as a `ConnectError`, so that [`was_never_sent`] tells the
+/// caller that its request was not sent.
 fn stream_channel(channels: &Channels, address: &str) -> Result<Channel, Status> {
     channels.to(&address.into()).map_err(|error| Status::from_error(Box::new(tonic::ConnectError(error.into()))))
 }

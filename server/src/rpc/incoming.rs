@@ -81,8 +81,8 @@ pub fn admitted(
             Some(Ok(AuthenticatedConnection { socket, caller: Arc::new(caller), _slot }))
         }
     });
-    // Allow more concurrent handshakes than `PREAUTH_CONNECTIONS`. Otherwise accepting would stop at the limit, and no
-    // new connection could evict a stalled one.
+    // This limit must be higher than `PREAUTH_CONNECTIONS`. A stalled handshake is evicted only when a new connection
+    // is accepted, so accepting must continue while all those slots are taken.
     handshakes.buffer_unordered(2 * PREAUTH_CONNECTIONS).filter_map(std::future::ready)
 }
 

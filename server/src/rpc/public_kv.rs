@@ -45,8 +45,8 @@ impl Services {
     /// Returns the privileges of a request's caller on a namespace. Certificates of admins and nodes have all of them.
     fn privileges<T>(&self, request: &Request<T>, namespace: &str) -> Result<NamespaceGrant, Status> {
         let caller = request.extensions().get::<Arc<Subject>>().ok_or_else(|| Status::internal("an unknown caller"))?;
-        // Admins have all privileges. So does every caller until the cluster is upgraded to a version with grants on KV
-        // namespaces: no grants can exist before that, and nodes of the previous release do not check them.
+        // Admins have all privileges. So does every other caller while the cluster version is too old for grants on KV
+        // namespaces, because no grants can exist yet.
         if caller.role >= CertificateRole::Admin || !self.node.version().current().allows(Feature::NamespaceGrants) {
             return Ok(NamespaceGrant { select: true, update: true, ..NamespaceGrant::default() });
         }
@@ -98,7 +98,8 @@ fn patience(metadata: &MetadataMap) -> Result<Duration, Status> {
     Ok(asked.min(LONGEST_CALL))
 }
 
-/// Runs a call, and fails it with DEADLINE_EXCEEDED shortly before its deadline.
+/// Runs `call` with the timeout `patience`. If it is still running just before that time is up, it fails with
+/// DEADLINE_EXCEEDED.
 async fn within<T>(patience: Duration, call: impl Future<Output = Result<T, SpaceError>>) -> Result<T, Status> {
     let ours = patience - BEFORE_THE_TRANSPORT.min(patience / 10);
     match select(std::pin::pin!(call), SystemClock.sleep(ours)).await {

@@ -25,8 +25,9 @@ use super::{
 /// The limit on concurrent calls per connection, which a node's sessions share. Beyond it, callers wait.
 const STREAMS_PER_CONNECTION: u32 = 10_000;
 
-/// The number of calls that a peer may cancel before they are accepted; beyond it, h2 closes the connection. With h2's
-/// default of 20, a few timeouts on a busy node would fail all other calls on that connection.
+/// The limit on HTTP/2 streams that a client has reset before the server accepted them. Beyond it, the crate `h2`
+/// closes the connection. With its default of 20, a few client timeouts on a busy node would fail all other calls on
+/// that connection.
 const CANCELLED_STREAMS: usize = 1_000;
 
 /// The message limit of the cluster bootstrap and admin services, which send only addresses and short region lists.

@@ -46,7 +46,7 @@ const REGIONS_PAGE: u32 = 1000;
 pub struct Services {
     /// The node that handles the calls.
     pub node: Arc<Node>,
-    /// The SQL port. The services reach the node's SQL layer (the gateway) through it, once SQL is served.
+    /// The SQL port's listener. The gRPC services use it to reach the node's SQL layer, once that has started.
     pub sql_listener: Arc<SqlListener>,
     /// The web console, which holds the metric samples for its charts.
     pub console: Arc<crate::console::Console>,
@@ -58,7 +58,7 @@ pub struct Services {
 
 pub(super) type Answer<T> = Result<Response<T>, Status>;
 
-/// Answers another node's request, inside that node's trace if there is one.
+/// Serves a kv request from another node. If the caller traces the request, this node's work joins the same trace.
 fn serve_kv(node: &Node, request: KvRequest) -> impl Future<Output = KvResponse> {
     let span = crate::telemetry::serving_span(&request);
     node.kv(request).instrument(span)
@@ -216,7 +216,8 @@ impl Admin for Services {
     }
     async fn set_password(&self, request: Request<SetPasswordRequest>) -> Answer<Done> {
         let SetPasswordRequest { role, verifier } = request.into_inner();
-        // A valid verifier contains no quote, so it is safe to embed in the statement.
+        // Validate the SCRAM verifier first. A valid one contains no quote, so it is safe to embed in the SQL
+        // statement.
         verifier.parse::<Verifier>().map_err(Status::invalid_argument)?;
         let statement = format!("ALTER ROLE {} LOGIN VALID UNTIL 'infinity' PASSWORD '{verifier}'", quoted(&role));
         done(self.gateway()?.administer(&statement).await.inspect(|()| tracing::info!(role, "ctl has set a password")))

@@ -23,13 +23,13 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::Streaming;
 
-/// The number of blocks read ahead, so that one is sent while the next is read.
+/// How many blocks of a Raft snapshot the sender reads ahead, so that disk reads overlap with sending.
 const BLOCKS_AHEAD: usize = 2;
 
-/// The fixed part of a Raft snapshot transfer's timeout; the rest grows with the expected duration (`TRANSFER_TIMES`).
-/// Stuck transfers must time out, because a store may run only a few at once.
+/// The minimum timeout of a Raft snapshot transfer; large snapshots get more time. A stuck transfer must time out,
+/// because a store runs only a few transfers at once.
 const TRANSFER_AT_LEAST: Duration = Duration::from_secs(30);
-/// A snapshot transfer may take this many times its duration at the rate limit, plus [`TRANSFER_AT_LEAST`].
+/// The timeout of a Raft snapshot transfer is its expected duration times this factor, plus [`TRANSFER_AT_LEAST`].
 const TRANSFER_TIMES: u32 = 4;
 
 /// The receiver of a Raft snapshot gives up if the sender is silent for this long.
@@ -52,7 +52,7 @@ pub(super) async fn send(channels: Arc<Channels>, address: String, head: Snapsho
         let refusal = answer.map_err(|status| platform::channels::reason(&status))?.into_inner().refusal;
         if refusal.is_empty() { Ok(()) } else { Err(refusal) }
     };
-    // Stop feeding blocks once the call has ended.
+    // This token tells `feed` to stop sending the snapshot's data once the gRPC call has ended.
     let ended = CancellationToken::new();
     let limited = async {
         let _end = ended.clone().drop_guard();
@@ -60,13 +60,14 @@ pub(super) async fn send(channels: Arc<Channels>, address: String, head: Snapsho
     };
     let (fed, answer) = futures::join!(feed(head, snapshot, sender, &ended), limited);
     let outcome = answer.unwrap_or_else(|_| Err(format!("not done after {limit:?}")));
-    // Report the outcome to the store. If `feed` failed, dropping the snapshot has already reported the failure.
+    // Report the transfer's outcome to the local store. If `feed` failed, it has dropped the snapshot, and that drop
+    // has already reported the failure.
     if let Ok(snapshot) = fed {
         snapshot.finish(outcome);
     }
 }
 
-/// Sends the head and then the blocks, rate-limited, until all are sent or the call has ended.
+/// Sends a Raft snapshot's header and then its data blocks, at a limited rate. Stops early if the gRPC call has ended.
 async fn feed(
     head: SnapshotHead,
     mut snapshot: OutgoingSnapshot,

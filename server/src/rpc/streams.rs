@@ -53,8 +53,8 @@ const INLINE_BYTES: usize = 64 << 10;
 /// The pause between attempts to open a stream. It is short, because an election may be waiting.
 const RECONNECT_AFTER: Duration = Duration::from_millis(100);
 
-/// A Raft stream counts as connected once it has been open for this long. A failed connection attempt or an
-/// unresponsive host ends it sooner.
+/// A Raft stream counts as connected once it has stayed open for this long. An attempt to reach a dead or unresponsive
+/// host fails before then.
 const ESTABLISHED_AFTER: Duration = Duration::from_secs(6);
 
 /// The sending end of the Raft stream to one node: the queue of message batches, and the tasks of the connection.

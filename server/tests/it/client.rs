@@ -55,7 +55,7 @@ impl Port {
         Self::open_on(node, config).await
     }
 
-    /// Opens a second port, with its own gateway, on the same cluster.
+    /// Opens a second SQL port on the same test database. It has its own instance of the SQL layer (`Gateway`).
     pub async fn beside(&self) -> Port {
         Self::open_on(self.node.clone(), patient()).await
     }

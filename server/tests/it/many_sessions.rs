@@ -48,7 +48,8 @@ async fn a_thousand_sessions_wait_inside_of_triggers_and_all_finish() {
         let mut session = port.session().await;
         session.send(&query(&format!("INSERT INTO event VALUES ({id})"))).await;
         sessions.push(session);
-        // A debug build is too slow to compile the functions for all sessions at once.
+        // Let the server catch up after every 20 sessions. A debug build is too slow to compile the trigger's functions
+        // for all sessions at once.
         if id.is_multiple_of(20) {
             wait_until(&mut holder, &format!("SELECT last_value >= {id} FROM arrivals")).await;
         }

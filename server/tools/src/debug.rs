@@ -24,8 +24,8 @@ use crate::{
     remote::{EndpointOptions, said},
 };
 
-/// The timeout of one call to a node; a call that exceeds it is reported in `errors.txt`. It is longer than the time
-/// that a node spends looking for PD.
+/// The timeout of one call to a node. It is long enough for the node to report by itself that it cannot reach PD. Calls
+/// that time out are listed in the bundle's `errors.txt`.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Flags and verbs of `flaredb debug`.
@@ -54,7 +54,7 @@ struct Bundle {
     errors: Vec<String>,
 }
 
-/// Runs a `debug` subcommand. A node that does not answer is named in the archive; it is an error only if none answers.
+/// Runs `debug bundle`. Nodes that do not answer are listed in the archive. Fails if nothing could be collected.
 pub async fn run(options: DebugOptions) -> anyhow::Result<String> {
     let (remote, Verb::Bundle { out }) = (&options.remote, &options.verb);
     ensure!(!out.exists(), "{} exists already", out.display());
@@ -91,8 +91,8 @@ pub async fn run(options: DebugOptions) -> anyhow::Result<String> {
 }
 
 impl Bundle {
-    /// Adds PD's lists of stores, regions and operators to the bundle. Returns a folder name and an address for each
-    /// store that has not been removed.
+    /// Adds PD's lists of stores, regions and operators to the debug bundle. Returns the cluster's current stores, each
+    /// as (name of its folder in the bundle, gRPC address).
     async fn add_cluster(&mut self, client: &mut AdminClient<Channel>) -> anyhow::Result<Vec<(String, String)>> {
         let status = client.cluster_status(ClusterStatusRequest {}).await.map_err(said)?.into_inner();
         let regions = ctl::region::scan(client, KeyRange::default()).await?;

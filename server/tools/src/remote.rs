@@ -79,8 +79,8 @@ impl EndpointOptions {
         }
     }
 
-    /// Prepares `error` for display by adding the endpoint. If `mistake` diagnoses a wrong endpoint or TLS setting, its
-    /// hint replaces the error.
+    /// Adds the endpoint to `error`, for display to the user. If the cause is a wrong port or a TLS mismatch, the error
+    /// is replaced by a hint that says so.
     pub async fn explain(&self, error: anyhow::Error) -> anyhow::Error {
         self.mistake(&error).await.map_or(error, anyhow::Error::msg).context(format!("asking {}", self.endpoint))
     }

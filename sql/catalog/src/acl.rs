@@ -108,7 +108,7 @@ impl AclItem {
 /// The combined privileges and grant options of a set of roles.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HeldPrivileges {
-    /// The privileges that the examined roles hold, taken together.
+    /// The privileges that at least one of the roles holds.
     pub privileges: Privileges,
     /// The privileges that at least one of the roles may grant to others (WITH GRANT OPTION).
     pub options: Privileges,
@@ -131,7 +131,7 @@ pub struct Acl {
 }
 
 impl Acl {
-    /// A list in which `grantor` has given each grantee its privileges.
+    /// Creates an ACL from (grantee, privileges) pairs, all granted by `grantor` without grant options.
     pub fn of(grantor: u32, granted: &[(u32, Privileges)]) -> Self {
         let mut acl = Acl::default();
         granted.iter().for_each(|&(grantee, privileges)| acl.add(AclItem { grantee, grantor, privileges, options: 0 }));

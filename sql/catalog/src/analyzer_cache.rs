@@ -16,17 +16,18 @@ use pg::AnalyzerCatalog;
 
 use crate::{Object, Sequence, Table, error::SqlResult};
 
-/// The capacity of the main cache. One entry takes about 100 KiB.
+/// The maximum number of analyser catalogs in the main cache. One takes about 100 KiB.
 const MAX_KEPT: NonZeroUsize = NonZeroUsize::new(1024).expect("not zero");
-/// The number of entries in the second cache, which holds the analyser catalogs that list every relation of a database.
-/// It is small, because such entries are large and go stale at every catalog change.
+/// The capacity of the separate cache for analyser catalogs that list every relation of a database. It is small,
+/// because such catalogs are large and go stale at every catalog change.
 const MAX_WIDE: NonZeroUsize = NonZeroUsize::new(32).expect("not zero");
 
 /// The cache key: all descriptors and options from which an `AnalyzerCatalog` is built. Descriptors are compared by
 /// pointer first, and by value only if the pointers differ.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Sources {
-    /// Each table, and whether its full definition is needed rather than only its columns.
+    /// The tables to include. The flag is true if the SQL analyser needs the full definition, false for only the
+    /// columns.
     pub tables: Vec<(Table, bool)>,
     /// The ids of the tables that are analysed as if they had no inheritance or partition parents.
     pub detached: Vec<u32>,
@@ -34,7 +35,7 @@ pub(super) struct Sources {
     pub sequences: Vec<Sequence>,
     pub system: BTreeSet<(&'static str, String)>,
     pub constraints: bool,
-    /// All tables and sequences of the catalog, if the statement has a `regclass` value that may refer to any of them.
+    /// All relations of the database. Set only if the statement may look up any relation by name, as `regclass` does.
     pub relations: Option<(Vec<Table>, Vec<Sequence>, Vec<Object>)>,
 }
 

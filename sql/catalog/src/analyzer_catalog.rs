@@ -31,8 +31,8 @@ use crate::{
     usage::tables_using,
 };
 
-/// Returns the kind of object that an SQL word such as `regtype` or `to_regtype` looks up at run time. A statement with
-/// such a word may need any object of that kind.
+/// For an SQL word that looks up objects at run time, returns the kind of those objects: `Type` for `to_regtype`, for
+/// example. A statement with such a word may need any object of that kind.
 fn spoken_kind(word: &str) -> Option<ObjectKind> {
     match word.strip_prefix("to_").unwrap_or(word) {
         "regtype" | "regclass" | "format_type" => Some(ObjectKind::Type),
@@ -49,8 +49,8 @@ fn spoken_kind(word: &str) -> Option<ObjectKind> {
 struct RequestedObjects<'a> {
     snapshot: &'a CatalogSnapshot,
     tables: BTreeMap<u32, &'a Table>,
-    /// The ids of the tables that the statement references directly. The analyser needs them in full, but needs only
-    /// the columns of their partitions and children.
+    /// The ids of the tables that the statement references directly. The SQL analyser needs their full definitions. For
+    /// their partitions and children, it needs only the columns.
     named: BTreeSet<u32>,
     objects: BTreeMap<u32, &'a Object>,
     sequences: BTreeSet<u32>,
@@ -63,8 +63,7 @@ struct RequestedObjects<'a> {
     writes: bool,
     /// Whether the statement may refer to any relation without naming it, for example through `regclass`.
     speaks: bool,
-    /// Whether the statement is DDL. If so, the analyser also needs the CHECK constraints and indexes that call
-    /// functions.
+    /// Whether the SQL analyser also needs the tables' CHECK constraints and indexes that call functions. True for DDL.
     constraints: bool,
     /// Whether the statement will be executed, and not only analysed. If so, the bodies of functions are needed too.
     runs: bool,
@@ -91,8 +90,8 @@ pub fn table_locks(sql: &str, snapshot: &CatalogSnapshot) -> Vec<(u32, Mode)> {
     views.map(|view| (view.id, Mode::AccessShare)).chain(tables.map(|id| (*id, mode))).collect()
 }
 
-/// Returns the SQL analyser's catalog for analysing `texts` and the bodies of the functions in `callers`. `callers` may
-/// come from an older catalog version.
+/// Returns the SQL analyser's catalog for the SQL `texts` and for the bodies of the functions in `callers`. The
+/// definitions come from `snapshot`, because `callers` may be from an older catalog version.
 pub fn for_routines(
     callers: &AnalyzerCatalog,
     texts: &[String],
@@ -100,15 +99,18 @@ pub fn for_routines(
 ) -> SqlResult<Arc<AnalyzerCatalog>> {
     let mut wanted = RequestedObjects { texts: texts.to_vec(), ..RequestedObjects::new("", snapshot) };
     callers.object_ids().into_iter().for_each(|id| wanted.by_id(id));
-    // Also add the tables that the calling functions (`callers`) know, because function arguments and a trigger's OLD
-    // and NEW may have their row types.
+    // Also add the tables of the catalog `callers`. A function argument, or a trigger's OLD and NEW, may have the row
+    // type of such a table.
     callers.tables().filter_map(|oid| snapshot.by_id(pg::oids::id_of(oid)?)).for_each(|table| wanted.one(table));
     wanted.follow();
     wanted.names()
 }
 
-/// Returns the names of the objects, other than tables, that the dynamic SQL `dynamic` needs, in a deterministic order.
-/// A caller appends them to another statement's text, so that the analyser loads these objects for it too.
+/// Returns the names of the objects, other than tables, that the dynamic SQL text `dynamic` needs. The order is
+/// deterministic.
+///
+/// The analyser's catalog holds only objects whose names occur in a statement's text. So the caller appends these names
+/// to a statement to get the objects loaded.
 pub fn needed_by(dynamic: &str, snapshot: &CatalogSnapshot) -> Vec<String> {
     let mut wanted = RequestedObjects::new(dynamic, snapshot);
     wanted.follow();
@@ -132,24 +134,25 @@ pub fn about(id: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatal
     group(vec![id], snapshot).map(|group| Arc::clone(&group.kept.names))
 }
 
-/// A batch of catalog objects or tables that are loaded into one catalog for the SQL analyser. Tables are loaded with
-/// their columns only.
+/// A batch of objects or tables that share one catalog for the SQL analyser. Of a table, that catalog holds only the
+/// columns.
 pub struct Group {
     /// The ids of the objects or tables in the group.
     pub ids: Vec<u32>,
-    /// The SQL analyser's catalog for this batch of objects: it contains them and everything that they depend on.
+    /// The SQL analyser's catalog that contains the group's objects and everything that they depend on.
     pub kept: Arc<CachedAnalyzerCatalog>,
 }
 
-/// The number of consecutive object ids that are loaded together into one catalog for the SQL analyser (a `Group`). It
-/// is small, because building such a catalog takes at least quadratic time.
+/// The number of consecutive object ids in one `Group`, a batch of objects that share an analyser catalog. It is small,
+/// because the time to build that catalog grows at least quadratically with the number of objects.
 const GROUP_IDS: u32 = 32;
 
-/// Splits ascending object or table ids into groups by id range, and builds the SQL analyser's catalog for each group.
-/// A new object then invalidates only one cached group. All operators are in one group, because they reference each
-/// other.
+/// Splits the ascending `ids` of objects or tables into groups by id range, and builds the SQL analyser's catalog for
+/// each group. These catalogs are cached, and creating an object invalidates only one of them. All operators are in one
+/// group, because they reference each other.
 ///
-/// Fails if an object cannot be built. Skipping the object would let pg_dump succeed with an incomplete dump.
+/// Fails if an object's definition cannot be analysed. Skipping that object would let pg_dump succeed with an
+/// incomplete dump.
 pub fn groups(ids: impl Iterator<Item = u32>, snapshot: &CatalogSnapshot) -> SqlResult<Vec<Group>> {
     let place = |id: u32| match snapshot.object(id) {
         Some(object) if object.kind == ObjectKind::Operator => 0,
@@ -190,7 +193,8 @@ fn group(ids: Vec<u32>, snapshot: &CatalogSnapshot) -> SqlResult<Group> {
     Ok(Group { ids, kept: wanted.kept()? })
 }
 
-/// Returns an analyser catalog with a table and the objects that depend on it or on its partitioned ancestors.
+/// Returns an analyser catalog that contains `table`, its descendants and its partitioned ancestors. It also contains
+/// the objects, such as views, that depend on those tables.
 pub fn around(table: &TableDescriptor, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
     let mut wanted = RequestedObjects::defining("", snapshot);
     snapshot.by_id(table.id).into_iter().for_each(|table| wanted.table(table));
@@ -198,8 +202,8 @@ pub fn around(table: &TableDescriptor, snapshot: &CatalogSnapshot) -> SqlResult<
     wanted.names()
 }
 
-/// Returns an analyser catalog with a table or sequence, its dependent objects, and the tables whose expressions
-/// reference it.
+/// Returns an analyser catalog that contains the table or sequence `id`. It also contains the objects that depend on
+/// `id`, and the tables whose expressions reference `id`.
 pub fn with_dependents(id: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
     let mut wanted = RequestedObjects::defining("", snapshot);
     wanted.named_by_alias(id);
@@ -209,7 +213,7 @@ pub fn with_dependents(id: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Ana
     wanted.names()
 }
 
-/// Returns the analyser catalog for a new expression of the table or domain `owner`.
+/// Returns the catalog in which to analyse `text`, a new expression (such as a check) of the table or domain `owner`.
 pub fn for_expression(text: &str, owner: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
     let mut wanted = RequestedObjects { runs: false, ..RequestedObjects::new(text, snapshot) };
     snapshot.by_id(owner).into_iter().for_each(|table| wanted.one(table));
@@ -223,8 +227,8 @@ pub fn with_users(ids: impl IntoIterator<Item = u32>, snapshot: &CatalogSnapshot
     closure(ids, |id| snapshot.users_of(id).map(|user| user.id))
 }
 
-/// Returns the analyser's catalog for a DDL statement that [needs only the objects that it
-/// names](pg::ParsedStatement::stands_alone), not the objects that depend on them.
+/// Returns the SQL analyser's catalog for a [self-contained](pg::ParsedStatement::stands_alone) DDL statement. The
+/// catalog has the objects that the statement names, but not their dependents.
 pub fn for_definition(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
     // In a COMMENT statement, the quoted comment text references no objects, so do not search it for names.
     let text = sql.split_once('\'').filter(|(head, _)| is_comment(sql) && head.matches('"').count() % 2 == 0);
@@ -248,7 +252,7 @@ pub fn for_change(statement: &pg::ParsedStatement, snapshot: &CatalogSnapshot) -
     wanted.names()
 }
 
-/// Returns true if `text`, split into `words`, contains `name`. A quoted name need not be a single word.
+/// Returns true if the SQL `text` contains `name`, either as one of the text's `words` or in double quotes.
 fn has_name(text: &str, words: &BTreeSet<String>, name: &str) -> bool {
     words.contains(name) || text.contains(&format!("\"{}\"", name.replace('"', "\"\"")))
 }
@@ -275,7 +279,8 @@ fn closure<I: Iterator<Item = u32>>(first: impl IntoIterator<Item = u32>, step: 
     reached
 }
 
-/// Returns an analyser catalog with a table and all that its expressions, such as defaults and checks, reference.
+/// Returns an analyser catalog that contains `table` and the objects that its defaults, checks and other expressions
+/// reference.
 pub fn of_table(table: &TableDescriptor, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
     let mut wanted = RequestedObjects { runs: false, ..RequestedObjects::new("", snapshot) };
     snapshot.by_id(table.id).into_iter().for_each(|table| wanted.table(table));
@@ -313,7 +318,7 @@ impl<'a> RequestedObjects<'a> {
         }
     }
 
-    /// Adds the objects that depend on the tables collected so far to the objects that the analyser needs.
+    /// Collects the objects, such as views, that depend on any table collected so far.
     fn users(&mut self) {
         let users = self.tables.keys().flat_map(|id| self.snapshot.users_of(*id));
         Vec::from_iter(users).into_iter().for_each(|object| self.object(object));
@@ -428,7 +433,7 @@ impl<'a> RequestedObjects<'a> {
         {
             snapshot.tables().for_each(|table| self.table(table));
         }
-        // Many tables may have a trigger with the same name. Take only the triggers of the tables that the text names.
+        // Triggers on different tables may share a name. Collect a trigger only if the text also names its table.
         let is_near = |object: &Object| {
             object.rule_of.and_then(|id| snapshot.by_id(id)).is_none_or(|table| is_named(&table.name))
         };
@@ -442,7 +447,7 @@ impl<'a> RequestedObjects<'a> {
         spoken.for_each(|object| self.object(object));
     }
 
-    /// Adds the triggers and rules of the tables and views collected so far to the objects that the analyser needs.
+    /// Collects the triggers and rules of all tables and views collected so far.
     fn triggers(&mut self) {
         let snapshot = self.snapshot;
         let views = self.objects.values().filter(|object| object.kind == ObjectKind::View).map(|view| view.id);
@@ -520,7 +525,8 @@ impl<'a> RequestedObjects<'a> {
                 view.columns().iter().map(|(name, pg_type)| (*name, pg_type.oid())).collect();
             making.names.add_view(schema, name, &columns)?;
         }
-        // Add types before tables: adding an object between two tables makes the builder copy the analyser catalog.
+        // Add the types before the tables, because adding an object between two tables makes the builder copy the whole
+        // analyser catalog.
         let is_plain_type = |object: &&&Object| object.kind == ObjectKind::Type && object.tables.is_empty();
         self.objects.values().filter(is_plain_type).try_for_each(|object| making.object(object))?;
         self.tables.values().try_for_each(|table| making.table(table))?;
@@ -579,8 +585,8 @@ impl AnalyzerCatalogBuilder<'_> {
             true => add(&mut self.names, table, self.wanted.snapshot)?,
             false => add_rows(&mut self.names, table)?,
         }
-        // Add the table's CHECK constraints and indexes only for DDL, and only if they may call a user-defined
-        // function.
+        // Only DDL needs the table's CHECK constraints and indexes, and only if the table's expressions reference a
+        // user-defined object.
         if self.wanted.constraints && !table.family.callable.is_empty() {
             for check in &table.checks {
                 self.names.add_constraint(
@@ -652,8 +658,8 @@ pub fn tree(snapshot: &CatalogSnapshot, table: u32, apart: Option<u32>) -> SqlRe
     Ok(names)
 }
 
-/// Records in the analyser catalog `names` which columns of a table have the collation "C" or "POSIX". No other
-/// collation is stored.
+/// Marks the columns of `table` that have the collation "C" or "POSIX" in the analyser catalog `names`. FlareDB records
+/// no other explicit collation.
 pub fn add_collations(names: &mut AnalyzerCatalog, table: &TableDescriptor) {
     for (at, (_, column)) in table.visible().enumerate() {
         if table.annotation(crate::descriptor::annotation::AnnotationKind::Collation, column.id).is_some() {

@@ -17,8 +17,8 @@ use crate::{
 };
 
 impl ColumnDescriptor {
-    /// Returns how the column's default or generation expression must be analysed (its `TextKind`): with an assignment
-    /// cast to the column's type.
+    /// Returns the `TextKind` for this column's default or generation expression. It tells the SQL analyser to cast the
+    /// expression to the column's type, as in an assignment.
     pub fn assignment(&self) -> TextKind {
         TextKind::Assignment(self.column_type.pg_type.oid(), self.column_type.type_mod)
     }
@@ -56,8 +56,8 @@ impl TableDescriptor {
 }
 
 impl ObjectDescriptor {
-    /// Returns true if the names in this object's statements are pinned to the objects that they resolve to (bound).
-    /// False for an extension's objects: their names are always resolved in the extension's schema.
+    /// Returns true if this object's SQL can be bound, that is, rewritten so that its names do not depend on the search
+    /// path. False for an extension's objects, whose names are always resolved in the extension's schema.
     pub fn is_bindable(&self) -> bool {
         use ObjectKind::{Condition, Function, Operator, Query, Rule, Trigger, Type, View};
         self.extension.is_none()
@@ -70,9 +70,11 @@ impl ObjectDescriptor {
         if self.is_bound { &[] } else { &self.path }
     }
 
-    /// Rewrites the object's statements, and the additional statement `further`, so that their names no longer depend
-    /// on the search path. Names are resolved in the catalog `names[0]`, and spelled as in the catalog `names[1]`. For
-    /// a rename, these are the catalogs before and after it.
+    /// Rewrites the object's statements so that their names no longer depend on the search path. `further` is an
+    /// optional extra statement to rewrite with them.
+    ///
+    /// Names are looked up in the catalog `names[0]`, and written as they are spelled in `names[1]`. For a rename,
+    /// these are the catalogs before and after it.
     pub fn bind(
         &self,
         further: Option<(&str, &SessionSnapshot)>,
@@ -81,8 +83,8 @@ impl ObjectDescriptor {
         self.bind_with(RenameMode::References, further, names)
     }
 
-    /// Pins the names in the object's statements, like [`Self::bind`]. After a rename, `mode` selects whether a query
-    /// uses the new names, or keeps the old ones as aliases.
+    /// Like [`Self::bind`], with a choice of how a query reflects a rename. `mode` selects whether the query just uses
+    /// the new names, or also keeps the old ones as aliases.
     pub fn bind_with(
         &self,
         mode: RenameMode,
@@ -103,8 +105,9 @@ impl ObjectDescriptor {
 }
 
 impl CatalogSnapshot {
-    /// Pins the names in a new expression of `table` to specific objects, so that it no longer depends on session
-    /// settings. The table need not be in the catalog yet. Fails if the expression cannot be analysed.
+    /// Rewrites a new expression of `table`, such as a default, so that its meaning no longer depends on the search
+    /// path or other session settings. The table need not be in the catalog yet. Fails if the expression cannot be
+    /// analysed.
     pub fn bind(&self, table: &TableDescriptor, text: (TextKind, &str), facts: &SessionSnapshot) -> SqlResult<String> {
         let (mut catalog, mut bare) = (self.clone(), table.without_expressions());
         bare.family = self.by_id(table.id).map(|known| known.family.clone()).unwrap_or_default();
@@ -135,15 +138,15 @@ impl CatalogSnapshot {
         })
     }
 
-    /// Returns true if some definitions were stored by an older FlareDB version with unresolved (unbound) names, which
-    /// [`Self::upgrade`] has to bind.
+    /// Returns true if some definitions from an older FlareDB version still depend on the search path, so that
+    /// [`Self::upgrade`] has to rewrite them.
     pub fn has_unbound(&self) -> bool {
         self.tables().any(|table| table.family.is_unbound)
             || self.objects().any(|own| !own.is_bound && own.is_bindable())
     }
 
-    /// Returns the catalog changes that upgrade the definitions stored by older FlareDB versions, whose names still
-    /// depend on the search path. Each name is pinned to the object that the older version would have resolved it to.
+    /// Returns the catalog changes that upgrade definitions stored by older FlareDB versions. The names in those
+    /// definitions depend on the search path. Each is rewritten to refer permanently to the object that it resolves to.
     ///
     /// `now` supplies the time for `'now'`. A definition that cannot be analysed is logged and left unchanged.
     pub fn upgrade(&self, now: &SessionSnapshot) -> CatalogChanges {
@@ -181,9 +184,9 @@ impl CatalogSnapshot {
         changes
     }
 
-    /// Upgrades a table that an older FlareDB version stored, by pinning the names in its expressions to specific
-    /// objects. It first searches `public` and the table's schema, and adds one schema at a time until an expression
-    /// can be analysed.
+    /// Rewrites the expressions of a table from an older FlareDB version, so that their names no longer depend on the
+    /// search path. Names are first looked up in `public` and the table's schema. If that fails, the other schemas are
+    /// added to the search one at a time.
     fn upgraded_table(&self, old: &TableDescriptor, now: &SessionSnapshot) -> TableDescriptor {
         let others = self.of_kind(ObjectKind::Schema).map(|schema| schema.name.clone());
         let schemas = Vec::from_iter([PUBLIC_SCHEMA.to_owned(), old.schema.clone()].into_iter().chain(others));
@@ -201,9 +204,8 @@ impl CatalogSnapshot {
         table
     }
 
-    /// Upgrades one object that an older FlareDB version stored: returns the catalog change that pins the names in its
-    /// definition to specific objects. Each change is validated separately, so one bad object cannot fail the whole
-    /// upgrade.
+    /// Returns the catalog change that upgrades one object from an older FlareDB version, so that the names in its
+    /// definition no longer depend on the search path. Fails if the rewritten definition does not pass validation.
     fn upgraded_object(&self, old: &ObjectDescriptor, now: &SessionSnapshot) -> SqlResult<CatalogChanges> {
         let (names, facts) =
             (analyzer_catalog::about(old.id, self)?, SessionSnapshot { schemas: old.path.clone(), ..now.clone() });

@@ -47,10 +47,10 @@ pub struct CatalogChanges {
     pub base_roles: Option<Arc<Roles>>,
     /// Changes of owners, ACLs and policies.
     pub protections: BTreeMap<ProtectionKey, ProtectionChange>,
-    /// The ids of sequence counters that are no longer used.
+    /// The ids (`value_id`) under which sequences stored their current values, and which the commit deletes.
     pub ended_values: Vec<u32>,
-    /// The ids of the [objects that share a name](CatalogSnapshot::namesakes) with a new object, such as function
-    /// overloads, and that the transaction has already seen. At commit they do not count as name conflicts.
+    /// The ids of the objects that are allowed to [share a name](CatalogSnapshot::namesakes) with a new object, such as
+    /// existing overloads of a function. Any other object of that name makes the commit fail.
     pub namesakes: BTreeSet<u32>,
     /// Versions of the table descriptors and object descriptors that the changes started from, by id.
     pub expected: BTreeMap<u32, u64>,
@@ -61,7 +61,8 @@ fn conflict(what: &str) -> SqlError {
 }
 
 impl CatalogChanges {
-    /// Returns the stored formats used by these changes that require a minimum cluster version.
+    /// Returns the version-gated features that these changes use, such as hash-sharded indexes. Each requires a minimum
+    /// cluster version.
     pub fn gated_features(&self) -> Vec<proto::version::Feature> {
         use proto::version::Feature;
         let is_sharded =
@@ -93,8 +94,8 @@ impl CatalogChanges {
             .chain(self.protections.iter().map(|(key, change)| Record::Protection(*key, change.after.clone())))
     }
 
-    /// Merges this transaction's role changes with those committed in the meantime. On a conflict, this transaction's
-    /// changes stay unmerged, and its commit fails later.
+    /// Merges this transaction's role changes with those that other transactions have committed in `newest`. If they
+    /// conflict, does nothing; the transaction's commit then fails.
     pub fn rebase_roles(&mut self, newest: &CatalogSnapshot) {
         if let (Some(base), Some(ours)) = (&self.base_roles, &self.roles)
             && base.version < newest.roles().version
@@ -111,8 +112,8 @@ impl CatalogChanges {
         catalog
     }
 
-    /// Checks the changes against the newest catalog. Fails with 40001 if another transaction has changed an object
-    /// that they depend on, and with 42P07 if a relation name has been taken.
+    /// Checks that these changes can be applied to the `newest` catalog. Fails with 40001 if another transaction has
+    /// changed an object that they depend on, and with 42P07 if a relation name has been taken.
     pub(super) fn check(&self, newest: &CatalogSnapshot) -> SqlResult<()> {
         self.check_versions(newest)?;
         let merged = self.applied_to(newest);

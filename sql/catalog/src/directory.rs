@@ -16,15 +16,15 @@ use crate::{ObjectDescriptor, TableDescriptor, shared_map::SharedMap};
 pub(super) enum DirectoryKey {
     Word(u64),
     Kind(u8),
-    /// The index key for finding the descriptors that depend on the table, sequence or object with this id.
+    /// Looks up the descriptors that depend on the table, sequence or object with this id.
     MadeOf(u32),
-    /// The index key for finding the table that has the index or constraint with this id.
+    /// Looks up the table that owns the index or constraint with this id.
     Member(u32),
 }
 
 impl DirectoryKey {
-    /// Returns the lookup key for an object name: the hash of the name's first word. The name of a SQL operator, such
-    /// as `+`, has no word, so the empty string is hashed.
+    /// Returns the lookup key for an object name: the hash of the name's first word. Operator names such as `+` contain
+    /// no word, so they all get the hash of the empty string.
     pub(super) fn name(name: &str) -> Self {
         let mut hasher = DefaultHasher::new();
         hasher.write(name.split(|letter| !is_word_letter(letter)).next().unwrap_or_default().as_bytes());

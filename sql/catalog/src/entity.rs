@@ -134,7 +134,7 @@ impl CatalogSnapshot {
         })
     }
 
-    /// Returns the addresses of a user-defined securable object.
+    /// Returns the addresses (class and oid, as in `pg_depend`) of a user-defined object that has an owner.
     pub fn addresses_of(&self, object: &Securable) -> SqlResult<Vec<Address>> {
         match (object.class, self.table_with(object.oid), object_of(object.oid)) {
             (Class::Schema, ..) => Ok(vec![Address::new(PG_NAMESPACE, object.oid)]),

@@ -212,7 +212,7 @@ pub fn sqlstate(code: &str) -> SqlState {
     SqlState(kept)
 }
 
-/// How serious a report is.
+/// The severity of an error or notice that is sent to the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Severity {
     /// The statement failed.
@@ -366,8 +366,8 @@ impl SqlError {
     pub fn unsupported(feature: impl fmt::Display) -> Self {
         Self::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{feature} is not supported yet"))
     }
-    /// Rewords a "syntax error at end of input" to point at the semicolon, as PostgreSQL would. For a statement `text`
-    /// whose terminating semicolon was cut off before parsing.
+    /// Turns "syntax error at end of input" into a syntax error at the semicolon, as PostgreSQL reports it. Use it if a
+    /// terminating semicolon was removed from the statement `text` before parsing.
     pub fn before_semicolon(mut self, text: &str) -> Self {
         if self.message == "syntax error at end of input" {
             self.0.message = "syntax error at or near \";\"".to_owned();

@@ -30,10 +30,10 @@ pub struct KeyClauses {
     pub nulls_first: bool,
 }
 
-/// The clauses of an expression, partial or non-btree index that are stored only in its CREATE INDEX text.
+/// The clauses of an `ExpressionIndex` that have no field in its descriptor, and are parsed from its CREATE INDEX text.
 #[derive(Clone, Debug, Default)]
 pub struct IndexClauses {
-    /// The clauses of each key.
+    /// The operator class and sort order of each index key.
     pub keys: Vec<KeyClauses>,
     /// The names of the columns of INCLUDE.
     pub included: Vec<String>,

@@ -45,8 +45,8 @@ pub struct SchemaFence {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The tables that the transaction uses and their lock modes, in order of first use. Omits uses that an earlier
-    /// mode already covers.
+    /// The tables that the transaction uses, with their lock modes, in order of first use. A table is listed again only
+    /// for a mode that its earlier modes do not imply.
     uses: Vec<(u32, Mode)>,
     /// The table lock that the transaction is waiting for.
     wanted: Option<(u32, Mode)>,
@@ -63,8 +63,8 @@ pub enum FenceOutcome {
     Yes,
     /// The catalog has changed, so the statement must be replanned.
     Stale,
-    /// Another session holds a conflicting lock on this table, so none of the statement's tables was registered as in
-    /// use.
+    /// The statement must wait for another session's lock. Holds the table's id and the lock mode that the statement
+    /// needs. None of the statement's new locks was recorded.
     Blocked(u32, Mode),
 }
 
@@ -75,16 +75,17 @@ impl State {
 }
 
 impl SchemaFence {
-    /// Creates a new session's record of the tables that its transactions use. `barriers` holds the table locks that
-    /// this node knows, and is shared by all its sessions.
+    /// Creates the fence of a new session. `barriers` is this node's copy of the cluster's strong table locks, which
+    /// all its sessions share.
     pub fn new(session: SessionId, barriers: Arc<Barriers>) -> Self {
         let (state, doomed, transaction) = (Mutex::default(), AtomicBool::default(), AtomicU64::default());
         SchemaFence { session, barriers, state, doomed, transaction, ended: Notify::new() }
     }
-    /// Records that the transaction uses `tables`, in a statement planned against catalog version `planned`.
+    /// Records that a statement of the transaction uses `tables` in the given lock modes, and returns whether it may
+    /// run.
     ///
-    /// `current` returns the current catalog version; it is called with this struct's mutex held. `past` is true for a
-    /// read of a past timestamp, which ignores table locks.
+    /// `planned` is the catalog version of the statement's plan. `current` returns the newest catalog version, and is
+    /// called with the fence's mutex held. `past` is true for a historical read, which ignores table locks.
     pub fn enter(
         &self,
         tables: &[(u32, Mode)],
@@ -104,8 +105,8 @@ impl SchemaFence {
             let stopped =
                 new.iter().find(|(table, mode)| self.barriers.stop(*table, *mode, state.held(*table), self.session));
             if let Some((table, mode)) = stopped {
-                // This statement's tables were briefly registered as in use, and are withdrawn again. Wake any session
-                // that has begun to wait for them.
+                // The statement's new table locks were just withdrawn. Wake the tasks that wait for this node's tables
+                // to become unused, so that they check again.
                 self.barriers.use_less();
                 return FenceOutcome::Blocked(*table, *mode);
             }
@@ -129,8 +130,8 @@ impl SchemaFence {
     pub fn begins(&self, transaction: u64) {
         self.transaction.store(transaction, Ordering::Relaxed);
     }
-    /// Returns the number of table locks registered so far. A savepoint stores it, and passes it to
-    /// [`SchemaFence::end_since`] on rollback.
+    /// Returns the number of table locks that the transaction has recorded so far. A savepoint stores this number, and
+    /// ROLLBACK TO passes it to [`SchemaFence::end_since`].
     pub fn place(&self) -> usize {
         self.state.lock().uses.len()
     }
@@ -172,9 +173,10 @@ impl SchemaFence {
         drop(state);
         self.barriers.use_less();
     }
-    /// Forces the transaction to abort if a schema change in `changed` invalidates its use of a table. Tables that it
-    /// has locked in SHARE UPDATE EXCLUSIVE mode or above are exempt. If the transaction is already committing, returns
-    /// `true` instead, and the caller must wait for the commit.
+    /// Forces the transaction to abort if a schema change in `changed` breaks a table that it uses. Ignores tables on
+    /// which it holds SHARE UPDATE EXCLUSIVE or a stronger lock.
+    ///
+    /// Returns true if the transaction is affected but is already committing. The caller must then wait for the commit.
     pub fn doom(&self, changed: &[(u32, Change)]) -> bool {
         let state = self.state.lock();
         let is_broken = |(id, change): &(u32, Change)| {
@@ -189,9 +191,9 @@ impl SchemaFence {
         }
         state.committing
     }
-    /// Handles the expiry of the node's catalog lease at `end`, after which other sessions may have changed tables. If
-    /// the transaction uses tables, it is forced to abort. If it is already committing, its commit timestamp must
-    /// instead stay below `end`, even after a new lease is granted.
+    /// Handles the expiry of the node's catalog lease at timestamp `end`, after which other nodes may have altered any
+    /// table. A running transaction that uses a table is forced to abort. A transaction that is already committing gets
+    /// `end` as the upper bound of its commit timestamp.
     pub fn lapse(&self, end: Timestamp) {
         let mut state = self.state.lock();
         if state.committing {
@@ -205,8 +207,7 @@ impl SchemaFence {
     pub fn bound(&self, end: Timestamp) -> Timestamp {
         self.state.lock().bound.unwrap_or(end)
     }
-    /// Returns this transaction's lock on `table` if it conflicts with the `modes` that another session, `session`,
-    /// requests.
+    /// Returns this transaction's lock on `table` if it blocks the request of `session` for the lock `modes`.
     pub fn against(&self, table: u32, modes: Modes, session: SessionId) -> Option<TableUse> {
         if session == self.session {
             return None;

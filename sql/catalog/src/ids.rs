@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 
 use crate::{error::SqlResult, store};
 
-/// Limits how many ids a SQL node reserves in advance: the number of ids that it has just used in succession, divided
-/// by this constant. That way few reserved ids go unused.
+/// A SQL node reserves one id in advance for every `AHEAD_DIVISOR` ids that it has just used in a row. That keeps the
+/// share of wasted ids small.
 const AHEAD_DIVISOR: u32 = 8;
 const MAX_AHEAD: u32 = 256;
 
@@ -22,7 +22,7 @@ pub struct IdAllocator(Mutex<ReservedIds>);
 #[derive(Default)]
 struct ReservedIds {
     left: Range<u32>,
-    /// The number of ids that this SQL node has used since another node last allocated any.
+    /// The number of ids that this SQL node has used in a row, with no other node allocating ids in between.
     used: u32,
 }
 

@@ -24,8 +24,8 @@ fn descriptor_id(oid: u32) -> Option<u32> {
 }
 
 impl CatalogSnapshot {
-    /// Returns whether a statement that was analysed against `earlier` must be analysed again. `used` holds the oids of
-    /// its relations and functions.
+    /// Returns true if a statement that was analysed against the catalog `earlier` must be analysed again for this
+    /// catalog. `used` holds the oids of the relations and functions that the statement uses.
     pub fn invalidates(&self, earlier: &CatalogSnapshot, used: &BTreeSet<u32>) -> bool {
         let differ = |kind| !self.of_kind(kind).eq(earlier.of_kind(kind));
         !self.searched().has_same_path(earlier.searched())
@@ -33,8 +33,9 @@ impl CatalogSnapshot {
             || used.iter().any(|oid| self.has_changed(earlier, *oid))
     }
 
-    /// Like `invalidates`, but a relation or function counts as changed only if its name, columns, indexes or number of
-    /// checks differ. So renaming an enum label does not count, although it rewrites tables and definition texts.
+    /// Like `invalidates`, but ignores the side effects of renaming an enum label, which rewrites tables and stored
+    /// definitions. A relation or function counts as changed only if its name, columns, indexes or number of checks
+    /// differ.
     pub fn invalidates_beside_labels(&self, earlier: &CatalogSnapshot, mut used: BTreeSet<u32>) -> bool {
         used.retain(|oid| {
             let [before, now] = [earlier, self].map(|catalog| {
@@ -70,9 +71,9 @@ impl CatalogSnapshot {
         before != now
     }
 
-    /// Returns a copy of this catalog without the objects that could shadow a relation or function in `used`, or `None`
-    /// if there are none. Such an object has the same name, and has appeared on the search path since the catalog
-    /// `earlier`.
+    /// Returns a copy of this catalog in which no new object shadows the relations and functions in `used`. The copy
+    /// omits the objects of the same names that have appeared on the search path since the catalog `earlier`. Returns
+    /// `None` if there are no such objects.
     pub fn without_later_namesakes(&self, earlier: &CatalogSnapshot, used: &BTreeSet<u32>) -> Option<CatalogSnapshot> {
         let mut without = None;
         for (_, name, is_function) in used.iter().filter_map(|oid| self.name_of_id(descriptor_id(*oid)?)) {

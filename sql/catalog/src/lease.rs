@@ -36,8 +36,8 @@ use crate::{
 /// How long PD may delay its answer to a catalog lease renewal while it waits for a new catalog version (long polling).
 /// Must be well below the lease duration.
 const RENEW_WAIT: Duration = Duration::from_secs(1);
-/// The longest time for which this node treats a catalog lease as valid. It is the 8 s that the placement driver (PD)
-/// grants, plus the time by which PD may delay its answer to a renewal.
+/// The longest time for which this node treats a catalog lease as valid, counted from its request. The placement driver
+/// (PD) grants 8 s, but may wait up to `RENEW_WAIT` before it does so.
 const LONGEST: Duration = Duration::from_secs(8).saturating_add(RENEW_WAIT);
 /// The pause after a failed renewal, for example during the election of PD's leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -61,16 +61,15 @@ struct ExpiredLeases {
     end: Timestamp,
 }
 
-/// A timestamp from the placement driver (PD), and the local time just before it was requested. With this pair, the end
-/// of a lease is converted to local time in a way that never extends the lease.
+/// A timestamp from the placement driver (PD), paired with the local time just before it was requested. The pair
+/// converts a lease's end from PD's clock to the local clock, erring on the early side.
 #[derive(Clone, Copy)]
 struct PdTime {
     asked: kv::Instant,
     now: Timestamp,
 }
 
-/// The maximum age of a PD timestamp ([`PdTime`]) that a lease renewal reuses instead of requesting a new one. Reusing
-/// it shortens the lease by its age.
+/// The maximum age of a PD timestamp ([`PdTime`]) that a lease renewal may reuse to save a request to PD.
 const RECENT: Duration = Duration::from_millis(50);
 
 /// One version of the catalog, both for the whole cluster and split by database.
@@ -82,8 +81,8 @@ struct Catalogs {
 }
 
 impl Catalogs {
-    /// Applies `update` to the per-database catalogs, and returns them together with `all`, the cluster-wide catalog,
-    /// which already includes the update.
+    /// Builds the next version of the catalogs. `all` is the new cluster-wide catalog. The per-database catalogs are
+    /// brought up to date by applying `update`.
     fn next(&self, all: CatalogSnapshot, update: &Update) -> Self {
         let own = |database: u32| {
             let own = match self.apart.get(&database).filter(|_| !update.is_whole) {
@@ -135,8 +134,8 @@ impl LeasedCatalog {
             lapsed: Mutex::default(),
             plant,
         };
-        // Register with the placement driver (PD) before loading the catalog, so that no catalog change is missed.
-        // Version 0 means that nothing is loaded yet.
+        // Take the first lease before loading the catalog. That registers this node with the placement driver (PD), so
+        // that it misses no catalog change. Version 0 tells PD that the node has no catalog yet.
         let acknowledged = catalog.renew(0, Duration::ZERO, None).await?.published_version;
         catalog.read_locks().await?;
         tracing::info!(gateway, acknowledged, version = catalog.current().version, "catalog loaded");
@@ -150,7 +149,7 @@ impl LeasedCatalog {
         current.apart.get(&database).cloned().unwrap_or_else(|| Arc::new(current.all.of_database(database)))
     }
 
-    /// The newest catalog this gateway knows, of all databases.
+    /// Returns this node's newest copy of the cluster-wide catalog, which covers all databases.
     pub fn current(&self) -> Arc<CatalogSnapshot> {
         Arc::clone(&self.current.load().all)
     }
@@ -158,12 +157,12 @@ impl LeasedCatalog {
     pub fn current_version(&self) -> u64 {
         self.current.load().all.version
     }
-    /// Returns the upper bound for the commit timestamp of the transaction that `fence` tracks. It is the end of this
-    /// node's catalog lease. Renewing the lease raises the bound, unless the lease expired first.
+    /// Returns the upper bound for the commit timestamp of the transaction that `fence` tracks: the end of this node's
+    /// catalog lease. The bound moves forward whenever the lease is renewed in time.
     pub fn bound(self: &Arc<Self>, fence: &Arc<SchemaFence>) -> CommitBound {
         let (catalog, fence) = (Arc::clone(self), Arc::clone(fence));
-        // Read the lease first, and the session's `SchemaFence` second. After an expiry, the old lease's end is
-        // recorded in each fence before the new lease is stored, so this order cannot miss an expiry.
+        // Read the lease before the fence. When a lease expires, its end is stored in the fences before the next lease
+        // is installed. So if this sees the next lease, it also sees the old lease's end in the fence.
         CommitBound::new(move || {
             let end = catalog.lease.load().end;
             fence.bound(end)
@@ -182,20 +181,19 @@ impl LeasedCatalog {
     pub fn barriers(&self) -> &Arc<Barriers> {
         &self.barriers
     }
-    /// Returns the table locks that this gateway's sessions hold or are waiting for.
+    /// Returns the table locks that this node's sessions hold or are waiting for.
     pub fn uses(&self) -> Vec<TableUse> {
         self.all_fences().iter().flat_map(|fence| fence.uses()).collect()
     }
     /// Handles another session's request for a strong lock (SHARE UPDATE EXCLUSIVE or above) on `table`. Blocks new
-    /// conflicting uses of the table on this node, and waits up to `wait` for existing ones to end. Returns those that
-    /// remain.
+    /// conflicting locks on this node, and waits up to `wait` for the existing ones to be released. Returns the
+    /// conflicting locks that are still held.
     pub async fn called_back(&self, table: u32, holder: Holder, wait: Duration) -> Vec<TableUse> {
         self.barriers.set(table, holder);
         if self.plant.has(Planted::AcknowledgeInUse) {
             return Vec::new();
         }
-        // Sessions that are created after this point need not be checked for conflicts: the table lock that was
-        // recorded above already blocks them.
+        // Check only the sessions that exist now. Any later session is blocked by the table lock recorded above.
         let fences = self.all_fences();
         let against = || {
             let stands = fences.iter().filter_map(|fence| fence.against(table, holder.modes, holder.session));
@@ -208,8 +206,8 @@ impl LeasedCatalog {
     fn all_fences(&self) -> Vec<Arc<SchemaFence>> {
         self.fences.lock().iter().filter_map(std::sync::Weak::upgrade).collect()
     }
-    /// Loads the current table locks, and only then the catalog. A schema change releases its locks on commit, so this
-    /// order guarantees that the node sees either the lock or the changed catalog.
+    /// Loads the current table locks, and then the catalog. In this order the node cannot miss a concurrent schema
+    /// change: it sees either the change's table lock or, if the change has committed, the new catalog.
     async fn read_locks(&self) -> SqlResult<()> {
         self.barriers.merge(table_locks::read_all(&self.client).await?);
         self.refresh().await.map(drop)
@@ -256,7 +254,8 @@ impl LeasedCatalog {
             }
         }
     }
-    /// Fails with 40001 if the catalog lease has expired. Called after a read, which may then have used a stale schema.
+    /// Fails with 40001 if the catalog lease has expired. Call it after a read: without a lease, the read may have used
+    /// an outdated schema.
     pub fn check(&self) -> SqlResult<()> {
         if self.holds() { Ok(()) } else { Err(SqlError::serialization("The gateway's catalog lease ran out.")) }
     }
@@ -292,8 +291,8 @@ impl LeasedCatalog {
         }
     }
 
-    /// Renews the catalog lease, and loads a new catalog version if one was published. In that case, returns the PD
-    /// timestamp that came with the version; the next renewal can reuse it as `time`.
+    /// Renews the catalog lease, and loads a new catalog version if one was published. After such a load, returns a
+    /// recent PD timestamp, which the next call can take as `time` to save a request to PD.
     async fn follow(&self, time: Option<PdTime>) -> SqlResult<Option<PdTime>> {
         let (acknowledged, asked) = (self.current_version(), self.clock.now());
         let lease = self.renew(acknowledged, RENEW_WAIT, time).await?;

@@ -21,7 +21,8 @@ impl CatalogSnapshot {
     pub fn visible_descendants(&self, table: u32) -> Vec<&Table> {
         self.descendants_where(table, |child| !self.omits_partition(child.id) && !self.is_other_temporary(child))
     }
-    /// Returns `table` and the partitions that foreign key checks search, which excludes those with a pending detach.
+    /// Returns the tables in which a foreign key to `table` looks for its parent row: `table` and its partitions,
+    /// except those that are being detached.
     pub fn referenced_partitions(&self, table: u32) -> Vec<&Table> {
         self.descendants_where(table, |child| child.family.partition.is_some() && !self.is_detach_pending(child.id))
     }
@@ -29,8 +30,8 @@ impl CatalogSnapshot {
     pub fn is_detach_pending(&self, partition: u32) -> bool {
         self.partitioned(partition).is_some_and(|parent| parent.family.detach_pending == Some(partition))
     }
-    /// Returns true if this session's scans skip the partition, because DETACH PARTITION CONCURRENTLY has begun on it
-    /// and the session's snapshot is not older than that.
+    /// Returns true if this session's scans skip the partition because DETACH PARTITION CONCURRENTLY is detaching it. A
+    /// transaction whose snapshot predates the detach still scans it.
     pub fn omits_partition(&self, partition: u32) -> bool {
         self.is_detach_pending(partition) && !self.searched().snapshot_partitions.contains(&partition)
     }
@@ -51,7 +52,7 @@ impl CatalogSnapshot {
     pub fn is_other_temporary(&self, table: &TableDescriptor) -> bool {
         table.is_temporary() && *table.schema != *self.searched().temporary
     }
-    /// Returns the parent table and its foreign key from which a partition's foreign key `key` is inherited.
+    /// If the partition `table` inherits its foreign key `key`, returns the parent table and the parent's matching key.
     pub fn inherited_key(
         &self,
         table: &TableDescriptor,
@@ -60,9 +61,8 @@ impl CatalogSnapshot {
         let parent = self.partitioned(table.id)?;
         Some((parent, parent.foreign_keys.iter().find(|other| key.is_like((table, parent), other))?))
     }
-    /// Returns `table` and the tables that modifying its rows may reach through foreign keys, with their lock modes.
-    /// Direct and indirect referencing tables may be written (ROW EXCLUSIVE). Referenced tables only have rows locked
-    /// (ROW SHARE).
+    /// Returns the table locks needed to modify rows of `table`. The table itself and all tables that reference it,
+    /// directly or indirectly, get ROW EXCLUSIVE. The tables that any of these reference get ROW SHARE.
     pub fn reached_from(&self, table: u32) -> Vec<(u32, Mode)> {
         let (mut reached, mut written) = (vec![table], vec![table]);
         let mut at = 0;
@@ -154,8 +154,8 @@ impl CatalogSnapshot {
         Ok(ForeignKeyDescriptor { referenced, index, ..key.clone() })
     }
 
-    /// Returns the tables that store the rows which a foreign key references: the referenced table, or its leaf
-    /// partitions. Each comes with the foreign key [mapped](Self::key_within) to that table's columns and index.
+    /// Returns the tables that store a foreign key's parent rows: the referenced table, or its leaf partitions. Each is
+    /// paired with a copy of the foreign key that is [mapped](Self::key_within) to that table's columns and index.
     pub fn holders(&self, key: &ForeignKeyDescriptor) -> SqlResult<Vec<(&Table, ForeignKeyDescriptor)>> {
         let holders =
             self.referenced_partitions(key.parent).into_iter().filter(|table| table.family.partitioned_by.is_none());

@@ -38,7 +38,7 @@ pub struct ObjectDescriptor {
     pub is_bound: bool,
     /// The ids of the tables that the object depends on.
     pub tables: Vec<u32>,
-    /// The ids of the objects that the object depends on.
+    /// The ids of the other objects, such as types, functions and views, that this object depends on.
     pub objects: Vec<u32>,
     /// The names of objects created along with this one, such as a range's multirange or an operator's commutator.
     pub others: Vec<String>,
@@ -83,7 +83,7 @@ impl ObjectDescriptor {
     /// Returns the next version of the descriptor, with new statements.
     pub fn remade(&self, now: pg::Object, statements: Vec<String>) -> Object {
         let pg::Object { schema, name, others, tables, mut objects, .. } = now;
-        // The analyser does not record dependencies on operators, so carry over those that are still referenced.
+        // The SQL analyser reports no dependencies on operators. Keep the old ones that the new statements still use.
         let named = pg::aliases::ids(&statements.join("\n"));
         objects.extend(Vec::from_iter(self.objects.iter().filter(|id| named.contains(id) && !objects.contains(id))));
         let version = self.version + 1;
@@ -101,8 +101,8 @@ impl ObjectDescriptor {
     /// Returns true if the object is a part of `table`, such as its trigger, rule or comment.
     pub fn goes_with(&self, table: u32) -> bool {
         match self.kind {
-            // A trigger's list of tables also includes the partitions that it fires for. So compare `rule_of`, the
-            // table that it was created on.
+            // For a trigger, check `rule_of`: the table that it was created on. `tables` would also match that table's
+            // partitions.
             ObjectKind::Trigger if self.rule_of.is_some() => self.rule_of == Some(table),
             ObjectKind::Trigger | ObjectKind::Note => self.tables.contains(&table),
             ObjectKind::Rule | ObjectKind::Query | ObjectKind::Condition => self.rule_of == Some(table),

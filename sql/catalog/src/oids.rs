@@ -99,12 +99,12 @@ pub fn rule(view: u32) -> u32 {
 const FIRST_DEFAULT: u32 = 3_300_000_000;
 /// The number of oids reserved for the column defaults of one table. It exceeds the limit of 1,600 columns.
 const COLUMN_ROOM: u32 = 2048;
-/// The number of tables whose column defaults can have distinct oids. Table ids are taken modulo this number, so tables
-/// whose ids differ by a multiple of it share these oids.
+/// The oid of a column default is computed from the table id modulo this number. Beyond this many ids, the defaults of
+/// two tables can have the same oid.
 const DEFAULT_TABLES: u32 = 400_000;
 
-/// Returns the oid of a view column's default. Views and tables take their ids from one counter, so the formula for
-/// tables works for views too.
+/// Returns the oid of a view column's default. It uses the same formula as for tables, because a view never has the
+/// same id as a table.
 pub fn default_of_view(view: u32, number: i16) -> u32 {
     FIRST_DEFAULT + view % DEFAULT_TABLES * COLUMN_ROOM + u32::from(number.unsigned_abs())
 }
@@ -159,7 +159,7 @@ pub fn schema_of(snapshot: &CatalogSnapshot, name: &str) -> u32 {
 
 /// The oid of a session's schema for temporary relations.
 pub fn temporary(schema: &str) -> u32 {
-    /// The oids of temporary schemas lie between those of system relations and those of column defaults.
+    /// The first oid for temporary schemas. Their range ends where the oids of column defaults begin.
     const FIRST: u32 = 3_200_000_000;
     const ROOM: u32 = 100_000_000;
     // The schema name ends with the session's process id.

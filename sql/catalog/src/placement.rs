@@ -127,8 +127,8 @@ impl CatalogSnapshot {
     }
 }
 
-/// Returns the placement policy for the system tables and PD's own data. It is the cluster's default policy, with as
-/// many replicas as the most replicated table has, because no table can be read without this data.
+/// Returns the placement policy for the system tables and PD's own data. No table can be read without them, so they get
+/// the cluster's default policy with at least as many replicas as any table has.
 pub fn system_policy<'a>(
     default: &PlacementPolicy,
     tables: impl Iterator<Item = &'a PlacementPolicy>,

@@ -4,8 +4,8 @@
 /// A bug that tests inject into the SQL layer on purpose. Each breaks one correctness rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {
-    /// Injected bug: commit timestamps may exceed the catalog lease, so a node with an expired lease can commit against
-    /// an outdated schema.
+    /// Injected bug: a node can commit after its lease on the cached catalog has expired, and so against an outdated
+    /// schema.
     CommitPastLease,
     /// Injected bug: a new catalog version, or the expiry of the catalog lease, does not abort the transactions that
     /// depend on the old catalog.
@@ -17,15 +17,17 @@ pub enum Planted {
     ForgetEntry,
     /// Injected bug: an UPDATE leaves the old row's entries in the secondary indexes.
     KeepOldEntry,
-    /// Injected bug: the deletion of a referenced row commits even if a leader change has lost its row lock.
+    /// Injected bug: deleting a row that a foreign key references commits even if the row's lock was lost in a Raft
+    /// leader change.
     UnguardedParent,
-    /// Injected bug: the first waiter for an advisory lock gets it without checking the replicated record of holders.
-    /// That is unsafe, because a leader change loses the in-memory wait queue.
+    /// Injected bug: the first session in an advisory lock's wait queue gets the lock without checking the stored list
+    /// of holders. After a Raft leader change the in-memory queue is empty, so two sessions can hold the lock.
     TrustQueue,
-    /// Injected bug: a session keeps its advisory locks after its node's lease has expired and other nodes presume the
-    /// node dead.
+    /// Injected bug: a session keeps its advisory locks after its node's lease has expired, although other nodes may
+    /// then grant those locks again.
     KeepLostLocks,
-    /// Injected bug: a node acknowledges another session's table lock while its own transactions still use the table.
+    /// Injected bug: a node agrees to another session's request for a table lock without waiting for its own
+    /// transactions that use the table.
     AcknowledgeInUse,
     /// Injected bug: the check of a deferrable unique constraint does not lock the value, so two concurrent checks can
     /// miss each other's row.

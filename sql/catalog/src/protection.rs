@@ -14,7 +14,7 @@ pub type ProtectionKey = (u32, u32);
 /// The owner, ACL and policy records of the objects of all databases.
 pub type Protections = BTreeMap<ProtectionKey, Arc<Protection>>;
 
-/// The placeholder database id in the [`ProtectionKey`] of a database itself, which belongs to no database.
+/// The database id in the [`ProtectionKey`] of a cluster-wide object. Databases are the only such objects.
 pub const SHARED: u32 = u32::MAX;
 
 /// The owner, ACLs and row security policies of one object.
@@ -64,7 +64,8 @@ pub struct Policy {
     /// The policy's name, which is unique within its table.
     #[prost(string, tag = "2")]
     pub name: String,
-    /// The `polcmd` character; see [`pg::authority::Policy::command`].
+    /// The command that the policy applies to, as the character in `pg_policy.polcmd`; see
+    /// [`pg::authority::Policy::command`].
     #[prost(uint32, tag = "3")]
     pub command: u32,
     /// True for a PERMISSIVE policy, false for a RESTRICTIVE one.

@@ -122,8 +122,8 @@ struct TableRecord {
     hash_shards: u32,
 }
 
-/// The fields of a stored table descriptor that older FlareDB versions wrote at its top level. Newer versions keep them
-/// in the [`RelationshipsRecord`].
+/// Decodes the fields that older FlareDB versions stored directly in a table's record. Current versions store them in
+/// the nested [`RelationshipsRecord`].
 #[derive(Clone, PartialEq, Message)]
 struct OlderRecord {
     #[prost(uint32, repeated, tag = "14")]

@@ -100,10 +100,10 @@ pub struct NamespaceGrant {
     /// The grantee's oid; 0 for PUBLIC.
     #[prost(uint32, tag = "2")]
     pub role: u32,
-    /// SELECT: the role may read and list keys.
+    /// The SELECT privilege: the role may read and list the keys in the KV namespace.
     #[prost(bool, tag = "3")]
     pub select: bool,
-    /// UPDATE: the role may create the namespace, and write and delete keys.
+    /// The UPDATE privilege: the role may create the KV namespace, and write and delete keys in it.
     #[prost(bool, tag = "4")]
     pub update: bool,
 }
@@ -165,12 +165,12 @@ impl fmt::Debug for Role {
 pub struct Roles {
     /// The version of this record, incremented by each change. A new cluster starts at 0.
     pub version: u64,
-    /// A random secret shared by all nodes. Mock password verifiers for unknown users are derived from it. Empty until
-    /// the first change of a role.
+    /// A random secret that all nodes share. It seeds the mock password verifiers for logins as an unknown user, so
+    /// that such a login looks like any other. Empty until a role is first created or changed.
     pub secret: Bytes,
     /// The highest oid that has been assigned to a role.
     pub last_oid: u32,
-    /// The stored roles, in creation order.
+    /// All roles except the predefined `pg_*` ones, in creation order.
     pub all: Vec<Role>,
     /// The role memberships, in the order in which they were granted.
     pub memberships: Vec<Membership>,
@@ -184,7 +184,7 @@ pub struct Roles {
     pub database_comments: BTreeMap<u32, String>,
     /// The cluster's [placement parameters](crate::placement), by name.
     pub placement: BTreeMap<String, String>,
-    /// The session settings of ALTER SYSTEM, by name.
+    /// The values set by ALTER SYSTEM, by setting name.
     pub system_settings: BTreeMap<String, String>,
     /// Privileges on the namespaces of the public KV service.
     pub namespace_grants: Vec<NamespaceGrant>,
@@ -322,7 +322,8 @@ impl Roles {
     pub fn has_passwords(&self) -> bool {
         self.all.iter().any(|role| role.verifier.is_some())
     }
-    /// Returns true if no role has a password, or if a superuser can log in with a password that never expires.
+    /// Returns true if these roles do not lock out the administrator. That is so if no role has a password, or if some
+    /// superuser can log in with a password that never expires.
     pub fn let_somebody_in(&self) -> bool {
         let lasts = |role: &Role| role.valid_until_us.is_none_or(|until| until == i64::MAX);
         let can = |role: &Role| role.verifier.is_some() && role.can_login && role.superuser && lasts(role);

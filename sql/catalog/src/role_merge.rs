@@ -1,5 +1,5 @@
-//! The three-way merge of the record of all roles, for concurrent transactions that change different parts of it. Pure
-//! logic, without I/O.
+//! A three-way merge of concurrent changes to roles. All roles are stored in one record, so without the merge any two
+//! such changes would conflict. Pure logic, without I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -36,7 +36,8 @@ impl TableHistory {
         self.indexed_at.get(&index).is_some_and(|complete_at| *complete_at > ts)
     }
 
-    /// Returns the table's descriptor for a read at `ts`, in which only the indexes complete at `ts` are readable.
+    /// Returns the descriptor with which to read `table` at `ts`. Indexes that were completed later are marked as
+    /// unreadable.
     pub(crate) fn readable_at<'a>(&self, table: &'a Table, ts: Timestamp) -> Cow<'a, Table> {
         if self.changed_at <= ts {
             return Cow::Borrowed(table);

@@ -25,8 +25,8 @@ pub fn learn_committed(catalog: &CatalogSnapshot) {
     }
 }
 
-/// Loads the user-defined types of a catalog that may have uncommitted changes. If the catalog is that of the current
-/// session's database, the session sees these types until its transaction ends.
+/// Loads the user-defined types of `catalog`, which may include uncommitted DDL, into the type cache. If `catalog`
+/// belongs to the current session's database, the session sees these types until its transaction ends.
 pub fn learn(catalog: &CatalogSnapshot) {
     let database = of_database(catalog.searched().database);
     let session = SESSION.try_with(Arc::clone).ok().filter(|session| Arc::ptr_eq(&session.database, &database));
@@ -38,8 +38,8 @@ pub fn learn(catalog: &CatalogSnapshot) {
 }
 
 impl DatabaseTypes {
-    /// Returns the set of user-defined types for `catalog`, building it if necessary, and caches it as the database's
-    /// latest set. `own` is the set with the session's uncommitted types, which is reused if it matches.
+    /// Returns the user-defined types of `catalog`, and caches them as the database's most recently loaded set. Builds
+    /// the set only if no cached one matches. `own` is the session's cached set, with its uncommitted types.
     fn learn(&self, catalog: &CatalogSnapshot, own: Option<Arc<Version>>) -> Arc<Version> {
         let latest = self.latest.load_full();
         let mut candidates = [self.committed.load_full(), own, latest.clone()].into_iter().flatten();
@@ -115,8 +115,7 @@ fn make(id: u32, catalog: &CatalogSnapshot, names: &mut AnalyzerCatalog, made: &
         return;
     };
     made.insert(id, Object::clone(object));
-    // A type records a dependency on an operator's function, not on the operator, so find the operators through those
-    // functions.
+    // Find the operators that this object may use. Its dependencies list only the functions behind those operators.
     let functions =
         object.objects.iter().filter(|id| catalog.object(**id).is_some_and(|known| known.kind == ObjectKind::Function));
     let operators = functions.flat_map(|id| catalog.users_of(*id)).filter(|user| user.kind == ObjectKind::Operator);

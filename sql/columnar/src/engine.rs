@@ -46,7 +46,8 @@ pub struct Limits {
     /// The Tokio runtime on which queries run at normal priority; `None` for the runtime on which the engine is
     /// created.
     pub foreground: Option<Handle>,
-    /// Threads of low priority, for queries that scan large tables while other sessions are busy; `None` for no such threads.
+    /// A Tokio runtime with low-priority threads, if any. Scans of large tables run on it while other sessions are
+    /// busy.
     pub background: Option<Handle>,
 }
 
@@ -77,8 +78,8 @@ impl Engine {
         Engine { environment, foreground: foreground.unwrap_or_else(Handle::current), background }
     }
 
-    /// Builds a run's context: settings, memory pool and transaction. Physical plans hold their functions, so the
-    /// function registries stay empty.
+    /// Builds DataFusion's task context for one execution: settings, memory pool and transaction. It registers no
+    /// functions, because a physical plan never looks them up by name.
     fn task(&self, input: &ColumnarInput) -> SqlResult<TaskContext> {
         let (mut options, memory_bytes) = (state::options(), input.space.limit());
         options.execution.sort_spill_reservation_bytes = MERGE_BYTES.min(memory_bytes / 16);
@@ -110,8 +111,8 @@ fn unless_declined<T, Panic>(outcome: Result<SqlResult<T>, Panic>) -> Option<T> 
 /// A logical plan and the types of its columns.
 type TypedPlan = (Arc<OptimizedPlan>, Vec<ColumnType>);
 
-/// A query block that the engine has accepted. Each run binds it with its arguments as constants, so that they can
-/// determine key ranges, kernels and the join order.
+/// A query block that the columnar engine has accepted. It is planned at execution time, when its parameter values are
+/// known and can guide the choice of key ranges, kernels and join order.
 #[derive(Debug)]
 struct BlockPlan {
     engine: Engine,

@@ -101,8 +101,8 @@ fn sample(table: &TableDescriptor, statistics: &TableStatistics, positions: &[us
     RecordBatch::try_new_with_options(Arc::new(schema_of(table, positions)), columns, &options).ok()
 }
 
-/// Filters sampled rows. Returns `None` if the condition needs an outer query or fails, because the user must not see
-/// errors about sampled rows.
+/// Returns the sampled rows that satisfy `condition`; `None` if it refers to an outer query or raises an error. Errors
+/// are dropped, because the query itself might never read the sampled row.
 fn filter(rows: &RecordBatch, condition: &Expr) -> Option<RecordBatch> {
     let schema = DFSchema::try_from(rows.schema()).ok()?;
     let test = state::physical_expr(unnormalize_col(condition.clone()), &schema).ok()?;
@@ -210,7 +210,7 @@ impl Estimate {
         (self.rows * right.rows / f64::min(product, smallest_table.max(most))).max(1.0)
     }
 
-    /// Returns the full estimate of an inner join with `right` on the equalities `on`.
+    /// Estimates an inner join with `right` on the equalities `on`: its row count and its column statistics.
     pub fn joined(mut self, right: Estimate, on: &[(Expr, Expr)]) -> Estimate {
         self.rows = self.join_rows(&right, on);
         self.origins.extend(right.origins);

@@ -40,8 +40,9 @@ pub fn too_wide() -> SqlError {
     SqlError::unsupported("a numeric of more than 38 digits, over columns,")
 }
 
-/// Returns whether the row executor may succeed after a columnar run failed with `error`. This covers the columnar
-/// engine's limits, and also expression errors, because a batch may include rows that PostgreSQL would never evaluate.
+/// Returns whether a query that failed with `error` on the columnar engine should be retried on the row executor. That
+/// covers the engine's own limits. It also covers expression errors such as division by zero, because the engine may
+/// evaluate rows that PostgreSQL would skip.
 pub fn is_of_engine(error: &SqlError) -> bool {
     ["0A", "21", "22", "53100", "53200", "XX000"].iter().any(|start| error.sqlstate.0.starts_with(start))
 }

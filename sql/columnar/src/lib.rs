@@ -6,9 +6,9 @@
 //!                                                                  scan ──► column blocks and fragments on the stores
 //! ```
 //!
-//! The planner offers query blocks to the [`Engine`], and keeps a row plan as a fallback for each accepted block. So
-//! the engine only needs to be fast and correct on common reports. It declines what it does not support, and if it hits
-//! one of its own limits, it gives up before returning its first row.
+//! The planner offers query blocks to the [`Engine`], and always keeps a row-at-a-time plan as a fallback. So the
+//! engine only has to cover common analytical queries. It declines any query that it does not support. If it hits one
+//! of its own limits, it gives up before returning its first row.
 
 mod binder;
 mod engine;

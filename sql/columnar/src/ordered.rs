@@ -69,8 +69,8 @@ impl UserDefinedLogicalNodeCore for OrderedSubquery {
     }
 }
 
-/// Plans [`OrderedSubquery`] as an ordering requirement, so that the physical optimizer keeps the sort. No operator
-/// remains.
+/// Plans [`OrderedSubquery`] as an ordering requirement, so that DataFusion's physical optimizer keeps the sort below
+/// it. The requirement does not appear in the final plan.
 pub struct OrderedPlanner;
 
 #[async_trait]

@@ -27,8 +27,8 @@ use crate::{
     scan::store::{from_ipc, to_ipc},
 };
 
-/// If the result that is buffered on disk exceeds this size, the query falls back to the row executor, which streams
-/// without filling the disk. The planner has then badly underestimated the result.
+/// The maximum size of a result that is buffered on disk, in bytes. A query with a larger result falls back to the row
+/// executor, which streams it.
 const MAX_SPOOL_BYTES: u64 = 1 << 30;
 
 /// One execution of a DataFusion physical plan, with its task context, its threads and the buffer for its result.
@@ -40,8 +40,7 @@ pub struct PlanRun {
     threads: Handle,
     has_started: bool,
     spool: Spool,
-    /// The stream of the result batches that are not computed yet. They are returned after the batches buffered in
-    /// `spool`.
+    /// The result batches that are still to be computed. The consumer first gets the batches buffered in `spool`.
     stream: Option<SendableRecordBatchStream>,
 }
 
@@ -139,7 +138,8 @@ impl Spool {
         if self.on_disk.spilled_bytes() > MAX_SPOOL_BYTES {
             return Err(SqlError::unsupported("so large a result, over columns,"));
         }
-        // Aggregates and sorts give slices of one large batch, whose buffers must count only once.
+        // Count only this slice's bytes. Aggregates and sorts return many slices that share the buffers of one large
+        // batch.
         let sizes = batch.columns().iter().map(|column| column.to_data().get_slice_memory_size());
         let bytes = size_of::<RecordBatch>() + sizes.sum::<Result<usize, _>>().map_err(from_datafusion)?;
         if !self.on_disk.is_empty() || !self.reservation.try_resize(self.bytes + bytes) {

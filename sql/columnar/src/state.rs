@@ -62,8 +62,8 @@ impl PlannerStates {
         if let Some(second) = physical.iter().rposition(|rule| rule.name() == "ProjectionPushdown") {
             physical.remove(second);
         }
-        // Register no default functions or file formats, so that they are not linked into the binary. The binder refers
-        // to the functions that it needs directly.
+        // DataFusion's default functions and file formats are not registered, which keeps them out of the binary. The
+        // binder calls the functions that it needs directly, not by name.
         let state = SessionStateBuilder::new()
             .with_config(config)
             // DataFusion's optimizer looks up `count` and `sum` by name, so they must be registered.
@@ -96,13 +96,13 @@ pub fn options() -> ConfigOptions {
     options.optimizer.enable_dynamic_filter_pushdown = false;
     // Scans are already partitioned by region, and repartitioning the rows of a point lookup costs more than it gains.
     options.optimizer.enable_round_robin_repartition = false;
-    // Skip this check of DataFusion's. It compares field metadata, where the PostgreSQL types are stored, and that may
-    // differ between the logical and the physical plan.
+    // DataFusion would check that an aggregate's logical and physical schemas match, including field metadata. That
+    // metadata holds the PostgreSQL types, and may differ between the two plans.
     options.execution.skip_physical_aggregate_schema_check = true;
     options
 }
 
-/// Returns the settings in the shared form that physical expressions hold.
+/// Returns DataFusion's configuration behind an `Arc`, as physical expressions need it.
 pub fn config() -> Arc<ConfigOptions> {
     Arc::clone(STATES.state.config_options())
 }

@@ -12,10 +12,11 @@ use crate::trigger::TriggerQueue;
 
 /// The session's services for a running statement. They are called only on the session's thread.
 pub trait Backend: WriteBackend {
-    /// Polls a future to its end, and parks the thread while it is pending. Fails as [`Backend::check_interrupts`] does.
+    /// Blocks the session's thread until `future` completes. If the statement is interrupted meanwhile, fails with the
+    /// error of [`Backend::check_interrupts`].
     fn block_on(&self, future: Pin<&mut (dyn Future<Output = ()> + '_)>) -> SqlResult<()>;
-    /// Fails with 57014 after a cancel or timeout, 57P01 after termination, and 53200 if the statement grows while the
-    /// process is out of memory.
+    /// Fails if the statement must stop: with 57014 after a cancel or timeout, 57P01 after the session was terminated,
+    /// and 53200 if the statement needs more memory than the process has left.
     fn check_interrupts(&self) -> SqlResult<()>;
     /// Returns whether other sessions on this node are active, so that a large scan should run at low priority.
     fn has_busy_neighbours(&self) -> bool;
@@ -30,16 +31,17 @@ pub trait Backend: WriteBackend {
     ) -> SqlResult<std::sync::Arc<catalog::system::table::SystemTable>>;
 }
 
-/// The part of the session that writes and row locks need.
+/// The session's services for statements that write or lock rows.
 pub trait WriteBackend {
     /// Locks the tables with these ids until the transaction ends. Returns the state needed to enforce constraints,
-    /// which includes a catalog snapshot that is current as of the lock.
+    /// including a catalog snapshot that is up to date once the locks are held.
     fn lock_tables(&self, tables: &[(u32, Mode)]) -> SqlResult<ConstraintState>;
     /// Returns the session's settings for the input and output of values, such as its time zone.
     fn settings(&self) -> FormatSettings;
     /// Allocates the hidden row id that serves as the key of a new row in a table without a primary key.
     fn next_row_id(&self) -> SqlResult<i64>;
-    /// Runs a foreign key's referential action. Its trigger events are added to `queue` and do not fire yet.
+    /// Runs a foreign key action, such as ON DELETE CASCADE. The AFTER triggers that it causes are added to `queue`,
+    /// and do not fire yet.
     fn run_action(&self, statement: foreign::Statement, queue: &mut Option<Box<TriggerQueue>>) -> SqlResult<()>;
     /// Begins a bulk load into `table`; `None` if the table or the statement does not allow one. `may_stage` also
     /// allows loading into an existing, empty table. Set it only if the transaction commits right after this statement.

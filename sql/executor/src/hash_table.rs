@@ -6,10 +6,11 @@ use catalog::error::SqlResult;
 use hashbrown::{DefaultHashBuilder, HashTable};
 use table::spill::{RecordCursor, RecordStore, SpillSpace};
 
-/// An in-memory table that numbers distinct keys from 0. Its owner must reserve [`KeyTable::bytes`] of memory.
+/// An in-memory hash table that gives each distinct key an index, counting from 0 in insertion order. It reserves no
+/// memory itself: the caller must account for [`KeyTable::bytes`].
 #[derive(Default)]
 pub(crate) struct KeyTable {
-    /// The hash and the number of each key.
+    /// The hash of each key, and its index in insertion order.
     slots: HashTable<(u64, usize)>,
     hasher: DefaultHashBuilder,
     keys: Vec<u8>,
@@ -18,12 +19,12 @@ pub(crate) struct KeyTable {
 }
 
 impl KeyTable {
-    /// Returns the number of `key`, if it is in the table.
+    /// Returns the index of `key` in insertion order, if it is in the table.
     pub fn find(&self, key: &[u8]) -> Option<usize> {
         self.find_hashed(self.hasher.hash_one(key), key)
     }
 
-    /// Inserts `key` if it is absent. Returns its number, and whether it is new.
+    /// Inserts `key` if it is absent. Returns its index in insertion order, and whether it is new.
     pub fn insert(&mut self, key: &[u8]) -> (usize, bool) {
         let hash = self.hasher.hash_one(key);
         if let Some(number) = self.find_hashed(hash, key) {
@@ -36,7 +37,7 @@ impl KeyTable {
         (number, true)
     }
 
-    /// The key with this number.
+    /// Returns the key whose index in insertion order is `number`.
     pub fn key(&self, number: usize) -> &[u8] {
         &self.keys[number.checked_sub(1).map_or(0, |before| self.ends[before])..self.ends[number]]
     }
@@ -51,8 +52,8 @@ impl KeyTable {
     }
 }
 
-/// A set of keys for callers that need each lookup answered at once, even when memory is full. The keys can spill to
-/// disk; their hashes and numbers stay in memory.
+/// A hash set whose keys can spill to disk, while their hashes stay in memory. It is for callers that need the answer
+/// to each lookup immediately, and so cannot use an external sort.
 pub(crate) struct KeySet {
     slots: HashTable<(u64, usize)>,
     hasher: DefaultHashBuilder,

@@ -1,8 +1,8 @@
-//! Raises PostgreSQL's errors for sorting or grouping by records with an incomparable field: one whose type has no
-//! order, such as `json`, or differs between two records.
+//! Raises PostgreSQL's errors for sorting or grouping by records that cannot be compared. A record field is
+//! incomparable if its type has no order (such as `json`), or if it has different types in two records.
 //!
-//! PostgreSQL fails only when a comparison reaches that field, that is, when two keys are equal up to it. Our operators
-//! compare encoded bytes, so this module looks for such a pair of keys separately.
+//! PostgreSQL fails only if a comparison reaches such a field, that is, if two keys are equal in all earlier fields.
+//! FlareDB compares encoded bytes, which never fails, so this module searches for such pairs of keys separately.
 
 use std::collections::BTreeSet;
 
@@ -15,8 +15,8 @@ use planner::plan::SortKey;
 
 use crate::{execution::Execution, hash_table::KeySet};
 
-/// The maximum number of sort keys that are remembered while all their records have the same field types, which is the
-/// usual case. A record with other field types is checked against the remembered keys and all later ones.
+/// The maximum number of sort keys that are kept in case a later record has different field types. Such a record is
+/// checked against these keys, so a conflict with a key beyond the limit goes unnoticed.
 const MAX_SIMILAR_KEYS: usize = 1024;
 
 type Key<'a> = (&'a SortOrder, &'a Value);
@@ -31,25 +31,25 @@ struct RowKeys {
     /// the same prefix occurs twice, PostgreSQL would have to compare that field, which is an error.
     unordered: KeySet,
     shapes: RowShapes,
-    /// The first sort keys seen, each with the id of the sort that it belongs to. They are remembered while all records
-    /// have the same field types. `None` once a record with other field types has appeared.
+    /// The first keys seen, each with the id of its sort. They are kept in case a later record has different field
+    /// types, and must be checked against them. `None` once that has happened.
     similar: Option<Vec<(usize, OwnedKey)>>,
-    /// A set for finding two keys that are equal up to a record field whose types differ. Each element is a key's
-    /// encoding up to a record field, followed by that field's type OID. Empty while all records have the same field
-    /// types.
+    /// For each record field of each key: the key's encoding up to that field, followed by the field's type OID. The
+    /// same prefix with two different types is an error. Empty while all records have the same field types.
     typed_prefixes: KeySet,
     field_types: BTreeSet<u32>,
 }
 
 impl IncomparableKeys {
-    /// Checks the current row's sort key against the earlier ones, and remembers it; see [`IncomparableKeys::check`].
+    /// Fails if PostgreSQL could not compare the current row's sort key with an earlier row's, because of a record
+    /// field. See [`IncomparableKeys::check`].
     #[inline]
     pub fn check_current(&mut self, keys: &[SortKey], execution: &Execution) -> SqlResult<()> {
         self.check(0, keys.iter().map(|key| (&key.order, execution.get(key.column))), execution)
     }
 
-    /// Remembers `key` for the sort with the id `sort`. Fails with 42883 or 42804 if comparing it with an earlier key
-    /// of that sort would reach an incomparable field.
+    /// Fails with 42883 or 42804 if PostgreSQL could not compare `key` with an earlier key of the same sort, because of
+    /// a record field. `sort` identifies the sort. The key is remembered for later checks.
     #[inline]
     pub fn check<'a>(
         &mut self,

@@ -14,7 +14,8 @@ use table::{
 pub(crate) struct LocatorKeys {
     /// Pairs of a `ctid` and the index of its row key in `keys`. One `ctid` may have several keys.
     numbers: BTreeSet<(Locator, usize)>,
-    /// The row keys without their table prefix, because a locator does not depend on the partition.
+    /// The row keys. They are stored without their table prefix, because a `ctid` does not say which partition holds
+    /// the row.
     keys: RecordStore,
     /// For each table (by storage id), how many full scans were made to find `ctid`s that are not in this map.
     pub searches: BTreeMap<u32, u32>,

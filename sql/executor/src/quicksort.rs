@@ -9,7 +9,7 @@ const INSERTION_ITEMS: usize = 7;
 /// Slices longer than this take a median of three medians as the pivot.
 const MEDIAN_OF_THREE_ITEMS: usize = 40;
 
-/// Sorts by a total order.
+/// Sorts `items` as PostgreSQL's quicksort would. `compare` must be a total order.
 pub(crate) fn sort<T>(items: &mut [T], compare: &impl Fn(&T, &T) -> Ordering) {
     if items.len() < INSERTION_ITEMS {
         items.sort_by(compare);

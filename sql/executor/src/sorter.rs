@@ -62,8 +62,8 @@ impl Sorter {
         }
     }
 
-    /// Adds a record. `payload` writes its bytes, and is not called if a top-N sort discards the record. Fails with
-    /// 53100 on a full disk.
+    /// Adds a record with the sort key `key`. The callback `payload` appends the rest of the record; it is not called
+    /// if a top-N sort discards the record. Fails with 53100 on a full disk.
     pub fn push(&mut self, key: &[u8], payload: impl FnOnce(&mut Vec<u8>)) -> SqlResult<()> {
         if self.cutoff.as_deref().is_some_and(|cutoff| key >= cutoff) {
             return Ok(());
@@ -83,10 +83,10 @@ impl Sorter {
         Ok(())
     }
 
-    /// Ends the input. If the sort is small, in memory and not a top-N sort, it then uses PostgreSQL's unstable
-    /// quicksort, so that rows with equal keys come out in the same order as in PostgreSQL.
+    /// Sorts the records with PostgreSQL's unstable quicksort, so that equal keys come out in the same order as in
+    /// PostgreSQL. Call it after the last `push`. It does nothing for a large, spilled or top-N sort.
     ///
-    /// SQL leaves the order of equal keys open, but the tests of applications rely on it.
+    /// SQL leaves the order of equal keys open, but applications' test suites often depend on it.
     pub fn order_ties_as_postgres(&mut self) {
         if self.bound.is_none() && self.runs.is_empty() && self.entries.len() <= QUICKSORT_RECORDS {
             crate::quicksort::sort(&mut self.entries, &|left, right| compare_keys(&self.buffer, left, right));
@@ -99,7 +99,7 @@ impl Sorter {
         !self.runs.is_empty() || self.merge.is_some()
     }
 
-    /// The key and the payload of the next record. The first call ends the input.
+    /// Returns the key and payload of the next record in key order. No records may be pushed after the first call.
     pub fn next(&mut self) -> SqlResult<Option<(&[u8], &[u8])>> {
         if self.position.is_none() && self.runs.is_empty() {
             self.sort();
@@ -178,7 +178,7 @@ pub(crate) fn unpack(record: &[u8]) -> SqlResult<(&[u8], &[u8])> {
         .ok_or_else(|| SqlError::internal("a record of a temporary file is damaged"))
 }
 
-/// The first unread record of a run. Equal keys come in the order of their runs.
+/// The first unread record of a sorted run, during a merge. Ties are broken by run number, which keeps the sort stable.
 #[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
 struct RunHead {
     key: Vec<u8>,

@@ -5,9 +5,9 @@
 //!                       or INSTEAD OF, for a view         └─ a deferred constraint or constraint trigger ─────┘
 //! ```
 //!
-//! A statement shares one queue with its data-modifying WITH queries and its foreign key actions. Their writes with the
-//! same relation and operation form a "round": it fires the statement triggers once, and fills one pair of transition
-//! tables. A round ends when a trigger reads those tables.
+//! A statement shares one trigger queue with its data-modifying WITH queries and its foreign key actions. All their
+//! writes of one kind to one relation, such as all deletes from `t`, form a "round". A round fires the statement
+//! triggers once and fills one pair of transition tables. It ends when a trigger reads those tables.
 
 use std::{any::Any, collections::BTreeMap, sync::Arc};
 
@@ -34,12 +34,11 @@ pub struct TriggerQueue {
     pub(crate) events: EventQueue,
     /// The triggers that have queued events, indexed by [`TriggerEvent::slot`].
     slots: Vec<Slot>,
-    /// The index of each trigger in `slots`. The key is the trigger's id, its relation, the operation, and the group of
-    /// writes (an index in `rounds`) that it fires for.
+    /// Maps a trigger to its index in `slots`. The key is (trigger id, relation, operation, index in `rounds`).
     slot_numbers: BTreeMap<(u32, u32, i16, Option<usize>), u32>,
     rounds: Vec<StatementTriggerScope>,
-    /// For each relation and operation, the group of writes that is still in progress, as an index in `rounds`. New
-    /// rows are added to that group's transition tables.
+    /// For each relation and operation, the index of the entry in `rounds` whose transition tables currently collect
+    /// the written rows.
     open_rounds: BTreeMap<(u32, i16), usize>,
 }
 
@@ -51,7 +50,8 @@ struct Slot {
     queued: u64,
 }
 
-/// The writes of one operation (such as INSERT) on one relation that share one firing of the statement-level triggers.
+/// The writes that share one firing of the statement-level triggers. They all perform the same operation (such as
+/// INSERT) on the same relation.
 struct StatementTriggerScope {
     /// OLD TABLE and NEW TABLE, each present only if some trigger references it.
     tables: [Option<Arc<TransitionTable>>; 2],
@@ -63,8 +63,8 @@ impl TriggerQueue {
         TriggerQueue { events: EventQueue::new(spill), slots, slot_numbers, rounds, open_rounds }
     }
 
-    /// Registers the start of a write to a relation. Returns `true` if no write with the same operation is in progress
-    /// there, so that the caller must fire the BEFORE STATEMENT triggers.
+    /// Registers the start of a write to a relation. Returns whether the caller must fire the BEFORE STATEMENT
+    /// triggers. It need not if another write with the same operation and relation has already fired them.
     pub(crate) fn begin_write(&mut self, relation: u32, triggers: &StatementTriggers, spill: &SpillSpace) -> bool {
         let is_first = *self.open_rounds.entry((relation, triggers.operation as i16)).or_insert(self.rounds.len())
             == self.rounds.len();

@@ -3,7 +3,7 @@
 //! ```text
 //!   1,000,000 + 64 × id       a table, index, sequence or constraint, with its row type and auxiliary objects
 //!   1,600,000,000 + 1000 × id a view, type, function …, with all its catalog entries
-//!   3,100,000,000 …           PostgreSQL's own relations, as statements read them
+//!   3,100,000,000 …           system tables and views, under the internal oids used in analysed statements
 //! ```
 
 use std::ops::Range;
@@ -73,7 +73,8 @@ pub fn table_of(oid: u32) -> Option<u32> {
     (id < MAX_TABLES).then_some(id)
 }
 
-/// The first oid of the object with id 0. Each object has a range of [`OBJECT_OIDS`] oids.
+/// The start of the oids for views, types, functions and other non-table objects. Each object id gets a range of
+/// [`OBJECT_OIDS`] oids.
 const FIRST_OBJECT: u32 = 1_600_000_000;
 /// The number of oids per object: for the object itself, its array type, and the labels of an enum.
 const OBJECT_OIDS: u32 = 1000;
@@ -82,7 +83,7 @@ pub(crate) const MAX_OBJECTS: u32 = 1_300_000;
 /// The object id of the temporary function that holds the code of a DO block.
 pub(crate) const INLINE_CODE: u32 = MAX_OBJECTS - 1;
 
-/// Returns `pg_class.oid` of the view, or `pg_namespace.oid` of the schema, with this id.
+/// Returns the main oid of the object with this id, such as a view's `pg_class.oid` or a schema's `pg_namespace.oid`.
 pub fn oid_of_relation(id: u32) -> u32 {
     of_object(id).start
 }
@@ -100,26 +101,28 @@ pub fn object_of(oid: u32) -> Option<u32> {
     (id < MAX_OBJECTS).then_some(id)
 }
 
-/// The first internal oid of PostgreSQL's system relations, above all other oids. Analysed statements refer to those
-/// relations by internal oids. Each relation has four: for itself, its row type, that type's array, and a view's rule.
+/// The start of the internal oids that analysed statements use for system relations, in place of PostgreSQL's oids.
+/// They are greater than all other oids.
+///
+/// Each relation gets four: for itself, its row type, that type's array type, and its rule if it is a view.
 const FIRST_SYSTEM: u32 = 3_100_000_000;
 const SYSTEM_OIDS: u32 = 4;
 
-/// Returns the oid that analysed statements use for the system relation with the number `place`. The numbers are:
+/// Returns the internal oid by which analysed statements refer to a system relation. `place` is the relation's index:
 ///
-/// - the `pg_class.oid`, for a relation that is built into the rupg library;
-/// - above those, one for each of FlareDB's own views;
-/// - from [`OWN`] on, one for each relation that FlareDB redefines to match PostgreSQL 15.
+/// - a relation that is built into the rupg library has its `pg_class.oid` as its index;
+/// - FlareDB's own views have the indexes after those;
+/// - the relations that FlareDB redefines to match PostgreSQL 15 have indexes from [`OWN`] on.
 pub(crate) fn system(place: u32) -> u32 {
     FIRST_SYSTEM + place * SYSTEM_OIDS
 }
 
-/// The first of the numbers (see `system`) given to the system relations that FlareDB redefines to match PostgreSQL 15.
-/// These relations are listed in [`crate::catalog::relations`].
+/// The system relations that FlareDB redefines to match PostgreSQL 15 are numbered from this value on, in the order of
+/// [`crate::catalog::relations`]. The function `system` turns such a number into an oid.
 pub(crate) const OWN: u32 = 2 * FIRST_NORMAL_OID;
 
-/// Returns the number of the system relation with this internal oid, or `None` for any other oid. This is the inverse
-/// of [`system`].
+/// The inverse of [`system`]: returns the index of the system relation that has this internal oid in analysed
+/// statements. Returns `None` if the oid is not that of a system relation.
 pub(crate) fn system_place(oid: u32) -> Option<u32> {
     oid.checked_sub(FIRST_SYSTEM).map(|beyond| beyond / SYSTEM_OIDS)
 }

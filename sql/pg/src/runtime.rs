@@ -31,8 +31,8 @@ use crate::{
 const SEARCH_PATH: &str = "search_path";
 /// Settings that a function's SET clause may not change.
 const FIXED_SETTINGS: [&str; 2] = ["role", "session_authorization"];
-/// The settings held in [`SessionSnapshot`], spelled as in `pg_proc.proconfig`. A function's SET clause can change them
-/// only if there is a session.
+/// The names of the settings that control how values are parsed and formatted, spelled as in `pg_proc.proconfig`.
+/// Without a session they are fixed by the [`SessionSnapshot`], so a function's SET clause cannot change them.
 const VALUE_SETTINGS: [&str; 6] =
     ["TimeZone", "DateStyle", "IntervalStyle", "extra_float_digits", "bytea_output", "default_text_search_config"];
 /// The schemas that every database has.
@@ -47,7 +47,8 @@ pub struct Runtime<'a> {
     zone: OnceCell<Rc<dyn TimeZone>>,
     /// The executor of user-defined functions. `None` during analysis, where none may run.
     pub(crate) functions: Option<&'static dyn Functions>,
-    /// The cache of compiled user-defined functions. Only the [`Functions`] implementation knows its concrete type.
+    /// The cache of compiled user-defined functions. It is type-erased; the implementation of [`Functions`] downcasts
+    /// it.
     pub(crate) routines: OnceCell<Rc<dyn Any>>,
     /// The search paths set by the SET clauses of the functions that are running or being validated, innermost last.
     /// Used only if there is no session to hold the settings.
@@ -82,13 +83,13 @@ pub(crate) trait Functions {
         arguments: &[Value],
         is_in_from: bool,
     ) -> Result<Option<Box<dyn ValueStream>>>;
-    /// Runs a query for a built-in function. Returns its column types and rows.
+    /// Runs the SQL query `text` on behalf of a built-in function. Returns the column types and the rows.
     fn query(&self, runtime: &Runtime<'_>, text: &str) -> Result<(Vec<u32>, Rows)>;
 }
 
 /// The remaining values of a set-returning call (PostgreSQL's value-per-call mode).
 pub(crate) trait ValueStream: Send {
-    /// Computes the next `most` values; fewer at the end.
+    /// Computes up to `most` further values. Returning fewer means that the function has finished.
     fn next(&mut self, most: usize, runtime: &Runtime<'_>) -> Result<Vec<Value>>;
 }
 
@@ -109,7 +110,7 @@ enum NameSource<'a> {
     /// built-in types are needed.
     Types(Option<Arc<AnalyzerCatalog>>),
     Lent(&'a AnalyzerCatalog),
-    /// A shared catalog, for running statements.
+    /// A reference-counted catalog, used while a statement is executed.
     Shared(Arc<AnalyzerCatalog>),
 }
 
@@ -120,7 +121,7 @@ impl<'a> Runtime<'a> {
         Runtime::for_user(facts, NameSource::Types(types::names_of(oid)))
     }
 
-    /// Creates a runtime for built-in functions over built-in types.
+    /// Creates a runtime without a catalog. It can only call built-in functions on values of built-in types.
     pub(crate) fn without_names(facts: &'a SessionSnapshot) -> Self {
         Runtime::for_user(facts, NameSource::Types(None))
     }
@@ -188,8 +189,8 @@ impl<'a> Runtime<'a> {
         }
     }
 
-    /// Registers the statement's types and functions in the rupg library's thread-local registry, from which other work
-    /// on this thread may have removed them. Cheap if they are still registered.
+    /// Makes sure that the statement's user-defined types and functions are registered with the rupg library on this
+    /// thread. Other work on the thread may have unregistered them. Cheap if they are still registered.
     #[inline]
     pub fn activate(&self) {
         if let NameSource::Shared(names) = &self.names {
@@ -197,7 +198,7 @@ impl<'a> Runtime<'a> {
         }
     }
 
-    /// The catalog of the statement. `None` for values of built-in types outside of a statement.
+    /// Returns the catalog in which names are resolved, or `None` if this runtime handles only built-in types.
     pub fn names(&self) -> Option<&AnalyzerCatalog> {
         match &self.names {
             NameSource::Types(names) => names.as_deref(),
@@ -206,12 +207,12 @@ impl<'a> Runtime<'a> {
         }
     }
 
-    /// Returns the catalog as an `Arc`, which calls of user-defined functions need. Fails with 0A000 if this runtime
-    /// only borrows its catalog or has none.
+    /// Returns the catalog as an `Arc`, as required for calling user-defined functions. Fails with 0A000 if this
+    /// runtime only borrows its catalog or has none.
     pub(crate) fn shared_names(&self) -> Result<&Arc<AnalyzerCatalog>> {
         match &self.names {
-            // A runtime that only converts values can call functions too, because a domain's CHECK constraint may call
-            // functions that read no table.
+            // A runtime that was made for parsing values (`Types`) may need to call functions too, when it evaluates a
+            // domain's CHECK constraint.
             NameSource::Shared(names) | NameSource::Types(Some(names)) => Ok(names),
             _ => Err(no_functions()),
         }
@@ -232,7 +233,7 @@ impl<'a> Runtime<'a> {
         self.scope.unwrap_or_else(|| self.host.call_scope())
     }
 
-    /// The rows of OLD TABLE or NEW TABLE under this name, in a statement of a trigger's function.
+    /// Returns the rows of the transition table (OLD TABLE or NEW TABLE) called `name`, if the running trigger has one.
     pub fn transition_table(&self, name: &str) -> Option<TransitionRows> {
         self.call_scope().tables.iter().find(|table| table.name == name).map(|table| Arc::clone(&table.rows))
     }
@@ -400,8 +401,8 @@ impl rupg_analyze::Env for Runtime<'_> {
     fn input(&self, oid: u32, text: &str, type_mod: i32) -> Result<Value> {
         self.has_read_time.set(self.has_read_time.get() || may_contain_time(oid));
         let value = crate::extensions::base_type::forms::input(oid, &pg15::input_text(oid, text)?, type_mod, self)?;
-        // Skip the domain checks for stored definitions, which are analysed without a user: they must stay readable
-        // after a domain gains a constraint.
+        // Check a literal against domain constraints only in a user's statement. A stored definition, which has no
+        // `authority`, must stay readable even if a constraint was added to the domain later.
         if self.facts.user.authority.is_some() {
             crate::compat::nested_domains::check_literal(oid, &value, self)?;
             crate::parse::newer_syntax::check_path(&value)?;

@@ -41,7 +41,8 @@ pub struct Function {
     pub name: &'static str,
     /// Whether the function is immutable, stable or volatile (`pg_proc.provolatile`).
     pub volatility: Volatility,
-    /// The function needs the session or is user-defined, so it can run only with a [`crate::Host`].
+    /// True if the function can run only in a session ([`crate::Host`]), because it uses session state or is
+    /// user-defined.
     pub asks: bool,
     /// True if the function returns NULL whenever an argument is NULL (`pg_proc.proisstrict`).
     pub strict: bool,
@@ -51,7 +52,7 @@ pub struct Function {
     pub cost: f64,
 }
 
-/// Returns the properties of the function with this oid, as it appears in an analysed tree.
+/// Returns the properties of a function, given the oid that an analysed tree has for it.
 pub fn function(oid: u32) -> Option<Function> {
     let row = builtin::proc_by_oid(overrides::original(oid)).or_else(|| builtin::proc_by_oid(oid))?;
     let volatility = match row.volatile {
@@ -109,8 +110,8 @@ pub fn behaviour(expr: &Expr) -> (Volatility, bool) {
 }
 
 impl Statement {
-    /// Registers the statement's user-defined functions on this thread again, so that [`function`] finds them. Parsing
-    /// or formatting any value may have replaced the thread's registrations.
+    /// Makes the statement's user-defined functions visible to [`function`] on this thread again. They are held in a
+    /// thread-local registry, which parsing or formatting a value may have overwritten.
     pub fn recall_functions(&self) {
         crate::catalog::types::use_names(&self.names);
     }
@@ -216,7 +217,7 @@ pub fn column(name: &str, oid: u32, type_mod: i32) -> Column {
     Column { name: name.to_owned(), ty: oid, typmod: type_mod, not_null: false }
 }
 
-/// Builds a relation with these columns, whose rows the caller supplies.
+/// Builds a bare range table entry with these columns. It has no table, subquery or function that produces its rows.
 pub fn given(columns: Vec<Column>) -> Relation {
     Relation {
         oid: 0,
@@ -237,7 +238,8 @@ pub fn given(columns: Vec<Column>) -> Relation {
 /// `pg_attribute.attnum` of `xmin`.
 pub(crate) const XMIN: i16 = -2;
 
-/// Returns whether the expression is system column `attnum` of the first relation of the query `depth` levels up.
+/// Returns true if `expr` is a reference to the system column `attnum`, such as `xmin`, of a query's first relation.
+/// `depth` says which query: 0 for the current one, 1 for the enclosing one, and so on.
 pub(crate) fn is_system_column(expr: &Expr, depth: usize, attnum: i16) -> bool {
     matches!(expr.kind, ExprKind::Var(var) if var == Var { relation: 0, attnum, levels_up: depth })
 }
@@ -252,8 +254,8 @@ pub(crate) fn has_subquery(expr: &Expr) -> bool {
     expr.find(0, &mut |expr, _| matches!(expr.kind, ExprKind::SubLink(_)).then_some(())).is_some()
 }
 
-/// Wraps `query` as the RETURNING clause of a dummy DELETE on `table`, which never runs. Like any RETURNING clause, the
-/// query then reads rows that the executor hands to it, instead of scanning the table.
+/// Makes `query` read rows that the executor hands to it, instead of scanning `table`. To that end, the query is
+/// wrapped as the RETURNING clause of a dummy DELETE, which never runs.
 pub(crate) fn over_given(query: Query, table: u32) -> Query {
     let write = Write {
         kind: WriteKind::Delete,
@@ -277,8 +279,8 @@ pub(crate) fn over_given(query: Query, table: u32) -> Query {
     Query { write: Some(write), ..Query::default() }
 }
 
-/// Builds a materialised WITH query. For a data-modifying one, `write` is its index among the writes that run before
-/// the main statement.
+/// Builds a materialised WITH query. If it modifies data, `write` is its position among the statement's data-modifying
+/// WITH queries.
 pub(crate) fn with_query(name: &str, query: Query, write: Option<usize>) -> Cte {
     Cte {
         name: name.to_owned(),
@@ -293,8 +295,8 @@ pub(crate) fn with_query(name: &str, query: Query, write: Option<usize>) -> Cte 
     }
 }
 
-/// A dummy relation that marks row security conditions for the planner. It has one row and one column, which is false.
-/// A table with row security is joined to it, with the table's policies as the join condition.
+/// A dummy relation by which the planner recognises row security conditions. A table `t` that has policies is rewritten
+/// to `t JOIN gate ON <policies of t>`. The gate has exactly one row, so the join only filters `t`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SecurityGate;
 

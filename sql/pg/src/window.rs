@@ -129,7 +129,7 @@ pub struct WindowFrame {
     offsets: [Option<Scalar>; 2],
 }
 
-/// One end of a frame, relative to the current row.
+/// The start or the end of a window frame, relative to the current row.
 #[derive(Default)]
 pub enum FrameEdge {
     /// The first or the last row of the partition.
@@ -155,10 +155,10 @@ pub struct RangeEdge {
 }
 
 impl RangeEdge {
-    /// Returns whether a row with the sort key `key` sorts before this edge of the window frame. `current` is the
-    /// current row's sort key. Fails with 22013 for a negative offset.
+    /// Returns whether a row with the sort key `key` lies before this edge of the window frame. The start edge is just
+    /// before the frame's first row, and the end edge just after its last row.
     ///
-    /// The end edge lies just after the frame's last row, so the result is true for that row.
+    /// `current` is the current row's sort key. Fails with 22013 for a negative offset.
     pub fn follows(&self, key: &Value, current: &Value, runtime: &Runtime<'_>) -> Result<bool> {
         match (key.is_null(), current.is_null()) {
             (true, true) => Ok(self.is_end),

@@ -11,8 +11,8 @@ use pg::{
 
 use crate::predicate;
 
-/// The maximum size of an expression that may be copied. Nested subqueries that read a column twice would otherwise
-/// double the expression at each level.
+/// The maximum size, in nodes, of an expression that is inlined at each of its uses. Without a limit, nested subqueries
+/// that each read a column twice would double the expression at every level.
 const MAX_COPIED_NODES: usize = 500;
 
 /// A set of registers (the executor's value slots, one per column).
@@ -44,7 +44,7 @@ pub(crate) fn conjuncts(condition: &Expr) -> Vec<&Expr> {
     predicate::operands(BoolOp::And, condition)
 }
 
-/// The operands of nested ANDs, without the constant true.
+/// Splits a condition into the operands of its nested ANDs, and drops any constant TRUE.
 pub(crate) fn into_conjuncts(condition: Expr) -> Vec<Expr> {
     match condition.kind {
         ExprKind::Bool(BoolOp::And, parts) => parts.into_iter().flat_map(into_conjuncts).collect(),

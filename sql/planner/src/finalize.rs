@@ -20,13 +20,15 @@ pub(crate) fn finalize(state: PlannerState, Branch { node: mut root, columns: ou
     Plan { root, output, columns, subplans: numbering.subplans, ctes, node_count: numbering.node_count }
 }
 
-/// Returns a placeholder for a subquery that no expression of the plan runs.
+/// Returns an empty subplan. It stands in for a subquery that was optimised away, so that the later subplan ids stay
+/// valid.
 fn unused_subplan() -> Subplan {
     Subplan::new(SubplanKind::Exists, no_rows(Vec::new()), Vec::new())
 }
 
 struct Numbering {
-    /// The statement's subqueries. Each moves to `subplans` when the first expression that runs it is visited.
+    /// The statement's subqueries. A subquery's plan is moved to `subplans` when this pass first finds an expression
+    /// that runs it.
     sublinks: Vec<SubLink>,
     subplans: Vec<Subplan>,
     node_count: usize,
@@ -56,13 +58,14 @@ impl Numbering {
     }
 }
 
-/// Works out for each node of a plan which columns it must output, which outer columns it reads, and whether it is
-/// repeatable. `output` are the columns needed from `root`. Scans stop decoding columns that nothing reads.
+/// Sets `output`, `outer_columns` and `is_repeatable` on every node under `root`, and removes unread columns from the
+/// scans. The argument `output` lists the columns that `root` must produce.
 pub(crate) fn resolve_columns(state: &PlannerState, root: &mut Node, output: &[ColumnId]) {
     resolve(state, root, &output.iter().copied().collect());
 }
 
-/// Returns whether a subplan or WITH query may give different rows for each outer row, even for rows with equal values.
+/// Returns whether a subplan or WITH query is both correlated and volatile. It must then rerun for each outer row, even
+/// if the outer values are unchanged.
 pub(crate) fn varies_by_outer_row(root: &Node) -> bool {
     !root.is_repeatable && !root.outer_columns.is_empty()
 }
@@ -93,8 +96,8 @@ fn resolve(state: &PlannerState, node: &mut Node, needed: &Columns) {
     usage.read.extend(node.key_columns());
     usage.assigned.extend(node.assigned_columns());
     let mut wanted = needed | &usage.read;
-    // Visit the inputs in reverse, because the inner side of a nested loop reads registers (value slots) of the outer
-    // side.
+    // Visit the inner input before the outer one. The inner side of a nested loop may read outer columns, which the
+    // outer side must then output.
     for input in node.inputs_mut().into_iter().rev() {
         resolve(state, input, &wanted);
         wanted.extend(&input.outer_columns);

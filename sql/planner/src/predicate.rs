@@ -13,9 +13,11 @@ static FALSE: Expr = Expr { kind: ExprKind::Const(Value::Bool(false)), ty: oid::
 /// A condition that is true exactly when its subject passes a test.
 #[derive(Clone, Debug)]
 pub(crate) struct Predicate<'a> {
-    /// The tested expression. It reads the relation's row, whereas the test's values do not.
+    /// The tested expression, such as `a` in `a < 5`. It is the only part of the condition that reads the relation's
+    /// row.
     pub subject: &'a Expr,
-    /// The type whose sort order the test uses: the [`order_class`], such as `int8` for all integer types.
+    /// The OID of the type family whose sort order the test uses, such as `int8` for all integer types; see
+    /// [`order_class`].
     pub class: u32,
     pub test: Test<'a>,
 }

@@ -24,21 +24,21 @@ pub(crate) trait QueryPlanner<'a> {
     /// Plans the FROM and WHERE of an UPDATE, DELETE or MERGE. `target` is the index of the written table in `query`.
     fn plan_source(&mut self, query: &Query, target: usize) -> SqlResult<WriteSource>;
 
-    /// Plans a clause, such as RETURNING, that reads rows supplied by the caller. `rows` has each relation's column
-    /// expressions by attribute number. A whole-row reference is built from them; any other column that they lack fails
-    /// with 0A000.
+    /// Plans a clause, such as RETURNING, that reads rows supplied by the caller. For each relation of the clause,
+    /// `rows` maps attribute numbers to expressions. Fails with 0A000 if the clause reads a system column that is not
+    /// in `rows`.
     fn plan_clause(&mut self, clause: &Query, rows: Vec<BTreeMap<i16, Expr>>) -> SqlResult<Clause>;
 }
 
 /// The plan of the rows that UPDATE, DELETE or MERGE processes.
 pub(crate) struct WriteSource {
-    /// The plan of FROM and WHERE. The expressions in `targets` are not part of it.
+    /// The plan of FROM and WHERE. It does not compute the expressions in `targets`.
     pub node: Node,
-    /// The query's target expressions, which read the registers (value slots) of `node`. The target that identifies the
-    /// old row yields that row's storage key.
+    /// The query's target list, as expressions over the columns of `node`. Its row id entry yields the old row's
+    /// storage key.
     pub targets: Vec<Expr>,
-    /// The written table. It has a register (value slot) for each visible column, and for the row's `ctid`, `tableoid`,
-    /// key and value.
+    /// The target table. Its scan provides every visible column, plus the row's `ctid`, `tableoid`, storage key and
+    /// encoded value.
     pub table: TableRelation,
     pub recheck: Vec<RecheckStep>,
 }

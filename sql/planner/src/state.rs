@@ -23,9 +23,11 @@ pub struct PlanRequest<'a> {
     pub statement: &'a Statement,
     /// The catalog snapshot that the statement was analysed against.
     pub catalog: &'a Arc<CatalogSnapshot>,
-    /// The transaction's read timestamp, if it is older than the catalog. Indexes built after it cannot be read at it.
+    /// The transaction's snapshot timestamp, if it is older than the catalog. The plan must not use indexes that were
+    /// built after this timestamp.
     pub read_ts: Option<proto::Timestamp>,
-    /// Whether the snapshot may have several rows with the same unique key ([`table::dead_rows`]).
+    /// Whether scans may return two rows with the same unique key, for example because the transaction has reused the
+    /// key of a deleted row that its snapshot still sees ([`table::dead_rows`]).
     pub has_dead_rows: bool,
     /// The expression evaluator's context. The planner uses it to fold constants and to check for query cancellation.
     pub runtime: &'a Runtime<'a>,

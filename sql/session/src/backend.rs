@@ -47,9 +47,9 @@ pub const SQL_LOG: &str = "sql_log";
 const MAX_QUERY_BYTES: usize = 1024;
 /// Maximum bytes of notifications queued for one client.
 const MAX_INBOX_BYTES: usize = 16 << 20;
-/// Maximum number of function notices queued for the client. Further ones are dropped.
+/// Maximum number of notices from functions (as by RAISE NOTICE) queued for the client. Further ones are dropped.
 const MAX_NOTICES: usize = 1000;
-/// Width of the counter in the lower bits of a process id. A node has far fewer concurrent sessions.
+/// The number of low bits of a process id that hold a per-node counter. That allows two million concurrent sessions.
 const NUMBER_BITS: u32 = 21;
 /// Mask for the store id in the upper bits of a process id. The sign bit stays clear.
 const STORE_MASK: u64 = (1 << (31 - NUMBER_BITS)) - 1;
@@ -134,10 +134,10 @@ struct TransactionActivity {
 pub(crate) enum XidSnapshot {
     /// An earlier call of `pg_current_snapshot()` in the transaction has returned this text.
     Known(String),
-    /// The running statement takes the transaction's snapshot, so the result can be computed now.
+    /// The running statement is the first to read or lock, so `pg_current_snapshot()` can still be computed.
     FirstStatement,
-    /// The result cannot be computed: an earlier statement took the transaction's snapshot and did not call
-    /// `pg_current_snapshot()`.
+    /// It is too late to compute `pg_current_snapshot()`: an earlier statement took the transaction's snapshot without
+    /// calling that function.
     Missed,
 }
 
@@ -215,8 +215,8 @@ impl Backends {
         self.all.lock().values().for_each(|backend| backend.cancel.terminate(SqlError::terminated()));
     }
 
-    /// Terminates the sessions that hold advisory locks. Called when the gateway's catalog lease has expired, because
-    /// other sessions may then take those locks.
+    /// Terminates the sessions that hold advisory locks. Called when this node's catalog lease has expired: other nodes
+    /// then treat its sessions as dead, and may take over their locks.
     pub(crate) fn end_holders(&self) {
         let all = self.all.lock();
         let holders = all.values().filter(|backend| backend.advisory.holds_any());

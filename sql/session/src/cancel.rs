@@ -36,7 +36,8 @@ pub(crate) struct StatementGuard {
 
 impl StatementGuard {
     /// Runs `work` unless it is interrupted. Fails with 57014 on a cancel or timeout, 57P01 on termination, and 53200
-    /// at the memory limit. A statement that uses much memory may first have to wait for more.
+    /// at the memory limit. If the statement already uses much memory, `work` may first be delayed until memory is
+    /// available.
     pub(crate) fn run<T, F>(&self, work: F) -> impl Future<Output = SqlResult<T>> + use<T, F>
     where
         F: Future<Output = SqlResult<T>>,

@@ -16,7 +16,7 @@ pub struct GatewayConfig {
     pub clock: Arc<dyn kv::Clock>,
     /// Starts background tasks.
     pub spawn: Arc<dyn kv::Spawn>,
-    /// The columnar engine for large read-only query blocks. If `None`, the row executor runs everything.
+    /// The columnar engine, which runs large read-only parts of queries. If `None`, the row executor runs everything.
     pub columnar: Option<Arc<dyn ColumnarEngine>>,
     /// Memory and files for sorts, hash tables, cursors and trigger queues.
     pub spill: SpillSpace,

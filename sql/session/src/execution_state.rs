@@ -29,9 +29,8 @@ pub struct ExecutionState<'a> {
     /// Whether the transaction continues after this statement, so that constraint errors must be raised now rather than
     /// at commit.
     pub eager: bool,
-    /// Whether the statement may read the row to change from a local follower, which may be stale
-    /// ([`kv::Txn::get_speculative`]). The commit validates that read. After an error the statement is retried without
-    /// this flag.
+    /// Whether an UPDATE or DELETE may read its row from a local follower ([`kv::Txn::get_speculative`]). The commit
+    /// then verifies that the row was not stale. After an error the statement is retried without this flag.
     pub may_speculate: bool,
     /// How rows are locked before they are changed. `None` means no locks: the commit follows at once and detects
     /// conflicts.

@@ -2,13 +2,15 @@
 //! transaction commits, in commit order, to every listener.
 //!
 //! ```text
-//!   COMMIT   lock the counter row ─► write the notifications under the next numbers ─► commit ─► poke all gateways
-//!   gateway  on a poke or a timer: counter changed? ─► read the new notifications ─► deliver to its sessions
+//!   COMMIT   lock the counter row ─► write the notifications under the next numbers ─► commit ─► wake all gateways
+//!   gateway  when woken, or on a timer: counter changed? ─► read the new notifications ─► deliver to its sessions
 //! ```
 //!
-//! The counter row serialises the commits of notifying transactions, like PostgreSQL's lock on its queue. Numbers have
-//! no gaps, so a gateway notices if it has missed notifications that are already deleted. It then terminates its
-//! listening sessions rather than lose them silently. A poke only reduces latency: gateways also poll.
+//! The counter row serialises the commits of notifying transactions, like PostgreSQL's lock on its queue. The wake-up
+//! message only reduces latency, because gateways also poll.
+//!
+//! Notifications are numbered without gaps, so a gateway notices if some were deleted before it read them. It then
+//! terminates its listening sessions, so that the loss is not silent.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -46,15 +46,15 @@ const MAX_POOLS: NonZeroUsize = NonZeroUsize::new(10_000).expect("not zero");
 /// Maximum number of values in one reservation. They are held in memory.
 const MAX_RESERVED: u64 = 100_000;
 
-/// The limits for prefetching sequence values. Once a statement has called `nextval` `AHEAD.start` times, it reserves
-/// values in batches. A batch has as many values as the statement has used so far, at most `AHEAD.end`.
+/// Controls the prefetching of sequence values, which begins after `AHEAD.start` calls of `nextval` in a statement.
+/// Each batch is as large as the number of calls so far, up to `AHEAD.end`.
 const AHEAD: std::ops::Range<u64> = 32..1024;
 
-/// The number of extra values that are reserved with each write of a heavily used sequence, like PostgreSQL's
-/// `SEQ_LOG_VALS`. The Raft leader hands them out from memory, so a leader change leaves a gap.
+/// How many extra values of a heavily used sequence are reserved at a time, like PostgreSQL's `SEQ_LOG_VALS`. The Raft
+/// leader hands them out from memory, so a leader change leaves a gap in the sequence.
 const SPARE_VALUES: u64 = 32;
-/// The number of recent reservations on this node from which a sequence counts as heavily used. Extra values are then
-/// reserved in advance. The count decays over time, like a leaky bucket.
+/// A sequence counts as heavily used once this node has recently reserved values of it this many times. Extra values
+/// are then reserved in advance.
 const BUSY_RESERVATIONS: u64 = 128;
 /// The decay interval of a sequence's count of recent reservations. The count drops by one for each such interval that
 /// passes without a reservation.
@@ -64,7 +64,7 @@ const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Default)]
 struct ReservationRate {
     count: u64,
-    /// PD's time at the last reservation, in milliseconds.
+    /// When this node last reserved values of the sequence, in milliseconds by PD's clock.
     last_ms: u64,
 }
 
@@ -274,8 +274,8 @@ impl Sequences {
         Ok(values)
     }
 
-    /// Runs `nextval` for a statement that has already called it `calls` times, and may reserve values in advance. Call
-    /// [`Sequences::give_back`] after the statement.
+    /// Runs `nextval` for a statement that has already called it `calls` times. After many calls, values are reserved
+    /// in batches, so call [`Sequences::give_back`] at the statement's end to return the unused ones.
     pub async fn next_of_many(&self, sequence: &Sequence, calls: u64) -> SqlResult<i64> {
         self.check_writable(sequence, "nextval()")?;
         let sequence = &self.lock(sequence, Mode::RowExclusive).await?;

@@ -20,8 +20,8 @@ use crate::statement::normalise;
 
 /// Statement statistics are collected only while some database has this extension.
 const EXTENSION: &str = "pg_stat_statements";
-/// Maximum number of statements that a gateway tracks; the least recently run is evicted. With their texts they must
-/// fit into one RPC message.
+/// Maximum number of statements that a gateway keeps statistics for; the least recently run is evicted. The limit keeps
+/// all statistics, with their statement texts, within one RPC message.
 const MAX_STATEMENTS: NonZeroUsize = NonZeroUsize::new(2000).expect("not zero");
 /// Maximum bytes of a statement's text that are kept.
 const MAX_TEXT_BYTES: usize = 1024;

@@ -14,12 +14,12 @@ use kv::{ReinsertedKey, SubstituteSnapshot};
 
 use crate::{reader::Reader, write::Target};
 
-/// The marker that replaces the keyspace prefix in the key of a dead row (one that the snapshot sees, but a read by key
-/// no longer returns). Decoders skip it.
+/// The marker for a dead row: a deleted row that the transaction's snapshot must still see. It replaces the first four
+/// bytes of the row's key, which decoders ignore.
 const DEAD_KEYSPACE: [u8; 4] = [0xff; 4];
 
-/// Returns the key under which scans return a dead row: one that is deleted, but still visible to the transaction's
-/// snapshot. The row key's keyspace prefix is replaced by a marker.
+/// Marks a row key as that of a dead row, by overwriting its keyspace prefix. A dead row is deleted, but the
+/// transaction's snapshot must still see it.
 pub fn dead_key(key: &[u8]) -> Bytes {
     [&DEAD_KEYSPACE, key.get(DEAD_KEYSPACE.len()..).unwrap_or_default()].concat().into()
 }
@@ -31,7 +31,7 @@ pub fn is_dead(key: &[u8]) -> bool {
 
 /// A row that scans must return in addition to the rows that they read.
 pub struct ExtraRow {
-    /// The key under which the row is stored. Unlike the result of `dead_key`, it has no marker prefix.
+    /// The row's real key, without the marker that `dead_key` adds.
     pub key: Bytes,
     /// The row's stored value.
     pub value: Bytes,
@@ -43,8 +43,8 @@ pub struct ExtraRow {
 /// The rows to add to and remove from the reads of one table, so that a statement sees its snapshot correctly.
 #[derive(Default)]
 pub struct RowCorrections {
-    /// The rows that a scan must return in addition to those that it reads. If two have the same key, the snapshot's
-    /// version comes before the version that the transaction wrote.
+    /// The rows that a scan must return in addition to those that it reads from the store. A key may occur twice: first
+    /// with the snapshot's version of the row, then with this transaction's own.
     pub extra: Vec<ExtraRow>,
     hidden: BTreeSet<Bytes>,
     substitute: Option<Arc<SubstituteSnapshot>>,
@@ -60,7 +60,7 @@ impl RowCorrections {
             snapshot.dead_rows.iter().for_each(|(key, value)| this.add(key, Some(value.clone()), true));
         }
         let (target, rows) = (Target::of(table), table.rows());
-        // Row keys sort before index entries, so rows are handled first.
+        // The keys come in ascending order, so all row keys are handled before any index entry.
         for ReinsertedKey { key, deleted, own } in txn.reinserted_in(&rows_of(table.storage_id)).await? {
             if rows.contains(&key) {
                 this.add(&key, Some(deleted).filter(|_| !this.hides(&key)), true);

@@ -25,8 +25,8 @@ use pg::{
     tree::{self, Expr, ExprKind, Volatility},
 };
 
-/// The name of a dummy table. To compile an expression together with its assignment cast, an INSERT of the expression
-/// into this table is analysed.
+/// The name of a dummy table. Analysing an INSERT of an expression into this table makes the SQL analyser add the
+/// assignment cast to the expression.
 const ASSIGNED: &str = "assigned to";
 
 /// The id of the dummy table `ASSIGNED`. No user table has this id.
@@ -275,8 +275,8 @@ impl Expression {
     }
 }
 
-/// Extracts the expression from a statement that selects or inserts a single value. For INSERT … SELECT, the selected
-/// expression is inlined, so that the result refers to the source table's columns.
+/// Returns the expression that a single-column SELECT or INSERT computes. For INSERT … SELECT, that is the selected
+/// expression inside the INSERT's assignment cast.
 fn only_value(statement: &Statement) -> SqlResult<Expr> {
     let first = |query: &tree::Query| query.targets.first().map(|target| target.expr.clone());
     let query = statement.query();
@@ -293,8 +293,8 @@ fn only_value(statement: &Statement) -> SqlResult<Expr> {
     Ok(expr)
 }
 
-/// If `expr` is a column reference, replaces it by a read from the row's array of values, and records the column in
-/// `reads`. Returns false for any other node. Fails with 0A000 for subqueries, aggregates and window functions.
+/// If `expr` is a column reference, rewrites it to read that column from the input row, adds the column to `reads`, and
+/// returns true. Fails with 0A000 if `expr` is a subquery, an aggregate or a window function.
 fn bind_column(
     expr: &mut Expr,
     table: Option<&TableDescriptor>,

@@ -42,10 +42,11 @@ const ROW_OVERHEAD: usize = 128;
 
 /// How a transaction reads a table that was created, truncated or rewritten after its snapshot.
 pub struct OldSnapshot {
-    /// The timestamp at which to read the table instead of the snapshot's timestamp, and the keys of the newer rows
-    /// that such a read must skip.
+    /// The substitute for the transaction's snapshot: another timestamp at which to read the table, and the keys of the
+    /// rows to skip there because the real snapshot does not see them.
     pub substitute: Arc<SubstituteSnapshot>,
-    /// Keys and values of the rows that the snapshot sees but that the rewritten table lacks.
+    /// The keys and values of the rows that the transaction's snapshot sees, but that have since been deleted or
+    /// updated.
     pub dead_rows: Vec<(Bytes, Bytes)>,
 }
 
@@ -53,8 +54,8 @@ impl OldSnapshot {
     /// Determines how `txn` must read `table`, which may have been rewritten since the transaction's snapshot. Returns
     /// `None` if an ordinary read at the snapshot gives the right rows.
     ///
-    /// Fails with [`unreadable`] (40001) if the snapshot's rows are gone or do not fit the table, if too many rows have
-    /// changed, or for an AS OF SYSTEM TIME read.
+    /// Fails with [`unreadable`] (40001) if the old rows cannot be reconstructed: they were already deleted, a column's
+    /// type was converted, or too many rows have changed. An AS OF SYSTEM TIME read of a rewritten table always fails.
     pub async fn of(txn: &Txn, table: &TableDescriptor) -> SqlResult<Option<Self>> {
         let (client, ts) = (txn.client(), txn.read_ts().await?);
         let at = |ts| OldSnapshot {
@@ -105,22 +106,22 @@ async fn has_keys(txn: &Txn, range: KeyRange) -> Result<bool, kv::Error> {
     Ok(false)
 }
 
-/// A row's key and value, re-encoded for the table's current descriptor. The key is empty if it is a hidden row id,
-/// because rewriting a table does not preserve row ids.
+/// A row's key and value, re-encoded for the table's current descriptor so that old and new rows can be compared. A
+/// hidden row id is replaced by an empty key, because a table rewrite assigns new row ids.
 type Content = (Bytes, Bytes);
 
 /// A table before or after a rewrite, as one side of the comparison of its rows.
 struct Side<'a> {
     txn: &'a Txn,
-    /// The descriptor for decoding this side's stored rows. It combines this side's key range and primary key with the
-    /// columns of `table`.
+    /// The descriptor with which to decode the stored rows. For the table before the rewrite, this is its old
+    /// descriptor, updated to the current columns.
     stored: &'a TableDescriptor,
     table: &'a TableDescriptor,
 }
 
 impl Side<'_> {
-    /// Scans this version of the table. Calls `visit` with each row's stored key, the row re-encoded for the current
-    /// descriptor, and the hash of that encoding.
+    /// Scans this version of the table, and calls `visit` for each row. The arguments are the row's stored key, the row
+    /// re-encoded for the current descriptor, and the hash of the re-encoded row.
     async fn scan(&self, mut visit: impl FnMut(&[u8], Content, u64) -> SqlResult<()>) -> SqlResult<()> {
         let Side { txn, stored, table } = *self;
         let (from, to) = (TableCodec::new(stored), TableCodec::new(table));
@@ -145,8 +146,8 @@ impl Side<'_> {
     }
 }
 
-/// Returns a copy of the descriptor `old` that also has the columns since added to `table`, and the current column
-/// types. Fails with 40001 if the old rows cannot be decoded with those types.
+/// Returns a descriptor for decoding the rows from before a rewrite. It is a copy of `old`, with the added columns and
+/// the current column types of `table`. Fails with 40001 if the old rows cannot be decoded with those types.
 fn with_columns_of(old: &TableDescriptor, table: &TableDescriptor) -> SqlResult<TableDescriptor> {
     let mut stored = old.clone();
     for (_, column) in table.visible() {
@@ -168,7 +169,8 @@ fn with_columns_of(old: &TableDescriptor, table: &TableDescriptor) -> SqlResult<
     Ok(stored)
 }
 
-/// Compares the rows that `txn` sees in the storage of `old` with the present rows of `table`.
+/// Finds the differences between a table's rows before a rewrite, as `txn` sees them, and its rows now. `old` and
+/// `table` are the descriptors from before and after the rewrite.
 async fn compare(txn: &Txn, old: &TableDescriptor, table: &TableDescriptor) -> SqlResult<OldSnapshot> {
     let (now, stored) = (txn.client().begin().await?, with_columns_of(old, table)?);
     let (before, after) = (Side { txn, stored: &stored, table }, Side { txn: &now, stored: table, table });

@@ -22,8 +22,8 @@ impl OpenFills {
     pub fn tables(&self) -> &[(u32, kv::Txn)] {
         &self.0
     }
-    /// Adds the table with this storage id, if it is still invisible to other transactions. It will be read through the
-    /// KV transaction that `reader` uses for it.
+    /// Adds the table with this storage id, together with the KV transaction that `reader` uses for it. Does nothing
+    /// unless the table is unpublished, that is, not yet visible to other transactions.
     pub fn include(&mut self, storage_id: u32, reader: &Reader) {
         if reader.is_unpublished(storage_id) && self.txn(storage_id).is_none() {
             self.0.push((storage_id, reader.txn(storage_id).reading_newest()));
@@ -78,8 +78,8 @@ impl Reader {
         self.unpublished = Some((storage_ids, txn));
         self
     }
-    /// Prepares the reader of a nested statement, such as one in a trigger. If an enclosing statement is still filling
-    /// a new table, the nested one must read that table through the same KV transaction.
+    /// Prepares this reader for a nested statement, such as one in a trigger. `enclosing` lists the new tables that the
+    /// outer statements are still writing. Those tables are read through the outer statements' KV transactions.
     pub fn within(self, enclosing: &OpenFills) -> Self {
         Reader { enclosing: enclosing.clone(), ..self }
     }
@@ -100,13 +100,13 @@ impl Reader {
             ));
         }
     }
-    /// Returns how an old snapshot reads the table with this storage id, if [`Reader::add_old_snapshot`] has registered
-    /// that.
+    /// For a table that was rewritten after the transaction's snapshot, returns the read instructions that
+    /// [`Reader::add_old_snapshot`] has registered.
     pub fn old_snapshot(&self, storage_id: u32) -> Option<&OldSnapshot> {
         self.old_snapshots.iter().find(|(id, ..)| *id == storage_id).map(|(_, snapshot, _)| &**snapshot)
     }
-    /// Whether reads of some table may have to add or hide rows in order to match the transaction's snapshot (see
-    /// `dead_rows`).
+    /// Returns true if a plain scan of some table might not match the transaction's snapshot, so that rows must be
+    /// added or hidden (see `dead_rows`).
     pub fn needs_corrections(&self) -> bool {
         self.main.has_reinserted() || self.old_snapshots.iter().any(|(_, snapshot, _)| snapshot.differs())
     }
@@ -114,7 +114,7 @@ impl Reader {
     pub fn is_unpublished(&self, storage_id: u32) -> bool {
         self.unpublished.as_ref().is_some_and(|(ids, _)| ids.contains(&storage_id))
     }
-    /// Returns a copy of this reader that reads committed tables at a fresh snapshot.
+    /// Returns a copy of this reader that reads at a fresh snapshot, and so sees other transactions' latest commits.
     pub fn at_fresh_snapshot(&self) -> Self {
         let mut fresh = Reader { main: self.main.at_fresh_snapshot(), ..self.clone() };
         fresh.old_snapshots.iter_mut().for_each(|(.., txn)| *txn = txn.at_fresh_snapshot());
@@ -142,7 +142,8 @@ impl Reader {
             counters: Arc::clone(&self.counters),
         }
     }
-    /// Returns the session's KV transaction, which reads all tables except those that it has created or rebuilt.
+    /// Returns the session's main KV transaction, through which ordinary tables are read. A table that the session has
+    /// created or rebuilt, but not yet committed, uses a separate one.
     pub fn main(&self) -> &kv::Txn {
         &self.main
     }

@@ -93,8 +93,8 @@ fn judge(differences: &[String], is_known_failure: bool) -> Result<(), Failed> {
     }
 }
 
-/// Runs a test in a child process. Memory limits and the spill folder are per process, so two clusters must not share
-/// one. Nextest isolates tests by itself.
+/// Runs a test in a child process. Each test cluster needs its own process, because the memory limit and the spill
+/// folder are process-wide. Under nextest this is unnecessary, as it already runs each test in its own process.
 fn run_in_own_process(name: &str) -> Result<(), Failed> {
     let output = Command::new(std::env::current_exe()?).args(["--exact", "--quiet", name]).output()?;
     match output.status.success() {

@@ -199,7 +199,8 @@ impl ScheduleRunner<'_> {
         waiting_pids(&self.monitor, dialect).await.expect("the locks are listed")
     }
 
-    /// Returns the answers of all finished statements: that of session `first` (or "waits"), then those of the others.
+    /// Returns the answers of all finished statements, starting with session `first`. If that session is still blocked,
+    /// its answer is shown as "waits".
     async fn collect(&mut self, first: &str) -> String {
         let mut out = String::new();
         let mut names: Vec<String> = self.sessions.keys().cloned().collect();

@@ -33,14 +33,14 @@ use crate::{
 const PAUSE_MAX: Duration = Duration::from_millis(800);
 /// How long the harness waits for a requested region change. The change may still take effect later.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// The maximum delay between starting a leadership transfer and cutting the old leader off from incoming messages. It
-/// is about the time until the new leader requests votes.
+/// After starting a leadership transfer, the test may drop all messages to the old leader. This is the maximum delay
+/// before it does so: about the time until the new leader requests votes.
 const DEAF_WITHIN_MAX: Duration = Duration::from_millis(4);
 /// During a leadership transfer, the harness may drop all messages to the old leader for this long: about one leader
 /// lease.
 const DEAF_FOR: Duration = Duration::from_millis(300);
-/// The number of regions at which the harness stops splitting. It gives many region boundaries, but keeps elections
-/// quick.
+/// The test stops splitting at this many regions. That is enough for many region boundaries, and few enough for quick
+/// elections.
 const REGIONS_AT_MOST: usize = 16;
 /// The first region or peer id that the test harness allocates for its splits and membership changes.
 const FIRST_ID: u64 = 10_000;
@@ -134,7 +134,8 @@ impl RegionChanger {
         led.collect()
     }
 
-    /// Requests a random split or merge. Does nothing if the workload draws no split keys.
+    /// Requests a random region split or merge. Does nothing if `border`, the workload's generator, returns no split
+    /// keys.
     async fn reshape(&self, led: &[LedRegion], border: &SplitKeyGenerator, next_id: &mut u64, rng: &mut ChaCha8Rng) {
         let wanted = rng.random_range(1..=3);
         let mut keys: Vec<_> = (0..wanted).filter_map(|_| border(rng)).collect();
@@ -213,8 +214,8 @@ impl RegionChanger {
         self.note("memberships", async move { store.change_peers(&target, changes).await.map(drop) }).await;
     }
 
-    /// Returns a deliberately unsafe membership change, or `None` unless one of the region's three voters is down. The
-    /// change demotes a live voter, which would cost the region its quorum.
+    /// If a region has three voters and one is down, returns a deliberately unsafe change that demotes a live voter.
+    /// That change would cost the region its quorum. Returns `None` for other regions.
     fn spite(&self, led: &LedRegion) -> Option<PeerChange> {
         let voters: Vec<_> = led.region.peers.iter().filter(|p| p.role == PeerRole::Voter).collect();
         let down = |p: &&&Peer| self.stores.store(node_of(p.store)).is_none();
@@ -350,7 +351,7 @@ fn come_together(source: &LedRegion, into: &Region, next_id: &mut u64) -> Vec<Pe
     changes
 }
 
-/// Returns a region's applied index from the engine, which may be ahead of what its store has noticed.
+/// Reads a region's applied index directly from the storage engine. The index that the store reports may lag behind it.
 fn applied(engine: &MemoryEngine, region: RegionId) -> Option<LogIndex> {
     let value = engine.snapshot().get(Cf::Meta, &keys::apply_key(region)).expect("memory does not fail")?;
     Some(keys::decode_apply(&value).expect("a store writes what it can read").applied.index)

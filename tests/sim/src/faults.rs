@@ -29,8 +29,8 @@ pub trait FaultTarget: Send + Sync + 'static {
     fn leads(&self, node: NodeIndex) -> bool;
     /// Returns whether the node leads PD's region.
     fn leads_pd(&self, node: NodeIndex) -> bool;
-    /// Returns the regions, with their Raft terms, that the node leads and in which another voter is ready to take
-    /// over.
+    /// Returns the regions that `node` leads although it could hand them over to another voter. Each comes with its
+    /// Raft term.
     fn leads_beside_heirs(&self, node: NodeIndex) -> BTreeSet<(RegionId, Term)>;
     /// Returns a channel that receives the id of the next store to win a Raft election, in any region.
     fn next_election(&self) -> oneshot::Receiver<StoreId>;
@@ -64,11 +64,12 @@ pub enum Fault {
     Coup,
     /// A node is cut off until it needs a snapshot, and then crashes while applying that snapshot.
     Relapse,
-    /// A node crashes soon after applying a region merge, so its state may revert to before the merge.
+    /// A node crashes soon after applying a region merge. If it has not synced the merged state yet, that state is
+    /// lost.
     HeirDies,
     /// All links lose, delay, duplicate and reorder messages.
     RoughLinks,
-    /// A node is paused, and later continues without noticing.
+    /// A node is frozen for a while, as by SIGSTOP, and then resumes.
     Pause,
     /// A node's disk takes many times longer than usual to sync.
     SlowDisk,
@@ -84,9 +85,10 @@ pub enum Fault {
     /// All wall clocks are set back by the fault's duration. Meanwhile the physical part of PD's timestamps stands
     /// still, and only their logical counter advances.
     StandingClock,
-    /// For longer than a gateway's catalog lease, a node is isolated, or can send but not receive, or is paused.
+    /// A node is cut off for longer than its SQL catalog lease lasts. It is isolated, or unable to receive, or paused.
     Exile,
-    /// Like `Exile` (a node is isolated or paused), but long enough for the other nodes to act on its expired leases.
+    /// Like `Exile` (a node is isolated or paused), but for longer, so that the other nodes also treat its leases as
+    /// expired.
     LongExile,
     /// A node is paused or isolated for so long that its catalog lease expires. Schema changes stop waiting for it, and
     /// complete before it returns.
@@ -112,7 +114,8 @@ pub const USUAL: &[Fault] = &[
     Fault::ClockJump,
 ];
 
-/// The faults that delay a write after it has got its timestamp, plus a few faults that cause Raft leader changes.
+/// A fault mix that mostly delays writes, so that they land long after they got their timestamps. It also causes some
+/// Raft leader changes.
 pub const DELAYS: &[Fault] = &[
     Fault::SlowDisk,
     Fault::StalledDisk,
@@ -147,7 +150,8 @@ pub const ABSENCES: &[Fault] = &[
 pub const OVERLOAD: &[Fault] =
     &[Fault::Starvation, Fault::Starvation, Fault::Starvation, Fault::SlowDisk, Fault::Crash];
 
-/// The longest single pause of a starved node: most of an election timeout.
+/// The longest single pause of a node during CPU starvation (`Fault::Starvation`). It is a little shorter than a Raft
+/// election timeout.
 const STARVED_PAUSE_MAX: Duration = Duration::from_millis(800);
 /// The range of the quiet time between two faults: from less than an election to long enough for normal work.
 const QUIET_MIN: Duration = Duration::from_millis(50);
@@ -155,46 +159,47 @@ const QUIET_MAX: Duration = Duration::from_millis(1500);
 /// The range of a fault's duration: from a hiccup to several election timeouts.
 const LASTS_MIN: Duration = Duration::from_millis(20);
 const LASTS_MAX: Duration = Duration::from_millis(3000);
-/// The duration of `Fault::Exile`: longer than a gateway's catalog lease (8 s), but short enough that the node's
-/// operations continue instead of timing out.
+/// The range of times for which `Fault::Exile` cuts a node off. The node's SQL catalog lease (8 s) expires meanwhile,
+/// but its pending operations do not time out.
 const EXILE_MIN: Duration = Duration::from_millis(8300);
 const EXILE_MAX: Duration = Duration::from_millis(9900);
 const LONG_EXILE_MAX: Duration = Duration::from_secs(14);
-/// The minimum duration of `Fault::Absence`. It is long enough for the node to count as dead (10 s), so that a schema
-/// change completes without it. It is short enough that the node's own operations do not time out (15 s).
+/// The minimum time for which `Fault::Absence` pauses or isolates a node. After 10 s the node counts as dead, and
+/// schema changes complete without it. The fault ends before the node's own operations time out, at 15 s.
 const ABSENCE_MIN: Duration = Duration::from_millis(12_000);
 const ABSENCE_MAX: Duration = Duration::from_millis(14_500);
 /// The minimum and maximum length of a brief node downtime, or of a disk stall before a crash. Both are much shorter
 /// than a Raft election.
 const BLINK_MIN: Duration = Duration::from_millis(10);
 const BLINK_MAX: Duration = Duration::from_millis(250);
-/// The maximum number of times that `Fault::Bridge` restarts the node which can still reach both separated nodes.
+/// `Fault::Bridge` cuts the link between two nodes, and restarts the third node at most this many times.
 const RESTARTS_MAX: u32 = 8;
 /// The minimum time for which `Fault::Relapse` isolates a node. That is long enough for the others to truncate the Raft
 /// log entries that it misses, so that it needs a snapshot.
 const AWAY_MIN: Duration = Duration::from_millis(1800);
-/// How long `Fault::Relapse` waits for a snapshot to start.
+/// How long `Fault::Relapse` waits for a store to start applying a Raft snapshot, in order to crash it then.
 const SNAPSHOT_WAIT: Duration = Duration::from_millis(2000);
-/// The maximum delay between the start of applying a Raft snapshot and the injected crash. Applying one takes roughly
-/// this long.
+/// When a store starts to apply a Raft snapshot, `Fault::Relapse` crashes it within this time. That is roughly how long
+/// applying a snapshot takes.
 const SNAPSHOT_STEPS_MAX: Duration = Duration::from_millis(8);
 /// How long `Fault::HeirDies`, which crashes a node right after a region merge, waits for such a merge.
 const MERGE_WAIT: Duration = Duration::from_millis(4000);
 /// The maximum delay between a region merge and the injected crash: about one log write and sync. The crash should come
 /// after the source region's Raft log is deleted, but before the merged state is synced.
 const HEIR_LIVES_MAX: Duration = Duration::from_millis(60);
-/// How long `Fault::Coup` waits for an election.
+/// How long `Fault::Coup` waits for a new Raft leader to be elected, after cutting off the old one.
 const ELECTION_WAIT: Duration = Duration::from_millis(3000);
-/// The two amounts of free space that a full disk may be given, in bytes. The first is below the store's reserve; the
-/// second is too small for any log append.
+/// The free space, in bytes, that `Fault::FullDisk` leaves on a disk; one of the two is chosen at random. The first is
+/// below the minimum that a store keeps free, and the second is too little even for a Raft log append.
 const FREE_BYTES: [u64; 2] = [300 << 20, 10 << 20];
 /// The time within which a store with a full disk must transfer its leaderships to other voters. It allows for a disk
 /// that was stalled, and for splits or merges in progress.
 const HAND_OVER_MAX: Duration = Duration::from_secs(4);
-/// The delay before a second check, so that a leadership transfer in progress does not count as a failure.
+/// If a store with a full disk still leads a region, it is checked again after this delay before the run fails. That
+/// lets a leadership transfer in progress finish.
 const LOOK_AGAIN: Duration = Duration::from_millis(1200);
-/// The maximum time between a node's Raft election win and its injected crash. It is about as long as the disk write of
-/// the new leader's first log entry.
+/// `Fault::Coup` crashes a newly elected Raft leader within this time of its election. That is about how long the
+/// leader takes to write its first log entry.
 const GRACE_MAX: Duration = Duration::from_millis(2);
 
 /// Injects faults of `kinds` until `until`, then heals everything and boots the nodes that are down.
@@ -272,7 +277,8 @@ impl Nemesis {
             Fault::Exile => self.exile(node, EXILE_MIN..EXILE_MAX).await,
             Fault::LongExile => self.exile(node, EXILE_MAX..LONG_EXILE_MAX).await,
             Fault::Absence => self.absence(node).await,
-            // These two disk faults are only started here, so they overlap with the faults that are injected next.
+            // Do not wait for these two disk faults to end, so that they overlap with the faults that are injected
+            // next.
             Fault::SlowDisk => self.victim.disk(node).slow_down(lasts),
             Fault::StalledDisk => self.victim.disk(node).stall(lasts),
             Fault::FullDisk => self.fill_disk(node, lasts).await,
@@ -343,8 +349,8 @@ impl Nemesis {
         }
     }
 
-    /// Injects `Fault::Absence`: pauses or isolates a node until PD declares its SQL layer dead. The PD leader's node
-    /// is mostly spared, because a newly elected PD takes longer to do that.
+    /// Injects `Fault::Absence`: pauses or isolates a node until PD declares that node's SQL layer dead. It usually
+    /// avoids the PD leader's node, because electing a new PD leader would delay that declaration.
     async fn absence(&mut self, any: NodeIndex) {
         self.world.count("absences", 1);
         let lasts = self.rng.random_range(ABSENCE_MIN..ABSENCE_MAX);
@@ -383,8 +389,8 @@ impl Nemesis {
             let (up, down) =
                 (self.rng.random_range(BLINK_MIN..BLINK_MAX * 2), self.rng.random_range(BLINK_MIN..BLINK_MAX / 3));
             self.wait(up).await;
-            // The restarted node is the only one that reaches both separated nodes. Briefly cut it off from one of
-            // them, so that the other one may reach it first.
+            // While `middle` restarts, also cut it off from one of the other two nodes for a moment. That varies which
+            // of the two it hears from first.
             let mute = ends[self.rng.random_range(0..ends.len())];
             let muted = self.rng.random_range(BLINK_MIN..BLINK_MAX);
             self.network.cut(mute, middle);
@@ -451,7 +457,7 @@ impl Nemesis {
             let down = self.rng.random_range(BLINK_MIN..BLINK_MAX);
             self.wait(down).await;
             self.victim.boot(node);
-            // Leave time for the old Raft leader and the restarted voters to hold another election.
+            // Wait before restarting the next node, so that the nodes that are already up can hold another election.
             let alone = self.rng.random_range(BLINK_MIN..ELECTION_WAIT / 2);
             self.wait(alone).await;
         }

@@ -16,7 +16,8 @@ use crate::{
     runtime::{NodeClock, NodeIndex, Owner, World},
 };
 
-/// The maximum clock drift in ppm: half a percent, far worse than quartz, but a tenth of what leases allow for.
+/// The maximum drift of a simulated clock, in ppm (0.5 %). Real clocks drift far less, and leases tolerate ten times
+/// more.
 const DRIFT_PPM_MAX: i64 = 5_000;
 
 struct DurableState {
@@ -34,7 +35,7 @@ pub struct Machines {
     durable_states: Mutex<Vec<DurableState>>,
 }
 
-/// The hardware that one incarnation of a node runs on. Clones share the same machine.
+/// The simulated hardware that a node runs on, from one boot until its next crash. Clones share the same machine.
 #[derive(Clone)]
 pub struct Machine {
     /// The node's index.
@@ -97,7 +98,7 @@ impl Machines {
         self.wall_offset_ms[node].fetch_add(by_ms, Ordering::Relaxed);
     }
 
-    /// Powers a node's machine on, and returns it for the new incarnation.
+    /// Powers a node's machine on, and returns its clock, disk and storage engines.
     pub fn boot(&self, node: NodeIndex) -> Machine {
         let owner = self.world.boot(node);
         let offset = self.wall_offset_ms[node].clone();

@@ -53,8 +53,8 @@ const MOVING_NODES: usize = 5;
 const SESSIONS: usize = 3;
 /// The duration of a run's fault injection phase: enough for about ten faults.
 const TORMENT: Duration = Duration::from_secs(25);
-/// The duration of the fault injection phase in runs that let the catalog leases of SQL nodes expire. It is longer than
-/// the usual [`TORMENT`], because one such fault takes about half of that time.
+/// The duration of the fault injection phase in runs that cut a node off until its SQL catalog lease expires. Each such
+/// fault takes about ten seconds, so the usual [`TORMENT`] would be too short.
 #[cfg(feature = "sql")]
 const LONG_TORMENT: Duration = Duration::from_secs(40);
 /// The time limit for the cluster to settle (elections, expired locks), before the first fault and after the last.
@@ -222,8 +222,7 @@ impl Kind {
     }
 }
 
-/// Returns PD rules with tiny thresholds (seconds and kilobytes), so that regions split, merge and move within a short
-/// run.
+/// Returns PD settings with tiny size and time thresholds, so that regions split, merge and move within a short run.
 fn hasty() -> node::Rules {
     let (split_bytes, merge_bytes) = (12 << 10, 4 << 10);
     node::Rules {
@@ -249,9 +248,9 @@ pub struct Report {
     pub verdict: Result<(), String>,
 }
 
-/// Runs `kind` from `seed`.
+/// Runs one simulation of the workload `kind`, with all random choices derived from `seed`.
 pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
-    // Mix the kind into the seed, so that different kinds do not get the same faults.
+    // Mix the workload's kind into the seed, so that different workloads do not get the same faults.
     let world = World::new(seed.wrapping_add((kind as u64 + 1) << 48), kind.nodes());
     let stores = |world: &World| Stores::cluster(world.clone(), NODES, settings.clone());
     let nodes = |world: &World| Nodes::cluster(world.clone(), NODES, settings.clone(), KvOnly);
@@ -376,8 +375,8 @@ impl<S: SystemUnderTest> Scenario<S> {
         let workload = self.workload.clone();
         let border: changes::SplitKeyGenerator = Arc::new(move |rng| workload.border(rng));
         let until = self.world.now() + lasts;
-        // The harness and PD must not both change regions: stores expect a region's peer ids to increase, and the two
-        // allocate them independently.
+        // Make random region changes only if PD does not. Stores expect a region's peer ids to increase, which would
+        // fail if the test harness and PD each allocated their own ids.
         if !self.pd_changes {
             self.world.spawn(Owner::Harness, changes.clone().torment(border, until));
         }
@@ -399,8 +398,8 @@ impl<S: SystemUnderTest> Scenario<S> {
         }
     }
 
-    /// Waits until idle regions hibernate (stop their Raft heartbeats), and then permanently crashes a node that leads
-    /// some.
+    /// Waits until idle regions hibernate (stop their Raft heartbeats). Then permanently crashes a node that leads at
+    /// least one region.
     async fn strike_a_sleeper(&self) {
         self.world.sleep(Owner::Harness, FALL_ASLEEP).await;
         if let Some(node) = (0..NODES).find(|node| self.cluster.leads(*node) && self.cluster.can_spare(*node)) {

@@ -63,7 +63,7 @@ struct HostState {
     turn_is_due: bool,
     writes: Vec<LogWrite>,
     writing: bool,
-    /// Whether a timer is already set to wake the store when its delayed Raft appends are due.
+    /// Whether a timer is already set to wake the store, so that it sends the Raft appends that it has held back.
     has_alarm: bool,
     applies: Vec<ApplyTask>,
     applying: bool,
@@ -76,7 +76,7 @@ struct HostState {
     rng: ChaCha8Rng,
 }
 
-/// The task queue of one simulated thread of the snapshot driver.
+/// The task queue of one simulated thread that creates or applies Raft snapshots.
 #[derive(Default)]
 struct Work {
     tasks: VecDeque<SnapshotTask>,
@@ -236,7 +236,8 @@ impl StoreHost {
         }
     }
 
-    /// Sets a timer that wakes the store when its delayed Raft appends are due. That may be before its next tick.
+    /// A leader may hold back Raft appends to followers that are not needed for the quorum. This sets a timer that
+    /// wakes the store when they are due, which may be before its next tick.
     fn set_alarm(self: &Arc<Self>) {
         let due = {
             let mut busy = self.busy.lock();
@@ -261,7 +262,7 @@ impl StoreHost {
             std::mem::take(&mut busy.writes)
         };
         if self.drivers.machine.disk.has_failed() {
-            // Never complete the write. The fault injector crashes the node.
+            // The disk has failed, so this write never completes. The fault injector will crash the node.
             return;
         }
         let last = writes.last().expect("some wait").sequence;
@@ -362,8 +363,8 @@ impl StoreHost {
                 world.fail(format!("{region}: {} begins a log anew that exists", self.handle.store()));
             }
             for entry in change.entries.iter().filter(|entry| !entry.context.is_empty()) {
-                // Skip Raft log entries whose context does not decode as a region membership, such as those of region
-                // merges.
+                // Only membership changes matter here. Skip other entries that use Raft's `context` field, such as
+                // region merges.
                 let Ok(wanted) = wire::Membership::decode(&*entry.context) else { continue };
                 let peers: Vec<_> = wanted.peers.into_iter().filter_map(|p| Peer::try_from(p).ok()).collect();
                 if peers.iter().any(|p| matches!(p.role, PeerRole::IncomingVoter | PeerRole::DemotingVoter)) {

@@ -1,4 +1,5 @@
-//! Snapshot transfers over the simulated network. Every block is an RPC, which may be lost, cut off or corrupted.
+//! Raft snapshot transfers over the simulated network. Each block of data is sent in its own RPC, which may be lost,
+//! cut off or corrupted.
 
 use std::sync::Arc;
 

@@ -47,8 +47,8 @@ const MISSING: [&str; 3] = ["0A000", "42883", "42704"];
 const CLOSE: f64 = 1e-6;
 
 impl Class {
-    /// Returns whether this class of mismatch includes an error message. If so, the message identifies the cause, and
-    /// the report needs only one example statement.
+    /// Returns whether this kind of mismatch carries an error message. The message identifies the cause, so the report
+    /// shows only one example statement per message.
     pub fn has_message(&self) -> bool {
         matches!(self, Class::Broken(_) | Class::Taken(_) | Class::Missing(_))
     }
@@ -76,11 +76,11 @@ impl fmt::Display for Class {
 
 /// Prefixes of PostgreSQL error messages that FlareDB deliberately does not reproduce.
 const NOT_REPEATED: [&str; 4] = [
-    // A PostgreSQL bug: it raises this for JOIN … USING on columns that have no equality operator.
+    // A PostgreSQL bug: it raises this error for JOIN … USING on columns that have no equality operator.
     "failed to find conversion function from",
     // PostgreSQL can send an empty tsquery in binary format, but cannot receive one.
     "malformed tsquery: operand not found",
-    // PostgreSQL raises this for `$1 IN (a, $2)`, whereas FlareDB gives the parameter the column's type.
+    // PostgreSQL raises this error for `$1 IN (a, $2)`. FlareDB accepts it, and gives the parameter the type of `a`.
     "inconsistent types deduced for parameter",
     // For `enum_last('a')`, PostgreSQL reports a missing function, whereas FlareDB reports the untyped argument.
     "function enum_",
@@ -90,7 +90,8 @@ const NOT_REPEATED: [&str; 4] = [
 /// error first, or none if it reads no row.
 const FOUND_EARLY: &str = "could not identify a comparison function for type";
 
-/// Compares the two servers' answers. Returns the first difference that is a failure, or else the first difference.
+/// Compares the two servers' answers line by line. Returns the first mismatch that fails the test run, or else the
+/// first tolerated one. Returns `None` if the answers agree.
 pub fn compare(lines: &[Line], postgres: &[Answer], flaredb: &[Answer]) -> Option<Class> {
     let mut found = None;
     for (line, (theirs, ours)) in lines.iter().zip(postgres.iter().zip(flaredb)) {
@@ -176,7 +177,8 @@ fn close(theirs: &[Vec<Option<String>>], ours: &[Vec<Option<String>>]) -> bool {
     theirs.len() == ours.len() && theirs.iter().zip(ours).all(|(a, b)| same_row(a, b))
 }
 
-/// Strips quoted names and digits from a message. Quoted keywords remain, because they show what failed to parse.
+/// Removes digits and quoted names from an error message, so that similar errors compare equal. Quoted SQL keywords are
+/// kept, because they show what failed to parse.
 pub fn outline(message: &str) -> String {
     let mut outline = String::new();
     for (at, part) in message.lines().next().unwrap_or_default().split('"').enumerate() {

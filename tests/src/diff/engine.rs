@@ -39,7 +39,8 @@ impl Engine {
         self.client.batch_execute(script).await.with_context(|| format!("on {}:\n{script}", self.connection))
     }
 
-    /// Returns one answer per line. If the connection is lost, stops at that line and reconnects.
+    /// Runs the lines of a script, and returns one answer for each. If the connection is lost, reconnects and skips the
+    /// remaining lines.
     pub async fn run(&mut self, lines: &[Line], encoder: &Encoder) -> Vec<Answer> {
         let mut answers = Vec::new();
         let mut prepared = HashMap::new();

@@ -17,7 +17,8 @@ pub struct Name {
     pub tree: Tree,
     /// The SQL type of the column or aggregate.
     pub kind: Kind,
-    /// Whether this is an aggregate. A subquery must not refer to one, as it would become the subquery's own aggregate.
+    /// Whether this is an aggregate call. It must not be used inside a subquery, where it would aggregate the
+    /// subquery's rows instead of the outer query's.
     pub aggregate: bool,
 }
 
@@ -41,7 +42,8 @@ const OPERATORS: [&str; 8] = ["=", "=", "=", "<>", "<", "<=", ">", ">="];
 /// The maximum number of items in an IN list.
 const MAX_LIST: usize = 4;
 
-/// The random choices (types and a column) that all placeholders of one grammar rule share.
+/// The random choices made once for each use of a grammar rule, so that its placeholders agree: the types for `{any}`
+/// and `{other}`, and the column for `{column}`.
 struct Shared {
     any: Kind,
     other: Kind,

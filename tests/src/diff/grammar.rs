@@ -10,22 +10,19 @@ use super::kind::{KINDS, Kind};
 pub enum Hole {
     /// A placeholder for an expression of this SQL type.
     Kind(Kind),
-    /// A placeholder for an expression of the type `any`. Each use of the grammar rule picks a random SQL type for
-    /// `any`.
+    /// The placeholder `{any}`: an expression of a randomly chosen SQL type. All `{any}` in one template get the same
+    /// type.
     Any,
-    /// A placeholder for an expression of the type `other`. Each use of the grammar rule picks a random SQL type for
-    /// `other`, independently of `any`.
+    /// The placeholder `{other}`: an expression of a second randomly chosen SQL type, which may differ from that of
+    /// `{any}`.
     Other,
     /// A placeholder for an expression of a number type.
     Number,
-    /// A column reference. Its type is the one that the generator chose for this rule's placeholder type `any`. All
-    /// such references in one rule are to the same column.
+    /// The placeholder `{column}`: a column reference. All `{column}` in one template refer to the same column.
     Column,
-    /// A placeholder for a literal of the type `any`, a SQL type that is picked at random for each use of the grammar
-    /// rule.
+    /// The placeholder `{literal}`: a literal of the same randomly chosen type as the template's `{any}` expressions.
     Literal,
-    /// A placeholder for a comma-separated list of expressions of the type `any`, a SQL type that is picked at random
-    /// for each use of the grammar rule.
+    /// The placeholder `{list}`: comma-separated values, as in `{any} IN ({list})`. They have the same type as `{any}`.
     List,
     /// A comparison operator, such as `=` or `<`.
     Operator,
@@ -35,14 +32,14 @@ pub enum Hole {
     Regex,
     /// A placeholder that is replaced by one of the integer literals 1, 2 and 3.
     Small,
-    /// A placeholder for a subquery with one column of the type `any`, a SQL type that is picked at random for each use
-    /// of the grammar rule.
+    /// The placeholder `{query}`: a subquery with one column, as in `{any} IN ({query})`. The column has the same type
+    /// as `{any}`.
     Query,
-    /// A placeholder for a subquery with two columns, of the types `any` and `other`. These SQL types are picked at
-    /// random for each use of the grammar rule.
+    /// The placeholder `{pair}`: a subquery with two columns. They have the same randomly chosen types as the
+    /// template's `{any}` and `{other}` expressions.
     Pair,
-    /// A placeholder for a scalar subquery (one column, at most one row) of the type `any`, a SQL type that is picked
-    /// at random for each use of the grammar rule.
+    /// The placeholder `{scalar}`: a subquery with one column and at most one row. It has the same randomly chosen type
+    /// as the template's `{any}` expressions.
     Scalar,
     /// A placeholder for a subquery with arbitrary columns.
     Rows,

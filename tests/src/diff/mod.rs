@@ -17,8 +17,8 @@
 //! PostgreSQL decides whether the rest is still valid. So a new kind of expression is one line in `expressions.txt`.
 //! Property-testing libraries shrink values, not structure: they could not replace a condition with one of its parts.
 //!
-//! Each statement runs three times: with its first literals, with other literals, and with the first again. The later
-//! runs reuse the cached plan of the first. A unique SQL comment in each case prevents it from reusing the plans of
+//! Each statement runs three times: with one set of literals, with a second set, and with the first set again. The
+//! later runs reuse the cached plan of the first. A unique SQL comment keeps each test case from reusing the plans of
 //! earlier cases.
 //!
 //! If the answers differ, PostgreSQL runs the statement again with other planner settings. If one of those plans gives

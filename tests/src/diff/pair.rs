@@ -41,7 +41,7 @@ pub struct ServerPair {
 pub struct Judgement {
     /// The class of the difference, or `None` if the answers agree.
     pub class: Option<Class>,
-    /// The lines that were run.
+    /// The SQL requests that were sent to both servers.
     pub lines: Vec<Line>,
     /// PostgreSQL's answers.
     pub postgres: Vec<Answer>,

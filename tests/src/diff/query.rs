@@ -131,7 +131,7 @@ impl StatementGenerator<'_> {
         )
     }
 
-    /// Generates an ORDER BY over a total order, sometimes with LIMIT and OFFSET.
+    /// Generates an ORDER BY clause, sometimes with LIMIT and OFFSET. The column list `order` must leave no ties.
     fn order(&mut self, order: String) -> Tree {
         let limit = self.once_in(3).then(|| {
             let rows = self.number_of(&["1", "2", "3"]);
@@ -195,7 +195,7 @@ impl StatementGenerator<'_> {
         Name { tree, kind: gives.unwrap_or(takes), aggregate: true }
     }
 
-    /// Generates a `min` or `max` of type `kind`, if that type has them.
+    /// Generates a call of `min` or `max` over the type `kind`. Returns `None` if the type lacks these aggregates.
     fn extreme(&mut self, kind: Kind, scope: &Scope) -> Option<Name> {
         if !kind.has_extremes() {
             return None;
@@ -357,8 +357,8 @@ impl Source {
         for (column, &(_, kind)) in self.bare.iter().filter(|(_, (count, _))| *count == 1) {
             scope.push(name(column.clone(), kind));
         }
-        // Do not let the subquery use unqualified outer columns or outer aggregates: both would bind to the subquery
-        // itself.
+        // From the outer query, take only qualified columns. An unqualified name could resolve to a column of the
+        // subquery, and an outer aggregate call would aggregate the subquery's rows.
         let outside = |name: &&Name| !name.aggregate && name.tree.sql(0).contains('.');
         scope.extend(outer.iter().filter(outside).cloned());
         scope

@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, fmt::Write};
 
 use super::{answer::Class, kind::OWN_TYPES, pair::Judgement, schema::Schema};
 
-/// The mismatches between the two servers that a run has found. Two count as the same kind if they have the same
-/// `Class`, and their shrunk statements have the same shape.
+/// The mismatches between the two servers that a run has found. Mismatches are grouped if they are of the same kind
+/// (`Class`) and their shrunk statements look alike.
 #[derive(Default)]
 pub struct Report {
     /// The number of statements that were compared.
@@ -39,13 +39,14 @@ impl Report {
         entry.map(|entry| entry.count += 1).is_some()
     }
 
-    /// Returns how many distinct differences of `class` have been found, that is, with different statement outlines.
+    /// Returns how many distinct mismatches of the kind `class` have been found. Those whose statements look alike
+    /// count once.
     pub fn kinds(&self, class: &Class) -> usize {
         self.found.keys().filter(|(known, _)| known == class).count()
     }
 
-    /// Counts one occurrence of a mismatch between the servers, identified by its `class` and its statement's
-    /// `outline`. If it is the first, `text` is stored as its report. Returns the stored report.
+    /// Counts a mismatch between the servers. Mismatches with the same `class` and `outline` (the statement's general
+    /// shape) share one report, which is the `text` of the first. Returns that report.
     pub fn add(&mut self, class: Class, outline: String, text: String) -> &str {
         let entry = self.found.entry((class, outline)).or_insert(Entry { count: 0, text });
         entry.count += 1;
@@ -57,7 +58,7 @@ impl Report {
         self.found.iter().filter(|((class, _), _)| class.is_failure()).map(|(_, entry)| entry.text.as_str()).collect()
     }
 
-    /// Returns the report texts of the differences in returned or changed rows.
+    /// Returns the reports of the mismatches in which the two servers returned or changed different rows.
     pub fn wrong_rows(&self) -> Vec<&str> {
         self.found
             .iter()

@@ -20,10 +20,10 @@ use super::{
     statement::{Case, cases},
 };
 
-/// The number of statements (or groups of related statements) generated for each random schema. It amortises the
-/// creation of the tables, which costs about as much as ten statements.
+/// The number of statements (or groups of related statements) to run on each random schema. Creating the tables costs
+/// about as much as ten statements, so a schema is worth reusing.
 const POSITIONS: u64 = 100;
-/// The maximum number of distinct differences that are shrunk and reported per `Class`. Further ones are only counted.
+/// The maximum number of distinct mismatches of one kind that are shrunk and reported. Further ones are only counted.
 const MAX_KINDS: usize = 60;
 
 /// Selects the seeds and statements of a differential test run.
@@ -110,8 +110,8 @@ impl<'a> Work<'a> {
             report.open.extend(is_open.then_some(origin));
             let Some(class) = judgement.class.as_ref().filter(|_| !is_open) else { return Ok(()) };
             let known = class.has_message() && report.kinds(class) > 0;
-            // If this error message was reported already, or its class has reached the limit, only count the
-            // difference. Shrinking and printing it would add nothing.
+            // Only count this mismatch, without shrinking or printing it, if its error message was already reported or
+            // there are already `MAX_KINDS` reports of its kind.
             if known || report.kinds(class) >= MAX_KINDS {
                 report.add(class.clone(), String::new(), case.tree.sql(0));
                 return Ok(());
@@ -132,8 +132,8 @@ impl<'a> Work<'a> {
     }
 }
 
-/// Returns a statement's outline: its WHERE condition, with columns replaced by their types. Mismatches between the two
-/// servers that share an outline usually have one cause, whether in SELECT, DELETE or UPDATE.
+/// Returns the general shape of a statement: its WHERE condition, with columns replaced by their types. Reports group
+/// mismatches by this shape, because statements of one shape usually fail for the same reason.
 fn outline(case: &Case, schema: &Schema) -> String {
     let columns = schema.tables.iter().flat_map(|table| &table.columns);
     let kinds: HashMap<&str, &str> = columns.map(|column| (column.name, column.kind.name())).collect();

@@ -43,8 +43,8 @@ impl Line {
         Line { sql: sql.into(), bound: None }
     }
 
-    /// Returns whether row order matters, that is, the statement has a top-level ORDER BY. The generator writes only
-    /// total orders.
+    /// Returns whether the statement has a top-level ORDER BY, so that its rows must be compared in order. A generated
+    /// ORDER BY never leaves ties.
     pub fn is_ordered(&self) -> bool {
         is_ordered(&self.sql)
     }

@@ -25,8 +25,7 @@ pub enum Subject {
     Control,
 }
 
-/// The planner settings of the second PostgreSQL in a control run. PostgreSQL uses a disabled method only if there is
-/// no alternative.
+/// The planner settings for a control run, in which a second PostgreSQL with different plans takes FlareDB's place.
 const OTHER_PLANS: &str = "-c enable_hashjoin=off -c enable_hashagg=off -c enable_indexscan=off -c enable_bitmapscan=off \
                            -c enable_mergejoin=off -c enable_material=off -c jit=off \
                            -c plan_cache_mode=force_generic_plan";

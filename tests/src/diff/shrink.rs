@@ -1,4 +1,4 @@
-//! Shrinks a case as far as possible while it still shows the same class of difference.
+//! Shrinks a test statement and its tables as far as possible, while the two servers still disagree in the same way.
 
 use std::collections::HashSet;
 
@@ -15,15 +15,15 @@ use super::{
 const MAX_TRIES: usize = 600;
 
 impl ServerPair {
-    /// Returns whether a case still shows a difference of `class`. Skips FlareDB if PostgreSQL's answer rules that out.
+    /// Returns whether the two servers still disagree on `case` in the way that `class` describes. FlareDB is not run
+    /// if PostgreSQL's answer alone makes such a mismatch impossible.
     async fn still(&mut self, case: &Case, schema: &Schema, class: &Class) -> bool {
         let lines = self.lines(case, schema);
         let postgres = self.postgres.run(&lines, &self.encoder).await;
         let refused = postgres.iter().any(|answer| matches!(answer, Answer::Refused(..)));
         let excluded = match class {
             Class::Taken(_) | Class::State(..) => !refused,
-            // FlareDB can fail unexpectedly (`Broken`) whether PostgreSQL succeeds or fails. So PostgreSQL's answer
-            // alone cannot rule this class out, and FlareDB always has to be run.
+            // An unexpected FlareDB error (`Broken`) is possible whatever PostgreSQL answers, so FlareDB must be run.
             Class::Broken(_) => false,
             _ => refused,
         };
@@ -101,7 +101,8 @@ impl ServerPair {
         }
     }
 
-    /// Returns the smallest tables on which the case still differs, and leaves them created on both servers.
+    /// Removes tables, columns, indexes and rows as long as the two servers still disagree on `case`. Returns the
+    /// resulting schema, which is left in place on both servers.
     pub async fn shrink_tables(&mut self, case: &Case, schema: &Schema, class: &Class) -> Result<Schema> {
         let sql: String = case.lines(schema, "").into_iter().map(|line| line.sql).collect();
         let named = |name: &str| sql.split(|letter: char| !letter.is_ascii_alphanumeric()).any(|word| word == name);

@@ -1,4 +1,4 @@
-//! Random statements, and the ways in which one is run.
+//! Generates random test statements, and chooses how each is run: its wire protocol and its transaction block.
 
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
@@ -34,7 +34,7 @@ pub enum Place {
     Block(Vec<String>),
 }
 
-/// A test case: a statement, with everything except the tables that determines its results.
+/// A test case: one statement, and how to run it. The tables that it runs on are described separately.
 #[derive(Clone, Debug)]
 pub struct Case {
     /// The statement under test, as a tree that can be shrunk.
@@ -53,7 +53,8 @@ pub struct Case {
 }
 
 impl Case {
-    /// Returns the lines to send to both servers. `tag` is a unique SQL comment, so that no cached plan matches.
+    /// Returns the SQL requests that run this test case. `tag` is a unique SQL comment that is added to the statement,
+    /// so that it matches no cached plan of an earlier case.
     pub fn lines(&self, schema: &Schema, tag: &str) -> Vec<Line> {
         let mut lines = Vec::new();
         let table = self.writes.and_then(|name| schema.tables.iter().find(|table| table.name == name));
@@ -84,9 +85,8 @@ impl Case {
     }
 }
 
-/// Generates the test cases with the number `position` for a seed. They are either a single statement, or a SELECT, a
-/// DELETE and an UPDATE with the same condition. They depend only on `seed` and `position`, so they can be replayed
-/// alone.
+/// Generates a test: either a single statement, or a SELECT, a DELETE and an UPDATE with the same condition. `position`
+/// numbers the tests of one seed. Each test depends only on `seed` and `position`, so it can be replayed alone.
 pub fn cases(schema: &Schema, seed: u64, position: u64) -> Vec<Case> {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     rng.set_stream(position + 1);
@@ -133,8 +133,8 @@ impl<'a> StatementGenerator<'a> {
         (table.name, plain.chain(qualified).collect())
     }
 
-    /// Generates a query that sorts or aggregates a few rows: those in a primary key range, or with one value of an
-    /// index.
+    /// Generates a query that sorts or aggregates a few rows. It selects them by a primary key range, or by an equality
+    /// on an indexed column.
     fn short_read(&mut self) -> Tree {
         let table = self.table();
         let indexed = table.columns.iter().find(|column| table.indexed.first() == Some(&column.name));
@@ -220,7 +220,8 @@ impl<'a> StatementGenerator<'a> {
         }));
         let depth = self.below(3);
         let condition = self.condition(&scope, depth);
-        // Each row has at most one join partner, because it is unspecified which of several PostgreSQL would use.
+        // Join on a key, so that each target row matches at most one row. With several matches, the result is
+        // unspecified.
         let filter = Tree::form(Sort::Part, &format!(" WHERE {key} = {table}.id AND ({{}})"), [condition]);
         let tree = match self.once_in(2) {
             true => Tree::form(Sort::Part, &format!("DELETE FROM {table} USING {other_name} o{{}}"), [filter]),

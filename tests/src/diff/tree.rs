@@ -39,7 +39,7 @@ pub struct Literal {
     pub kind: Kind,
     /// Whether the literal is written unquoted, quoted or with a cast.
     pub look: LiteralStyle,
-    /// The literal's two alternative values, in text form. `None` is NULL.
+    /// The literal's two values, in text form; `None` is NULL. The statement is run with each of them.
     pub values: [Option<String>; 2],
 }
 
@@ -58,8 +58,8 @@ pub struct Tree {
     /// The tree's syntactic category, such as an expression or a query.
     pub sort: Sort,
     body: Body,
-    /// What this part of the statement does, as noted by the generator. The facts disappear when shrinking removes the
-    /// part.
+    /// The effects of this part of the statement, such as writing a table. If shrinking removes the part, they go with
+    /// it.
     facts: Vec<Fact>,
     /// A simpler SQL text by which shrinking may replace this tree.
     fallback: Option<&'static str>,
@@ -151,7 +151,7 @@ impl Tree {
         self.children().iter().for_each(|child| child.literals(found));
     }
 
-    /// Returns the SQL text with the literals' first (0) or second (1) values.
+    /// Returns the SQL text. Each literal has two alternative values, and `values` (0 or 1) selects which one is used.
     pub fn sql(&self, values: usize) -> String {
         let mut sql = String::new();
         self.write(&mut sql, &mut |literal| literal.sql(values));
@@ -237,17 +237,17 @@ impl Literal {
 /// One way to make a tree smaller.
 #[derive(Clone, Debug)]
 pub enum ShrinkStep {
-    /// A shrinking step that replaces a subtree with one of its own descendants. Holds the subtree's path, and the
-    /// descendant's path relative to it.
+    /// Replaces a subtree with one of its own descendants. Holds two paths of child indexes: from the root to the
+    /// subtree, and from the subtree to the descendant.
     Hoist(Vec<usize>, Vec<usize>),
-    /// A shrinking step that removes the items `from..to` of the list at this path.
+    /// Removes items from a list. Holds the path of child indexes from the root to the list, and the range of items.
     Drop(Vec<usize>, usize, usize),
-    /// A shrinking step that replaces the subtree at this path with a fixed text.
+    /// Replaces a subtree with a fixed text. Holds the path of child indexes from the root to the subtree, and the
+    /// text.
     Leaf(Vec<usize>, &'static str),
 }
 
-/// The constants by which shrinking tries to replace an expression, if none of its subexpressions preserves the
-/// failure.
+/// Constants that shrinking tries in place of an expression, when none of its subexpressions reproduces the failure.
 const LEAVES: [&str; 3] = ["true", "1", "NULL"];
 
 impl Tree {
@@ -290,8 +290,8 @@ impl Tree {
         }
     }
 
-    /// Calls `found` with the path and the subtree of each descendant in the syntactic category `sort`. Does not search
-    /// inside a subtree that has matched.
+    /// Calls `found` for each outermost descendant of the syntactic category `sort`. It receives the descendant's path
+    /// of child indexes, and the descendant itself.
     fn inner(&self, sort: Sort, way: &mut Vec<usize>, found: &mut dyn FnMut(&[usize], &Tree)) {
         for (at, child) in self.children().iter().enumerate() {
             way.push(at);

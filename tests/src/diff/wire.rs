@@ -42,7 +42,7 @@ impl<'a> FromSql<'a> for Cell {
     }
 }
 
-/// Sign words from this value up mark NaN and the infinities, for which `numeric_send` sends no digits.
+/// In a binary `numeric`, a sign field of this value or higher means NaN or infinity. Such a number has no digits.
 const SPECIAL: u16 = 0xC000;
 
 /// Decodes a binary numeric: four words (digit count, weight, sign, display scale), then digits in base 10,000.

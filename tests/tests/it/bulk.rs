@@ -40,7 +40,7 @@ async fn a_power_cut_keeps_committed_loads_and_shows_nothing_of_open_ones() {
     assert_eq!(rows(&client, "SELECT count(*), sum(n) FROM t").await, "14000|42000");
     assert_eq!(rows(&client, "SELECT count(*), sum(n), to_regclass('open') IS NULL FROM u").await, "14000|42000|t");
     assert_eq!(refusal(&client, "INSERT INTO t VALUES (0, 0, lpad('9999', 200, '0'))").await, "23505");
-    // The cluster is ready with two nodes. The third may still be starting.
+    // The cluster counts as ready once two of its three nodes are up, so retry until the third has caught up.
     let verify = || async { cluster.nodes()[0].ctl(&["region", "verify", "--all"]) };
     wait::until("all replicas are equal", Duration::from_secs(60), verify).await;
 }
@@ -153,8 +153,8 @@ async fn analyze_builds_blocks_of_the_narrow_columns() {
     assert!((1e6..4e6).contains(&built), "{built}");
     assert_eq!(rows(&client, "SELECT count(*), sum(n) FROM t").await, "50000|150003.0");
     assert_eq!(block_bytes().await, built);
-    // Arrow's decimals cannot hold NaN. A query that does not read the column with the NaN must still work, although
-    // the columnar cache stores it together with the other columns.
+    // Arrow's decimals cannot hold NaN. A query on the other columns must still work, although the columnar cache
+    // stores all columns of a row together.
     rows(&client, "UPDATE t SET n = 'NaN' WHERE id <= 100").await;
     assert_eq!(rows(&client, "SELECT max(id), count(s) FROM t").await, "50000|50000");
 }
@@ -168,8 +168,8 @@ async fn statistics_come_by_themselves_and_change_plans() {
     copy(&client, "big", 1..=10_000).await.unwrap();
     rows(&client, "CREATE INDEX common ON big (n); CREATE INDEX rare ON big (s); COMMIT").await;
     rows(&client, "SET flaredb.columnar = off; SELECT count(*) FROM small").await;
-    // Check all plan choices in one statement, because planning it triggers the automatic ANALYZE, which changes later
-    // plans.
+    // Test all three index choices with a single EXPLAIN. The first planning triggers an automatic ANALYZE, so a second
+    // statement might already be planned with statistics.
     let explain = "EXPLAIN SELECT * FROM big a WHERE n IN (1, 2, 3) UNION ALL SELECT * FROM big b WHERE s > '1' \
                    UNION ALL SELECT c.* FROM big c, small x, small y WHERE c.id = x.n + y.n";
     let choices = async || {
@@ -188,8 +188,8 @@ async fn statistics_come_by_themselves_and_change_plans() {
     .await;
 }
 
-/// Copies 12,000 rows into a new table `t`, after running `before`. During the COPY, the session `other` runs the SQL
-/// `meanwhile`. Returns whether the COPY was committed as a bulk load.
+/// Creates the table `t`, runs the SQL `before`, and copies 12,000 rows into the table. During the COPY, the session
+/// `other` runs the SQL `meanwhile`. Returns whether the COPY was committed as a bulk load.
 async fn staged((client, other): (&Client, &Client), before: &str, meanwhile: &str) -> Result<bool, String> {
     rows(client, "DROP TABLE IF EXISTS t; CREATE TABLE t (id int PRIMARY KEY, n serial UNIQUE CHECK (n > 0))").await;
     rows(client, before).await;

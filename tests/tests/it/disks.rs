@@ -26,7 +26,8 @@ const SETTLED_LIMIT: Duration = Duration::from_secs(60);
 /// The exit code of a process whose disk has failed.
 const DISK_FAILED: i32 = 74;
 
-/// A cluster under test. The victim is the node that leads PD, and a client of another node writes continuously.
+/// A cluster for a disk fault test. The fault hits `victim`, the node that leads PD, while a client writes continuously
+/// through another node.
 struct Fixture {
     cluster: Cluster,
     victim: usize,

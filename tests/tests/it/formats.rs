@@ -115,8 +115,9 @@ fn load(text: &str, directory: &Path) {
     }
 }
 
-/// Saves samples of a release's on-disk formats, for compatibility tests. They are the state engine after `state.sql`,
-/// the Raft log after `log.sql` (both as a crash would leave them), and a backup.
+/// Saves samples of a release's on-disk formats for compatibility tests: a data directory and a backup. The directory
+/// looks as if the node had crashed: the writes of `state.sql` are in the state engine, those of `log.sql` only in the
+/// Raft log.
 async fn record(release: &Path) {
     let mut cluster = Cluster::launch(1);
     let (data_dir, place) = (cluster.nodes()[0].data_dir().to_owned(), cluster.dir().join("backup"));

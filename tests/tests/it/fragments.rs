@@ -67,8 +67,8 @@ async fn stores_send_less_and_the_answers_stay() {
             assert_eq!(rows(gateway, query).await, expected, "{query}");
         }
     }
-    // Some node leads at most one of the three regions. A query through that node reads mostly from remote stores,
-    // which must send it partial aggregates instead of rows.
+    // At least one node leads at most one of the three regions, and so reads mostly from remote stores. It must receive
+    // few bytes, because those stores send partial aggregates instead of rows.
     let bytes = futures::future::join_all(gateways.iter().map(bytes_read)).await;
     assert!(bytes.iter().any(|bytes| *bytes < 4000 * 8), "{bytes:?}");
     for gateway in &gateways {

@@ -11,8 +11,8 @@ use tokio_postgres::{Client, SimpleQueryMessage};
 
 use crate::metrics::{scrape, sum};
 
-/// The time limit for GC to run. A new PD leader waits for 8 s leases to expire, advancing the safe point takes several
-/// heartbeats, and the machine may be busy.
+/// The time limit for garbage collection to run. It is generous because a new PD leader first waits 8 s for old leases
+/// to expire, and the GC safe point then takes several heartbeats to advance.
 const LIMIT: Duration = Duration::from_secs(90);
 const ROWS: u64 = 200;
 
@@ -68,7 +68,7 @@ async fn old_versions_stay_for_their_readers_and_go() {
     assert_eq!(value(&client, &past).await, ROWS.to_string());
 
     reader.batch_execute("COMMIT").await.expect("the end");
-    // Expect four old versions of each row and of its index entry, plus the remains of the deleted half.
+    // The four UPDATEs left four old versions of each row and of its index entry. GC must remove at least that many.
     wait::until("old versions are collected", LIMIT, || async {
         let collected = collected(nodes).await?;
         ensure!(collected >= 2 * 4 * ROWS, "{collected} records only");

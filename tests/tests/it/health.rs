@@ -9,7 +9,7 @@ use tests::{
     wait,
 };
 
-/// The time limit for noticing a failure: the promised 5 s, plus slack for a busy machine.
+/// The time limit for `/readyz` to report a failure: the target of 5 s, plus slack for a busy machine.
 const NOTICED_WITHIN: Duration = Duration::from_secs(8);
 
 async fn until_readyz_says(node: &Node, wanted: &str, limit: Duration) {

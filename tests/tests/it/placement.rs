@@ -16,7 +16,8 @@ use tests::{
     wait,
 };
 
-/// The time limit for one change. It takes a Raft round or two, but the machine may be busy.
+/// The time limit for one change to a region or store. That takes only a Raft round or two, but the machine may be
+/// busy.
 const CHANGE_LIMIT: Duration = Duration::from_secs(60);
 /// The time limit for moving replicas. Every region needs a Raft snapshot, and four scheduling steps of PD.
 const MOVE_LIMIT: Duration = Duration::from_secs(120);
@@ -305,8 +306,8 @@ async fn a_fourth_node_gets_replicas_and_leaderships() {
     wait::until("it has its share", MOVE_LIMIT, || async {
         let on_it = voters(first)?.iter().filter(|on| on.contains(&id)).count();
         let led = leaders(first)?.get(&id).copied().unwrap_or(0);
-        // The new store should get its share of the nine movable replicas on four stores. PD's own region does not
-        // move.
+        // Nine replicas can move (PD's own region stays), so the new store should get at least two of them and one
+        // leadership.
         ensure!(on_it >= 2 && led >= 1, "{on_it} replicas, {led} leaderships");
         Ok(())
     })

@@ -50,7 +50,7 @@ async fn five_replicas_outlive_two_nodes() {
     placed(&client, "(r.table_names = 't' OR r.region_id = 1)", "aabbc|").await;
     rows(&client, "INSERT INTO t (v) SELECT generate_series(1, 500)").await;
 
-    // Kill two nodes: PD's leader and the table's leader, or another node if those are the same.
+    // Kill the nodes that lead PD and the table. If one node leads both, kill any second node with it.
     let leaders = "SELECT s.address FROM flaredb.regions JOIN flaredb.stores s ON store_id = leader_store
         WHERE region_id = 1 OR table_names = 't'";
     let leaders = rows(&client, leaders).await;

@@ -49,8 +49,8 @@ fn recover(cluster: &mut Cluster, lost: &str, one_of_them: &str) {
     assert!(!node.data_dir().join("UNSAFE-RECOVERY.txt").exists(), "nothing was changed");
     let yes = [&apply[..], &["--yes"]].concat();
     let done = node.ctl(&yes).expect("is carried out");
-    // The surviving node may not have applied the region split yet, in which case the recovery plan lacks the new
-    // region.
+    // The plan may list only four regions, if the surviving node had not yet applied the test's region split. The
+    // recovery must end with all five anyway.
     assert!(done.as_array().is_some_and(|l| l.len() == 5), "{done}");
     node.ctl(&yes).expect("and again");
     let note = fs::read_to_string(node.data_dir().join("UNSAFE-RECOVERY.txt")).expect("a note");

@@ -81,7 +81,7 @@ async fn tables_are_cut_by_sql() {
 
     run("CREATE TABLE pair (a text, b bigint, PRIMARY KEY (a, b)) SPLIT AT VALUES ('k'), ('m', -5)").await;
     let pair = borders(&client, "pair").await;
-    // The table's first region begins where the table `spread` ends.
+    // Do not check the first region's start key, because it is just the end of the previous table, `spread`.
     assert!(pair.len() == 3 && pair[1].contains('k') && pair[2].contains("-5"), "{pair:?}");
     run("CREATE TABLE IF NOT EXISTS pair (a int PRIMARY KEY) SPLIT AT VALUES (1)").await;
     run("ALTER TABLE IF EXISTS missing SPLIT AT VALUES (1)").await;

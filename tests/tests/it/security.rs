@@ -201,8 +201,8 @@ fn running_nodes_take_the_certificates_of_a_new_ca() {
     refused(cert(&certs, &["create-ca"]), "never overwritten");
     std::fs::remove_dir_all(&certs).unwrap();
     cert(&certs, &["create-ca"]).and_then(|_| cert(&certs, &["create-node", "127.0.0.1"])).unwrap();
-    // After its restart, the second node trusts only the new CA. So a successful commit shows that connections work in
-    // both directions between the two nodes.
+    // Restart the second node, so that it knows only the new CA. A commit needs both nodes, so its success shows that
+    // the first node has picked up the new certificates while running.
     cluster.kill(1);
     cluster.start(1);
     cluster.nodes()[1].ctl(&["cluster", "wait-ready"]).unwrap();
@@ -244,8 +244,8 @@ async fn ten_thousand_silent_connections_keep_no_client_out() {
     let (node, session) = (&cluster.nodes()[0], direct_session(&cluster).await);
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).unwrap();
-    // If the open-file limit is low, close the test's ends of the oldest connections. The node has long since closed
-    // its ends.
+    // To stay below this test's own open-file limit, drop its oldest sockets. The node has closed those connections
+    // long before.
     let kept = files.maximum.map_or(usize::MAX, |most| most as usize - 100);
     for (address, count) in
         [(format!("127.0.0.1:{}", node.sql_port()), 10_000), (node.address(), 2_000), (node.http_address(), 1_000)]

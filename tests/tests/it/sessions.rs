@@ -158,7 +158,7 @@ async fn advisory_locks_hold_between_nodes() {
     let cluster = Cluster::start_ready(3).await;
     let (a, b, c) = (named(&cluster, 0, "a").await, named(&cluster, 1, "b").await, named(&cluster, 2, "c").await);
 
-    // Session-level locks are counted. A pair of integers names a different lock than one bigint.
+    // A session-level lock that is taken twice must be unlocked twice. The keys (0, 7) and 7 name different locks.
     a.batch_execute("SELECT pg_advisory_lock(7), pg_advisory_lock(7)").await.unwrap();
     assert!(!says(&b, "SELECT pg_try_advisory_lock(7)").await);
     assert!(!says(&b, "SELECT pg_try_advisory_lock_shared(7)").await);
@@ -282,8 +282,8 @@ async fn an_advisory_lock_outlives_its_queues_leader_and_not_its_node() {
     let mut cluster = Cluster::start_ready(3).await;
     let holder = named(&cluster, 0, "holder").await;
     holder.batch_execute("SELECT pg_advisory_lock(7)").await.unwrap();
-    // Kill each of the other nodes in turn. The advisory lock must survive, whichever of them holds its wait queue in
-    // memory.
+    // Kill each of the other two nodes in turn. One of them may hold the lock's wait queue in memory, but the advisory
+    // lock must survive either way.
     for node in [1, 2] {
         cluster.kill(node);
         let other = &cluster.nodes()[3 - node];

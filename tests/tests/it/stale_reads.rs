@@ -13,11 +13,12 @@ use crate::metrics::{scrape, sum};
 
 /// The time limit for followers to become readable. They lag by a second or two, and the machine may be busy.
 const LIMIT: Duration = Duration::from_secs(60);
-/// The time limit for a stale read, which needs no election. The metrics prove that no leader was asked.
+/// The time limit for a stale read while the leader is down. It is short because such a read does not wait for an
+/// election.
 const ANSWER_LIMIT: Duration = Duration::from_secs(3);
 
-/// Returns the number of stale reads that a node's replicas served themselves, and the number that they left to Raft
-/// leaders.
+/// Returns two counts from a node's metrics: the stale reads that its own replicas served, and those that had to go to
+/// the Raft leader instead.
 async fn past_reads(node: &Node) -> Result<(f64, f64)> {
     let samples = scrape(node).await?;
     let of = |outcome: &str| sum(&samples, &format!("flaredb_past_reads_total{{outcome=\"{outcome}\""));

@@ -43,7 +43,8 @@ impl Load {
     async fn write(self: Arc<Self>, connection: String) {
         let mut pace = Pacer::start();
         while !self.stop.load(Ordering::Relaxed) {
-            // Ignore errors, such as a refused connection. The caller that waits for progress has the deadline.
+            // Ignore errors, such as a refused connection, and retry. The test times out elsewhere if writes never
+            // resume.
             let _ = self.session(&connection).await;
             pace.next().await;
         }

@@ -16,7 +16,7 @@ use tests::{
 
 /// The time limit for all workloads to create their tables and start, on a busy machine.
 const BEGIN_LIMIT: Duration = Duration::from_secs(60);
-/// The history size at which a workload counts as started: a few transactions from every session.
+/// A workload counts as started once its history file has this many bytes, about a few transactions per session.
 const BEGUN_BYTES: u64 = 3_000;
 
 const WORKLOADS: [&str; 7] = ["bank", "register", "append", "glance", "write-skew", "unique", "sequence"];

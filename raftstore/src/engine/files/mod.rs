@@ -1,4 +1,4 @@
-//! Folders beside the state engine, which hold snapshots until they are sent or ingested.
+//! Stores the files of Raft snapshots, one folder per snapshot, until they are sent or ingested.
 //!
 //! This is not a general file system: this crate chooses all names, files are append-only, and a folder is durable only
 //! after [`Files::sync`]. At startup, folders that nothing refers to are removed.

@@ -161,8 +161,8 @@ impl Tls {
         Ok(loaded)
     }
 
-    /// Returns the current configuration, reloading changed files. Three `stat` calls are cheap compared with a
-    /// handshake.
+    /// Returns the current TLS configuration, after reloading the certificate files if they have changed. Checking the
+    /// files on every call is cheap compared with a handshake.
     fn current(&self) -> Arc<LoadedConfig> {
         let (mut current, versions) = (self.current.lock(), self.files.versions());
         if current.0 != versions {

@@ -14,7 +14,7 @@ use rustix::process::{Signal, getppid, set_parent_process_death_signal};
 /// The environment variable that gives a child the process id of the demo.
 const SUPERVISOR_VARIABLE: &str = "FLAREDB_DEMO_SUPERVISOR";
 
-/// In a child of the demo, has the kernel kill this process when the demo ends. Does nothing in other processes.
+/// If the demo started this process, asks the kernel to kill the process when the demo exits. Otherwise does nothing.
 pub(in crate::cli) fn end_with_supervisor() -> anyhow::Result<()> {
     let Ok(supervisor) = std::env::var(SUPERVISOR_VARIABLE) else { return Ok(()) };
     set_parent_process_death_signal(Some(Signal::KILL))?;
@@ -33,7 +33,7 @@ impl ChildProcess {
         let file = file.with_context(|| format!("{} cannot be opened", log.display()))?;
         let mut command = Command::new(std::env::current_exe()?);
         command.args(arguments).env(SUPERVISOR_VARIABLE, std::process::id().to_string());
-        // In a process group of its own the child does not get the terminal's Ctrl-C.
+        // Give the child its own process group, so that Ctrl-C in the terminal reaches only the demo.
         command.process_group(0).stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file);
         command.spawn().map(ChildProcess).context("a child process cannot be started")
     }

@@ -51,7 +51,7 @@ pub struct DemoOptions {
     /// The number of nodes to run.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
     nodes: u16,
-    /// Keeps the data and the nodes' logs there; without it they are deleted when the demo ends.
+    /// The directory in which to keep the data and the nodes' logs. By default they are deleted when the demo ends.
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// The SQL address of the first node; the other nodes use the next ports. The gRPC ports are 100 higher, and the
@@ -93,8 +93,8 @@ pub fn run(options: DemoOptions) -> anyhow::Result<()> {
     });
     let memory_mib = (options.memory.unwrap_or_default().bytes() >> 20) / usize::from(options.nodes);
     let nodes = Nodes::new(ports.collect(), data_dir, memory_mib.max(NODE_MEMORY_MIB_MIN), options.log);
-    // Use a single-threaded runtime, so that the main thread starts all child processes. Their parent-death signal
-    // fires as soon as the thread that started them ends.
+    // Use a single-threaded runtime, so that the main thread starts all child processes. Linux kills a child
+    // (PR_SET_PDEATHSIG) as soon as the thread that started it exits, even if the demo is still running.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(supervise(Arc::new(nodes), at(CONSOLE_PORT_AFTER_SQL), &options.load))
 }

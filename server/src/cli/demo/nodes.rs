@@ -66,8 +66,8 @@ impl Nodes {
         process.exit_status().is_none().then_some(*started)
     }
 
-    /// Returns the ports of the node that has been running longest. That node has the longest chart history, and the
-    /// choice stays the same until it is stopped.
+    /// Returns the ports of the node that has been running longest. The console uses that node because it has the
+    /// longest chart history.
     pub fn oldest(&self) -> Option<Ports> {
         let running = (0..self.ports.len()).filter_map(|index| Some((self.running_since(index)?, index)));
         running.min().map(|(_, index)| self.ports[index])

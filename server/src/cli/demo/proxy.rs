@@ -68,7 +68,8 @@ async fn forward(State(nodes): State<Arc<Nodes>>, request: Request) -> Reply {
     Ok(ask_node(&nodes, request).await?.map(Body::from))
 }
 
-/// `GET /api/demo`. It needs no login, because no login is possible while most nodes are stopped.
+/// `GET /api/demo`: lists the demo's nodes, and whether each is running. It needs no login, because nobody can log in
+/// while most nodes are stopped.
 async fn list(State(nodes): State<Arc<Nodes>>) -> Reply {
     let node = |(index, ports): (usize, &super::Ports)| json!({ "node": index + 1, "address": ports.grpc, "running": nodes.running_since(index).is_some() });
     json(&Vec::from_iter(nodes.ports().iter().enumerate().map(node)))

@@ -168,8 +168,8 @@ async fn carried_out(
     mut epoch: Option<RegionEpoch>,
     patience: WaitOptions,
 ) -> anyhow::Result<Vec<OperatorStatus>> {
-    // Two requests must not be retried: a split without a key would halve the region again, and after a merge the
-    // source region may be gone.
+    // Two kinds of request are unsafe to repeat. A split without a key would halve the region a second time, and a
+    // merge may already have removed its source region.
     let once = match &kind {
         Kind::Split(split) => split.keys.is_empty(),
         Kind::Merge(_) => true,

@@ -84,7 +84,8 @@ async fn state_of(client: &mut Client, id: u64) -> anyhow::Result<StoreState> {
 
 async fn drain(client: &mut Client, id: u64, patience: WaitOptions) -> anyhow::Result<StoreChangeResponse> {
     let started = SystemClock.now();
-    // PD refuses a drain on the first call. Later errors can come from a change of the PD leader, and are retried.
+    // An error of this first call is final, because it may be PD's refusal of the drain. Errors of later calls are
+    // retried, because a change of the PD leader can cause them.
     let mut now = Ok(change(client, id, StoreChange::Drain).await?);
     let progress = crate::progress::spinner(&format!("draining store {id}"));
     loop {

@@ -66,7 +66,7 @@ pub(super) enum UnsafeRecoverCommand {
         /// The plan file to write.
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
-        /// The survey files of all surviving stores.
+        /// The files that the `survey` subcommand wrote, one for each surviving store.
         #[arg(value_name = "SURVEY", required = true)]
         surveys: Vec<PathBuf>,
     },

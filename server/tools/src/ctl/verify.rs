@@ -83,7 +83,7 @@ fn difference(found: &ReplicaDifference) -> Vec<String> {
     of_region.into_iter().chain(ranges).collect()
 }
 
-/// Formats a range boundary in hex, with its table and index id (0: the table's rows) if the key contains them.
+/// Formats a range boundary in hex. For a key of a SQL table, also shows its table id and index id (0 for table rows).
 fn place(key: &[u8]) -> String {
     match keyspace::split_prefix(key) {
         Some((keyspace::SQL_KEYSPACE, table, index, rest)) => {

@@ -151,8 +151,9 @@ impl Driver {
         self.look(load, number, notes).await
     }
 
-    /// Runs transactions as the client with index `seat` until the time `until`. After a broken connection or an
-    /// unknown outcome, the client continues under a new session number. Returns its last session number.
+    /// Runs the transactions of one client (number `seat`) until the time `until`. After a broken connection or an
+    /// unknown outcome, the client reconnects, and the history records it under a new session number. Returns the last
+    /// such number.
     async fn session(
         &self,
         load: &dyn Load,
@@ -258,8 +259,8 @@ impl Driver {
     }
 }
 
-/// The multiplier of a run's seed, to which the client's index is added. Without it, runs with consecutive seeds would
-/// share most of their clients' random streams.
+/// Each client's random seed is the run's seed times this constant, plus the client's index. The factor keeps client 1
+/// of seed 5 from repeating client 0 of seed 6.
 const SEATS_APART: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// Returns a short description of an error, under which errors of the same kind are counted together.

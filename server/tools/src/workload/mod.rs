@@ -100,7 +100,7 @@ impl Isolation {
     }
 }
 
-/// The upper limit of `--sessions`. More sessions than a server accepts would test nothing more.
+/// The upper limit of `--sessions`. It equals the number of sessions that a FlareDB node accepts by default.
 const SESSIONS_MAX: u64 = 1_000;
 /// The upper limit of durations: one week. A longer history would be too large to store.
 const SECONDS_MAX: u64 = 7 * 24 * 3_600;
@@ -108,7 +108,8 @@ const SECONDS_MAX: u64 = 7 * 24 * 3_600;
 /// The connection flags of a workload.
 #[derive(Args, Debug)]
 struct Servers {
-    /// The servers of one database, repeated or separated by commas: HOST:PORT or a libpq connection string (no TLS).
+    /// A server of the database, as HOST:PORT or a libpq connection string (no TLS). For several, repeat the flag or
+    /// separate them with commas.
     #[arg(long = "dsn", value_name = "DSN", value_delimiter = ',', default_value = "127.0.0.1:5433")]
     dsns: Vec<String>,
     /// The timeout of one transaction, in seconds. After it the connection is closed.

@@ -13,8 +13,8 @@ use tokio_postgres::{Client, Config, Error, NoTls, Row, Statement, types::ToSql}
 /// A server that does not accept a connection within this time is skipped.
 const CONNECT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// SQLSTATE prefixes (two characters are a class) that prove that a COMMIT or an autocommit statement committed
-/// nothing. Any other error may have occurred after the commit took effect.
+/// If a COMMIT or an autocommit statement fails with one of these SQLSTATEs or SQLSTATE classes, it certainly did not
+/// commit. After any other error, the outcome is unknown.
 const CERTAIN: &[&str] = &["0A", "22", "23", "25", "40001", "40P01", "42", "55"];
 
 /// Parses `HOST:PORT` or a libpq connection string. The user and the database default to `postgres`.
@@ -112,7 +112,7 @@ impl Session {
 /// The progress of a transaction, which determines its outcome after an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// Nothing was sent that could commit.
+    /// Neither COMMIT nor an autocommit statement has been sent yet, so the transaction cannot have committed.
     Open,
     /// A COMMIT or an autocommit statement was sent, and has not succeeded yet.
     Deciding,

@@ -17,7 +17,8 @@ use crate::{
 };
 
 impl CatalogSnapshot {
-    /// Returns the role whose privileges are checked: the owner of the view `through`, or else the current user.
+    /// Returns the role whose privileges are checked for access to a relation. That is the view's owner if the access
+    /// goes `through` a view, and otherwise the current user.
     pub fn reader(&self, through: Option<u32>) -> u32 {
         let Some(view) = through else { return self.user() };
         let view = self.securable(view).or_else(|| self.materialized_view_of(view));
@@ -31,7 +32,8 @@ impl CatalogSnapshot {
         Some(Securable::table(self.by_id(query.rule_of?)?))
     }
 
-    /// Returns true if column privileges make up for the privileges that `role` lacks on the whole relation.
+    /// Returns true if column-level grants give `role` the `lacking` privileges on every column that the statement
+    /// uses.
     fn has_columns(&self, role: u32, relation: &Securable, used: &RelationUse<'_>, lacking: Privileges) -> bool {
         if lacking & !acl::OF_COLUMNS != 0 || self.protection(relation).columns.is_empty() {
             return false;
@@ -107,8 +109,8 @@ impl Authority for CatalogSnapshot {
         if self.is_superuser() {
             return Ok(());
         }
-        // Check EXECUTE only for functions that have their own catalog object. A range constructor belongs to its type,
-        // and a DO block has no object, so neither needs the privilege.
+        // Check EXECUTE only for a function that is a catalog object of its own. This exempts DO blocks, and the
+        // constructor functions that are part of a range type.
         let known = self.securable(function).filter(|known| super::all_privileges(known.class) == acl::EXECUTE);
         known.map_or(Ok(()), |function| self.check(&function, acl::EXECUTE).map_err(outside))
     }

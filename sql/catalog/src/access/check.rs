@@ -19,8 +19,8 @@ pub fn denied(message: impl Into<String>) -> SqlError {
 /// The sequence function that is being called, which determines the required privilege.
 #[derive(Clone, Copy, Debug)]
 pub enum SequenceUse<'a> {
-    /// A call of `nextval`. Holds the ids of the tables that the statement writes, because the sequences of their
-    /// identity columns need no privilege.
+    /// A call of `nextval`, with the ids of the tables that the statement writes to. No privilege is required if the
+    /// sequence belongs to an identity column of one of those tables.
     Next(&'a [u32]),
     /// A call of `currval`, which reads the session's last value of the sequence.
     Current,
@@ -193,7 +193,8 @@ impl CatalogSnapshot {
             && !self.has_row_security(table, self.user())
     }
 
-    /// Removes the values from a constraint's error, unless the current user may read the rows that they come from.
+    /// Removes the row values from the DETAIL of a constraint violation, unless the current user may read the whole
+    /// table that they come from.
     pub fn redacted(&self, error: SqlError) -> SqlError {
         let shows_values = error.detail.as_ref().is_some_and(|detail| {
             ["Key (", "Failing row", "Partition key"].iter().any(|begin| detail.starts_with(begin))
@@ -208,8 +209,8 @@ impl CatalogSnapshot {
             .zip(error.object.table.as_ref())
             .and_then(|(schema, name)| self.table(schema, name));
         let detail = error.detail.as_deref().unwrap_or_default();
-        // A foreign key violation on the referenced side names the referencing table, but its detail shows the
-        // referenced table's key. So check the privileges on the referenced table.
+        // When a referenced row is updated or deleted, the foreign key violation names the referencing table, but shows
+        // values of the referenced table. In that case, check the privileges on the referenced table.
         let source = match table
             .and_then(|table| table.foreign_keys.iter().find(|key| Some(&key.name) == error.object.constraint.as_ref()))
         {

@@ -44,7 +44,7 @@ const LANGUAGES: [(u32, &str); 4] = [(12, "internal"), (13, "c"), (14, "sql"), (
 pub struct Securable {
     /// The kind of object.
     pub class: Class,
-    /// The object's oid. A user-defined type has several oids reserved for it, and this is the first of them.
+    /// The object's oid. For a user-defined type, which owns a range of oids, this is the first oid of that range.
     pub oid: u32,
     /// The schema; `None` for a schema, a database, a language and an extension.
     pub schema: Option<String>,
@@ -176,13 +176,14 @@ impl CatalogSnapshot {
         (if object.class == Class::Database { SHARED } else { self.searched().database }, object.oid)
     }
 
-    /// Returns the object's owner, ACLs and policies: the stored record, or else the initial values.
+    /// Returns the object's owner, ACLs and policies. An object without a stored record gets the built-in defaults.
     pub fn protection(&self, object: &Securable) -> Arc<Protection> {
         let stored = self.protections().get(&self.protection_key(object));
         stored.cloned().unwrap_or_else(|| Arc::new(object.initial_protection()))
     }
 
-    /// Returns all databases, and all objects of this database, that have a stored `Protection` record.
+    /// Returns the objects that have a stored `Protection` record (owner, ACLs and policies). The candidates are all
+    /// databases, and the objects inside the session's database.
     pub fn protected(&self) -> Vec<(Securable, Arc<Protection>)> {
         let object = |(scope, oid): ProtectionKey| match scope {
             SHARED => self.databases().map(|database| Securable::database(&database)).find(|known| known.oid == oid),
@@ -198,8 +199,8 @@ impl CatalogSnapshot {
         Securable::new(Class::Database, oids::database(id), None, &name.unwrap_or_default())
     }
 
-    /// Returns the object that an oid identifies or is part of. Does not find the built-in databases, because other
-    /// objects have the same oids.
+    /// Looks up the object with this oid, or the object that it is a part of. A built-in database is never found,
+    /// because its oid may also be that of an object of another kind.
     pub fn securable(&self, oid: u32) -> Option<Securable> {
         if let Some(id) = object_of(oid) {
             return Securable::object(self.object(id)?);

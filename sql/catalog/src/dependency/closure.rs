@@ -19,11 +19,11 @@ const MAX_LISTED: usize = 100;
 /// Flags that record how the DROP's dependency search reached an entity, combined over all paths to it.
 #[derive(Clone, Copy, Default)]
 struct DependencyFlags {
-    /// True if the messages of the DROP do not list this entity, because the statement names it or drops it even
-    /// without CASCADE.
+    /// True if the DROP's CASCADE notice or RESTRICT error omits this object. That is so if the DROP names the object,
+    /// or would drop it even without CASCADE.
     is_silent: bool,
-    /// True if the entity was reached through a partition dependency. That is, it was reached from its partition, or
-    /// from the parent table's index, constraint or trigger of which it is a copy.
+    /// True for a partition's copy of an index, constraint or trigger, if the DROP also removes the partition or the
+    /// parent table's original.
     with_partition: bool,
 }
 
@@ -124,8 +124,8 @@ impl<'a> DropClosure<'a> {
         .with_hint(format!("You can drop {owner} instead."))
     }
 
-    /// Returns the "drop cascades to" notice, if any. Without `cascade`, fails with 2BP01 if the DROP would remove more
-    /// than the named entities and their parts.
+    /// Returns the DROP's "drop cascades to" notice, or `None` if no other objects depend on the dropped ones. If some
+    /// do and `cascade` is false, fails with 2BP01.
     pub fn report(&self, cascade: bool) -> SqlResult<Option<SqlError>> {
         let described = |address| self.graph.catalog.described(address);
         let is_listed =

@@ -24,7 +24,8 @@ use pg::{
 pub use crate::usage::tables_using;
 use crate::{Address, CatalogSnapshot, Entity, Sequence, oids};
 
-/// The dependencies of the tables, sequences and objects with these ids, and of their parts.
+/// Returns what the tables, sequences and objects with these ids depend on. Includes the dependencies of their parts,
+/// such as columns, indexes and constraints.
 pub fn of(catalog: &CatalogSnapshot, ids: impl IntoIterator<Item = u32>) -> Vec<Dependency> {
     let (ids, mut rows) = (BTreeSet::from_iter(ids), Rows::default());
     ids.iter().filter_map(|id| catalog.by_id(*id)).for_each(|table| of_table::add(&mut rows, catalog, table));
@@ -40,7 +41,7 @@ pub fn all(catalog: &CatalogSnapshot) -> Vec<Dependency> {
     of(catalog, tables.chain(sequences).chain(catalog.objects().map(|object| object.id)))
 }
 
-/// The dependencies on an entity, or on the columns of a relation.
+/// Returns the dependencies of other objects on `address`. For a relation, includes those on its columns.
 pub fn on(catalog: &CatalogSnapshot, address: Address) -> Vec<Dependency> {
     Graph::new(catalog).dependents(address)
 }
@@ -105,7 +106,7 @@ impl<'a> Graph<'a> {
         self.outgoing.get(&address).cloned().unwrap_or_default()
     }
 
-    /// Loads the dependencies of an entity's descriptor, and of all descriptors that may depend on it.
+    /// Loads into the graph the dependencies of the object at `address`, and of all objects that may depend on it.
     fn search(&mut self, address: Address) {
         let catalog = self.catalog;
         let mut ids = match catalog.entity(address) {

@@ -46,8 +46,8 @@ fn add_broken(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object) {
     rows.add(Address::relation(oids::view(object.id)), Normal, tables.chain([schema_address(catalog, &object.schema)]));
 }
 
-/// Returns an object's dependencies. Most are recorded by the SQL analyser. This function adds those that the analyser
-/// misses: on written tables and columns, on operators, and on row types.
+/// Returns what `object` depends on. Takes the dependencies that the SQL analyser records, and adds those that it
+/// misses: the operators and row types that the object uses, and the tables and columns that it writes.
 fn recorded_and_named(object: &Object, names: &AnalyzerCatalog) -> Vec<Dependency> {
     let mut rows = names.dependencies(object.id);
     let is_recorded =
@@ -62,7 +62,8 @@ fn recorded_and_named(object: &Object, names: &AnalyzerCatalog) -> Vec<Dependenc
     else {
         return rows;
     };
-    // Add column dependencies first: a relation with a referenced column needs no whole-relation dependency.
+    // Iterate in reverse, so that a table's columns come before the table itself. The dependency on the whole table is
+    // then skipped if there is one on a column.
     for referenced in bound.references.into_iter().rev() {
         if !rows.iter().any(|row| referenced.covers(row.referenced)) {
             rows.push(Dependency { dependent, referenced, kind: Normal });
@@ -75,8 +76,9 @@ fn add_made(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object, names: 
     let rule = Address::new(PG_REWRITE, oids::rule(object.id));
     for Dependency { dependent, referenced, kind } in recorded_and_named(object, names) {
         let (is_query, is_inner) = (dependent.class == PG_REWRITE, object_of(referenced.oid) == Some(object.id));
-        // The query of a materialized view and the condition of a policy are stored as hidden views. For such a view,
-        // record only what its query depends on.
+        // A materialized view's query and a policy's condition are each stored as a hidden view. Report the
+        // dependencies of such a view's query as those of the materialized view or policy, and omit the hidden view
+        // itself.
         let dependent = match object.kind {
             ObjectKind::View if is_query => rule,
             ObjectKind::View if dependent.column != 0 => continue,

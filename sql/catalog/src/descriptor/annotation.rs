@@ -31,8 +31,8 @@ pub enum AnnotationKind {
     Unlogged = 9,
     /// The table's original storage id; see [`TableDescriptor::origin`].
     Origin = 10,
-    /// For a column: the storage id (key range) that the last rewrite which converted its values produced. Rows in the
-    /// table's earlier key ranges do not match the column's current type.
+    /// Records the last table rewrite that converted a column's values to a new type. The value is the storage id (key
+    /// prefix) that this rewrite gave the table.
     Conversion = 11,
     /// A replica placement parameter of the table. The annotation's `part` is the parameter's position in
     /// [`crate::placement::PARAMETERS`].
@@ -51,8 +51,8 @@ fn key(topic: AnnotationKind, part: u32) -> u64 {
 }
 
 impl TableDescriptor {
-    /// Returns the value of an annotation (a table property that does not affect stored rows). `topic` is its kind.
-    /// `part` is the id of the column, index or check that it applies to, or `WHOLE` for the table.
+    /// Returns the value of an annotation, a table property that does not affect the stored rows. `part` is the id of
+    /// the annotated column, index or check, or `WHOLE` for the table itself.
     pub fn annotation(&self, topic: AnnotationKind, part: u32) -> Option<&str> {
         self.family.annotations.get(&key(topic, part)).map(String::as_str)
     }
@@ -62,15 +62,14 @@ impl TableDescriptor {
         self.annotation(topic, part).into_iter().flat_map(|list| list.split(','))
     }
 
-    /// Returns the table's original storage id (key prefix), its origin. A rewrite that only copies the rows, such as
-    /// ADD PRIMARY KEY, keeps the origin. A transaction with an older snapshot can still read the table's rows as long
-    /// as the origin is unchanged.
+    /// Returns the storage id (key prefix) under which the table's rows were first stored. A rewrite that only copies
+    /// the rows, such as ADD PRIMARY KEY, leaves this id unchanged, so that older snapshots can still read the rows.
     pub fn origin(&self) -> u32 {
         self.annotation(AnnotationKind::Origin, WHOLE).and_then(|id| id.parse().ok()).unwrap_or(self.storage_id)
     }
 
-    /// Gives the table a new storage id (key prefix), and forgets which one it was originally created with.
-    /// Transactions with older snapshots then do not see their old rows in the table.
+    /// Gives the table a new storage id (key prefix), with no link to the previous one. Transactions with older
+    /// snapshots then no longer see the table's old rows.
     pub fn reset_storage(&mut self, storage_id: u32) {
         self.storage_id = storage_id;
         self.annotate(AnnotationKind::Origin, WHOLE, None);

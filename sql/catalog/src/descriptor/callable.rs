@@ -10,14 +10,15 @@ use pg::{AnalyzerCatalog, aliases};
 
 use crate::{Sequence, error::SqlResult, name::PUBLIC_SCHEMA, object::Object};
 
-/// The functions, operators and relations that a set of stored expressions, such as a table's defaults, references.
+/// The functions, operators and relations referenced by some stored SQL expressions, such as a table's defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReferencedRoutines {
     pub(crate) database: u32,
     /// The ids of the functions, operators and relations that the expressions reference directly. Stored SQL embeds
     /// these ids in its text (see `pg::aliases`).
     pub(crate) named: BTreeSet<u32>,
-    /// The functions and operators in dependency order, including those that their bodies may call.
+    /// The user-defined functions and operators that the expressions may call, directly or indirectly, in dependency
+    /// order.
     pub(crate) objects: Vec<Object>,
     pub(crate) sequences: Vec<Sequence>,
     /// The oid, schema and name of each table or view in a `regclass` constant.
@@ -37,12 +38,13 @@ impl ReferencedRoutines {
         &self.objects
     }
 
-    /// Returns the sequences that the expressions may use.
+    /// Returns the sequences that the stored expressions, such as column defaults, may use.
     pub fn sequences(&self) -> &[Sequence] {
         &self.sequences
     }
 
-    /// Returns true if the expression `text` calls a user-written function, or a built-in one that needs a session.
+    /// Returns true if the expression `text` can be evaluated only within a client session. That is so if it calls a
+    /// user-written function, or a built-in function that depends on the session.
     pub fn needs_session(&self, text: &str) -> bool {
         let named = aliases::ids(text);
         self.objects.iter().any(|own| own.extension.is_none() && named.contains(&own.id))
@@ -60,15 +62,15 @@ impl ReferencedRoutines {
         self.named.is_empty()
     }
 
-    /// Returns the search path for resolving names inside the string bodies of these functions. It is the path from
-    /// when the functions were created, because index values must not depend on the writing session's path.
+    /// Returns the search path for the names inside the bodies of these functions. It is based on the path at CREATE
+    /// FUNCTION time, so that an expression index gets the same values from every session.
     pub fn body_path(&self) -> Vec<String> {
         let named = self.objects.iter().filter(|object| self.named.contains(&object.id));
         let schemas = named.flat_map(|object| object.path.iter().chain([&object.schema])).cloned();
         schemas.chain([PUBLIC_SCHEMA.to_owned()]).collect()
     }
 
-    /// Builds an analyser catalog with the database's types and these functions and operators.
+    /// Builds a catalog for the SQL analyser, with the database's types and the referenced functions and operators.
     pub fn names(&self) -> SqlResult<AnalyzerCatalog> {
         let mut names = AnalyzerCatalog::with_types(self.database);
         for object in &self.objects {
@@ -80,8 +82,8 @@ impl ReferencedRoutines {
             match names.add_object(object.id, &object.statements, object.statement_path()) {
                 Ok(()) => {}
                 Err(error) if self.named.contains(&object.id) => return Err(error.into()),
-                // Ignore the error, because the table's expressions do not call this function directly. Its name may
-                // merely occur in the body of another function.
+                // Skip a function that fails to load if no expression calls it directly. It may have been collected
+                // only because its name occurs in another function's body.
                 Err(_) => {}
             }
         }

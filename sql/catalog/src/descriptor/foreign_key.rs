@@ -46,8 +46,8 @@ pub struct ForeignKeyDescriptor {
 }
 
 impl ForeignKeyDescriptor {
-    /// Returns the positions of the columns that SET NULL or SET DEFAULT assigns when the parent row is deleted or
-    /// updated.
+    /// Returns the positions of the columns that a SET NULL or SET DEFAULT action assigns. `deleted` is true for ON
+    /// DELETE, and false for ON UPDATE.
     pub fn set_by(&self, deleted: bool) -> Vec<usize> {
         match deleted && !self.set_on_delete.is_empty() {
             true => self.set_on_delete.iter().filter_map(|place| self.columns.get(*place)).copied().collect(),

@@ -60,8 +60,8 @@ pub struct ColumnDescriptor {
     pub missing: Option<Bytes>,
     /// For a column that is GENERATED ALWAYS AS (…) STORED, its expression as SQL text.
     pub generated: Option<String>,
-    /// The column was created by an older FlareDB version and uses that version's key encoding: values of non-native
-    /// (opaque) types have no sort key, and `character` values keep their trailing blanks.
+    /// True if the column uses the key encoding of the older FlareDB version that created it. That encoding keeps the
+    /// trailing blanks of `character` values, and preserves no order for types without their own `Datum` variant.
     pub has_legacy_keys: bool,
 }
 
@@ -146,7 +146,8 @@ pub struct CheckDescriptor {
 }
 
 impl CheckDescriptor {
-    /// Wraps a condition that is not a catalog constraint, and so has no id or name.
+    /// Creates a descriptor without an id or name, for a condition that is checked like a CHECK constraint but is not
+    /// one.
     pub fn unnamed(expr: String) -> Self {
         CheckDescriptor { id: 0, name: String::new(), expr, not_valid: false, no_inherit: false }
     }
@@ -176,8 +177,8 @@ pub struct IndexDescriptor {
     pub deferral: Deferral,
     /// The index is fully built, so queries may use it. Until then, writes maintain it but nothing reads it.
     pub public: bool,
-    /// The delete-only state of an index build: writers remove entries but add none, because other writers may not know
-    /// the index yet and would leave stale entries behind.
+    /// True while the index build is in its delete-only phase, in which writers remove index entries but add none. Some
+    /// nodes may not know the index yet, and would not remove an entry when they change its row.
     pub only_pruned: bool,
     /// The number of hash shards over which the index is spread: 0 if it is not sharded, else 2 to [`MAX_HASH_SHARDS`].
     /// The stored keys depend on it.
@@ -199,7 +200,8 @@ impl IndexDescriptor {
     pub fn is_deferrable(&self) -> bool {
         self.unique && self.deferral != Deferral::Never
     }
-    /// Returns true if this index on the table `own` is equivalent to `other` on `others`, comparing columns by name.
+    /// Returns true if this index is equivalent to the index `other`. `own` and `others` are their respective tables.
+    /// Columns are compared by name.
     pub fn is_like(&self, (own, others): (&TableDescriptor, &TableDescriptor), other: &IndexDescriptor) -> bool {
         let columns = |table: &TableDescriptor, index: &IndexDescriptor| -> Vec<(String, bool, bool)> {
             let column =
@@ -225,13 +227,12 @@ pub enum IndexEntryKind {
     Values = 1,
     /// An inverted index: one entry for each search term extracted from each key ([`pg::terms`]).
     Terms = 2,
-    /// An inverted index like `Terms`, which also has entries for the search terms of points and network addresses
-    /// ([`pg::spatial_terms`]).
+    /// An inverted index like `Terms`, which also indexes points and network addresses ([`pg::spatial_terms`]).
     SpatialTerms = 3,
 }
 
-/// An expression index, a partial index, or an index with a method other than btree. Only the general executor reads
-/// such an index. The fast path for simple lookups by key does not.
+/// An expression index, a partial index, or a non-btree index. Only the general executor reads such an index; the fast
+/// path for simple key lookups ignores it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExpressionIndex {
     /// The index id, which appears in its keys and determines its oid in `pg_class`.
@@ -282,7 +283,7 @@ impl ExpressionIndex {
     }
 }
 
-/// A key expression of an expression, partial or non-btree index.
+/// One key of an `ExpressionIndex`: its SQL expression, type and sort order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IndexExpression {
     /// The expression over the table's columns, as SQL text.
@@ -293,8 +294,8 @@ pub struct IndexExpression {
     pub order: KeyOrder,
 }
 
-/// The sort order of one key of an `ExpressionIndex`. Indexes created by older FlareDB versions use the default order,
-/// regardless of their definition.
+/// The sort order of one key of an `ExpressionIndex`. An index from an older FlareDB version always has the default
+/// order, even if its CREATE INDEX specifies another.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct KeyOrder {
     /// Whether the key is sorted in descending order (DESC).
@@ -303,12 +304,12 @@ pub struct KeyOrder {
     /// Whether NULLs sort before all other values (NULLS FIRST).
     #[prost(bool, tag = "2")]
     pub nulls_first: bool,
-    /// Whether keys store this column's values as an order-preserving [`pg::eval::stored_sort_key`], if the type has
-    /// one. Applies only to types without their own `Datum` variant.
+    /// Whether the index stores an order-preserving sort key ([`pg::eval::stored_sort_key`]) in place of each value.
+    /// Ignored for a type that has no sort key or has its own `Datum` variant.
     #[prost(bool, tag = "3")]
     pub by_sort_key: bool,
-    /// Whether keys put an order-preserving [`pg::eval::key_prefix`] in front of this column's values. Applies only to
-    /// types that have neither their own `Datum` variant nor a sort key. False for the older key format
+    /// Whether the index stores order-preserving bytes ([`pg::eval::key_prefix`]) in front of each value. Ignored for a
+    /// type that has a sort key or its own `Datum` variant. False in the older key format
     /// ([`ColumnDescriptor::has_legacy_keys`]).
     #[prost(bool, tag = "4")]
     pub has_key_prefix: bool,
@@ -426,7 +427,7 @@ impl TableDescriptor {
     pub fn has_primary_key(&self) -> bool {
         self.primary_key.is_some() || self.deferrable_key().is_some()
     }
-    /// Returns the index of the deferrable primary key, if there is one.
+    /// If the table's primary key is deferrable, returns the secondary index that enforces it.
     pub fn deferrable_key(&self) -> Option<&IndexDescriptor> {
         self.indexes.iter().find(|index| index.primary)
     }
@@ -492,7 +493,7 @@ impl TableDescriptor {
     pub fn public_indexes(&self) -> impl Iterator<Item = &IndexDescriptor> {
         self.indexes.iter().filter(|index| index.public)
     }
-    /// `schema.name`, or the name alone in `public`.
+    /// Returns the table's name as `schema.name`. The schema is omitted if it is `public`.
     pub fn shown_name(&self) -> String {
         if self.schema == PUBLIC_SCHEMA { self.name.clone() } else { format!("{}.{}", self.schema, self.name) }
     }

@@ -20,7 +20,8 @@ use crate::{
 /// A table's relationships to other catalog objects, and its table-level options.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TableRelationships {
-    /// The ids of the tables, possibly including this one, with a foreign key to this table or a partitioned ancestor.
+    /// The ids of the tables whose foreign keys reference this table or one of its partitioned ancestors. A
+    /// self-referencing table lists its own id.
     pub referrers: Vec<u32>,
     /// The ids of the tables that this table inherits from, in inheritance order. A partition has exactly one.
     pub parents: Vec<u32>,
@@ -47,8 +48,8 @@ pub struct TableRelationships {
     /// The functions and operators that the table's expressions may call. The list is not stored, but computed when the
     /// table is added to a catalog snapshot.
     pub callable: ReferencedRoutines,
-    /// True if the table's expressions were stored by an older FlareDB version, so that the names in them are not yet
-    /// [bound](pg::binding) (pinned to specific objects).
+    /// True if an older FlareDB version stored the table's expressions, so that the names in them still depend on the
+    /// search path: they are not [bound](pg::binding) yet.
     pub is_unbound: bool,
 }
 
@@ -73,9 +74,11 @@ pub struct Partition {
 }
 
 impl TableRelationships {
-    /// Returns true if `other`, a later version of these relationships, keeps the table's existing rows in the same
-    /// partitions and children. Adding a partition or child is no difference. Nor is a finished DETACH PARTITION
-    /// CONCURRENTLY, which has waited for all users of the partition.
+    /// Returns true if the table's existing rows are still in the same partitions and child tables in `other`, a later
+    /// version of these relationships.
+    ///
+    /// New partitions and children are ignored. So is a partition that DETACH PARTITION CONCURRENTLY has removed,
+    /// because that statement has waited for all of the partition's users.
     pub fn has_same_rows(&self, other: &TableRelationships) -> bool {
         let stays = |child: &u32| Some(*child) == self.detach_pending || other.children.contains(child);
         (&self.parents, &self.partitioned_by, &self.partition)

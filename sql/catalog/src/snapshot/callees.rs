@@ -31,8 +31,8 @@ impl ReferencedRoutines {
             table.columns.iter().any(|column| column.sequence.is_some() && column.default.as_deref() == Some(text))
         };
         let bound = table.family.partition.as_ref().map(|partition| partition.constraint.as_str());
-        // If the table references no user-defined objects, its partition constraint is immutable and needs no session.
-        // Skip it then, because examining it for each of many partitions would be slow.
+        // Skip the partition constraint if the table references no user-defined objects. It can then be evaluated
+        // without a session, and checking that for each of many partitions would be slow.
         let is_plain_bound = |text: &str| Some(text) == bound && callable.is_empty();
         callable.has_session_expression =
             table.expressions().any(|text| !is_serial(text) && !is_plain_bound(text) && callable.needs_session(text));
@@ -62,8 +62,8 @@ impl ReferencedRoutines {
 pub(crate) fn with_callees<'a>(objects: impl Iterator<Item = &'a Object>, catalog: &CatalogSnapshot) -> Vec<Object> {
     let mut found = CalleeCollector { catalog, seen: Vec::new(), ordered: Vec::new() };
     objects.filter(|object| is_called(object)).for_each(|object| found.object(object));
-    // Also collect the functions that the bodies may call. They may be listed after their caller, because a body given
-    // as a string is parsed only when it runs.
+    // Also collect the functions that these functions' bodies may call. Such a callee need not precede its caller in
+    // the list, because a string body is parsed only when it runs.
     let mut next = 0;
     while let Some(caller) = found.ordered.get(next).cloned() {
         caller.statements.iter().for_each(|text| found.text(text));
@@ -102,7 +102,8 @@ pub(crate) fn is_called(object: &Object) -> bool {
     matches!(object.kind, ObjectKind::Function | ObjectKind::Operator)
 }
 
-/// Returns true if `text`, split into [`words`], contains the name of this function or operator.
+/// Returns true if the SQL `text` contains the name of the function or operator `object`. `words` must be the result of
+/// [`words`] for `text`.
 pub(crate) fn may_call(text: &str, words: &BTreeSet<String>, object: &Object) -> bool {
     let is_named = |name: &String| words.contains(name) || (object.kind == ObjectKind::Operator && text.contains(name));
     is_called(object) && iter::once(&object.name).chain(&object.others).any(is_named)

@@ -92,8 +92,8 @@ pub struct SearchPathAndRole {
     pub begins_with_builtins: bool,
     /// The session's current user and session user, and the settings that affect their access.
     pub actor: SessionRoles,
-    /// The ids of the partitions that the transaction still sees, because their concurrent detach began after its
-    /// snapshot.
+    /// The ids of the partitions that this transaction still scans although DETACH PARTITION CONCURRENTLY has begun on
+    /// them. Its snapshot predates their detach.
     pub snapshot_partitions: Vec<u32>,
 }
 
@@ -123,8 +123,8 @@ impl SearchPathAndRole {
         let (before, behind) = self.path.split_at(self.temporary_at);
         before.iter().map(String::as_str).chain(temporary).chain(behind.iter().map(String::as_str))
     }
-    /// Inserts `pg_catalog` into `schemas`, a subset of the search path, at its position in that path. If it comes
-    /// first, nothing is inserted, because `pg_catalog` is searched first by default.
+    /// Inserts `pg_catalog` into the list `schemas`, at the position that it has in the search path. Inserts nothing if
+    /// that position is the front, because `pg_catalog` is implicitly searched first.
     pub fn with_builtins(&self, mut schemas: Vec<String>) -> Vec<String> {
         let before = &self.path[..self.builtins_at];
         if let Some(last) = schemas.iter().rposition(|schema| before.contains(schema)) {
@@ -153,12 +153,12 @@ pub struct CatalogSnapshot {
     protections: Arc<Protections>,
     /// The session's database, search path and user.
     searched: SearchPathAndRole,
-    /// The timestamp from which this gateway has observed every catalog change.
+    /// The timestamp at which this SQL node first loaded the catalog. It has observed every catalog change since then.
     known_from: Timestamp,
     /// For each table that was created, or had a partition attached or detached: the timestamp at which this SQL node
     /// learned of that.
     made_by: SharedMap<u32, Timestamp>,
-    /// The change history of each table that changed while this gateway was running.
+    /// By table id: when each table's schema changed. Covers only the changes since this SQL node started.
     histories: SharedMap<u32, TableHistory>,
 }
 
@@ -209,7 +209,7 @@ impl CatalogSnapshot {
         self.directory.under(DirectoryKey::MadeOf(id)).filter_map(|id| self.object(id))
     }
 
-    /// The ids of the objects with an object's kind, schema and name: the object itself, and its overloads.
+    /// Returns the ids of all objects with the same kind, schema and name as `object`, such as a function's overloads.
     pub fn namesakes(&self, object: &Object) -> impl Iterator<Item = u32> {
         let is_same = move |other: &Object| {
             (other.kind, &other.schema, &other.name, other.rule_of)
@@ -312,8 +312,7 @@ impl CatalogSnapshot {
         self.tables.insert(Arc::new((table.schema.clone(), table.name.clone())), Arc::clone(&table));
         self.refresh_tables_naming(table.id);
     }
-    /// Finds the tables whose expressions reference object `id`, and recomputes their lists of referenced functions
-    /// (`callable`).
+    /// Recomputes the cached list of referenced functions (`callable`) of each table whose expressions use object `id`.
     fn refresh_tables_naming(&mut self, id: u32) {
         let naming = self.directory.under(DirectoryKey::MadeOf(id)).filter_map(|id| self.by_id(id));
         let stale = naming.filter(|table| table.family.callable != ReferencedRoutines::of_table(table, self));
@@ -426,15 +425,15 @@ impl CatalogSnapshot {
     pub fn callable<'a>(&self, expressions: impl Iterator<Item = &'a str>) -> ReferencedRoutines {
         ReferencedRoutines::of(expressions, self)
     }
-    /// Returns a copy of `table` against which the new SQL `expression` can be compiled. The functions that
-    /// `expression` calls are added to the copy's list of referenced functions (`callable`).
+    /// Returns a copy of `table` that is prepared for compiling a new SQL `expression`: its list of referenced
+    /// functions (`callable`) also has those that `expression` calls.
     pub fn saying(&self, table: &TableDescriptor, expression: &str) -> TableDescriptor {
         let mut saying = table.clone();
         saying.family.callable = self.callable(table.expressions().chain([expression]));
         saying
     }
-    /// Finds the tables whose expressions may call the function `changed`, and recomputes their lists of referenced
-    /// functions (`callable`).
+    /// Recomputes the cached list of referenced functions (`callable`) of each table whose expressions may call the
+    /// function `changed`, directly or indirectly.
     fn call_anew(&mut self, changed: &Object) {
         self.refresh_tables_naming(changed.id);
         if !is_called(changed) {
@@ -510,8 +509,8 @@ impl CatalogSnapshot {
     pub fn has_domain(&self, oid: u32) -> bool {
         self.parts_of_type(oid).into_iter().any(super::user_types::is_domain)
     }
-    /// Returns true if writing the table's rows needs the general executor instead of the fast path for statements by
-    /// key: the table has triggers, generated columns, domains, or expressions that need a session.
+    /// Returns true if writes to the table must use the general executor, not the fast path for simple statements. That
+    /// is so if the table has triggers, generated columns, domains, or expressions that only a session can evaluate.
     pub fn computes_rows(&self, table: u32) -> bool {
         let Some(table) = self.by_id(table) else { return false };
         self.has_triggers(table.id)
@@ -521,9 +520,9 @@ impl CatalogSnapshot {
                 .iter()
                 .any(|column| column.generated.is_some() || self.has_domain(column.column_type.pg_type.oid()))
     }
-    /// Returns true if updating or deleting the table's rows needs the general executor instead of the fast path for
-    /// statements by key. That is so if `computes_rows` holds for the table, or for any table that its foreign key
-    /// actions modify.
+    /// Returns true if UPDATE and DELETE on the table must use the general executor, not the fast path for simple
+    /// statements. Applies the test of `computes_rows` to the table, and to each table that its foreign key actions
+    /// modify.
     pub fn computes_changes(&self, table: u32) -> bool {
         let (mut next, mut seen) = (vec![table], BTreeSet::new());
         while let Some(id) = next.pop() {
@@ -591,11 +590,11 @@ impl CatalogSnapshot {
         }
         Some(table)
     }
-    /// Carries over the tables' change history from `older`, the previous catalog version, and adds this version's
-    /// changes at `ts`. Only the tables in `touched` may differ. Returns the changed and dropped tables.
+    /// Makes this snapshot the successor of `older`. Copies the tables' change history from `older`, and records the
+    /// differences between the two snapshots as changes at `ts`. Returns the changed and dropped tables.
     ///
-    /// The history tells from which timestamp on a rewritten table or a new index can be read. It starts when this node
-    /// first loads the catalog.
+    /// `touched` lists the ids of all tables that may differ. The history determines the earliest timestamp at which a
+    /// rewritten table or a new index can be read.
     pub(crate) fn succeed(&mut self, older: &CatalogSnapshot, touched: Vec<u32>, ts: Timestamp) -> Vec<(u32, Change)> {
         self.known_from = if older.known_from == Timestamp::ZERO { ts } else { older.known_from };
         (self.made_by, self.histories) = (older.made_by.clone(), older.histories.clone());
@@ -638,7 +637,7 @@ impl CatalogSnapshot {
         history.indexed_at.insert(index, ts);
         self.histories.insert(table, history);
     }
-    /// Returns the earliest timestamp at which the table's rows and all its indexes match its current descriptor.
+    /// Returns the earliest timestamp at which the table and all its indexes can be read with its current descriptor.
     pub fn usable_from(&self, table: u32) -> Timestamp {
         self.histories.get(&table).map_or(Timestamp::ZERO, |history| history.changed_at)
     }
@@ -663,7 +662,8 @@ impl CatalogSnapshot {
             None => Cow::Borrowed(table),
         }
     }
-    /// Returns true if all these tables are known to be unchanged since `ts`.
+    /// Returns true if the rows of `tables` can be read at `ts` with their current descriptors. Always false if this
+    /// SQL node first loaded the catalog after `ts`, because it cannot know of earlier changes.
     pub fn same_since(&self, tables: &[(u32, Mode)], ts: Timestamp) -> bool {
         let made = |table: &u32| self.made_by.get(table).is_none_or(|made| *made <= ts);
         self.known_from <= ts && tables.iter().all(|(table, _)| made(table) && self.usable_from(*table) <= ts)
@@ -691,8 +691,8 @@ impl Change {
         if !same_rows || old.has_index_beyond(new) {
             return Change::Rows;
         }
-        // Compare only the readable indexes. Indexes that are being dropped or built need no check, because their DDL
-        // waits for older transactions to end.
+        // Look for a readable index that the old descriptor lacks entirely. Indexes that are still being built or
+        // dropped are ignored, because the DDL on them waits for older transactions to end.
         let indexes_kept =
             new.stored_indexes().all(|(id, public)| !public || old.stored_indexes().any(|(known, _)| known == id));
         let keys = |table: &TableDescriptor| {
@@ -743,7 +743,7 @@ mod tests {
     fn a_table_is_the_same_since_this_gateway_heard_of_its_form() {
         let table = |id: u32, version: u64| {
             Arc::new(TableDescriptor {
-                // Give each table version a new storage id, so that the change affects both readers and writers
+                // Give each table version a new storage id, so that a new version counts as a table rewrite
                 // (`Change::Rows`).
                 storage_id: 10 * id + version as u32,
                 version,

@@ -65,10 +65,10 @@ impl Garbage {
     }
 }
 
-/// Returns the first key of a table's key range, which serves as a sentinel.
+/// Returns the sentinel key, by which a reader detects that a rewritten table's old data is being deleted.
 ///
-/// A rewritten table's old data is kept for a while for older snapshots, with the sentinel in it. Deletion proceeds in
-/// ascending key order, so a reader that still finds the sentinel after its read has missed no rows.
+/// The old data is kept for a while for older snapshots. The sentinel is the first key of its range, and deletion
+/// proceeds in key order. So a reader that still finds the sentinel after its scan has missed no rows.
 pub fn sentinel_key(storage_id: u32) -> Bytes {
     Garbage::Storage(storage_id).keys().start
 }
@@ -91,19 +91,20 @@ fn left_by(changes: &CatalogChanges) -> impl Iterator<Item = Garbage> {
     storage.chain(changes.dropped_indexes.iter().map(|(storage_id, index)| Garbage::Index(*storage_id, *index)))
 }
 
-/// Returns the keys of the records of pending deletions (garbage notes) that [`put`] writes. The caller must lock these
-/// keys first, because another transaction may have written them since its snapshot ([`note`], [`forget`]).
+/// Returns the keys under which [`put`] records the pending deletions for `changes`. The caller must lock these keys
+/// first, because [`note`] and [`forget`] write them from other transactions.
 pub fn note_keys(changes: &CatalogChanges) -> impl Iterator<Item = Bytes> {
     left_by(changes).map(Garbage::note)
 }
 
-/// Writes in `txn` a garbage note (a reminder to delete) for each table storage and index that `changes` drops.
+/// Records in `txn` that the data of the tables and indexes dropped by `changes` has to be deleted. `owner` is the id
+/// of the SQL node that will delete it.
 pub fn put(txn: &Txn, owner: u64, changes: &CatalogChanges) -> SqlResult<()> {
     left_by(changes).try_for_each(|garbage| put_note(txn, owner, garbage))
 }
 
-/// Records a pending deletion (garbage note) for a table or index that is about to be filled outside a transaction. Its
-/// data is then deleted if the build fails. After success, the caller removes the note with [`forget`].
+/// Records a pending deletion for a new table or index, so that its data is cleaned up if the build fails. The build
+/// needs this because it writes outside a transaction. After a successful build, call [`forget`].
 pub async fn note(client: &Client, owner: u64, filled: Garbage) -> SqlResult<()> {
     let txn = client.begin().await?;
     put_note(&txn, owner, filled)?;
@@ -145,12 +146,11 @@ fn decode(table: u32, ids: &[u8], value: &[u8]) -> SqlResult<GarbageRecord> {
     Ok(GarbageRecord { garbage, owner: u64::from_be_bytes(number(value, WHAT)?) })
 }
 
-/// Deletes the data of dropped tables and indexes that no node uses any more, and then the records of these pending
-/// deletions. Retries until it succeeds.
+/// Deletes the data of dropped tables and indexes that no node uses any more. Then removes the records that list this
+/// data as pending deletion. Retries until it succeeds.
 ///
-/// A key range may contain Percolator commit records that other transactions still need. So this function first waits
-/// until the last commit in the ranges is `kv::COMMIT_MEMORY` old. It also resolves all locks outside the ranges whose
-/// primary lock lies inside them.
+/// The key ranges may hold Percolator commit records that are needed to resolve locks elsewhere. So this function first
+/// waits until the last commit in the ranges is `kv::COMMIT_MEMORY` old, and resolves those locks.
 pub async fn delete(client: &Client, batch: &[Garbage]) {
     let job = delete_keys(client, batch).await;
     while let Err(error) = job.batch(async { delete_notes(&client.begin().await?, batch).await }).await {
@@ -159,8 +159,8 @@ pub async fn delete(client: &Client, batch: &[Garbage]) {
     job.succeed();
 }
 
-/// Deletes the key ranges of `batch`. Returns the background job that tracks the work. The caller ends that job after
-/// it has removed the records of these pending deletions.
+/// Deletes the key ranges of the dropped tables and indexes in `batch`. Returns the background job that reports the
+/// progress; the caller must end it.
 async fn delete_keys(client: &Client, batch: &[Garbage]) -> Job {
     let ranges: Vec<KeyRange> = batch.iter().map(|garbage| garbage.keys()).collect();
     let job = client.jobs().start(JobKind::DroppedData, Bytes::new(), ranges.len() as u64);
@@ -186,8 +186,8 @@ async fn delete_notes(txn: &Txn, batch: &[Garbage]) -> SqlResult<()> {
     Ok(())
 }
 
-/// Finishes the deletions of dropped data that the dead SQL nodes in `gone` left pending. If the catalog turns out to
-/// use the data, keeps it and removes only the record of the pending deletion.
+/// Deletes the dropped tables and indexes whose deletion the dead SQL nodes in `gone` did not finish. If a table or
+/// index is in the catalog after all, its pending deletion is cancelled instead.
 pub async fn take_over(client: &Client, gone: &BTreeSet<u64>) -> SqlResult<()> {
     let seen = client.begin().await?;
     let catalog = load(&seen).await?;

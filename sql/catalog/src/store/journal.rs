@@ -75,7 +75,8 @@ pub(crate) fn slot(version: u64) -> Bytes {
 pub struct Version {
     /// The catalog version number.
     pub number: u64,
-    /// The encoded journal entry. Empty if the change is too large, or if another transaction created the version.
+    /// The encoded journal entry with this version's changes. Empty if the changes are too large for an entry, or if
+    /// only the version number is known.
     pub entry: Bytes,
 }
 
@@ -162,7 +163,8 @@ impl Update {
         catalog
     }
 
-    /// The ids of all tables that may be new, changed or dropped.
+    /// Returns the ids of the tables that this update may create, change or drop when it is applied to the catalog
+    /// `known`.
     pub(crate) fn touched(&self, known: &CatalogSnapshot) -> Vec<u32> {
         let ids = self.records.iter().filter_map(|record| match record {
             Record::Table(table) => Some(table.id),

@@ -82,7 +82,7 @@ pub const RESTORING: u64 = u64::MAX;
 /// The key of the only row of the internal table [`ROLES`]. That row holds all roles.
 const ALL_ROLES: u32 = 0;
 
-/// The maximum number of attempts to update a counter. Each conflict means that another transaction succeeded.
+/// The maximum number of attempts at a transaction that updates a stored counter and may hit write conflicts.
 const COUNTER_ATTEMPTS: usize = 200;
 
 /// The key of a record in a system table.
@@ -125,8 +125,8 @@ pub fn set_counter(txn: &Txn, id: u32, value: u64) -> SqlResult<()> {
     Ok(txn.put(id_key(COUNTERS, id), value.to_be_bytes().to_vec())?)
 }
 
-/// Commits an internal transaction. It belongs to no SQL session, so the expiry of the node's catalog lease does not
-/// limit its commit.
+/// Commits an internal transaction, one that belongs to no SQL session. Unlike a session's transaction, it may commit
+/// after the node's catalog lease has expired.
 pub async fn commit(txn: &Txn) -> Result<Timestamp, kv::Error> {
     txn.commit(CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None }).await
 }
@@ -151,8 +151,8 @@ pub async fn bootstrap(client: &Client) -> SqlResult<()> {
     Err(SqlError::unavailable("the system catalog could not be made: every attempt met another one"))
 }
 
-/// Allocates `count` consecutive table ids and returns the first. Ids should have few gaps, because a new cluster's
-/// regions are pre-split at the first table ids.
+/// Allocates `count` consecutive table ids and returns the first. Callers should waste few ids, because a new cluster
+/// has pre-split regions only for the lowest table ids.
 pub(crate) async fn allocate_ids(client: &Client, count: u32) -> SqlResult<u32> {
     for _ in 0..COUNTER_ATTEMPTS {
         let txn = client.begin().await?;
@@ -206,7 +206,8 @@ pub async fn load(txn: &Txn) -> SqlResult<CatalogSnapshot> {
     catch_up(txn, &CatalogSnapshot::default()).await
 }
 
-/// Loads the catalog that `txn` sees, by applying the changes since the older cluster-wide catalog `known`.
+/// Returns the catalog that `txn` sees. Starts from `known`, an older catalog of all databases, and applies the changes
+/// made since then.
 pub async fn catch_up(txn: &Txn, known: &CatalogSnapshot) -> SqlResult<CatalogSnapshot> {
     Ok(Update::read(txn, known.version).await?.applied_to(known))
 }
@@ -232,12 +233,12 @@ pub(crate) fn version_of(stored: Option<Bytes>) -> SqlResult<u64> {
     Ok(u64::from_be_bytes(number(&stored.ok_or_else(|| corrupt("no version"))?, "a counter")?))
 }
 
-/// Writes `changes` in `txn`, and returns the catalog version that they will have. Other catalog changes wait until
-/// `txn` ends.
+/// Writes the catalog `changes` in `txn`, and returns the new catalog version. Other catalog changes wait until `txn`
+/// ends.
 ///
 /// - `known` is a recent catalog of all databases.
-/// - `owner` is the id of the SQL node that will delete the dropped data.
-/// - `locks` holds a session, and the tables on which the commit releases that session's locks.
+/// - `owner` is the id of the SQL node that will delete the data of dropped tables and indexes.
+/// - `locks` is a session and a list of table ids. The commit releases that session's locks on those tables.
 ///
 /// Fails with 40001 if another transaction has changed the same objects, and with 42P07 if a name is taken.
 pub async fn write(
@@ -308,8 +309,8 @@ async fn locked(txn: &Txn, keys: Vec<Bytes>) -> SqlResult<Vec<Option<Bytes>>> {
     Ok(txn.lock_rows(&keys, &lock).await?.into_iter().map(|row| row.value).collect())
 }
 
-/// Returns the newer of a sequence's stored descriptor and the caller's `known` one. Fails with 42P01 if it was
-/// dropped.
+/// Reads a sequence's stored descriptor, and returns it unless the caller's descriptor `known` is newer. Fails with
+/// 42P01 if the sequence was dropped.
 async fn newest(txn: &Txn, known: &Sequence) -> SqlResult<Sequence> {
     match txn.get(&id_key(SEQUENCES, known.id)).await? {
         Some(bytes) => {
@@ -321,8 +322,8 @@ async fn newest(txn: &Txn, known: &Sequence) -> SqlResult<Sequence> {
     }
 }
 
-/// Returns the stored state of a sequence. It treats values that are reserved but not yet handed out as used, whereas
-/// [`current_value`] does not.
+/// Returns the stored state of a sequence, in which all reserved values count as used. To count only the values that
+/// were handed out, use [`current_value`].
 pub async fn sequence_value(txn: &Txn, sequence: &Sequence) -> SqlResult<Value> {
     let Some(bytes) = txn.get(&id_key(SEQUENCE_VALUES, sequence.value_id)).await? else {
         return Ok(sequence.beginning());
@@ -340,8 +341,8 @@ pub async fn current_value(client: &Client, sequence: &Sequence) -> SqlResult<Va
     }
 }
 
-/// Takes back a sequence's reserved but unused values (tickets) from the region leader, so that altering the sequence
-/// leaves no gap. Returns the resulting state.
+/// Gives a sequence's reserved but unused values back to the sequence, so that altering it leaves no gap. The Raft
+/// leader of its region holds those values in memory, as tickets. Returns the sequence's resulting state.
 pub async fn withdraw_tickets(client: &Client, sequence: &Sequence) -> SqlResult<Value> {
     let tickets = take_tickets(client, sequence, u64::MAX).await?;
     if tickets.left > 0 {
@@ -350,11 +351,11 @@ pub async fn withdraw_tickets(client: &Client, sequence: &Sequence) -> SqlResult
     sequence_value(&client.begin().await?, sequence).await
 }
 
-/// Takes up to `count` tickets. A ticket is a reserved sequence value that the Raft leader of the sequence's region
-/// hands out from memory. It is valid only for the sequence definition that reserved it.
+/// Takes up to `count` values of a sequence from those that its region's Raft leader holds in memory. Such a reserved
+/// value is called a ticket.
 async fn take_tickets(client: &Client, sequence: &Sequence, count: u64) -> SqlResult<kv::Tickets> {
-    // The tag identifies the sequence's definition, so that values reserved under an older one are not used. It
-    // includes the increment, because a version number can repeat after a rollback.
+    // The tag identifies the sequence's definition, so that values reserved before an ALTER SEQUENCE are not used. The
+    // version alone would not do, because its number can be reused after a rollback.
     let tag = sequence.version.rotate_left(32) ^ sequence.options.increment.cast_unsigned();
     Ok(client.take_tickets(id_key(SEQUENCE_VALUES, sequence.value_id), tag, count).await?)
 }
@@ -382,8 +383,10 @@ pub async fn reserve(client: &Client, sequence: &Sequence, wanted: u64) -> SqlRe
     reserve_with_spare(client, sequence, wanted, 0).await
 }
 
-/// Reserves values of a sequence, like `reserve`. If that has to update the stored sequence, it also reserves `spare`
-/// extra values. The Raft leader of the sequence's region hands those out from memory to callers on any node.
+/// Reserves up to `wanted` values of a sequence, like `reserve`.
+///
+/// Whenever this updates the stored sequence, it reserves `spare` more values and leaves them with the region's Raft
+/// leader. Later calls from any node take those values without a transaction.
 pub async fn reserve_with_spare(client: &Client, known: &Sequence, wanted: u64, spare: u64) -> SqlResult<Block> {
     let wanted = wanted.max(1);
     for _ in 0..COUNTER_ATTEMPTS {
@@ -402,7 +405,7 @@ pub async fn reserve_with_spare(client: &Client, known: &Sequence, wanted: u64, 
                 return Ok(Block { count: wanted, ..block });
             }
             Ok(_) => return Ok(block),
-            // After an unknown commit outcome, retry too. The values that may have been reserved are skipped.
+            // Retry after an unknown commit outcome too. If that commit succeeded, the sequence just gets a gap.
             Err(e) if e.is_retryable() || matches!(e, kv::Error::CommitUnknown(_)) => {}
             Err(e) => return Err(e.into()),
         }

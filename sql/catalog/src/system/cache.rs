@@ -10,7 +10,8 @@ use parking_lot::Mutex;
 use super::table::SystemTable;
 use crate::{CatalogSnapshot, error::SqlResult};
 
-/// The maximum number of cached snapshots. A session with its own search path or temporary tables has its own snapshot.
+/// The maximum number of catalog snapshots whose system tables are cached. Sessions with different search paths or
+/// temporary tables use different snapshots.
 const MAX_CATALOGS: usize = 8;
 
 struct CachedSystemTables {
@@ -18,7 +19,8 @@ struct CachedSystemTables {
     tables: BTreeMap<String, Arc<SystemTable>>,
 }
 
-/// The cached system tables of each catalog snapshot, ordered by when a table was last added (most recent last).
+/// The cached system tables, one entry per catalog snapshot. The least recently updated entry is first, and is evicted
+/// first.
 static KEPT: Mutex<Vec<CachedSystemTables>> = Mutex::new(Vec::new());
 
 /// Returns the cached system table `name`, calling `make` on a miss.

@@ -23,8 +23,8 @@ pub const UTF8_ENCODING: i64 = 6;
 /// pretty one. `pg_get_expr` picks one of them.
 pub const FORMS: char = '\u{1f}';
 
-/// The prefix of the placeholder in `pg_constraint.conbin` and `pg_proc.proargdefaults`, followed there by the row's
-/// oid. `pg_get_expr` builds the expression's text from that oid on demand.
+/// The prefix of the placeholder `expression of <oid>`, which `pg_constraint.conbin` and `pg_proc.proargdefaults` hold
+/// instead of an expression tree. `pg_get_expr` expands the placeholder to SQL text.
 const EXPRESSION_OF: &str = "expression of ";
 
 /// Returns the placeholder that a system table shows for a constraint's expression or a function's argument defaults.
@@ -33,7 +33,7 @@ pub(super) fn expression_of(oid: u32) -> String {
     format!("{EXPRESSION_OF}{oid}")
 }
 
-/// The oids in `pg_proc` of `pg_describe_object` and, below, of the `pg_*_is_updatable` functions.
+/// The oid of the function `pg_describe_object` in `pg_proc`.
 const DESCRIBE_OBJECT: u32 = 3537;
 const RELATION_IS_UPDATABLE: u32 = 3842;
 const COLUMN_IS_UPDATABLE: u32 = 3843;
@@ -185,8 +185,8 @@ fn is_true(datum: Option<&Datum>) -> bool {
 /// Returns the SQL name of the type `oid` with its modifier, such as `numeric(8,2)`.
 fn format_type(oid: &Datum, type_mod: &Datum) -> Datum {
     let Some(oid) = number(oid) else { return Datum::Null };
-    // A modifier of -1 differs from a NULL one: with -1, the bare names `character` and `bit` must be avoided, because
-    // they would imply a length of 1.
+    // As in PostgreSQL, a NULL modifier and -1 give different results. With NULL, the type's plain name is shown. With
+    // -1, `character` is shown as `bpchar` and `bit` is quoted, because the plain names imply a length of 1.
     Datum::text(match (PgType::from_oid(oid), type_mod.as_i64().and_then(|value| i32::try_from(value).ok())) {
         _ if oid == 0 => "-".to_owned(),
         (None, _) if let Some(own) = pg::relations::all().iter().find(|own| pg_type::row_type(own) == oid) => {
@@ -237,8 +237,8 @@ pub fn shown(snapshot: &CatalogSnapshot, what: DefinitionFunction, arguments: &[
     }
 }
 
-/// Returns the stored text of a definition that cannot be deparsed: a function body with DML, or a rule that would lose
-/// a clause.
+/// Returns the stored SQL text of a rule or function, as a fallback if deparsing is not possible. That happens for a
+/// function body with DML, and for a rule with a clause that the deparser would drop.
 fn stored_text(what: DefinitionFunction, object: &Object) -> Option<String> {
     let mut statements = object.statements.iter().filter(|text| !pg::definitions::is_comment(text));
     match what {
@@ -296,8 +296,8 @@ impl FunctionCatalog {
         self.0.searched().schemas().any(|searched| searched == schema)
     }
 
-    /// Formats a stored expression for `pg_get_expr`. Omits the schema of a `nextval` sequence if it is on the search
-    /// path.
+    /// Formats a stored expression for `pg_get_expr`. In `nextval('schema.name')`, omits the schema if it is on the
+    /// search path.
     fn shown_expression(&self, expression: &str, pretty: Option<&Datum>) -> String {
         let (plain, short) = expression.split_once(FORMS).unwrap_or((expression, expression));
         let expression = if is_true(pretty) { short } else { plain };
@@ -314,7 +314,7 @@ impl FunctionCatalog {
         self.0.by_id(id_of(datum)?)
     }
 
-    /// The table that the oid of a table, an index or a constraint belongs to.
+    /// Returns the table whose oid is in `datum`. For the oid of an index or constraint, returns the table that has it.
     fn holder(&self, datum: &Datum) -> Option<&Arc<TableDescriptor>> {
         self.0.table_with(number(datum)?)
     }
@@ -382,8 +382,8 @@ impl FunctionCatalog {
         (is_relation && is_member).then_some((table, oid))
     }
 
-    /// Returns `[partition's oid, parent's oid]` pairs for a partition itself and for each of its inherited indexes and
-    /// constraints.
+    /// Returns the oids that link the partition `table` to its parent, as `[child, parent]` pairs: one for the table,
+    /// and one for each index or constraint that it inherits.
     fn pairs(&self, table: &TableDescriptor) -> impl Iterator<Item = [u32; 2]> {
         let own = self.0.partitioned(table.id).map(|parent| [table.id, parent.id].map(oids::of));
         own.into_iter()
@@ -406,8 +406,8 @@ impl FunctionCatalog {
         }
     }
 
-    /// Calls the built-in function with the oid `function`, which the PostgreSQL emulation (crate `pg`) implements.
-    /// `subject` is the oid of the object that the function inspects; it is loaded into the catalog for the call.
+    /// Calls a built-in function that inspects a catalog object, such as `pg_describe_object`. `function` is the
+    /// function's oid, and `subject` the inspected object's oid.
     fn inquire(&self, function: u32, subject: &Datum, arguments: &[Datum]) -> SqlResult<Datum> {
         let value = |datum: &Datum| values::value(datum, datum.pg_type().plain());
         let arguments = arguments.iter().map(value).collect::<SqlResult<Vec<_>>>()?;
@@ -419,7 +419,8 @@ impl FunctionCatalog {
         })
     }
 
-    /// Implements `pg_get_expr` for the placeholder that [`expression_of`] returns for this oid.
+    /// Implements `pg_get_expr` for an [`expression_of`] placeholder. Returns the argument defaults of the function
+    /// `oid`, or the condition of the CHECK constraint `oid`.
     fn stored_expression(&self, oid: u32, pretty: bool) -> SqlResult<Datum> {
         if let Some(shown) = self.about(oid)?.shown_argument_defaults(oid, &self.schemas())? {
             return Ok(Datum::text(shown));
@@ -456,7 +457,8 @@ impl FunctionCatalog {
         )))
     }
 
-    /// Returns the column texts and the definition of an expression, partial or non-btree index.
+    /// Returns the SQL text of each column, and the CREATE INDEX statement, of the index whose oid is in `datum`.
+    /// Returns `None` unless it is an expression index, a partial index or a non-btree index.
     fn expression_index(&self, datum: &Datum, pretty: bool) -> Option<(Vec<String>, String)> {
         let id = id_of(datum)?;
         let mut on_expressions = self

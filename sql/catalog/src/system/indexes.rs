@@ -21,7 +21,7 @@ pub struct Index<'a> {
     pub primary: bool,
     pub unique: bool,
     pub nulls_distinct: bool,
-    /// The constraint is not deferrable.
+    /// `pg_index.indimmediate`: false if the index belongs to a deferrable constraint.
     pub immediate: bool,
     pub valid: bool,
     /// The keys, then the columns of INCLUDE.
@@ -116,12 +116,13 @@ fn on_expressions<'a>(table: &TableDescriptor, index: &'a ExpressionIndex) -> In
     }
 }
 
-/// Deparses an expression, partial or non-btree index as PostgreSQL shows it.
+/// Returns the definition of an `ExpressionIndex` (an expression index, a partial index or a non-btree index),
+/// formatted as PostgreSQL shows it.
 pub fn shown(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &ExpressionIndex) -> ShownIndex {
     let schemas = Vec::from_iter(snapshot.searched().schemas().map(ToOwned::to_owned));
     let (definition, names) = (index.statement(table), analyzer_catalog::of_table(table, snapshot).ok());
-    // The SQL deparser (crate `pg`) handles only btree and hash indexes. For other methods, the code below deparses the
-    // expressions one by one.
+    // Try to deparse the whole CREATE INDEX statement. That works only for btree and hash indexes; for other methods,
+    // fall through and deparse each expression separately.
     if let Some(shown) = names.as_ref().and_then(|names| names.shown_index(&index.name, &definition, &schemas).ok()) {
         return shown;
     }

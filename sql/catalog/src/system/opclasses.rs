@@ -26,7 +26,8 @@ static BUILTIN: LazyLock<Vec<BuiltinOpclass>> = LazyLock::new(|| {
     builtin::own_rows(&table, "pg_opclass").unwrap_or_default().iter().filter_map(class).collect()
 });
 
-/// The default class of a type for an index method. A type without its own class has that of its category.
+/// Returns the oid of a type's default operator class for an index method. If the type has none, falls back to the
+/// class of a general type of the same category, such as `anyarray`.
 fn default(method: u32, pg_type: PgType) -> Option<u32> {
     // The fallback type of each category: anyarray, record, anyenum, inet, anyrange, text.
     let shared = [('A', 2277), ('C', 2249), ('E', 3500), ('I', 869), ('R', 3831), ('S', 25)];
@@ -43,8 +44,8 @@ pub fn is_optional(name: &str) -> bool {
     name.ends_with("_pattern_ops") && BUILTIN.iter().any(|own| own.method == oids::BTREE && own.name == name)
 }
 
-/// Returns the oid of an index key's operator class, or 0 if it has none. If the key names no class, this is the type's
-/// default class for the index method, or else its default btree class.
+/// Returns the oid of an index key's operator class. Tries in order: the class that the key names, the type's default
+/// class for the index method, and its default btree class. Returns 0 if there is none.
 pub(super) fn of_key(snapshot: &CatalogSnapshot, index: &Index<'_>, pg_type: PgType, key: &KeyClauses) -> u32 {
     let named = key.class.as_ref().and_then(|name| {
         let made =

@@ -58,7 +58,8 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     Ok(rows)
 }
 
-/// Returns true if PostgreSQL shows the expression unchanged: an integer, a boolean, or a call without arguments.
+/// Returns true if a default expression needs no deparsing, because PostgreSQL would show the same text. That is so for
+/// an integer, a boolean, and a call without arguments.
 fn is_shown_so(said: &str) -> bool {
     let is_word = |word: &str| word.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
     said.bytes().all(|byte| byte.is_ascii_digit())

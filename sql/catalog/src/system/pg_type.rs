@@ -7,8 +7,8 @@ use pg::{ObjectKind, Value, relations::SystemRelation};
 use super::{builtin, table::SystemTable};
 use crate::{CatalogSnapshot, analyzer_catalog, error::SqlResult, name::PG_CATALOG, oids};
 
-/// The offset for made-up row type oids. If the PostgreSQL emulation (crate `pg`) defines no row type for a system
-/// relation, that row type's oid is this number plus the relation's oid.
+/// The base of the oids that FlareDB assigns to row types of system relations which the crate `pg` does not define.
+/// Such a row type's oid is this number plus the relation's oid.
 const FIRST_ROW_TYPE: u32 = 900_000;
 /// The oid of the row type `pg_class`.
 const CLASS_ROW: u32 = 83;
@@ -34,8 +34,8 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     Ok(rows)
 }
 
-/// Returns the `pg_type` rows of the built-in types. They come from the SQL analyser library, which follows a later
-/// PostgreSQL version, so the row types of system relations are adjusted to version 15.
+/// Returns the `pg_type` rows of the built-in types. The SQL analyser library supplies them for a newer PostgreSQL
+/// version, so this function adds and removes row types to match the system relations of PostgreSQL 15.
 fn own_rows(table: &SystemTable) -> SqlResult<pg::Rows> {
     let [name, namespace, relation, element, array] =
         ["typname", "typnamespace", "typrelid", "typelem", "typarray"].map(|column| table.place(column).unwrap_or(0));

@@ -96,7 +96,8 @@ fn has_privilege(catalog: &CatalogSnapshot, word: &str, arguments: &[Datum]) -> 
     let asked = asked(&rest[rest.len() - 1], |word| acl::named(word).filter(|privilege| privilege & !valid == 0))?;
     let Some(found) = found else { return Ok(None) };
     if (class, found.class) == (Class::Table, Class::Type) {
-        // No privilege can be granted on the relation of a composite type.
+        // A table privilege was asked for on a composite type. None can be granted there, so only the type's owner has
+        // it.
         return Ok(Some(catalog.acts_as(role, catalog.protection(&found).owner)));
     }
     let has = |held: HeldPrivileges| held.privileges & asked.privileges != 0 || held.options & asked.options != 0;
@@ -105,7 +106,8 @@ fn has_privilege(catalog: &CatalogSnapshot, word: &str, arguments: &[Datum]) -> 
         ("sequence", _) if found.class != class => {
             return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a sequence", found.name)));
         }
-        // The row type of a relation has no ACL.
+        // The type is a relation's row type, which has no ACL. Everyone has USAGE on it, and only the owner has the
+        // grant option.
         ("type", _) if found.class != class => {
             Some(asked.privileges != 0 || catalog.acts_as(role, catalog.protection(&found).owner))
         }

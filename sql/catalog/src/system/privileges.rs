@@ -60,8 +60,9 @@ pub fn fill(snapshot: &CatalogSnapshot, name: &str, table: &mut SystemTable) -> 
             _ => snapshot.securable(oid),
         };
         let Some(object) = object else {
-            // A materialized view or policy is backed by a hidden view. For the row type of such a view, the owner
-            // column holds the view's oid instead of a role's. Report the bootstrap superuser instead.
+            // This may be the row type of a hidden view, which stores a materialized view's query or a policy's
+            // condition. Its owner column then holds the view's oid, not a role's. Show the bootstrap superuser
+            // instead.
             if row[owner].as_oid().and_then(pg::oids::object_of).is_some() {
                 row[owner] = Value::Oid(pg::oids::OWNER);
             }

@@ -60,7 +60,7 @@ impl SystemTable {
         self.rows.extend(rows);
     }
 
-    /// Adds a row with these values.
+    /// Adds a row from (column name, value) pairs. The other columns are NULL.
     pub fn push(&mut self, said: &[(&str, Datum)]) {
         self.rows.push(vec![Value::Null; self.columns.len()]);
         self.amend(said);
@@ -108,8 +108,9 @@ impl SystemTable {
         self.columns.iter().position(|(known, _)| *known == column)
     }
 
-    /// Returns the ascending positions of the rows whose column equals `value`, or one of its elements if it is an
-    /// array. Returns `None` if no index can answer, and the caller must scan all rows.
+    /// Returns the positions, ascending, of the rows in which `column` equals `value`. If `value` is an array, any of
+    /// its elements may match. Returns `None` if the column or value cannot be indexed; the caller must then scan all
+    /// rows.
     pub fn find(&self, column: &str, value: &Value) -> Option<Vec<usize>> {
         let place = self.place(column)?;
         let index = self.indexes.get_or_init(|| vec![OnceLock::new(); self.columns.len()])[place].get_or_init(|| {
@@ -131,8 +132,8 @@ impl SystemTable {
     }
 }
 
-/// Converts a datum to a value of the type with this `oid`. For types that only system tables use, the datum holds the
-/// value's text.
+/// Converts a datum to a `Value` of the type `oid`. If the datum has a different type, it is converted through its text
+/// form.
 fn value(datum: &Datum, oid: u32) -> SqlResult<Value> {
     let own = PgType::from_oid(oid).map(PgType::plain);
     match datum {

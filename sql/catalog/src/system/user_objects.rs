@@ -39,8 +39,8 @@ pub struct Description {
 pub static BUILTIN_DESCRIPTIONS: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
     let table = SystemTable::of(PG_CATALOG, "pg_description");
     let rows = builtin::own_rows(&table, "pg_description").unwrap_or_default();
-    // Skip the comments on schemas and PL/pgSQL, which `descriptions` supplies, and on functions newer than PostgreSQL
-    // 15.
+    // Skip the comments on functions newer than PostgreSQL 15. Also skip those on schemas and on PL/pgSQL, because
+    // `descriptions` supplies them.
     let is_ours = |row: &Vec<Value>| match row[1] {
         Value::Oid(PG_PROC) => matches!(row[0], Value::Oid(oid) if pg::pg15::later_function(oid)),
         Value::Oid(class) => matches!(class, PG_NAMESPACE | PG_LANGUAGE | PG_EXTENSION),
@@ -119,7 +119,8 @@ pub fn rules(snapshot: &CatalogSnapshot) -> SqlResult<impl Iterator<Item = pg::d
     Ok(each(snapshot, ObjectKind::Rule, own)?.into_iter().flatten())
 }
 
-/// Returns the comments on user-defined objects. With `oid`, it may omit the comments on other objects.
+/// Returns the COMMENT ON texts of user-defined objects. `oid` is a hint that only this object's comments are needed;
+/// the result may still include others.
 pub fn descriptions(snapshot: &CatalogSnapshot, oid: Option<u32>) -> SqlResult<Vec<Description>> {
     let holders: Vec<&Object> = match oid {
         Some(oid) if let Some(id) = pg::oids::object_of(oid) => Vec::from_iter(snapshot.object(id)),
@@ -165,8 +166,8 @@ pub fn descriptions(snapshot: &CatalogSnapshot, oid: Option<u32>) -> SqlResult<V
     Ok(all)
 }
 
-/// Returns the rows that describe user-defined types in the system table named `table`. `like` supplies the column
-/// layout.
+/// Returns the rows that the system table named `table` has for user-defined types. The rows have the columns of
+/// `like`.
 pub fn of_types(snapshot: &CatalogSnapshot, like: &SystemTable, table: &str) -> SqlResult<pg::Rows> {
     builtin::rows_of(&groups(snapshot, snapshot.of_kind(ObjectKind::Type))?, like, table)
 }

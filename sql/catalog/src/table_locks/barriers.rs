@@ -15,9 +15,9 @@ use super::{
     record::{Holder, SessionId},
 };
 
-/// A SQL node's local copy of the cluster's strong table locks (SHARE UPDATE EXCLUSIVE and above). Each entry, a
-/// barrier, blocks conflicting uses of a table. An outdated entry only causes waiting, but a missing one would break
-/// the lock.
+/// A SQL node's local copy of the cluster's strong table locks (SHARE UPDATE EXCLUSIVE and above). Each entry, called a
+/// barrier, blocks this node's statements that need a conflicting lock. Keeping a released lock is safe, as it only
+/// causes waiting, but no held lock may be missing.
 #[derive(Debug, Default)]
 pub struct Barriers {
     /// The number of tables with a strong lock (barrier). It is usually 0, which lets statements skip the mutex.
@@ -54,8 +54,8 @@ impl Barriers {
         self.lowered.notify_waiters();
     }
 
-    /// Removes the table locks of the holders in `gone` from this node's local copy. The caller got these holders from
-    /// [`Barriers::on`], and has found that the table's stored lock record no longer lists them.
+    /// Removes the locks that the holders in `gone` had on `table` from this node's local copy. Call it for holders
+    /// that [`Barriers::on`] returned, but that the table's stored lock record no longer lists.
     pub fn lower(&self, table: u32, gone: &[Holder]) {
         for holder in gone {
             self.set(table, Holder { modes: Modes::default(), ..*holder });
@@ -93,13 +93,13 @@ impl Barriers {
         others.into_iter().any(|holder| holder.modes.exclude(mode) && !holder.modes.exclude_any(held))
     }
 
-    /// Returns a future that completes when a known table lock changes after this call.
+    /// Returns a future that completes at the next change of a table lock in this node's local copy.
     pub fn lowered(&self) -> impl Future<Output = ()> {
         self.lowered.notified()
     }
 
-    /// Decides whether a session that waits for a table lock may re-read the lock's stored record. Only one session per
-    /// table may do so in each `interval`. If the caller may, returns the number of this poll, counted from 1.
+    /// Rate-limits how often sessions that wait for a table lock poll its stored record: once per table and `interval`.
+    /// Returns the number of this poll, counted from 1, or `None` if the caller must not poll now.
     pub fn claim_look(&self, table: u32, now: kv::Instant, interval: Duration) -> Option<u32> {
         let tables = self.tables.lock();
         tables.get(&table)?;
@@ -152,8 +152,8 @@ mod tests {
         assert!(stop(Mode::RowExclusive, &[]) && stop(Mode::RowExclusive, &[Mode::AccessShare]));
         assert!(!stop(Mode::AccessShare, &[]));
         barriers.set(100, holder(1, 6, &[Mode::AccessExclusive]));
-        // The exclusive table lock is itself waiting for this reading session. So the session may also write: blocking
-        // it would deadlock.
+        // The ACCESS EXCLUSIVE request is waiting for this session's ACCESS SHARE lock. So the session may also take
+        // ROW EXCLUSIVE; blocking it would deadlock.
         assert!(!stop(Mode::RowExclusive, &[Mode::AccessShare]));
         assert!(!barriers.stop(100, Mode::AccessShare, Modes::default(), SessionId { gateway: 1, pid: 1 }));
     }

@@ -19,8 +19,8 @@ use super::mode::Modes;
 pub const TABLE: u32 = 10;
 /// The index id, within the internal lock table, of the records that list each lock's holders.
 const HOLDERS: u32 = 0;
-/// The index id of the keys on which sessions queue for table locks, by taking row locks on them. These keys are never
-/// written.
+/// The index id of the queue keys. A session queues for a table lock by taking a row lock on the table's queue key.
+/// These keys are never written.
 const QUEUES: u32 = 1;
 
 const VERSION: u8 = 1;

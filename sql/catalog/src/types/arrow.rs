@@ -38,9 +38,9 @@ use crate::error::{SqlError, SqlResult};
 
 /// The key of the field metadata that holds the PostgreSQL type, as `oid:atttypmod`.
 pub const TYPE_KEY: &str = "flaredb.type";
-/// The scale used for a numeric column without a declared scale.
+/// The scale of the Arrow decimal type for a `numeric` without a declared scale.
 pub const DEFAULT_NUMERIC_SCALE: i8 = 16;
-/// Name of the zone in Arrow's timestamptz.
+/// The time zone name in the Arrow type for `timestamptz`.
 pub const UTC: &str = "UTC";
 
 /// The Arrow type that holds values of `column_type`.
@@ -82,8 +82,8 @@ pub fn field(name: &str, column_type: ColumnType, nullable: bool) -> Field {
 
 /// Returns the Arrow field for a table column: like [`field`], but `Binary` for a type without a native `Datum`.
 pub fn stored_field(name: &str, column_type: ColumnType) -> Field {
-    // Always nullable, because DataFusion's planner forgets that an empty subquery yields NULL. NOT NULL is checked
-    // when rows are written.
+    // The field is nullable even for a NOT NULL column. Otherwise DataFusion would assume that a subquery on the column
+    // never yields NULL, although an empty one does.
     let field = field(name, column_type, true);
     if column_type.is_opaque() { field.with_data_type(DataType::Binary) } else { field }
 }
@@ -227,7 +227,7 @@ pub enum ColumnBuilder {
     Uuid(FixedSizeBinaryBuilder),
     /// Builds an `oid`, `regclass` or `regtype` column.
     Oid(UInt32Builder),
-    /// Any opaque type, whose values are held as bytes in PostgreSQL's binary format.
+    /// Builds a column of an opaque type, whose values are held as bytes in PostgreSQL's binary format.
     Opaque(BinaryBuilder, ColumnType),
 }
 

@@ -114,8 +114,8 @@ impl Datum {
         let Datum::Other(bytes) = self else { return None };
         let (length, rest) = bytes.split_first_chunk()?;
         let (binary, text) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
-        // A composite value in ordinary binary format can look like a datum that packs a binary and a text form. The
-        // difference is that it has NUL bytes where the text would be.
+        // An ordinary composite value also starts with a 32-bit number, and could be mistaken for a packed datum.
+        // Reject it by the NUL bytes that it has where the text would be.
         let text = std::str::from_utf8(text).ok().filter(|text| !text.is_empty() && !text.contains('\0'))?;
         Some((binary, text))
     }

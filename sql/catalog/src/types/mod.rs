@@ -294,8 +294,8 @@ impl PgType {
     pub fn all() -> impl Iterator<Item = &'static TypeRow> {
         TYPES.iter().chain(OTHERS.values())
     }
-    /// Returns true if the type has a native `Datum` representation, so that DataFusion and the fast path for
-    /// statements by key can compute with it.
+    /// Returns true if the type has its own `Datum` representation. DataFusion and the fast path for simple key lookups
+    /// can compute only with such types.
     pub fn is_known(self) -> bool {
         !matches!(self, PgType::Other(_) | PgType::Json | PgType::Char) && !self.is_array()
     }
@@ -413,8 +413,7 @@ impl ColumnType {
             type_mod: ((precision as i32) << 16 | (scale as i32 & 0x7ff)) + TYPE_MOD_HEADER,
         })
     }
-    /// Returns true if the fast execution paths (DataFusion, and statements that access rows by key) support this type
-    /// and can enforce its type modifier.
+    /// Returns true if DataFusion and the fast path for simple key lookups support this type, including its modifier.
     pub fn is_known(&self) -> bool {
         let has_modifier = self.type_mod != NO_TYPE_MOD;
         match self.pg_type {
@@ -427,14 +426,13 @@ impl ColumnType {
     pub fn is_opaque(&self) -> bool {
         match self.pg_type {
             PgType::Other(_) | PgType::Json | PgType::Char => true,
-            // Without a declared precision that FlareDB's `Decimal` supports, numeric values vary in scale and may have
-            // too many digits for it.
+            // `Decimal` can hold all values of a numeric column only if the column declares a supported precision.
             PgType::Numeric => self.precision_scale().is_none(),
             other => other.is_array(),
         }
     }
-    /// Returns the type that selects the key encoding. A numeric without a supported precision is encoded differently
-    /// from a fixed-scale one.
+    /// Returns the type whose encoding is used for this column in keys. That is the column's own type, except that a
+    /// numeric without a supported precision is encoded like a type without its own `Datum` variant.
     pub fn key_type(&self) -> PgType {
         if self.pg_type == PgType::Numeric && self.is_opaque() { PgType::Other(pg::oid::NUMERIC) } else { self.pg_type }
     }
@@ -527,8 +525,8 @@ pub struct FormatSettings {
     pub text_search: &'static str,
     /// The extension settings that the session has set, by name.
     pub extensions: Arc<BTreeMap<String, String>>,
-    /// The session's role names, with which column defaults and CHECK constraints evaluate `current_user` and the like.
-    /// This value cannot be used to check privileges.
+    /// The session's role names, for evaluating `current_user` and the like in column defaults and CHECK constraints.
+    /// They are not for privilege checks.
     pub user: pg::User,
     /// The schemas that the session searches, for checks and defaults. `None` outside of a session.
     pub search_path: Option<Arc<[String]>>,

@@ -79,7 +79,7 @@ pub fn format(bytes: &Bytes, pg_type: PgType, settings: &FormatSettings, out: &m
     }
 }
 
-/// Appends the text of a non-opaque datum, using the output function of the crate `pg`.
+/// Appends the text form of a datum that has its own `Datum` variant, using its type's output function.
 pub fn output(datum: &Datum, column_type: ColumnType, settings: &FormatSettings, out: &mut String) {
     let oid = column_type.pg_type.oid();
     let shown = values::value(datum, column_type).and_then(|value| Ok(pg::io::output(oid, &value, &facts(settings))?));

@@ -112,7 +112,8 @@ pub fn format(datum: &Datum, column_type: ColumnType, settings: &FormatSettings,
     written.expect("a String takes everything");
 }
 
-/// The text of a value without the blanks or zeros at its end that equality ignores.
+/// Returns a value's text without insignificant padding: the trailing blanks of a `character`, or the trailing
+/// fractional zeros of a `numeric`.
 pub fn without_padding(datum: &Datum, pg_type: PgType) -> String {
     let mut shown = String::new();
     format(datum, pg_type.plain(), &FormatSettings::default(), &mut shown);

@@ -64,8 +64,8 @@ pub fn opaque_value(bytes: &[u8], pg_type: PgType) -> SqlResult<Value> {
     }
 }
 
-/// Returns the text inside a binary-format value, for types whose value is exactly that text. This includes `jsonb`,
-/// which was normalised on input.
+/// Returns a value's text without decoding, for the types whose binary format simply contains it: `text`, `varchar`,
+/// `json` and `jsonb`. Returns `None` for other types.
 #[inline]
 pub fn stored_text(bytes: &[u8], pg_type: PgType) -> Option<&str> {
     const JSONB_VERSION: u8 = 1;
@@ -111,8 +111,8 @@ pub fn datum(value: Value, column_type: ColumnType) -> SqlResult<Datum> {
     })
 }
 
-/// Like `datum`, but also converts a `numeric` without a declared precision to a [`Decimal`] if it fits. Encoding the
-/// value as a key of a `numeric(p, s)` column needs that form.
+/// Like `datum`, but converts every numeric that fits to a [`Decimal`], even if `column_type` has no precision. Use it
+/// for a value that will be encoded as a key of a `numeric(p, s)` column.
 pub fn narrow_datum(value: Value, column_type: ColumnType) -> SqlResult<Datum> {
     match &value {
         Value::Numeric(v) => numeric(v).or_else(|_| datum(value, column_type)),
@@ -125,7 +125,7 @@ fn numeric(value: &Numeric) -> SqlResult<Datum> {
     if let Some(decimal) = u8::try_from(value.dscale()).ok().and_then(decimal) {
         return Ok(Datum::Numeric(decimal));
     }
-    // The value is NaN or has too many digits. A round trip through the binary format gives the NaN or the error.
+    // The value is NaN or has too many digits. Let the binary decoder handle both: it returns NaN, or the right error.
     let bytes = pg::io::send(pg::oid::NUMERIC, &Value::Numeric(value.clone()))?;
     binary::receive(&Bytes::from(bytes), PgType::Numeric.plain())
 }

@@ -29,7 +29,8 @@ pub(super) fn operator(function: u32) -> Option<Operator> {
     })
 }
 
-/// A class of types that can be compared with each other in Arrow with PostgreSQL's result.
+/// A class of mutually comparable types. Within a class, Arrow can be made to compare values exactly as PostgreSQL
+/// does.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Class {
     Integer,
@@ -39,9 +40,9 @@ enum Class {
     Text,
     /// `char(n)`, whose trailing blanks are ignored.
     Blanks,
-    /// A type that Arrow compares directly, but only with itself.
+    /// A type whose values Arrow compares without conversion. Both operands must have this exact type.
     Own(PgType),
-    /// A type, by OID, that is compared by its byte key from [`pg::keys`].
+    /// A type (given by its OID) whose values are first encoded as sortable bytes by [`pg::keys`], and then compared.
     Key(u32),
 }
 
@@ -72,8 +73,8 @@ fn float_key(encoded: &ArrowEncoding) -> Df {
     function::call("float_key", Kernel::FloatKey, vec![encoded.clone()], PgType::Int8.plain())
 }
 
-/// Converts two operands to expressions that Arrow compares with PostgreSQL's result; `None` if that is impossible.
-/// Each returned expression reads only its own operand, so the two can serve as join keys.
+/// Converts the two operands of a comparison so that Arrow's comparison gives PostgreSQL's result; `None` if that is
+/// impossible. The operands stay separate expressions, so they can also serve as join keys.
 pub(super) fn pair(left: &ArrowEncoding, right: &ArrowEncoding) -> Option<(Df, Df)> {
     let (a, b) = (class(left.form)?, class(right.form)?);
     if a != b {
@@ -107,7 +108,8 @@ pub(super) fn pair(left: &ArrowEncoding, right: &ArrowEncoding) -> Option<(Df, D
     })
 }
 
-/// Like `pair`, but for equality only. This also accepts enums: their stored labels decide equality, but not order.
+/// Converts the two operands of `=` or `<>` for comparison in Arrow. Unlike `pair` it accepts enums: they are stored as
+/// label texts, which can be tested for equality but do not sort in enum order.
 pub(super) fn equality_pair(left: &ArrowEncoding, right: &ArrowEncoding) -> Option<(Df, Df)> {
     if is_enum(left.form) && is_enum(right.form) {
         Some((left.expr.clone(), right.expr.clone()))
@@ -116,8 +118,8 @@ pub(super) fn equality_pair(left: &ArrowEncoding, right: &ArrowEncoding) -> Opti
     }
 }
 
-/// Converts two fixed-scale numerics to one type. Where possible a constant takes the other operand's type, because
-/// primary key bounds are only derived from a column without a cast.
+/// Converts two fixed-scale numerics to one type. If one is a constant, only the constant is cast where possible,
+/// because a cast around a key column would prevent a primary key range scan.
 fn numbers((left, p, s): (&ArrowEncoding, u8, u8), (right, q, t): (&ArrowEncoding, u8, u8)) -> (Df, Df) {
     let scale = s.max(t);
     let form = fixed((p - s).max(q - t) + scale, scale);
@@ -147,7 +149,8 @@ impl ArrowEncoding {
             .ok_or_else(|| refused(format!("the order of type {}", self.form.sql_name())))
     }
 
-    /// Returns whether equal values have identical representations, so that the expression itself can be a group key.
+    /// Returns whether DataFusion can group by this expression without converting it. That requires equal values to
+    /// have identical bytes.
     pub fn is_its_group_key(&self) -> bool {
         is_enum(self.form) || self.is_its_key()
     }

@@ -20,7 +20,7 @@ use super::{
     refused,
 };
 
-/// A DataFusion expression and the column type (form) that represents its values.
+/// A DataFusion expression, with the column type (`form`) that says how its values are stored in Arrow.
 #[derive(Clone, Debug)]
 pub(super) struct ArrowEncoding {
     pub expr: Df,

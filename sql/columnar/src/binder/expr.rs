@@ -28,8 +28,8 @@ use super::{
 };
 use crate::kernel::{arithmetic, jsonb};
 
-/// The highest numeric precision that Arrow casts to double precision exactly as PostgreSQL does. A double holds 15
-/// digits exactly, so the only rounding is in the final division by a power of ten.
+/// The most digits that a numeric may have for Arrow's cast to double precision to round as PostgreSQL's does. A double
+/// holds any 15-digit mantissa exactly.
 const FLOAT_DIGITS: u8 = 15;
 
 /// Returns the maximum number of decimal digits of an integer type.
@@ -69,7 +69,7 @@ impl Binder<'_> {
         }
     }
 
-    /// Returns the column of `expr` if a plan node below has already computed it.
+    /// If a lower plan node has already computed `expr`, returns the column that holds the result.
     pub(super) fn done(&self, expr: &Expr) -> Option<ArrowEncoding> {
         let level = self.levels.last()?;
         level.done.iter().find(|(known, _)| known.ty == expr.ty && known.same(expr)).map(|(_, encoded)| encoded.clone())
@@ -89,8 +89,8 @@ impl Binder<'_> {
             ExprKind::Var(var) => Some(self.column(*var)?),
             ExprKind::SubColumn(at) => Some(self.sub.get(*at).cloned().ok_or_else(|| refused("this column"))?),
             ExprKind::CaseTest => Some(self.cases.last().cloned().ok_or_else(|| refused("this value"))?),
-            // Handle a binary-compatible cast, unless it is between `integer` and a type such as `oid`, whose Arrow
-            // types differ.
+            // A binary-compatible cast needs no computation. The exception is a cast between `integer` and a type such
+            // as `oid`, because their Arrow types differ.
             ExprKind::Relabel(inner, _)
                 if (tree::base_type(inner.ty) == pg::oid::INT4) == (tree::base_type(expr.ty) == pg::oid::INT4) =>
             {
@@ -239,7 +239,7 @@ impl Binder<'_> {
         Ok(Some(Df::InList(InList { expr: Box::new(side), list, negated })))
     }
 
-    /// Binds a function call natively; `None` if it has to be interpreted.
+    /// Binds a function call as a vectorised DataFusion expression; `None` if it must be evaluated row by row instead.
     fn call(&mut self, call: &Func, oid: u32) -> SqlResult<Option<ArrowEncoding>> {
         if tree::function(call.oid).is_none() {
             self.activate_names();
@@ -284,8 +284,8 @@ impl Binder<'_> {
         arithmetic(operator, &a, &b, form_of(oid)?)
     }
 
-    /// Binds LIKE with a constant pattern as Arrow's LIKE; `None` if the interpreter must evaluate it. That includes a
-    /// pattern that ends in the escape character, so that the interpreter raises PostgreSQL's error.
+    /// Binds LIKE with a constant pattern as Arrow's LIKE; `None` if it must be evaluated row by row instead. A pattern
+    /// that ends in the escape character also gives `None`, because Arrow would not raise PostgreSQL's error for it.
     fn like(&mut self, body: &str, text: &Expr, pattern: &Expr) -> SqlResult<Option<ArrowEncoding>> {
         let Some(Value::Text(known)) = pattern.as_const() else { return Ok(None) };
         if known.chars().rev().take_while(|letter| *letter == '\\').count() % 2 == 1
@@ -294,7 +294,8 @@ impl Binder<'_> {
             return Ok(None);
         }
         let text = self.scalar(text)?;
-        // Use the interpreter for ILIKE, and for char(n), whose trailing blanks matter to LIKE but are not stored.
+        // Arrow's LIKE is not used for ILIKE or for char(n). The trailing blanks of char(n) matter to LIKE, but are not
+        // stored.
         if text.form.pg_type == PgType::Bpchar || body.contains("ic") {
             return Ok(None);
         }

@@ -121,8 +121,8 @@ impl Binder<'_> {
         all.ok_or_else(|| refused("a table without members"))
     }
 
-    /// Builds a scan of the single table `stored`, which is `named` itself or one of its partitions or children. The
-    /// returned columns are the visible columns of `named`.
+    /// Builds a scan of the table `stored`. `named` is the table in the FROM clause: `stored` itself, or an ancestor of
+    /// it by partitioning or inheritance. Returns the scan with the visible columns of `named`.
     fn table(&mut self, stored: &ColumnarTable, named: &Table) -> SqlResult<Source> {
         let names = Vec::from_iter(stored.table.columns.iter().map(|column| self.name(stem(&column.name))));
         let provider = RegionTable::new(Arc::clone(&stored.table), &names, stored.statistics.clone());

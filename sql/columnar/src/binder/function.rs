@@ -55,7 +55,8 @@ pub(super) enum Kernel {
     Scale,
     /// Converts sums of 256-bit decimals back to numerics; see [`wide_sum::numerics`].
     WideSum,
-    /// The identity function. It hides a column from DataFusion's optimizer.
+    /// Returns its argument unchanged. Wrapping a column in it keeps DataFusion's optimizer from recognising the
+    /// column.
     Same,
     /// Converts a value to another representation of the same SQL type.
     Convert,

@@ -40,8 +40,8 @@ use crate::kernel::{Percentile, Summand};
 
 /// The `pg_proc.oid` of `numeric_div`, PostgreSQL's division of numerics.
 const DIVISION: u32 = 1727;
-/// The decimal precision to which bigints are cast for summing. DataFusion adds 10 digits for the sum, which is enough
-/// for 10^9 rows.
+/// Bigints are summed as decimals with this many digits. DataFusion gives the sum 10 more digits, so it cannot overflow
+/// within 10^9 rows.
 const BIGINT_SUM_DIGITS: u8 = 28;
 /// The decimal precision that holds any count (a bigint).
 const COUNT_DIGITS: u8 = 19;
@@ -50,13 +50,13 @@ const COUNT_DIGITS: u8 = 19;
 enum AggregatePlan {
     /// A single DataFusion aggregate call, whose result is used unchanged.
     Call(Df, ColumnType),
-    /// One call that returns a bigint, to be cast to the given integer type.
+    /// A single DataFusion aggregate call with a bigint result, which is then cast to the given integer type.
     Integer(Df, ColumnType),
-    /// A call, such as `min`, over the order-preserving integer keys of floats. Its result is converted back to a
-    /// float.
+    /// A DataFusion aggregate call, such as `min`, on floats. The floats are mapped to integers of the same order
+    /// before the call, and its result is mapped back.
     Float(Df, ColumnType),
-    /// A sum of numerics without a fixed scale: one call sums them as wide decimals, the other finds their largest
-    /// scale.
+    /// A sum of numerics without a fixed scale. `sum` adds them as 256-bit decimals, and `scale` finds their largest
+    /// scale, which the result is shown with.
     WideSum { sum: Df, scale: Df },
     /// An average, computed as sum divided by count so that it is as exact as PostgreSQL's.
     Average { sum: Box<AggregatePlan>, count: Df },
@@ -93,8 +93,8 @@ impl Binder<'_> {
                     let made = self.aggregate(aggregate, expr.ty)?.ok_or_else(|| refused("this aggregate"))?;
                     self.value_of(made, &mut calls)?
                 }
-                // This column is not in GROUP BY, but its table's primary key is. So it has the same value in all rows
-                // of a group, and any row's value will do.
+                // PostgreSQL allows an ungrouped column if its table's primary key is in GROUP BY. All rows of a group
+                // then have the same value, so take the first.
                 _ => {
                     let value = self.scalar(expr)?;
                     let name = self.name_for(&value.expr);
@@ -125,7 +125,8 @@ impl Binder<'_> {
         ArrowEncoding { expr: column(&name), form }
     }
 
-    /// Appends the calls of `plan` to `calls`, and returns the aggregate's value as an expression over their columns.
+    /// Appends to `calls` the DataFusion aggregate calls that one SQL aggregate needs. Returns the expression that
+    /// computes the SQL aggregate from their results.
     fn value_of(&mut self, plan: AggregatePlan, calls: &mut Vec<Df>) -> SqlResult<ArrowEncoding> {
         let (bigint, numeric) = (PgType::Int8.plain(), PgType::Numeric.plain());
         let cast_to = |expr, form| ArrowEncoding { expr: cast(expr, data_type(form)), form };
@@ -150,7 +151,7 @@ impl Binder<'_> {
         })
     }
 
-    /// Divides two numerics in the interpreter, so that the quotient has the same number of digits as in PostgreSQL.
+    /// Divides two numerics with the row-by-row evaluator, so that the quotient has as many digits as in PostgreSQL.
     fn quotient(&mut self, operands: Vec<ArrowEncoding>) -> SqlResult<ArrowEncoding> {
         let operand = |at| eval::column(ColumnId(at), pg::oid::NUMERIC, -1);
         let division = Func {
@@ -202,7 +203,7 @@ pub(super) fn group_key(value: &ArrowEncoding, input: &LogicalPlanBuilder) -> Df
     }
 }
 
-/// Returns the plan for a built-in aggregate if DataFusion has an equivalent.
+/// Translates the built-in aggregate `name` to DataFusion aggregate calls; `None` if DataFusion has no equivalent.
 fn native(
     name: &str,
     argument: Option<ArrowEncoding>,
@@ -299,7 +300,8 @@ fn sum_of(argument: &ArrowEncoding) -> Option<(Df, ColumnType)> {
     })
 }
 
-/// Collects into `found` the aggregates of `expr`, and its columns that are neither aggregated nor part of a group key.
+/// Collects into `found` the parts of `expr` that the aggregation must output: aggregate calls and ungrouped columns.
+/// Subexpressions in `done`, such as group keys, are skipped.
 pub(super) fn leaves<'e>(expr: &'e Expr, done: &[(Expr, ArrowEncoding)], found: &mut Vec<&'e Expr>) {
     if done.iter().any(|(known, _)| known.ty == expr.ty && known.same(expr)) {
         return;

@@ -94,8 +94,8 @@ impl Binder<'_> {
         self.interpret_over(tree, arguments)
     }
 
-    /// Like `interpret`, for an expression whose inputs have already been replaced by numbered references to
-    /// `arguments`.
+    /// Wraps the expression `tree` in a DataFusion function that evaluates it row by row. Column `n` in `tree` stands
+    /// for `arguments[n]`.
     pub(super) fn interpret_over(&mut self, tree: Expr, arguments: Vec<ArrowEncoding>) -> SqlResult<ArrowEncoding> {
         self.activate_names();
         let (volatility, asks) = tree::behaviour(&tree);
@@ -167,8 +167,8 @@ fn may_call_users(expr: &Expr) -> bool {
     itself || expr.children().into_iter().any(may_call_users)
 }
 
-/// Returns whether `expr` may call a function implicitly, without a `Func` node, as the operator of ANY does. Callers
-/// must assume that such a function depends on session settings.
+/// Returns whether `expr` may call a function that has no `Func` node, such as the operator in `x = ANY (…)`. The
+/// volatility of such a function is not checked, so assume that it depends on session settings.
 fn has_hidden_call(expr: &Expr) -> bool {
     use ExprKind::{Bool, Case, CaseTest, Coalesce, Const, Func, NullTest, Relabel, Var};
     !matches!(

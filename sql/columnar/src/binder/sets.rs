@@ -132,8 +132,8 @@ impl Binder<'_> {
             (query.distinct.iter().map(|key| columns[key.target].clone()).collect(), self.name("first"));
         let (plan, keys) = self.distinct_with(plan, keys, |_| true, vec![min(row).alias(&first)])?;
         let unpack = |(at, own): (usize, &ArrowEncoding)| match query.distinct.iter().position(|key| key.target == at) {
-            // Output the group key itself instead of unpacking the column from the kept row. DataFusion can then push a
-            // filter on this column below the aggregation.
+            // For a DISTINCT ON key, output the aggregation's group key directly, not its copy in the packed row.
+            // DataFusion can then push a filter on this column below the aggregation.
             Some(key) if own.is_its_group_key() => keys[key].clone(),
             _ => ArrowEncoding {
                 expr: function::call(
@@ -157,7 +157,8 @@ impl Binder<'_> {
         self.distinct_with(plan, columns, |_| true, Vec::new())
     }
 
-    /// Like `distinct`, but compares only the columns that `is_key` accepts, and also computes the aggregates `calls`.
+    /// Groups the rows by the columns whose positions `is_key` accepts. The other columns take the group's first value,
+    /// and the aggregates `calls` are computed for each group.
     pub(super) fn distinct_with(
         &mut self,
         plan: LogicalPlanBuilder,
@@ -185,8 +186,8 @@ impl Binder<'_> {
     }
 }
 
-/// Returns the column type in which to represent `encoded` as a value of type `oid`. If it has that type already, its
-/// modifiers, such as a numeric's fixed scale, are kept.
+/// Returns the column type for storing `encoded` as a value of the type `oid`. If `encoded` already has that type, its
+/// type modifiers, such as a numeric's scale, are kept.
 fn own(encoded: &ArrowEncoding, oid: u32) -> SqlResult<ColumnType> {
     let plain = form_of(oid)?;
     Ok(if encoded.form.pg_type == plain.pg_type { encoded.form } else { plain })

@@ -1,7 +1,7 @@
 //! Binds subqueries in expressions: EXISTS, IN, ANY and scalar subqueries.
 //!
-//! In a filter, where NULL equals FALSE, IN and ANY become EXISTS over the rows that pass the test. DataFusion turns
-//! that into a join.
+//! In a filter, NULL and FALSE have the same effect. So there `x IN (SELECT y …)` and ANY are rewritten as `EXISTS
+//! (SELECT … WHERE x = y)`, which DataFusion turns into a join.
 
 use catalog::{error::SqlResult, types::PgType};
 use datafusion::{
@@ -90,7 +90,7 @@ impl Binder<'_> {
         Ok((source, test?.expr))
     }
 
-    /// Binds an EXISTS or scalar subquery whose value is needed.
+    /// Binds an EXISTS or scalar subquery as a value expression. Fails with 0A000 for other kinds of subquery.
     pub(super) fn subquery(&mut self, link: &SubLink) -> SqlResult<ArrowEncoding> {
         let truth = |expr: Df| ArrowEncoding { expr, form: PgType::Bool.plain() };
         match link.kind {
@@ -99,8 +99,8 @@ impl Binder<'_> {
                 let source = self.query(&link.query)?;
                 let [value] = &source.columns[..] else { return Err(refused("a subquery of several columns")) };
                 let form = value.form;
-                // DataFusion may turn the subquery into a join and group by its value. That can trigger a DataFusion
-                // bug that drops sort and group keys, so apply the workaround in `group_key`.
+                // DataFusion may rewrite the subquery as a join and group by the subquery's value. `group_key` protects
+                // that value from a DataFusion bug that drops sort and group keys.
                 let value = ArrowEncoding { expr: Df::ScalarSubquery(subquery(source.plan.clone())), form };
                 Ok(ArrowEncoding { expr: group_key(&value, &source.plan.into()), form })
             }

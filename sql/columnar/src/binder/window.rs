@@ -91,11 +91,13 @@ impl Binder<'_> {
         }
         let arguments = call.args.iter().map(|argument| self.scalar(argument)).collect::<SqlResult<Vec<_>>>()?;
         let name = tree::function(call.oid).filter(|known| !known.asks).map_or("", |known| known.name);
-        // For a position below 1 PostgreSQL raises an error, whereas DataFusion counts from the end.
+        // `nth_value(x, n)` needs a constant `n` of at least 1. For a smaller `n`, PostgreSQL raises an error, whereas
+        // DataFusion counts from the end.
         if name == "nth_value" && call.args.last().and_then(|place| place.as_const()?.as_i64()) < Some(1) {
             return Ok(None);
         }
-        // With a moving frame start, DataFusion subtracts the rows that leave the frame, which is inexact for floats.
+        // Unless the frame starts at UNBOUNDED PRECEDING, DataFusion updates a sum by subtracting the rows that leave
+        // the frame. That is inexact for floats.
         let moves = !matches!(window_frame.start_bound, WindowFrameBound::Preceding(ref bound) if bound.is_null());
         let Some((fun, args, form)) = definition(name, &arguments, gives, moves) else { return Ok(None) };
         let partition_by = clause

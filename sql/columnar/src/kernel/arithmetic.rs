@@ -1,8 +1,8 @@
 //! Vectorised `+ - * / %` with PostgreSQL's result types and errors. Overflow and underflow fail with 22003, and
 //! division by zero with 22012.
 //!
-//! Operands are first cast as in PostgreSQL: to the wider of two integers, to numeric for an integer and a numeric, and
-//! to double precision for a float and any other type.
+//! Mixed operands are first cast as in PostgreSQL. Two integers use the wider type, an integer and a numeric use
+//! numeric, and a float with any other type uses double precision.
 //!
 //! Numerics are computed as 128-bit decimals. So a result has one scale for the whole column, whereas PostgreSQL
 //! chooses one per value. A quotient gets at least [`DIVISION_SCALE`] fractional digits.
@@ -25,7 +25,8 @@ use datafusion::{
 
 use crate::failure::{external, too_wide};
 
-/// The minimum scale of a numeric quotient. PostgreSQL gives at least 16 significant digits.
+/// The minimum number of fractional digits of a numeric quotient. It mirrors PostgreSQL's minimum of 16 significant
+/// digits.
 pub const DIVISION_SCALE: i8 = 16;
 
 /// An overflow-checked arithmetic operator on two operands of one type. Numerics may differ in precision and scale.
@@ -239,8 +240,8 @@ fn decimal(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum, scale: i
     Ok(Arc::new(array))
 }
 
-/// The fast path for sums, differences and exact products of mantissas that fit in 64 bits, whose results cannot exceed
-/// 38 digits. Returns `None` in all other cases.
+/// The fast path of decimal `+`, `-` and `*`. It applies if the mantissas fit in 64 bits and no rounding is needed, so
+/// the result cannot overflow. Returns `None` otherwise.
 fn narrow_decimal(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum, scale: i8) -> Option<Decimal128Array> {
     let factor = |operand| 10_i64.checked_pow(u32::try_from(scale - scale_of(operand)).ok()?).map(i128::from);
     match op {
@@ -253,7 +254,8 @@ fn narrow_decimal(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum, s
     }
 }
 
-/// Applies `compute` to each pair of mantissas; `None` if one exceeds 64 bits or an operand is a scalar NULL.
+/// Applies `compute` to each pair of mantissas. Returns `None` if a mantissa exceeds 64 bits, or if an operand is the
+/// constant NULL.
 fn each_narrow(
     left: &dyn ArrowDatum,
     right: &dyn ArrowDatum,

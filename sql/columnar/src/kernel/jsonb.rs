@@ -52,7 +52,7 @@ fn field<'a>(document: &'a [u8], key: &str) -> Option<&'a [u8]> {
     }
 }
 
-/// Splits `text`, a part of a JSON object, after the key or value that it starts with.
+/// Splits `text` into the JSON key or value at its start, and the rest. `text` is a suffix of a JSON object.
 fn split_value(text: &[u8]) -> Option<(&[u8], &[u8])> {
     let (mut at, mut depth, mut in_string) = (0, 0_usize, false);
     loop {

@@ -1,7 +1,7 @@
-//! Computes a function of one column once for each class of rows that must give the same value.
+//! Memoizes a function of one column: rows that must give the same result share one call.
 //!
-//! For example, `date_trunc('month', …)` has one value for all times in a local month, and a function of an enum has
-//! one per label. That value is still computed by PostgreSQL's function, with its time zone rules and its errors.
+//! For example, `date_trunc('month', …)` is called once per distinct month, and a function of an enum once per label.
+//! The call uses the ordinary row-wise function, so time zone rules and errors are unchanged.
 
 use std::hash::Hash;
 
@@ -20,12 +20,12 @@ const DAY_SECONDS: i64 = 86_400;
 /// The part of an argument that determines a function's result, and so serves as the memoization key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemoKey {
-    /// The result depends on the whole argument (an enum label, for example), so the cache key is the argument's stored
-    /// bytes.
+    /// The function depends on its whole argument, such as an enum label. The key is the argument's stored bytes.
     Bytes,
-    /// The result is constant within each period of this many seconds of local time, at a given UTC offset.
+    /// The function depends only on the period (such as the hour) that contains its argument in local time, and on the
+    /// UTC offset. The field is the period's length in seconds.
     Seconds(i64),
-    /// The result is constant within each calendar month of local time.
+    /// The function depends only on the calendar month of its argument, in local time.
     Month,
 }
 

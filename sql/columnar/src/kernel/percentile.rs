@@ -1,5 +1,5 @@
-//! `percentile_cont` and `percentile_disc` with a constant fraction (PostgreSQL manual, 9.21), by selection instead of
-//! a sort.
+//! The aggregates `percentile_cont` and `percentile_disc` with a constant fraction (PostgreSQL manual, 9.21). They find
+//! the nth smallest value without sorting the group.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use datafusion::{
 
 use super::float_key::{exact_float_key, float_of_key};
 
-/// A percentile aggregate. Its input and result are bigints: either integers or the integer sort keys of floats.
+/// A percentile aggregate over bigints. Floats must first be mapped to integers of the same order.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Percentile {
     /// The fraction, from 0 to 1, as the bits of an `f64`.
@@ -28,7 +28,8 @@ pub struct Percentile {
 }
 
 impl Percentile {
-    /// Returns the aggregate function. `interpolates` selects `percentile_cont`, which accepts only float sort keys.
+    /// Returns `percentile_cont` if `interpolates` is set, and otherwise `percentile_disc`. The inputs of
+    /// `percentile_cont` must be floats mapped to integers of the same order.
     pub fn function(fraction: f64, interpolates: bool, descending: bool) -> Arc<AggregateUDF> {
         let signature = Signature::exact(vec![DataType::Int64], Volatility::Immutable);
         Arc::new(AggregateUDF::new_from_impl(Percentile {
@@ -76,7 +77,7 @@ impl AggregateUDFImpl for Percentile {
     }
 }
 
-/// All values of one group.
+/// The accumulator of a percentile aggregate, which collects all input values of one group.
 #[derive(Debug)]
 struct GroupKeys {
     function: Percentile,

@@ -1,7 +1,7 @@
 //! A guard on the argument of `sum` and `avg` of double precision.
 //!
-//! DataFusion's sums overflow to infinity, where PostgreSQL reports 22003. So the columnar engine only sums values too
-//! small to overflow, and leaves other queries to the row plan.
+//! DataFusion's sums overflow to infinity, whereas PostgreSQL fails with 22003. So if a value is large enough to risk
+//! an overflow, the query falls back to the row executor.
 
 use arrow::{
     array::AsArray,
@@ -15,18 +15,18 @@ use datafusion::{
 
 use crate::failure::external;
 
-/// Float inputs of this magnitude or more are refused, because PostgreSQL might report an overflow for them: its `avg`
-/// also sums the squares. Below this limit, the squares of 10^9 rows do not overflow.
+/// A float of this magnitude or more makes the query fall back to the row executor. PostgreSQL's `avg` also sums the
+/// squares and reports their overflow; below this limit, even 10^9 squares cannot overflow.
 const LIMIT: f64 = 1e144;
 
-/// A function that checks a float before DataFusion sums it, and returns it unchanged. It fails with 0A000 where the
-/// sum might differ from PostgreSQL's: for a finite magnitude of 1e144 or more, and for −0, which DataFusion turns into
-/// 0.
+/// A function that checks a float before DataFusion sums it, and returns it unchanged. It fails with 0A000 if the sum
+/// might differ from PostgreSQL's. That applies to finite magnitudes of 1e144 or more, which may overflow, and to −0,
+/// which DataFusion sums to 0.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub struct Summand(Signature);
 
 impl Summand {
-    /// Returns the check of float summands as a DataFusion scalar function.
+    /// Returns a DataFusion scalar function that checks each float before it is summed.
     pub fn function() -> ScalarUDF {
         ScalarUDF::new_from_impl(Summand(Signature::exact(vec![DataType::Float64], Volatility::Immutable)))
     }

@@ -62,7 +62,7 @@ fn merged(plan: LogicalPlan) -> Result<LogicalPlan> {
     Ok(plan)
 }
 
-/// Puts the smaller input on the left of a join that cannot be reordered: an outer join, semi-join or anti-join.
+/// Swaps the inputs of an outer, semi or anti join if the right one is smaller. DataFusion hashes the left input.
 fn smaller_left(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     let LogicalPlan::Join(join) = &plan else { return Ok(Transformed::no(plan)) };
     let Some((left, right)) = Estimate::of(&join.left).zip(Estimate::of(&join.right)) else {

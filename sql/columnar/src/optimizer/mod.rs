@@ -70,8 +70,8 @@ impl OptimizedPlan {
     }
 }
 
-/// Returns whether running DataFusion's optimizer again may improve this node. Inner equi-joins and filters directly
-/// above scans cannot improve, and after one pass most plans have no other joins or filters.
+/// Returns whether another pass of DataFusion's optimizer may improve this node. It cannot improve a plain inner
+/// equi-join, or a filter that is already directly above its scan.
 fn may_improve(node: &LogicalPlan) -> bool {
     match node {
         LogicalPlan::TableScan(_) | LogicalPlan::Projection(_) | LogicalPlan::Aggregate(_) | LogicalPlan::Sort(_) => {

@@ -1,15 +1,15 @@
 //! Short-circuit evaluation of AND and OR.
 //!
-//! PostgreSQL stops at the first operand that decides a row, so `g <> 0 AND 10 / g > 2` never divides by zero.
-//! DataFusion computes both operands for a whole batch, unless few rows are undecided (`findings/datafusion_short_circuit.sh`).
-//! This pass lets an operand that may fail see only the undecided rows:
+//! PostgreSQL skips the right operand once the left one decides the result, so `g <> 0 AND 10 / g > 2` never divides by
+//! zero. DataFusion usually computes both operands for the whole batch (`findings/datafusion_short_circuit.sh`). This
+//! pass rewrites the plan so that an operand that may fail is evaluated only on the rows that need it:
 //!
 //! ```text
 //!   WHERE a AND b        Filter b over Filter a
 //!   a OR b               CASE a WHEN true THEN true WHEN false THEN b ELSE b OR NULL END
 //! ```
 //!
-//! The pass runs after the optimizer, which needs the plain operators to move conditions.
+//! The pass runs after DataFusion's optimizer, which can push conditions down only while they are plain ANDs and ORs.
 
 use std::sync::Arc;
 
@@ -28,8 +28,8 @@ use datafusion::{
 
 use crate::binder::may_fail;
 
-/// The size limit, in expression nodes, for rewriting an AND or OR as a short-circuiting CASE. Larger ones evaluate
-/// both operands. The CASE contains the right operand twice, so nested rewrites would grow exponentially.
+/// The largest AND or OR, in expression nodes, that is rewritten as a short-circuiting CASE. The CASE contains the
+/// right operand twice, so without a limit nested rewrites would grow exponentially.
 const MOST_NODES: usize = 4096;
 
 /// Rewrites `plan` so that AND and OR short-circuit where an operand may fail; `None` if it needs no change.
@@ -57,7 +57,7 @@ fn of_node(node: LogicalPlan) -> Result<LogicalPlan> {
             return steps(filter.predicate).into_iter().try_fold(Arc::unwrap_or_clone(filter.input), above);
         }
         LogicalPlan::Join(mut join) => {
-            // As in WHERE, a conjunct that is NULL rejects the row without evaluating the rest.
+            // `IS TRUE` makes a NULL conjunct reject the row at once, so that the later conjuncts are not evaluated.
             let both = |before: Expr, step| before.is_true().and(step);
             join.filter = join.filter.and_then(|filter| steps(filter).into_iter().reduce(both));
             LogicalPlan::Join(join)

@@ -1,5 +1,5 @@
-//! Checks that DataFusion runs a plan's subqueries correctly: they must be uncorrelated scalar subqueries, or ones that
-//! it turns into joins.
+//! Rejects the subqueries that DataFusion cannot run correctly. It can run only uncorrelated scalar subqueries, and
+//! subqueries that it rewrites as joins.
 
 use std::collections::BTreeMap;
 
@@ -49,9 +49,9 @@ fn is_supported(node: &LogicalPlan, expr: &Expr) -> Result<bool> {
         && names_differ(pull_up.correlated_subquery_cols_map.values().flatten().chain(&output)))
 }
 
-/// Returns whether a subquery has a correlated filter above an aggregate, which DataFusion 56 gets wrong. Where the
-/// filter is false, a `count` then yields 0 instead of NULL. EXISTS and IN are not affected if the aggregate has GROUP
-/// BY.
+/// Returns whether a subquery has a correlated filter above an aggregate. DataFusion 56 gets that wrong: if the filter
+/// rejects the aggregate's row, a `count` yields 0 instead of NULL. An EXISTS or IN subquery with GROUP BY is not
+/// affected, and gives `false`.
 fn filters_aggregate_by_outer(plan: &LogicalPlan, is_scalar: bool) -> Result<bool> {
     let may_be_wrong = |node: &LogicalPlan| {
         let LogicalPlan::Aggregate(aggregate) = node else { return Ok(false) };
@@ -63,8 +63,8 @@ fn filters_aggregate_by_outer(plan: &LogicalPlan, is_scalar: bool) -> Result<boo
     })
 }
 
-/// Returns whether all columns have different names. DataFusion 56 puts a subquery's columns under one table name, so
-/// with b and c in the subquery it turns `a.x = b.x + c.x` into `a.x = subquery.x + subquery.x`.
+/// Returns whether all columns have different unqualified names. DataFusion 56 confuses same-named columns of a
+/// subquery's tables: it rewrites `a.x = b.x + c.x` as `a.x = subquery.x + subquery.x`.
 fn names_differ<'a>(columns: impl Iterator<Item = &'a Column>) -> bool {
     let mut known: BTreeMap<&str, &Column> = BTreeMap::new();
     columns.into_iter().all(|column| *known.entry(&column.name).or_insert(column) == column)

@@ -39,7 +39,8 @@ use table::{
 
 use crate::failure::{external, from_datafusion};
 
-/// The maximum number of points or ranges that IN lists may multiply to. A list that would exceed it is not used.
+/// The maximum number of value combinations from IN lists on key columns. Each combination is one key or key range to
+/// read. An IN list that would exceed the limit does not bound the scan.
 const MAX_SPANS: usize = 1024;
 
 /// The lower or upper bound of a range on one key column.
@@ -58,7 +59,7 @@ pub struct KeyBounds<E> {
     pub fixed: Vec<Vec<E>>,
     /// The lower bound of the first key column that has no equality or IN condition (those are in `fixed`).
     pub lower: Option<Bound<E>>,
-    /// The upper bound of the first key column that is not fixed.
+    /// The upper bound of the first key column that has no equality or IN condition.
     pub upper: Option<Bound<E>>,
 }
 
@@ -90,8 +91,8 @@ pub fn analyse(filters: &[Expr], table: &TableDescriptor, form: &KeyForm) -> Key
     let mut bounds = KeyBounds { fixed: Vec::new(), lower: None, upper: None };
     let mut spans = 1;
     for (at, _) in form.columns() {
-        // Stop at a type that is stored in PostgreSQL's binary format (opaque). Arrow compares those bytes, whose order
-        // differs from the key order.
+        // This and the later key columns get no bounds if the column is stored in PostgreSQL's binary format (opaque).
+        // Arrow compares those bytes, whose order differs from the key order.
         if table.columns[*at].column_type.is_opaque() {
             break;
         }
@@ -115,7 +116,7 @@ pub fn analyse(filters: &[Expr], table: &TableDescriptor, form: &KeyForm) -> Key
     bounds
 }
 
-/// Returns the values of `column = value`, `column IN (…)`, or an OR of these on one column.
+/// Returns the values that `filter` allows for `column`, if it is `column = value`, `column IN (…)` or an OR of these.
 pub(super) fn alternatives(filter: &Expr, column: &str) -> Option<Vec<Expr>> {
     match filter {
         Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) => {
@@ -139,7 +140,7 @@ pub(super) fn alternatives(filter: &Expr, column: &str) -> Option<Vec<Expr>> {
     }
 }
 
-/// Parses `column < value` and the like into (whether it is a lower bound, the bound).
+/// If `filter` is an inequality such as `column < value`, returns its bound, with `true` for a lower bound.
 pub(super) fn ranges(filter: &Expr, column: &str) -> Option<(bool, Bound<Expr>)> {
     let Expr::BinaryExpr(BinaryExpr { left, op, right }) = filter else { return None };
     let (op, value) = if is_key_column(left, column) && is_constant(right) {
@@ -290,7 +291,7 @@ pub fn mentions_key(filter: &Expr, table: &TableDescriptor) -> bool {
     table.key.iter().any(|at| bounds_column(filter, &table.columns[*at].name))
 }
 
-/// Computes an expression without columns.
+/// Evaluates a constant expression (one that reads no columns).
 pub fn evaluate(expr: &Arc<dyn PhysicalExpr>) -> SqlResult<Datum> {
     mapping::datum_at(&one_value(expr)?, 0)
 }
@@ -303,7 +304,7 @@ pub(super) fn one_value(expr: &Arc<dyn PhysicalExpr>) -> SqlResult<ArrayRef> {
     expr.evaluate(&row).and_then(|value| value.into_array(1)).map_err(from_datafusion)
 }
 
-/// Converts `datum` to the type of a key column. Only integers may have a different type, and may be out of range.
+/// Converts a search value to the type of a key column. An integer that does not fit the type gives `Above` or `Below`.
 fn fit(datum: Datum, pg_type: PgType) -> SqlResult<FittedValue> {
     if datum.is_null() {
         return Ok(FittedValue::Nothing);
@@ -331,7 +332,8 @@ fn fit(datum: Datum, pg_type: PgType) -> SqlResult<FittedValue> {
     })
 }
 
-/// Returns an internal error: analysis gives both sides of a comparison one type, so a mismatch is a bug.
+/// Returns the internal error for a search value whose type differs from the key column's. That is a bug, because the
+/// SQL analyser casts both sides of a comparison to one type.
 fn mismatch(datum: &Datum, pg_type: PgType) -> SqlError {
     SqlError::internal(format!(
         "a key of type {} is compared with a {}",

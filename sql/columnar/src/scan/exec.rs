@@ -44,8 +44,8 @@ use crate::{failure::external, state::TARGET_PARTITIONS};
 
 /// The number of keys fetched per request. Each request yields one batch.
 const POINTS_PER_BATCH: usize = 256;
-/// The minimum number of table rows for pushing filters, sorts or aggregates down to the stores. A smaller table fits
-/// in one scan response, so the pushdown would save no more time than it takes to plan.
+/// Filters, sorts and aggregates are pushed down to the stores only for tables with at least this many rows. A smaller
+/// table fits in one response, so pushdown would not repay its planning time.
 const FRAGMENT_FROM_ROWS: u64 = 4000;
 
 /// Information that makes a scan faster but never changes the query's result.
@@ -53,13 +53,13 @@ const FRAGMENT_FROM_ROWS: u64 = 4000;
 pub struct Hints {
     /// The scan's conditions in the form that stores test against min/max statistics, to skip cached blocks of rows.
     pub conditions: Conditions,
-    /// Statistics for splitting the scan into equal parts and estimating group counts. Without them it splits by
-    /// region.
+    /// The table's statistics, used to split the scan into equal parts and to estimate group counts. Without them the
+    /// scan is split only at region boundaries.
     pub statistics: Option<Arc<TableStatistics>>,
 }
 
-/// Scans some columns of the rows within [`CompiledBounds`] bounds. Each partition reads a contiguous share of the
-/// keys.
+/// The DataFusion operator that reads a table's rows within primary key bounds ([`CompiledBounds`]). Each DataFusion
+/// partition reads a contiguous part of the keys.
 #[derive(Clone)]
 pub struct RegionScan {
     table: Table,
@@ -70,7 +70,8 @@ pub struct RegionScan {
     spec: Bytes,
     fragment: Option<Arc<Fragment>>,
     shape: Arc<RowShape>,
-    /// The key spans, computed once for all partitions, which could otherwise disagree after a region split.
+    /// The keys or key ranges to read. They are computed once and shared, so that all partitions divide up the same
+    /// list even if a region splits meanwhile.
     spans: Arc<OnceCell<Arc<Spans>>>,
     properties: Arc<PlanProperties>,
     metrics: ExecutionPlanMetricsSet,
@@ -280,8 +281,8 @@ impl ScanPartition {
         })
     }
 
-    /// Returns the key spans of the whole scan. Ranges are split at region boundaries, and at the split keys in the
-    /// table's statistics.
+    /// Returns the keys or key ranges of the whole scan. For parallel reads, ranges are split at region boundaries, and
+    /// at keys from the statistics that divide the table into equal parts.
     async fn spans(&self) -> Result<Arc<Spans>> {
         let spans = self
             .scan
@@ -380,9 +381,8 @@ async fn cut_at_regions(client: &kv::Client, ranges: Vec<KeyRange>) -> Result<Ve
     Ok(pieces)
 }
 
-/// Returns the ranges that scan partition number `at` (of `of` partitions) reads. Each gets a contiguous run of
-/// `ranges`, so its rows are in key order. Adjacent ranges are joined, because a boundary inside a cached block costs a
-/// copy.
+/// Divides `ranges` into `of` consecutive groups, and returns group number `at`, which one scan partition reads.
+/// Adjacent ranges are merged, because ending a range inside a cached column block forces a copy of that block's rows.
 fn own_share(ranges: &[KeyRange], at: usize, of: usize) -> Vec<KeyRange> {
     let border = |at: usize| ranges.len() * at / of;
     let touching = ranges[border(at)..border(at + 1)].chunk_by(|a, b| a.end == b.start);

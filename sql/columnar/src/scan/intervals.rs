@@ -1,8 +1,8 @@
-//! Min/max intervals (zone maps), by which a store skips column blocks. This module computes both the intervals of a
-//! block's columns and those that a scan's conditions require.
+//! Min/max intervals (zone maps). A store skips a cached column block if the block's interval for a column does not
+//! overlap the interval that the scan's conditions require. This module computes both intervals.
 //!
-//! Integers, dates, timestamps and decimals have intervals, each over the integer that Arrow stores. A decimal beyond
-//! 64 bits is clamped in both kinds of interval, so intervals that overlap still overlap after clamping.
+//! Integers, dates, timestamps and decimals are supported, through the integers that Arrow stores for them. Decimals
+//! beyond 64 bits are clamped, which can never make overlapping intervals disjoint.
 
 use std::sync::Arc;
 

@@ -61,8 +61,8 @@ impl RegionTable {
         let schema = Arc::new(schema_of(&named, &Vec::from_iter(0..table.columns.len())));
         RegionTable { table, named, schema, constraints: Constraints::default(), statistics }
     }
-    /// Declares the primary key to DataFusion. Use with care: above a join, DataFusion draws wrong conclusions from the
-    /// key (`findings/datafusion_group_order.sh`).
+    /// Declares the primary key to DataFusion. Use with care: DataFusion wrongly assumes that the key stays unique
+    /// after a join, and drops sort and group keys (`findings/datafusion_group_order.sh`).
     pub fn with_key(self) -> Self {
         RegionTable {
             constraints: Constraints::new_unverified(vec![Constraint::PrimaryKey(self.table.key.clone())]),
@@ -79,7 +79,7 @@ impl RegionTable {
     }
 }
 
-/// The conditions of a scan that may bound its keys.
+/// Returns the scan's filters that compare a primary key column with a constant, and so may narrow the key range.
 pub fn key_filters(scan: &TableScan) -> Vec<&Expr> {
     let provider = source_as_provider(&scan.source).ok();
     let table = provider.as_ref().and_then(|provider| provider.downcast_ref::<RegionTable>());

@@ -1,9 +1,10 @@
 //! The part of a columnar scan that runs on a store. It implements the [`StoreScan`] trait of `kv`.
 //!
-//! The store decodes each page of rows into one Arrow batch, with the columns that the request's [`ScanSpec`] names. A
-//! scan on the same node gets the batch directly. For a remote scan, the store applies the pushed-down operators
-//! ([`Fragment`]) and sends an Arrow IPC stream. Batches are cached as column blocks (`kv::blocks`), with every column
-//! that any scan has requested.
+//! The store decodes each page of scanned rows into one Arrow batch, with the columns that the request's [`ScanSpec`]
+//! names. If the query runs on the same node, it gets the batch directly. Otherwise the store applies the pushed-down
+//! operators ([`Fragment`]) and sends an Arrow IPC stream.
+//!
+//! The store caches the batches as column blocks (`kv::blocks`). A block has every column that any scan has requested.
 
 use std::{
     num::NonZeroUsize,
@@ -73,8 +74,8 @@ impl RowScan {
         Some(compiled)
     }
 
-    /// Runs pushed-down operators on a batch of scanned rows; `None` if `fragment` is empty or invalid, fails, or does
-    /// not reduce the row count.
+    /// Runs the pushed-down operators `fragment` on a batch of scanned rows. Returns `None` if the batch should be sent
+    /// unchanged: there are no valid operators, they failed, or they did not reduce the row count.
     fn reduced(&self, page: &RecordBatch, fragment: &Bytes) -> Option<RecordBatch> {
         if fragment.is_empty() {
             return None;

@@ -39,7 +39,7 @@ impl Execution<'_> {
     /// at the end.
     pub fn read_cte(&mut self, cte: usize, position: &mut RecordCursor, columns: &[ColumnId]) -> SqlResult<bool> {
         let plan = &self.plan.ctes[cte];
-        // Since this scan's last read, another scan may have rerun the WITH query with other outer values.
+        // The rows are shared. Another scan may have recomputed them for other values of the outer columns.
         if !plan.outer_columns.is_empty() {
             self.open_cte(cte, Demand::All);
         }
@@ -58,8 +58,8 @@ impl Execution<'_> {
         })
     }
 
-    /// Runs the data-modifying WITH queries to completion. As in PostgreSQL the last runs first, because it may read
-    /// the earlier ones.
+    /// Runs the data-modifying WITH queries to completion. As in PostgreSQL they run in reverse order, because a later
+    /// one may read the RETURNING rows of an earlier one.
     pub fn finish_writing_ctes(&mut self) -> SqlResult<()> {
         for (cte, plan) in self.plan.ctes.iter().enumerate().rev().filter(|(_, plan)| plan.writes) {
             self.open_cte(cte, Demand::All);

@@ -24,7 +24,7 @@ pub enum Demand {
 }
 
 impl Demand {
-    /// The expected number of rows; `None` for all.
+    /// Returns the number of rows that the consumer is expected to read; `None` if it reads all.
     pub fn rows(self) -> Option<u64> {
         match self {
             Demand::All => None,
@@ -63,7 +63,8 @@ impl<T> Deref for NodeRef<'_, T> {
 pub(crate) trait Operator: Default + Send + 'static {
     type Node;
 
-    /// Starts a run, right before its first `next`. An earlier run may have been left unfinished.
+    /// Starts or restarts the operator from its first row. Called before the first `next`, and possibly again before
+    /// all rows have been read.
     fn rescan(&mut self, node: NodeRef<Self::Node>, execution: &mut Execution, demand: Demand) -> SqlResult<()>;
 
     /// Writes the next row into the output registers (value slots). Returns `false` at the end, and is not called again

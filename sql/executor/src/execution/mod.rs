@@ -116,7 +116,7 @@ impl Execution<'_> {
         columns.iter().map(|column| self.get(*column))
     }
 
-    /// Assigns `values` to the registers (value slots) `columns`. Consumes no more values than there are columns.
+    /// Stores `values` in the registers (value slots) `columns`, one each. Surplus values stay in the iterator.
     pub fn assign(&mut self, columns: &[ColumnId], values: impl IntoIterator<Item = Value>) {
         columns.iter().zip(values).for_each(|(column, value)| self.set(*column, value));
     }
@@ -143,7 +143,8 @@ impl Execution<'_> {
         deserialize_into(&mut self.state.registers, columns, bytes)
     }
 
-    /// Replaces the contents of `bytes` with the current row's sort key. Comparing these bytes gives the order `keys`.
+    /// Encodes the current row's sort key into `bytes`, replacing their contents. Rows compare by these bytes as they
+    /// do by `keys`.
     pub fn encode_key(&self, keys: &[SortKey], bytes: &mut Vec<u8>) -> SqlResult<()> {
         bytes.clear();
         Ok(keys.iter().try_for_each(|key| key.order.encode(self.get(key.column), self.runtime, bytes))?)
@@ -182,7 +183,8 @@ impl Execution<'_> {
         Ok(true)
     }
 
-    /// Converts an expression's error. If a subplan caused it, returns the subplan's full error instead.
+    /// Converts the error of a failed expression to a `SqlError`. If a subquery in the expression failed, returns that
+    /// subquery's original error, which has more details.
     #[cold]
     pub fn error(&mut self, error: pg::Error) -> SqlError {
         self.state.subplan_error.take().unwrap_or_else(|| error.into())
@@ -216,8 +218,8 @@ impl Execution<'_> {
     }
 }
 
-/// Like [`Execution::deserialize`], but borrows only the registers (value slots), so that `bytes` may belong to the
-/// execution.
+/// Loads the registers (value slots) `columns` from serialized `bytes`. Unlike [`Execution::deserialize`] it does not
+/// borrow the whole execution, so `bytes` may be borrowed from another of its fields.
 pub(crate) fn deserialize_into(registers: &mut [Value], columns: &[ColumnId], mut bytes: &[u8]) -> SqlResult<()> {
     for column in columns {
         registers[column.index()] = eval::deserialize(&mut bytes)?;

@@ -11,22 +11,22 @@ use super::Execution;
 /// Tracks the outer row for which each volatile subquery or join input is currently running.
 #[derive(Default)]
 pub(super) struct OuterRows {
-    /// The outer columns that these plans read, each with the serial number of the outer row that its value comes from.
-    /// The columns of the innermost plan come last.
+    /// The outer columns that the running volatile plans read, innermost plan last. Each comes with the serial number
+    /// of the outer row that supplied its value.
     registers: Vec<(ColumnId, u64)>,
     last_number: u64,
 }
 
 impl Execution<'_> {
-    /// Returns a new outer row number, unique within this execution.
+    /// Allocates a serial number for an outer row, so that it can be told apart from another row with equal values.
     #[inline]
     pub fn number_outer_row(&mut self) -> u64 {
         self.state.outer_rows.last_number += 1;
         self.state.outer_rows.last_number
     }
 
-    /// Runs `work` while recording that the outer columns `columns` come from the outer row with the serial number
-    /// `row`.
+    /// Runs `work` for the outer row with the serial number `row`, which supplies the values of `columns`. Volatile
+    /// results that `work` caches are then not reused for another outer row.
     #[inline]
     pub fn for_outer_row<T>(&mut self, row: u64, columns: &[ColumnId], work: impl FnOnce(&mut Self) -> T) -> T {
         let depth = self.state.outer_rows.registers.len();

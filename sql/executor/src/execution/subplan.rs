@@ -69,8 +69,8 @@ impl SubplanState {
         Ok(self.value.insert(value).clone())
     }
 
-    /// Collects the first column of all rows for ARRAY(…). The array cannot spill, so this fails with 53200 if memory
-    /// does not suffice for it and a copy.
+    /// Collects the subquery's values for `ARRAY(SELECT …)`. They cannot spill to disk, so this fails with 53200 unless
+    /// there is memory for twice their size.
     fn all_values(&mut self, plan: &Subplan, execution: &mut Execution) -> SqlResult<Vec<Value>> {
         const CHECK_INTERVAL_BYTES: usize = 1 << 20;
         let (mut values, mut bytes, mut checked) = (Vec::new(), 0, 0);

@@ -25,7 +25,8 @@ pub struct WriteState {
     /// conflicts and duplicates. The caller may set this only if it commits right after the statement. After a
     /// serialization failure (40001) it must rerun the statement without this flag.
     pub commit_follows: bool,
-    /// Lets a plain INSERT end with unverified unique keys. The caller must then call [`CarriedKeys::take_from`].
+    /// Lets a plain INSERT finish without checking its unique keys for duplicates. The caller must then collect those
+    /// keys with [`CarriedKeys::take_from`], and have them checked later.
     pub may_carry_keys: bool,
     /// The queued AFTER triggers and constraint checks, which [`crate::Executor::finish`] fires. A foreign key action
     /// such as ON DELETE CASCADE uses the queue of the statement that caused it.
@@ -35,38 +36,38 @@ pub struct WriteState {
     pub(crate) locking_read: LockingRead,
 }
 
-/// The state of a primary key lookup that also locks its row for the UPDATE or DELETE directly above, to save a round
-/// trip.
+/// The state of an optimisation for single-row UPDATE and DELETE: the primary key lookup locks the row in the same
+/// request that reads it, which saves a round trip.
 #[derive(Clone, Copy, Default)]
 pub(crate) enum LockingRead {
     #[default]
     None,
     /// The scan with this plan node id should lock its row in this mode while reading it.
     Wanted(usize, kv::RowLockMode),
-    /// The row is locked, and the scan has returned its newest version.
+    /// The lookup has locked the row in this mode, and has returned the row's newest version.
     Granted(kv::RowLockMode),
 }
 
 /// The unique keys not yet checked for duplicates, by the table's storage id.
 type KeysByTable = BTreeMap<u32, (Arc<Target>, PendingKeys)>;
 
-/// Collects the unique keys of INSERT statements run by functions, so that one request can check the keys of many
-/// statements for duplicates. It may be used only if no function can catch the duplicate key error.
+/// Batches the duplicate key checks of many INSERT statements that functions run, so that they need only one request. A
+/// duplicate is then reported late, so this may be used only if no exception handler can catch the error.
 #[derive(Default)]
 pub struct CarriedKeys {
     pending: KeysByTable,
-    /// Set when the first keys are collected: that statement's write session, and the size in bytes of the
-    /// transaction's write buffer at that time.
+    /// The write session of the first statement that contributed keys, and the size in bytes of the transaction's write
+    /// buffer at that time.
     first: Option<(Arc<WriteSession>, usize)>,
 }
 
 impl CarriedKeys {
-    /// The collected keys are checked once the transaction's write buffer has grown by this many bytes, which is about
-    /// a thousand small rows.
+    /// The postponed duplicate key checks run once the transaction's write buffer has grown by this many bytes (about a
+    /// thousand small rows).
     const MAX_BYTES: usize = 128 << 10;
 
-    /// Takes over the unique keys that a finished statement has not yet checked for duplicates. Checks all collected
-    /// keys once the statements have written `MAX_BYTES`.
+    /// Takes over the postponed duplicate key checks of a finished statement. Runs all collected checks once the
+    /// transaction has written another `MAX_BYTES`.
     pub fn take_from(&mut self, statement: &mut WriteState, backend: &dyn Backend) -> SqlResult<()> {
         let Some(session) = statement.session.take().filter(|_| !statement.pending.is_empty()) else { return Ok(()) };
         for (storage_id, (target, keys)) in std::mem::take(&mut statement.pending) {
@@ -80,7 +81,8 @@ impl CarriedKeys {
         }
     }
 
-    /// Locks the collected keys and checks that they are unique. Fails with 23505 for a duplicate.
+    /// Runs the postponed checks: locks the unique keys of the inserted rows, and fails with 23505 if one is a
+    /// duplicate.
     pub fn verify(&mut self, backend: &dyn Backend) -> SqlResult<()> {
         let Some((session, _)) = self.first.take() else { return Ok(()) };
         backend.wait(session.verify(std::mem::take(&mut self.pending), false))?
@@ -121,8 +123,8 @@ impl Execution<'_> {
         self.state.writes.session.clone().map_or_else(|| self.lock_tables(&[]), Ok)
     }
 
-    /// Takes table locks, and returns a fresh context for writing rows. The old one is replaced because the catalog may
-    /// have changed while this call waited for a lock.
+    /// Takes table locks, and returns a new context for writing rows. A new one is needed because the catalog may have
+    /// changed during a lock wait.
     pub fn lock_tables(&mut self, tables: &[(u32, Mode)]) -> SqlResult<Arc<WriteSession>> {
         let session =
             WriteSession { reader: self.state.reader.reading_newest(), constraints: self.backend.lock_tables(tables)? };
@@ -133,8 +135,9 @@ impl Execution<'_> {
         self.state.writes.queue.get_or_insert_with(|| Box::new(TriggerQueue::new(&self.state.spill)))
     }
 
-    /// Locks the pending unique keys, and fails with 23505 if one is a duplicate. With `at_commit` the check is left to
-    /// the commit instead. Afterwards a large write buffer may be flushed to the stores.
+    /// Locks the unique keys of the rows written since the last call, and fails with 23505 if one is a duplicate. With
+    /// `at_commit`, the commit performs that check instead. This call may also flush a large write buffer to the
+    /// stores.
     pub fn verify_keys(&mut self, at_commit: bool) -> SqlResult<()> {
         if self.state.writes.pending.is_empty() {
             return Ok(());
@@ -143,7 +146,8 @@ impl Execution<'_> {
         self.wait(session.verify(pending, at_commit))
     }
 
-    /// Runs the queued checks, actions and AFTER triggers, and those that they add.
+    /// Runs the queued constraint checks, foreign key actions and AFTER triggers, including any that they queue in
+    /// turn.
     pub fn fire_events(&mut self) -> SqlResult<()> {
         if self.state.writes.queue.as_ref().is_none_or(|queue| queue.events.is_empty()) {
             return Ok(());
@@ -158,7 +162,8 @@ impl Execution<'_> {
                 Ok(Some(Step::LockTables(tables))) => _ = self.lock_tables(&tables)?,
                 Ok(Some(Step::Trigger(event))) => queue.fire(event, runtime)?,
                 Ok(Some(Step::Action(statement))) => backend.run_action(statement, &mut self.state.writes.queue)?,
-                // A duplicate key whose check was left to the commit takes precedence over this error.
+                // PostgreSQL would report a duplicate key before a foreign key violation, so run the postponed
+                // duplicate checks first.
                 Err(error) if error.sqlstate == SqlState::FOREIGN_KEY_VIOLATION => {
                     return self.verify_keys(false).and(Err(error));
                 }

@@ -27,8 +27,9 @@ pub(crate) struct ColumnarState {
     chunk_rows: usize,
 }
 
-/// Starts the query on the columnar engine, with the current arguments. Returns `None` if the row-at-a-time fallback
-/// plan must run instead. That is also the case if an argument fails to evaluate, as the fallback may never need it.
+/// Starts the query on the columnar engine. Returns `None` if the row-at-a-time fallback plan must run instead.
+///
+/// An error in evaluating an argument also gives `None`, because the fallback plan may never evaluate that expression.
 pub(crate) fn open(scan: &ColumnarScan, execution: &mut Execution) -> SqlResult<Option<Box<dyn ColumnarRun>>> {
     if execution.state.reader.needs_corrections() {
         return Ok(None);

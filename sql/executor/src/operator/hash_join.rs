@@ -22,13 +22,13 @@ const PARTITIONS: u64 = 32;
 
 #[derive(Clone, Copy, Default)]
 enum Phase {
-    /// Fetch the next outer row.
+    /// The next step is to fetch an outer row.
     #[default]
     Outer,
-    /// Test the join conditions on the inner row with this index, whose key equals the current outer row's. `None` when
-    /// no such inner row is left.
+    /// The next step is to test the current outer row against the inner row with this index, which has the same key.
+    /// `None` if no such inner row is left.
     Probe(Option<usize>),
-    /// Emit the unmatched inner rows, starting at this index.
+    /// The next step is to emit the unmatched inner rows, starting at this index.
     UnmatchedInner(usize),
 }
 
@@ -235,7 +235,7 @@ fn stops_at_match(node: &HashJoin) -> bool {
     matches!(node.join_type, JoinType::Semi | JoinType::Anti)
 }
 
-/// Encodes one side's join key into `bytes`. The result is empty exactly if a part is NULL, and then matches nothing.
+/// Encodes one side's join key into `bytes`. If any key column is NULL, leaves `bytes` empty, which means "no match".
 fn encode_key(
     node: &HashJoin,
     side: fn(&JoinKey) -> &Scalar,

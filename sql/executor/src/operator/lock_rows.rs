@@ -1,7 +1,7 @@
 //! Row locking for FOR UPDATE, FOR SHARE and their variants (PostgreSQL manual, 13.2.1 and 13.3.2).
 //!
-//! Rows are locked in input order, and only as many as the consumer is certain to request. One request locks a batch of
-//! rows, up to the first one that requires a wait.
+//! Rows are locked in input order, and never more of them than the parent node is certain to read. One request locks a
+//! batch of rows, and stops at the first row that another transaction has locked.
 
 use std::collections::VecDeque;
 
@@ -28,8 +28,8 @@ pub(super) struct LockRowsState {
     wanted: u64,
     /// The maximum number of rows in the next lock request. It shrinks after a request that met a conflicting lock.
     window: usize,
-    /// Whether a FOR KEY SHARE lock request has had to wait. If so, it waited for a FOR UPDATE lock, whose holder may
-    /// have changed the key, and the newest version of the row must be read.
+    /// Whether a FOR KEY SHARE request has had to wait for another transaction. That transaction may have changed the
+    /// row's key, so the newest version of the row must then be read.
     has_waited: bool,
 }
 
@@ -103,7 +103,8 @@ impl LockRowsState {
         Ok(())
     }
 
-    /// Locks each table's part of the current row. Returns `false` if the row must be skipped.
+    /// Locks the table rows that the current joined row was built from. Returns `false` if the joined row must be
+    /// skipped.
     fn lock_current(&mut self, node: &LockRows, session: &WriteSession, execution: &mut Execution) -> SqlResult<bool> {
         let mut answers = self.locked.drain(..node.tables.len().min(self.locked.len()));
         let mut has_changed = false;
@@ -137,8 +138,8 @@ impl LockRowsState {
     }
 }
 
-/// Locks one row, unless a batched lock request has already returned its result in `answer`. Returns how the row
-/// changed since the snapshot.
+/// Locks one row, and returns whether it has been updated or deleted since the snapshot. `answer` is the row's result
+/// from a batched lock request, if there was one; no new request is then needed to lock it.
 async fn lock_row(
     session: &WriteSession,
     (table, key): (&catalog::Table, &Bytes),

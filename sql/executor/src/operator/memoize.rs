@@ -16,7 +16,7 @@ use crate::{
 #[derive(Default)]
 struct Cache {
     keys: KeyTable,
-    /// The range of row indexes cached for each key, indexed by the key's number.
+    /// For each key of `keys`, in insertion order: the indexes of its cached rows.
     entries: Vec<Range<usize>>,
     /// The column values of all cached rows, flattened into one vector.
     values: Vec<Value>,

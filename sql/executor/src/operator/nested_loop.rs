@@ -1,5 +1,5 @@
 //! Nested loop joins. A lookup join first passes a batch of outer rows to the inner side's `prefetch`, so that one
-//! request can read for all of them.
+//! storage request can fetch the matches of the whole batch.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,5 @@
-//! WITH RECURSIVE (PostgreSQL manual, 7.8.2). Rows stream, so a LIMIT above ends an endless recursion.
+//! WITH RECURSIVE (PostgreSQL manual, 7.8.2). Rows are computed on demand, so an outer LIMIT stops an endless
+//! recursion.
 
 use catalog::error::SqlResult;
 use pg::Value;

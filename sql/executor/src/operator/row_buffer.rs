@@ -26,11 +26,12 @@ pub(super) const BATCH_BYTES: usize = 2 << 20;
 #[derive(Default)]
 pub(super) struct RowBuffer {
     input: Input,
-    /// The values of [`Node::output`] of the rows that were read ahead.
+    /// The rows that were read ahead, each as the values of the input's [`Node::output`] columns.
     rows: VecDeque<Vec<Value>>,
     /// The error that stopped the read-ahead. It is returned after the buffered rows have been processed.
     error: Option<SqlError>,
-    /// The input's latest row, saved while the registers (value slots) hold another row.
+    /// The row that the input returned last. It is saved here while a buffered or rechecked row occupies the input's
+    /// registers (value slots).
     last: Option<Vec<Value>>,
 }
 
@@ -89,8 +90,9 @@ impl RowBuffer {
     }
 
     /// Replaces one table's columns in the current joined row with a newer version of that table's row. `key` and
-    /// `value` are the version as stored in the table or partition `member`. Fails with 40001 if the statement reads
-    /// `ctid` and the row has changed without getting a new `ctid` (a hash collision).
+    /// `value` are the new version, as stored in the table or partition `member`.
+    ///
+    /// Fails with 40001 if the statement reads `ctid`, and both versions happen to hash to the same `ctid`.
     pub fn replace(
         &mut self,
         input: &Node,
@@ -122,7 +124,8 @@ impl RowBuffer {
     }
 }
 
-/// Whether the current row still belongs to the result after [`RowBuffer::replace`] (PostgreSQL's EvalPlanQual).
+/// Returns whether a joined row still satisfies the query after [`RowBuffer::replace`] has substituted a newer row
+/// version (PostgreSQL's EvalPlanQual).
 pub(super) fn recheck(steps: &[RecheckStep], input: &Node, execution: &mut Execution) -> SqlResult<bool> {
     for step in steps {
         match (step, execution.eval(step.scalar())?) {

@@ -1,4 +1,4 @@
-//! ORDER BY: a full sort, a top-N sort below a LIMIT, or an incremental sort of input that is sorted by the first keys.
+//! The Sort operator: a full sort, a top-N sort below a LIMIT, or an incremental sort of partially sorted input.
 
 use std::cmp::Ordering;
 
@@ -12,7 +12,8 @@ use crate::{
     sorter::Sorter,
 };
 
-/// An incremental sort collects whole groups until it has this many rows, because each batch has a fixed cost.
+/// The minimum number of rows in a batch of an incremental sort. Small groups are sorted together, because each batch
+/// has a fixed cost.
 const INCREMENTAL_ROWS: u64 = 32;
 
 #[derive(Default)]
@@ -91,7 +92,8 @@ impl SortState {
         Ok(())
     }
 
-    /// Sorts in memory by calling the comparison, for `ORDER BY … USING` an operator whose order has no byte encoding.
+    /// Sorts in memory by calling the comparison operator for pairs of rows. This is for `ORDER BY … USING op`, when
+    /// the order of `op` cannot be encoded as sortable bytes.
     fn fill_by_comparisons(
         &mut self,
         sorter: &mut Sorter,

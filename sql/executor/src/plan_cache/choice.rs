@@ -57,9 +57,11 @@ pub struct CachedPlan {
     pub locks: Vec<(u32, Mode)>,
     /// The tables that the plan scans.
     pub scanned: Vec<Table>,
-    /// The ids of the enum types whose labels are built into the plan, because an index scan reads them label by label.
+    /// The ids of the enum types whose list of labels is built into the plan, because an index scan reads one key range
+    /// per label.
     pub scanned_enums: BTreeSet<u32>,
-    /// The tables whose statistics the planner has asked for, with [`PlanMaker::statistics_version`] at that time.
+    /// The tables whose statistics the plan is based on, each with its [`PlanMaker::statistics_version`] at planning
+    /// time.
     pub statistics: Vec<(Table, u64)>,
     /// Whether a user-defined function computed one of the plan's constants. Such a plan must not be shared between
     /// sessions, because the function may be marked IMMUTABLE and still read session state.
@@ -75,7 +77,7 @@ impl CachedPlan {
         let (mut scanned, mut reads_by_unique_keys) = (BTreeMap::new(), true);
         let mut scanned_enums = BTreeSet::new();
         for node in plan.nodes() {
-            // The row counts of function scans and system scans depend on their arguments.
+            // Function scans and system scans may return many rows, so they do not count as unique key lookups.
             reads_by_unique_keys &= !matches!(*node.kind, NodeKind::FunctionScan(_) | NodeKind::SystemScan(_));
             if let NodeKind::Scan(scan) = &*node.kind {
                 scanned.insert(scan.table.id, Arc::clone(&scan.table));
@@ -103,17 +105,18 @@ impl CachedPlan {
     }
 }
 
-/// The plans that a statement has had under the present settings and statistics.
+/// A statement's generic plan, and the state of the choice between generic and custom plans. It is valid only for one
+/// combination of settings and statistics.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PlanHistory {
     settings: PlanSettings,
     generic: Option<Arc<CachedPlan>>,
-    /// Set if generic planning failed, as for `CASE WHEN $1 THEN 1 / 0 END`, or produced a plan that must not be
-    /// shared.
+    /// Whether the statement has no usable generic plan. Either generic planning failed, as it does for `CASE WHEN $1
+    /// THEN 1 / 0 END`, or the plan cannot be shared between sessions.
     lacks_generic: bool,
     has_run: bool,
-    /// A score that rises with each custom plan that was no better than the generic plan. The generic plan is used once
-    /// it reaches [`VOTES_FOR_GENERIC`].
+    /// A score that rises with each custom plan that was no better than the generic plan. Once the score reaches
+    /// [`VOTES_FOR_GENERIC`], the generic plan is used.
     votes: u32,
 }
 

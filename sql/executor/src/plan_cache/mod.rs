@@ -1,12 +1,13 @@
-//! Analysed statements with their plans, for both protocols, function bodies, triggers and foreign-key actions.
+//! The plan cache: analysed statements with their plans. It serves the simple and extended query protocols, function
+//! bodies, triggers and foreign key actions.
 //!
 //! ```text
 //!   CachedQuery   one analysed statement; valid while the descriptors, privileges and roles that it depends on stay the same
 //!     └─ CachedPlan   its generic plan; valid while the statistics and the planner's settings stay the same
 //! ```
 //!
-//! A plan that reads by unique keys alone is generic from the second execution on. Other statements get five custom plans, and then
-//! the generic plan if that was as good as they were (PostgreSQL manual, PREPARE).
+//! A statement that reads only by unique keys uses its generic plan from the second execution on. Any other statement
+//! first gets five custom plans, and switches if its generic plan is as good (PostgreSQL manual, PREPARE).
 
 mod choice;
 mod validity;
@@ -34,8 +35,8 @@ pub struct CachedQuery {
     catalog: Arc<CatalogSnapshot>,
     /// The ids of the tables and views that the statement names, with their lock modes (PostgreSQL manual, 13.3.1).
     pub locks: Vec<(u32, Mode)>,
-    /// Like `locks`, but also with all partitions and inheritance children, sorted by id. An execution locks only those
-    /// of them that its plan scans.
+    /// The entries of `locks`, plus all their partitions and inheritance children, sorted by id. An execution locks a
+    /// partition or child only if its plan scans it.
     pub tables: Vec<(u32, Mode)>,
     /// `pg_type.oid` of the result's columns.
     pub column_types: Vec<u32>,
@@ -123,7 +124,8 @@ impl CachedQuery {
         self.unpopulated.iter().try_for_each(|table| table.check_populated())
     }
 
-    /// Marks the statement as shared between sessions, so that it caches no plan with [`CachedPlan::is_private`].
+    /// Marks the statement as shared between sessions. It then never caches a plan that may depend on one session's
+    /// state ([`CachedPlan::is_private`]).
     pub fn share(&self) {
         self.is_shared.store(true, Ordering::Relaxed);
     }

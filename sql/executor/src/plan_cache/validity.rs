@@ -11,7 +11,8 @@ use pg::oids;
 
 use super::CachedQuery;
 
-/// Remembers the last catalog snapshot that passed an expensive validity test.
+/// The last catalog snapshot for which a cached item was found to be valid. Remembering it avoids repeating the
+/// expensive check.
 #[derive(Debug, Default)]
 pub struct ValidCatalog(Mutex<Weak<CatalogSnapshot>>);
 
@@ -47,8 +48,8 @@ impl CachedQuery {
         if self.statement.names().object_ids().into_iter().any(|id| before.object(id) != now.object(id)) {
             return false;
         }
-        // If the statement calls user-defined functions, check every table known to its analysis, because an inlined
-        // function body may read any of them.
+        // An inlined user-defined function may read further tables. So if the statement calls such a function, check
+        // every table that the SQL analyser looked up for the statement.
         let inlined = self.statement.names().tables().filter(|_| self.statement.calls_users()).filter_map(oids::id_of);
         let mut tables = BTreeSet::from_iter(self.tables.iter().map(|(id, _)| *id).chain(inlined));
         for (id, _) in self.tables.iter().filter(|_| self.writes) {
@@ -59,7 +60,8 @@ impl CachedQuery {
         let mut used = self.statement.named_objects();
         used.extend(tables.iter().filter(|id| before.by_id(**id).is_some()).map(|id| oids::oid_of(*id)));
         let [old, new] = [before, now].map(|catalog| {
-            // Select the privileges on objects other than tables. Those on tables are compared by `invalidates` below.
+            // Compare only the privileges on objects other than tables here. `invalidates` below covers table
+            // privileges.
             catalog
                 .protections()
                 .iter()

@@ -6,19 +6,19 @@ use rupg_types::Value;
 
 use crate::eval::{fast_path, value_bytes};
 
-/// The memory limit of the queue of `min` or `max` candidates. Beyond it, new candidates are dropped, and the window
-/// frame must be rescanned once the queue runs empty.
+/// The memory limit for the inputs that a moving `min` or `max` keeps as candidates for its result. Beyond it, new
+/// candidates are dropped, and the window frame must be rescanned when no candidate is left.
 const MAX_BYTES: usize = 4 << 20;
 
 #[derive(Clone)]
 pub(super) struct MovingExtreme {
-    /// The direction of the aggregate: `Less` for `min`, `Greater` for `max`. For `min`, an input stays in the queue of
-    /// candidates only while it is less than all later inputs.
+    /// The direction of the aggregate: `Less` for `min`, `Greater` for `max`.
     keeps: Ordering,
-    /// The candidates, each with its input sequence number. The first is the current result.
+    /// The inputs that may still become the minimum (or maximum) as older rows leave the window frame, each with its
+    /// sequence number. The first is the current result.
     candidates: VecDeque<(u64, Value)>,
     bytes: usize,
-    /// True if the queue is incomplete, because the newest candidates were dropped to stay within the memory limit.
+    /// True if some recent inputs were left out of `candidates` to stay within the memory limit.
     is_truncated: bool,
     added: u64,
     removed: u64,
@@ -39,8 +39,8 @@ impl MovingExtreme {
         while let Some((_, beaten)) =
             self.candidates.pop_back_if(|(_, last)| fast_path::compare(last, value) != Some(self.keeps))
         {
-            // The new value beats a queued candidate, so it also beats the later ones that were dropped for lack of
-            // memory. Those no longer matter, and the queue counts as complete again.
+            // The new value is at least as good a minimum (or maximum) as this candidate. It is thus also better than
+            // any input that was dropped for lack of memory, so the queue is no longer truncated.
             (self.bytes, self.is_truncated) = (self.bytes - bytes_of(&beaten), false);
         }
         if !self.is_truncated {

@@ -138,8 +138,8 @@ impl AggregateFunction {
         Ok(())
     }
 
-    /// Returns the argument values of `input`, or `None` if FILTER rejected the row that `input` came from. `registers`
-    /// must hold the columns of that row, because a plain column argument is read from there.
+    /// Returns the aggregate's argument values for one input row, or `None` if FILTER rejected the row. `registers`
+    /// must still hold that row, because an argument that is a plain column is not copied into `input`.
     #[inline]
     pub fn values<'a>(&self, input: &'a AggregateInput, registers: &'a [Value]) -> Option<&'a [Value]> {
         match self.column {

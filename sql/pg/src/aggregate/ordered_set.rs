@@ -27,7 +27,7 @@ pub(super) struct OrderedSet {
     keys: Arc<[(usize, SortOrder)]>,
     direct_arguments: Vec<Value>,
     count: u64,
-    /// The inputs that the percentiles need, by 0-based position.
+    /// The input values from which the requested percentiles are computed, keyed by 0-based position in sort order.
     samples: BTreeMap<u64, Value>,
     /// The number of inputs so far. For a rank function, only those that count towards the rank.
     position: u64,
@@ -83,7 +83,8 @@ impl OrderedSet {
         Ok(())
     }
 
-    /// The position of a percentile, from 0. It may lie between two inputs.
+    /// Returns the 0-based position of the percentile `fraction` among the sorted inputs. For `percentile_cont` it may
+    /// lie between two inputs, such as 1.5.
     fn place(&self, fraction: f64) -> f64 {
         match self.method {
             Method::PercentileDisc => (fraction * self.count as f64).ceil().max(1.0) - 1.0,

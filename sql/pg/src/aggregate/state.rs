@@ -1,4 +1,5 @@
-//! The state of an aggregate, and the choice of its implementation by the support functions in `pg_aggregate`.
+//! The running state of an aggregate. Its implementation is chosen by the names of the aggregate's transition and final
+//! functions in `pg_aggregate`.
 
 use std::cmp::Ordering;
 
@@ -66,8 +67,8 @@ impl State {
         if row.kind != b'n' {
             return Ok(State::OrderedSet(Box::new(OrderedSet::new(last, keys).ok_or_else(missing)?)));
         }
-        // The specialised states below assume the built-in initial value. A user-defined aggregate may use the same
-        // support functions with another initial value.
+        // Do not use the specialised states below for a user-defined aggregate, unless its state type is `internal`.
+        // They assume the built-in initial value, and such an aggregate may declare a different one.
         let is_native = call.oid < FIRST_NORMAL_OID || row.transtype == oid::INTERNAL;
         let native = State::of_numbers(step, last)
             .or_else(|| State::of_extreme(step, declaration.rettype, is_moving))

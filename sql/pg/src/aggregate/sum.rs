@@ -10,8 +10,8 @@ use crate::eval::decimal::Decimal;
 pub(super) struct ExactSum {
     count: i64,
     small: Decimal,
-    /// The number of inputs with as many decimal places as `small`, the running sum. If a moving window frame removes
-    /// all of these inputs, the number of decimal places of the remaining sum is unknown.
+    /// The number of inputs whose scale (number of decimal places) equals that of the sum `small`. When a moving window
+    /// frame has removed all of these, the sum must be recomputed to find its new scale.
     at_scale: i64,
     /// The sum of the inputs that did not fit into `small`, NaN and infinities included.
     large: Option<Numeric>,
@@ -36,7 +36,8 @@ impl ExactSum {
         Ok(())
     }
 
-    /// Removes an input. Returns `false` if the sum or the scale of the remaining inputs cannot be derived.
+    /// Subtracts an input that has left the window frame. Returns `false` if the caller must recompute the sum instead,
+    /// for example because the sum's scale may have decreased.
     pub fn remove(&mut self, value: &Value) -> bool {
         let Some(number) = Decimal::of(value).filter(|_| self.large.is_none()) else { return false };
         let Some(rest) = self.small.checked_sub(number) else { return false };

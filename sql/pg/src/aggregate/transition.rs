@@ -13,7 +13,8 @@ use crate::{Runtime, eval::function::Function};
 struct SupportFunctions {
     forward: Function,
     inverse: Option<Function>,
-    /// The final function and its number of arguments. All arguments but the state are NULL (FINALFUNC_EXTRA).
+    /// The final function and its number of arguments. The first argument is the state; any others (FINALFUNC_EXTRA)
+    /// are passed as NULL.
     last: Option<(Function, usize)>,
     has_initial_value: bool,
     is_unbounded: bool,
@@ -70,8 +71,8 @@ impl Transition {
         self.functions.inverse.is_some()
     }
 
-    /// Adds an input. A strict transition function skips inputs with a NULL, and without an initial value its first
-    /// input becomes the state.
+    /// Adds an input row to the state. If the transition function is strict, rows with a NULL argument are skipped. If
+    /// the aggregate also has no initial value, the first non-NULL input becomes the state.
     pub fn advance(&mut self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<()> {
         let SupportFunctions { forward, has_initial_value, .. } = &*self.functions;
         if forward.skips(arguments) {
@@ -89,8 +90,8 @@ impl Transition {
         Ok(())
     }
 
-    /// Removes an input with the inverse transition function. Returns `false`, so that the caller recomputes the
-    /// aggregate, if the function returns NULL or this is the only input.
+    /// Removes an input from the state with the inverse transition function. Returns `false` if the caller must
+    /// recompute the aggregate instead: when that function returns NULL, or when no input would remain.
     pub fn retreat(&mut self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<bool> {
         match &self.functions.inverse {
             Some(inverse) if inverse.skips(arguments) => Ok(true),

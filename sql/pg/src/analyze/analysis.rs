@@ -41,7 +41,8 @@ fn has_rules(names: &AnalyzerCatalog) -> bool {
     names.catalog().rules().any(|rule| rule.event != VIEWS)
 }
 
-/// Fails with 0A000 where rules would be silently skipped: for a write in WITH or in a function, and for MERGE.
+/// Fails with 0A000 for writes whose rewrite rules (CREATE RULE) FlareDB would otherwise silently skip: a write inside
+/// WITH or inside a function, and MERGE.
 fn check_rules(node: &mut Node, runtime: &Runtime<'_>) -> Result<()> {
     let merges = matches!(node, Node::MergeStmt(_));
     if merges || rupg_analyze::query_rewrite(node, runtime)?.is_some() {
@@ -52,8 +53,8 @@ fn check_rules(node: &mut Node, runtime: &Runtime<'_>) -> Result<()> {
     inner.into_iter().try_for_each(|inner| check_rules(inner, runtime))
 }
 
-/// Fails with 0A000 for ON CONFLICT through a view whose table has an UPDATE rule. The rupg library's rewriter checks
-/// only the named relation.
+/// Fails with 0A000 for INSERT … ON CONFLICT into a view whose base table has an UPDATE rule. The rupg library checks
+/// only the view itself for such rules.
 fn check_view_upsert(query: &Query, names: &AnalyzerCatalog) -> Result<()> {
     /// The `pg_rewrite.ev_type` of an UPDATE rule.
     const ON_UPDATE: u8 = b'2';
@@ -116,8 +117,8 @@ fn drop_void_arguments(statement: &mut Node, declared: &[u32]) {
     });
 }
 
-/// Returns the error that PostgreSQL 15 would report for a statement whose analysis has failed with `error`. A
-/// statement may have several errors, and PostgreSQL finds them in a different order.
+/// Returns the error that PostgreSQL 15 would report for a statement that the rupg library rejected with `error`. The
+/// two can differ if the statement has several mistakes, because rupg checks in a different order.
 fn first_error(statement: &Node, error: Error, analyse: impl Fn(&Node) -> Result<Query>) -> Error {
     let fails = |node: &Node| analyse(node).err();
     let error = in_lists::error_of_item(statement, &error, fails).map_or(error, pg15::worded);
@@ -128,10 +129,10 @@ fn first_error(statement: &Node, error: Error, analyse: impl Fn(&Node) -> Result
     nested.find(is_before).unwrap_or(error)
 }
 
-/// Finds the first few function calls in select lists and HAVING that contain a subquery. Returns each as a SELECT over
-/// its original FROM clause, so that it can be analysed separately.
+/// Finds the first few function calls with a subquery among their arguments, in select lists and HAVING. Returns each
+/// as `SELECT <call> FROM <original FROM clause>`, so that it can be analysed on its own.
 fn calls_over_subqueries(statement: &Node) -> Vec<Node> {
-    /// The maximum number of calls to return. It limits the work, because each call is analysed separately.
+    /// The maximum number of function calls to extract from the statement. Each one costs a separate analysis.
     const MAX_CALLS: usize = 16;
     let mut queries = Vec::new();
     each_node(&mut statement.clone(), &mut |node| {
@@ -159,11 +160,11 @@ fn calls_over_subqueries(statement: &Node) -> Vec<Node> {
     queries
 }
 
-/// The result of applying rewrite rules to a statement:
+/// The result of applying rewrite rules (CREATE RULE) to a statement:
 ///
 /// - the statements to run, each with a flag that is true if it sets the command tag;
 /// - the oids of the parameter types;
-/// - the error to raise if the original statement is the query of a COPY.
+/// - the error to raise if the original statement is used inside `COPY (…) TO`.
 type RewrittenStatement = (Vec<(Statement, bool)>, Vec<u32>, Option<Error>);
 
 impl Statement {
@@ -271,8 +272,8 @@ impl Statement {
     ) -> Result<Self> {
         let runtime = Runtime::naming(facts, names);
         let query = analyse(&runtime).map_err(pg15::worded)?;
-        // Reject calls of functions that PostgreSQL 15 lacks. A `pg_…` function is rejected only if the user's text
-        // names it, because the system views of the rupg library call such functions too.
+        // Reject calls of functions that PostgreSQL 15 lacks. The rupg library's system views call some such `pg_…`
+        // functions, so reject those only if their name appears in the user's SQL text.
         let is_said = |oid: u32| {
             let name = builtin::proc_by_oid(oid).map_or("", |row| row.name);
             !name.starts_with("pg_") || parsed.text().to_ascii_lowercase().contains(name)
@@ -371,7 +372,8 @@ fn typed_too_late(query: &Query) -> Option<Error> {
     exprs.into_iter().find_map(|(expr, depth)| expr.find(depth, &mut |expr, _| is_late(expr)))
 }
 
-/// Makes casts to an array of a domain check each element. The rupg library's analyser only relabels such an array.
+/// Rewrites each cast to an array of a domain, so that every element is checked against the domain's constraints. The
+/// rupg library's analyser omits these checks.
 fn check_elements(query: &mut Query, names: &AnalyzerCatalog) {
     let domain_of = |array: u32| {
         let element = names.catalog().type_by_oid(names.catalog().type_by_oid(array)?.element)?;

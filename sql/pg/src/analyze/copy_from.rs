@@ -1,4 +1,5 @@
-//! Runs COPY FROM as one INSERT that reads the copied rows like a trigger's transition table.
+//! Runs COPY FROM as a single INSERT … SELECT. The copied rows are supplied to it through the mechanism that gives
+//! triggers their transition tables.
 
 use rupg_analyze::CteRef;
 use rupg_types::{Value, oid};
@@ -14,7 +15,8 @@ use crate::{
 const ROWS: &str = "\0copy";
 
 impl CallScope {
-    /// Creates the scope that supplies the copied `rows` to an INSERT built by [`Statement::into_copy`].
+    /// Creates the execution context for the INSERT that implements COPY FROM (see [`Statement::into_copy`]). It
+    /// supplies the copied `rows` as a transition table.
     pub fn of_copy(rows: TransitionRows) -> Self {
         let mut scope = CallScope::default();
         scope.tables.push(TransitionTable { name: ROWS.to_owned(), relation: 0, rows });
@@ -23,8 +25,8 @@ impl CallScope {
 }
 
 impl Statement {
-    /// Turns `INSERT … SELECT * FROM (SELECT $1, $2, …) alias` into an INSERT that reads the rows of a COPY FROM
-    /// instead of the parameters.
+    /// Builds the INSERT that implements COPY FROM, by replacing the subquery of this statement with the copied rows.
+    /// The statement must have the form `INSERT … SELECT * FROM (SELECT $1, $2, …) alias`.
     ///
     /// `filter` is COPY's WHERE condition, given as the statement `SELECT * FROM table WHERE …`. The condition is
     /// tested after the column defaults have been filled in.

@@ -101,7 +101,8 @@ impl ParsedStatement {
     }
 }
 
-/// Returns the addresses of the user-defined objects selected by `is_wanted`, excluding parts of other objects.
+/// Returns the addresses of the user-defined objects whose ids `is_wanted` accepts. Omits objects that have an internal
+/// dependency on another object, such as a view's row type.
 fn addresses(catalog: &Catalog, is_wanted: impl Fn(u32) -> bool) -> Vec<Address> {
     let views = catalog.relations().filter(|relation| relation.kind == RelKind::View);
     let all = (catalog.schemas().map(|row| (PG_NAMESPACE, row.oid)))
@@ -123,8 +124,8 @@ fn addresses(catalog: &Catalog, is_wanted: impl Fn(u32) -> bool) -> Vec<Address>
 }
 
 impl AnalyzerCatalog {
-    /// Returns the addresses of the object with this id. An operator class includes its family, and an operator may
-    /// include its commutator.
+    /// Returns the catalog addresses (catalog oid and row oid) of the object with this id. There may be several: an
+    /// operator class also has its family, and an operator may have its commutator.
     pub fn addresses(&self, id: u32) -> Vec<Address> {
         addresses(self.catalog(), |own| own == id)
     }
@@ -134,8 +135,8 @@ impl AnalyzerCatalog {
         self.catalog().operator(operator).map(|row| row.code)
     }
 
-    /// Returns the dependencies of the object with this id and of its parts. A table column is numbered by its 1-based
-    /// position among the visible columns.
+    /// Returns the `pg_depend` rows of the object with this id, and of whatever was created along with it, such as an
+    /// array type. A table column is identified by its 1-based position, not counting dropped columns.
     pub fn dependencies(&self, id: u32) -> Vec<Dependency> {
         let room = oids::of_object(id);
         let rows = self.catalog().depends().iter().filter(|row| room.contains(&row.object.oid));
@@ -147,10 +148,11 @@ impl AnalyzerCatalog {
         rows.map(dependency).collect()
     }
 
-    /// Resolves the objects that a DROP names, and returns them with the IF EXISTS notices. Errors match PostgreSQL's.
+    /// Resolves the names in a DROP statement. Returns the objects' addresses, and a notice for each name that IF
+    /// EXISTS skips. Errors match PostgreSQL's.
     ///
-    /// The rupg library has no function for this lookup, so each name is dropped with CASCADE from a copy of the
-    /// catalog. Among the objects that disappear, the one with the most dependents is taken to be the named object.
+    /// The rupg library has no function for this lookup. So each name is dropped with CASCADE from a copy of the
+    /// catalog. Of the objects that disappear, the named one is recognised by having the most dependents.
     pub fn dropped_by(&self, parsed: &ParsedStatement, facts: &SessionSnapshot) -> Result<(Vec<Address>, Vec<Error>)> {
         let Node::DropStmt(drop) = &parsed.node else { return Err(Error::internal("no DROP")) };
         let (before, mut named, mut notices) = (addresses(self.catalog(), |_| true), Vec::new(), Vec::new());
@@ -198,8 +200,8 @@ impl AnalyzerCatalog {
         self.output(alias, &Value::Oid(address.oid), &facts).ok()?
     }
 
-    /// Describes an object or a part of one like PostgreSQL's messages, under the search path `schemas`. `None` for an
-    /// unknown address.
+    /// Describes an object as PostgreSQL's messages do, such as `column a of table t`. Names are qualified unless they
+    /// are on the search path `schemas`. Returns `None` for an unknown address.
     pub fn described(&self, address: Address, schemas: &[String]) -> Option<String> {
         let (catalog, name) = (self.catalog(), || self.name_at(address, schemas));
         let on = |relation: u32| self.described(Address::relation(relation), schemas);

@@ -58,8 +58,8 @@ pub enum ObjectKind {
     OperatorClass,
     /// An extension. Its members are separate objects.
     Extension,
-    /// A comment (COMMENT ON) whose target is none of these kinds, such as a table or a column. FlareDB stores such a
-    /// comment as a separate object.
+    /// A COMMENT ON something that has no `ObjectKind`, such as a table or a column. FlareDB stores such a comment as
+    /// an object of its own.
     Note,
 }
 
@@ -68,7 +68,7 @@ pub enum ObjectKind {
 pub struct Object {
     /// The kind of object.
     pub kind: ObjectKind,
-    /// The schema. For a trigger it is the table's schema, and for a schema its own name.
+    /// The name of the object's schema. A trigger has the schema of its table. For a schema, this is its own name.
     pub schema: String,
     /// The object's name within its schema.
     pub name: String,
@@ -157,8 +157,9 @@ fn is_multirange(row: &Type) -> bool {
     matches!(row.range, Some(RangePart::Multirange(_)))
 }
 
-/// The groups of polymorphic types, for checking a function's signature. A function with a polymorphic result needs an
-/// argument type from the first group that contains its result type.
+/// The families of polymorphic types, narrowest first. A function that returns one of these types must have an argument
+/// from the narrowest family containing it. For example, returning `anyrange` requires an `anyrange` or `anymultirange`
+/// argument.
 const POLYMORPHIC: [&[u32]; 4] = [
     &[oid::ANYRANGE, oid::ANYMULTIRANGE],
     &[oid::ANYCOMPATIBLERANGE, oid::ANYCOMPATIBLEMULTIRANGE],
@@ -318,13 +319,14 @@ pub fn temporary_relation(text: &str, schema: &str) -> Result<Option<String>> {
     else {
         return Err(Error::internal("a view without a name"));
     };
-    // Drop an existing qualifier: it is `pg_temp` or `schema` itself.
+    // If the name is already qualified, remove the qualifier. It can only be `pg_temp` or the temporary schema's real
+    // name.
     let rest = if view.schemaname.is_some() { rest.split_once('.').map_or(rest, |(_, name)| name) } else { rest };
     Ok(Some(format!("{before}{between}{}.{rest}", quoted(schema))))
 }
 
-/// Rewrites an unqualified CREATE VIEW to create the view in the temporary `schema`. Returns the new text and
-/// PostgreSQL's notice, or `None` for any other statement.
+/// Rewrites `CREATE VIEW v` to create the view in the temporary `schema`. Returns the new text, and PostgreSQL's notice
+/// that the view will be temporary. Returns `None` for a qualified name or any other statement.
 pub fn view_of_temporary(text: &str, schema: &str) -> Result<Option<(String, String)>> {
     let Some(ParsedStatement { node: Node::ViewStmt(create), .. }) = parse(text)?.pop() else { return Ok(None) };
     let Some(view) = create.view.as_ref().filter(|view| view.schemaname.is_none()) else { return Ok(None) };
@@ -340,8 +342,8 @@ impl AnalyzerCatalog {
     /// [schema-qualified](crate::analyze::binding).
     pub fn add_object(&mut self, id: u32, statements: &[String], path: &[String]) -> Result<()> {
         let parsed = statements.iter().map(|text| parse(text)).collect::<Result<Vec<_>>>()?;
-        // A schema that the object was moved out of may have been dropped. Recreate it while the statements are
-        // replayed.
+        // The stored statements may create the object in one schema and then move it with SET SCHEMA. If the first
+        // schema has since been dropped, recreate it temporarily so that the statements can run.
         let former =
             crate::analyze::qualifiers::former(statements)?.map(|named| named.into_iter().chain(path.iter().cloned()));
         let is_gone =
@@ -349,14 +351,14 @@ impl AnalyzerCatalog {
         let gone = BTreeSet::from_iter(former.into_iter().flatten().filter(is_gone));
         gone.iter().try_for_each(|schema| self.add_schema(schema))?;
         self.add_parsed(id, parsed.into_iter().flatten(), path)?;
-        // Drop the schemas that were recreated only to replay the statements. Errors are ignored: if the object ended
-        // up in one of these schemas, that DROP fails and the schema must stay.
+        // Drop the temporarily recreated schemas again. Errors are ignored: a DROP fails if the object is still in that
+        // schema, and the schema is then needed.
         gone.iter().for_each(|schema| _ = self.make(&format!("DROP SCHEMA {}", crate::parse::parsed::quoted(schema))));
         Ok(())
     }
 
-    /// A faster [`AnalyzerCatalog::add_object`], which hides unrelated views and functions from the analyser meanwhile.
-    /// `parts` holds the ids of the objects to keep visible.
+    /// Like [`AnalyzerCatalog::add_object`], but faster, because unrelated views and functions are hidden from the
+    /// analyser while the object is added. `parts` holds the ids of the objects to keep visible.
     ///
     /// The analyser re-registers all visible types and functions after each change. Without hiding, adding n objects
     /// would take O(n³) time.
@@ -380,8 +382,8 @@ impl AnalyzerCatalog {
             }
             _ => false,
         });
-        // On failure, retry without hiding any view or function: a function body may need one that `parts` does not
-        // list.
+        // On failure, retry with all views and functions visible to the analyser. A function body may need one that is
+        // not listed in `parts`.
         self.add_object(id, statements, path).or_else(|_| {
             self.set_catalog(Arc::unwrap_or_clone(before));
             self.add_object(id, statements, path)
@@ -403,8 +405,8 @@ impl AnalyzerCatalog {
             self.run(&parsed, &facts.clone().with_markers(parsed.text()))?;
             check_confined(id, &before, self.catalog())?;
         }
-        // Store the view's own oid as its owner's oid. For each table that a view reads, the analyser reports the
-        // view's owner (in `check_as`), so this tells the privilege checks which view reads the table.
+        // Record the view as its own owner. For each table read through a view, the analyser reports only the view's
+        // owner (in `check_as`). With this trick, the privilege checks learn which view it was.
         let oid = oids::oid_of_relation(id);
         if self.catalog().relation(oid).is_some_and(|relation| relation.kind == RelKind::View) {
             self.catalog_mut().set_relation_owner(oid, oid, "", "")?;
@@ -413,8 +415,8 @@ impl AnalyzerCatalog {
         Ok(())
     }
 
-    /// Sets the search path under which the body of function `id` is resolved when there is no session. Does nothing
-    /// unless the object is a function whose body is a string.
+    /// Sets the search path that the body of function `id` uses when it runs without a session. Applies only to a body
+    /// given as a string (`AS '…'`), and does nothing for other objects.
     pub fn set_body_path(&mut self, id: u32, schemas: &[String]) -> Result<()> {
         let catalog = self.catalog();
         let Some(oid) =
@@ -442,8 +444,8 @@ impl AnalyzerCatalog {
         self.add_parsed(id, parsed, path)
     }
 
-    /// Applies a DDL statement that creates, alters or drops objects to this catalog. A new object gets the id `id`.
-    /// Fails with the same errors as PostgreSQL.
+    /// Runs a CREATE, ALTER or DROP statement against this catalog. A new object gets the id `id`. Fails with the same
+    /// errors as PostgreSQL.
     pub fn define(&mut self, parsed: &ParsedStatement, id: u32, facts: &SessionSnapshot) -> Result<DefinitionOutcome> {
         if id >= MAX_OBJECTS {
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "there are no oids left for another object"));
@@ -525,8 +527,8 @@ impl AnalyzerCatalog {
             defined =
                 rupg_analyze::define(node, parsed.text(), &Runtime::naming(facts, &writable), &mut changed, OWNER);
         }
-        // The check of an SQL body may have failed only because the body is recursive or needs a workaround. Retry it
-        // after creating the function.
+        // Validating a new function's body can fail wrongly, for example if the function calls itself. So create the
+        // function first, and then validate the body again.
         if let (Node::CreateFunctionStmt(create), Err(_), true) = (&parsed.node, &defined.result, facts.check_bodies) {
             return self.run_then_check(parsed, create, facts);
         }
@@ -551,7 +553,7 @@ impl AnalyzerCatalog {
             .collect())
     }
 
-    /// Creates a function without checking its body, and then checks the body in a catalog that contains the function.
+    /// Creates a function first and validates its body afterwards, so that the body may call the function itself.
     fn run_then_check(
         &mut self,
         parsed: &ParsedStatement,
@@ -574,9 +576,9 @@ impl AnalyzerCatalog {
         }
         let (again, mut checked) = (Node::CreateFunctionStmt(Box::new(again)), Catalog::clone(made.catalog()));
         let result = rupg_analyze::define(&again, parsed.text(), &runtime, &mut checked, OWNER).result;
-        // Ignore two errors in the function's body that need not occur when it is called:
-        // - a sorted result column cannot be cast (at the call, an outer query does the cast);
-        // - no unique index matches ON CONFLICT (the index may have been created by then).
+        // Ignore two errors in the function's body, because a call may succeed despite them:
+        // - a result column used by ORDER BY cannot be cast (a call wraps the body in a query that does the cast);
+        // - no unique index matches ON CONFLICT (the index may be created before the call).
         let waits_for_call =
             |error: &Error| is_sorted_cast(error) || error.message().ends_with("ON CONFLICT specification");
         result.err().filter(|error| !waits_for_call(error)).map_or(Ok(()), |error| Err(pg15::worded(error)))?;

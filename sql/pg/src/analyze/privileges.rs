@@ -1,7 +1,8 @@
 //! Checks the privileges that an analysed statement needs (manual, 5.7).
 //!
-//! A relation that is read through a view needs the privileges of the view's owner, which the analyser reports in
-//! `PermInfo::check_as`. [`AnalyzerCatalog`] stores a view's own oid as its owner, so `check_as` holds the view's oid.
+//! A relation that is read through a view is checked against the view's owner. The analyser reports that owner in
+//! `PermInfo::check_as`. [`AnalyzerCatalog`] records each view as its own owner, so `check_as` is really the view's
+//! oid.
 
 use std::ops::Range;
 
@@ -25,31 +26,31 @@ const WRITE_PRIVILEGES: u32 = 1 | 4 | 8;
 pub(crate) enum Authorship {
     /// The user wrote the whole statement.
     User,
-    /// The statement belongs to a function's RETURN or BEGIN ATOMIC body.
+    /// The statement is part of an SQL-standard function body (RETURN or BEGIN ATOMIC).
     StandardBody,
     /// The statement is the result of rule rewriting.
     Rules {
         /// The oids of the tables or views in the chain of rules that produced this statement. The relation of the rule
         /// that fired last comes first.
         rule_relations: Vec<u32>,
-        /// Source locations at or above this offset belong to rule texts.
+        /// Nodes whose source location is at least this offset come from a rule, not from the user's statement.
         offset: usize,
-        /// The rules on the statement's target relation, whose WHERE conditions the statement evaluates. Each entry
-        /// holds the relation's oid, and the source locations that the rule's text occupies.
+        /// The rules on the statement's target table, as `(table oid, range of source locations in the rule's text)`.
+        /// The ranges identify the nodes that come from the rules' WHERE conditions.
         conditions: Vec<(u32, Range<usize>)>,
     },
 }
 
 impl Authorship {
-    /// Returns the oids of the relations whose rules produced the statement, from the outermost statement inwards.
-    /// Their owners' privileges and policies apply. Empty if no rule was applied.
+    /// Returns the oids of the tables or views whose rewrite rules produced the statement, starting with the rule that
+    /// fired last. Empty if no rule was applied.
     pub(crate) fn rule_relations(&self) -> &[u32] {
         if let Authorship::Rules { rule_relations, .. } = self { rule_relations } else { &[] }
     }
 }
 
-/// Returns the oid of the view, or of the rule's relation, whose owner must have the privileges in `perm`. Returns
-/// `None` if the current user must have them.
+/// Returns whose privileges `perm` is checked against. `Some(oid)` means the owner of that view, or of that table with
+/// a rule. `None` means the current user.
 pub(crate) fn through(perm: &PermInfo) -> Option<u32> {
     Some(perm.check_as).filter(|view| *view != 0)
 }
@@ -85,16 +86,16 @@ pub(crate) fn check_schemas(
     };
     let mut named = query.perms.iter().filter(|perm| perm.check_as == 0 && !perm.invoker);
     named.try_for_each(|perm| authority.check_schema_of(perm.relid))?;
-    // A write through a view contains copies of the view's conditions and computed columns. The user did not write
-    // those, so their calls are exempt from the USAGE check.
+    // A write through a view contains copies of the view's WHERE condition and column expressions. The user did not
+    // write those, so the user needs no USAGE privilege on the schemas of the functions that they call.
     let is_through_view = query.write.as_ref().is_some_and(|write| write.views > 0);
     let written = query.perms.iter().filter(|perm| is_through_view && perm.required & WRITE_PRIVILEGES != 0);
     let views = Vec::from_iter(written.filter_map(|perm| rupg_analyze::view_query(env, perm.relid).ok()?));
     check_calls(query, end, &Vec::from_iter(views.iter().flat_map(Query::exprs)), authority)
 }
 
-/// Checks USAGE on the schema of each function that the user's own text calls. Skips calls at or after the source
-/// location `end`, which come from rules, and the expressions `of_views`, which come from views.
+/// Checks that the user has USAGE on the schema of each function that their SQL text calls. Calls that come from rules
+/// (at source location `end` or later) or from views (the expressions `of_views`) are not checked.
 fn check_calls(query: &Query, end: usize, of_views: &[&Expr], authority: &dyn Authority) -> Result<()> {
     let mut next = query.exprs();
     while let Some(expr) = next.pop() {
@@ -118,8 +119,9 @@ fn check_calls(query: &Query, end: usize, of_views: &[&Expr], authority: &dyn Au
         next.extend(expr.children());
     }
     for relation in query.relations.iter().filter(|relation| relation.oid == 0) {
-        // To compute generated columns, the analyser moves the written rows into a subquery named after the table. The
-        // expressions copied from views (`of_views`) are exempt from the USAGE check in that subquery too.
+        // For a table with generated columns, the analyser moves the written rows into a subquery named after the
+        // table. Expressions copied from views may move along, so pass `of_views` down to keep them exempt from the
+        // check.
         let is_same_write = relation.alias.is_none()
             && relation.cte.is_none()
             && query.write.as_ref().is_some_and(|write| write.name == relation.name);

@@ -13,7 +13,7 @@ use crate::parse::parsed::quoted;
 struct Word {
     start: usize,
     end: usize,
-    /// The normalized identifier, the content of a string, or the punctuation.
+    /// The token's text. Identifiers are normalized, and strings have no quotes.
     text: String,
     is_string: bool,
 }
@@ -53,7 +53,8 @@ fn replaced(text: &str, words: &[Word], new: impl Fn(usize) -> Option<String>) -
 /// Blanks out the database in each `database.schema.name`, so that a stored statement survives a rename of its
 /// database.
 ///
-/// `is_schema` must tell whether the second part of such a name is a schema. If it is not, the name is left alone.
+/// A three-part name is changed only if `is_schema` accepts its second part, since it could also be
+/// `schema.table.column`.
 pub fn without_database(text: &str, database: &str, is_schema: impl Fn(&str) -> bool) -> Result<String> {
     let words = words(text)?;
     let begins = |place: usize| {
@@ -65,8 +66,8 @@ pub fn without_database(text: &str, database: &str, is_schema: impl Fn(&str) -> 
     Ok(replaced(text, &words, |place| (begins(place) || begins(place.wrapping_sub(1))).then(|| blanks(place))))
 }
 
-/// Returns `text` with `change` applied to each string literal that names an object. Such a literal is followed by a
-/// cast to a type like `regtype`, or by a [`pg_object_<id>` comment](crate::catalog::aliases).
+/// Returns `text` with `change` applied to each string literal that names an object. Such a literal is recognised by
+/// what follows it: a cast such as `::regtype`, or a [`/*pg_object_<id>*/` comment](crate::catalog::aliases).
 fn with_named(text: &str, change: impl Fn(&str) -> Option<String>) -> Result<String> {
     let words = words(text)?;
     let names_object = |place: usize| {

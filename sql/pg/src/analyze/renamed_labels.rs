@@ -14,8 +14,9 @@ use crate::{
 };
 
 impl Statement {
-    /// Rewrites the enum literals in `text` after ALTER TYPE … RENAME VALUE, to the labels in the catalog `now`. `all`
-    /// holds the statements that were analysed from `text` before the rename. Returns `None` if no literal changes.
+    /// Updates the enum literals in the SQL `text` after ALTER TYPE … RENAME VALUE. Returns `None` if none changes.
+    ///
+    /// `all` holds the statements of `text` as analysed before the rename, and `now` is the catalog after it.
     pub fn with_renamed_labels(
         all: &[&Statement],
         text: &str,

@@ -60,13 +60,14 @@ type Conditions = Vec<(Option<String>, Expr)>;
 enum Source<'a> {
     /// The query only reads its relations.
     Read,
-    /// The query's first relation is the target table of this write. The others are only read.
+    /// The query belongs to this UPDATE, DELETE or MERGE. Its first relation is the target table, and its other
+    /// relations are only read.
     Target(&'a Write),
     /// The query is a clause such as RETURNING. Its rows come from the write, not from a scan, so no policy filters
     /// them.
     Given,
-    /// The query supplies OLD and NEW to a rule's action: it is the statement that fired the rule. If that is an UPDATE
-    /// or DELETE, the query's first relation is its target table.
+    /// The query is the statement that fired a rule, embedded in the rule's action to supply OLD and NEW. For an UPDATE
+    /// or DELETE, its first relation is the target table.
     RuleRows,
 }
 
@@ -106,11 +107,11 @@ struct Rewrite<'a> {
     /// The stack of tables whose policy conditions are being expanded. A table that occurs twice has a recursive
     /// policy.
     expanding: Vec<u32>,
-    /// For a statement produced by rewrite rules: the oids of the rules' tables or views, outermost rule first. Within
-    /// a rule's action, the policies for the owner of that rule's relation apply.
+    /// If rewrite rules produced the statement: the oids of the tables or views with those rules, outermost first. A
+    /// rule's action is subject to the policies that apply to the owner of the rule's table or view.
     rules: std::slice::Iter<'a, u32>,
-    /// For each rule on the statement's target relation: the relation's oid, and the source locations that the rule's
-    /// text occupies (see [`Authorship::Rules`]). Empty inside a view, whose locations refer to the view's own text.
+    /// The rules on the statement's target table, as `(table oid, range of source locations in the rule's text)`; see
+    /// [`Authorship::Rules`]. Empty while a view is being visited, because locations then refer to the view's text.
     rule_conditions: &'a [(u32, Range<usize>)],
 }
 
@@ -180,15 +181,16 @@ impl Rewrite<'_> {
         result
     }
 
-    /// Decides whose policies apply to the tables that `view` reads. Returns `Some(view)` for the view's owner. Returns
-    /// `None` for the current user, which is the case for a `security_invoker` view or a system view.
+    /// Returns the role whose row security policies apply to the tables that `view` reads. `Some(view)` means the
+    /// view's owner. `None` means the current user, and is returned for `security_invoker` views and system views.
     fn reader_in(&self, view: u32) -> Option<u32> {
         object_of(view).filter(|_| !self.names.view_has_option(view, "security_invoker")).map(|_| view)
     }
 
     fn of_read(&mut self, table: u32, through: Option<u32>, locked: bool) -> Result<Conditions> {
-        // Use the statement's privilege entries to find the roles as which `table` is read. The query tree is not
-        // enough: a write through a view inlines the view's subqueries, which must still run as the view's owner.
+        // Find the roles that read `table` from the statement's privilege entries, because the query tree may not show
+        // them. For example, a write through a view inlines the view's subqueries, but they still run as the view's
+        // owner.
         let readers: Vec<_> = self.perms.iter().filter(|perm| perm.relid == table).map(privileges::through).collect();
         let readers = if readers.is_empty() || readers.contains(&through) { vec![through] } else { readers };
         let wanted: &[_] =
@@ -196,8 +198,8 @@ impl Rewrite<'_> {
         self.conditions(table, &readers, wanted)
     }
 
-    /// Returns the roles whose policies apply to the target table of `write`. `Some(oid)` means the owner of that view,
-    /// and `None` the current user. Also returns whether the statement reads the table's columns.
+    /// Returns the roles whose policies apply to the target table of `write`, and whether the statement also reads that
+    /// table. A role is `Some(view oid)` for the owner of a view, or `None` for the current user.
     fn writers(&self, write: &Write, through: Option<u32>) -> (Vec<Option<u32>>, bool) {
         let bits = match write.kind {
             WriteKind::Insert => INSERT.1,
@@ -269,8 +271,8 @@ impl Rewrite<'_> {
         Ok(ctes)
     }
 
-    /// Builds the WITH query that checks the rows written to `table` against its policies. `targets` are its output
-    /// columns: one per condition, each named with the error message for a violation.
+    /// Builds the WITH query that checks the rows written to `table` against its policies. `targets` holds one output
+    /// column per condition. Each column's name is the error message to raise if the condition fails.
     fn check(&self, check: RowCheck, table: u32, targets: Vec<Target>) -> Cte {
         let columns = self.names.catalog().relation(table).into_iter().flat_map(|relation| &relation.columns);
         let columns = columns.map(|known| Column {
@@ -291,8 +293,8 @@ impl Rewrite<'_> {
     /// Returns the policy conditions that the rows of `table` must satisfy, for each role in `readers` and each command
     /// in `wanted`.
     ///
-    /// Permissive policies are joined by OR, and each restrictive policy is a separate condition. The conditions refer
-    /// to the table as the first relation of their query.
+    /// Permissive policies are joined by OR, and each restrictive policy is a separate condition. Column references in
+    /// the conditions use range table index 0 for `table`.
     fn conditions(&mut self, table: u32, readers: &[Option<u32>], wanted: &[(Command, Clause)]) -> Result<Conditions> {
         let mut all = Conditions::new();
         for through in readers {
@@ -318,7 +320,8 @@ impl Rewrite<'_> {
         Ok(all)
     }
 
-    /// Analyses the policy condition with this object id, and adds the policies of the tables in its subqueries.
+    /// Analyses a policy's USING or WITH CHECK condition, which is stored as the internal view with the object id `id`.
+    /// Tables in the condition's subqueries get their own policies applied.
     fn condition(&mut self, id: u32, table: u32, through: Option<u32>) -> Result<Expr> {
         let gone = || Error::internal(format!("the condition {id} of a policy is missing"));
         let view = self.names.catalog().relation(oid_of_relation(id)).ok_or_else(gone)?;
@@ -358,7 +361,8 @@ fn combined(op: BoolOp, mut parts: Vec<Expr>) -> Expr {
     }
 }
 
-/// Joins the relation `at` with a dummy relation (`SecurityGate`) whose join condition holds the policy conditions.
+/// Applies the row security `conditions` to relation `at`, by rewriting `FROM t` to `FROM t JOIN gate ON conditions`.
+/// The `gate` is a dummy relation (`SecurityGate`) by which the planner recognises policy conditions.
 fn add_gate(query: &mut Query, at: usize, conditions: Conditions) -> Result<()> {
     fn find(item: &mut FromItem, at: usize) -> Option<&mut FromItem> {
         match item {

@@ -26,8 +26,8 @@ use crate::{
 pub(crate) struct SqlBody {
     function: u32,
     pub script: Script,
-    /// True if a statement analysed so far has a time-dependent literal such as `'today'`. PostgreSQL re-evaluates such
-    /// a literal for each client statement, so the analysis must not be cached longer.
+    /// True if a statement analysed so far has a time-dependent literal such as `'today'`. The analysis may then be
+    /// cached only until the client's statement ends, because PostgreSQL parses the literal anew for each one.
     pub has_time_literal: Cell<bool>,
 }
 
@@ -88,8 +88,8 @@ fn script(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
     if !path.contains(&PG_CATALOG) {
         path.insert(0, PG_CATALOG);
     }
-    // Switch to the caller's search path only if there is one. An index expression, for example, is evaluated without a
-    // session, and keeps the path from the function's creation.
+    // Without a session, as in an index expression, the caller has no search path. The body then keeps the search path
+    // from when the function was created.
     let has_other_path = (runtime.facts.user.has_search_path || runtime.host().authority().is_some())
         && known.and_then(|known| known.body.as_ref()).is_some_and(|body| body.path != path);
     if source.is_none()
@@ -116,8 +116,8 @@ fn script(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
     script.ok_or_else(|| Error::internal("a function in SQL without statements"))
 }
 
-/// Returns the statements of a function, with the last one wrapped in `SELECT * FROM (…)`. The outer query can cast any
-/// result column, even one that the inner query sorts or groups by.
+/// Returns the statements of a function, with the last one wrapped in `SELECT * FROM (…)`. The analyser cannot cast a
+/// result column that ORDER BY or GROUP BY uses, but it can cast the columns of this wrapper.
 fn with_outer_query(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
     let mut script = script(runtime, function)?;
     if let Some((last, _)) = script.statements.last_mut()
@@ -131,8 +131,8 @@ fn with_outer_query(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
     Ok(script)
 }
 
-/// Rewrites a CREATE FUNCTION from a RETURN body to BEGIN ATOMIC. `return` may also be an identifier, so each
-/// occurrence is tried until one parses.
+/// Rewrites `CREATE FUNCTION … RETURN x` to `CREATE FUNCTION … BEGIN ATOMIC SELECT x; END`. The word `return` may also
+/// be an identifier, so each occurrence is tried until the result parses.
 fn with_atomic_body(text: &str) -> Option<String> {
     let mut lexer = Lexer::new(text);
     let tokens = std::iter::from_fn(|| lexer.next_token().ok().filter(|token| token.kind != 0));

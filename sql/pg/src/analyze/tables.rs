@@ -120,8 +120,8 @@ impl AnalyzerCatalog {
     /// Applies the DDL `text`, which adds a key or a default to a table. Where possible it changes the catalog in
     /// place: the general method `make` copies the catalog, so loading n tables would take O(n²) time.
     fn extend(&mut self, text: &str) -> Result<()> {
-        // The in-place change resolves names in `before_tables`, a copy of the catalog without the newly added tables.
-        // So it is skipped if the text refers to an object by id (`pg_object_<id>`), which may be one of those tables.
+        // This fast path resolves names in `before_tables`, a copy of the catalog without the newly added tables. Skip
+        // it if the text refers to an object by id (`pg_object_<id>`), because that object may be one of those tables.
         if let ([parsed], true) = (&mut parse(text)?[..], aliases::ids(text).is_empty()) {
             c_collation::mark_definition(&mut parsed.node);
             let (before, facts) = (self.before_tables(), SessionSnapshot::without_path());
@@ -157,7 +157,8 @@ impl AnalyzerCatalog {
         Ok(())
     }
 
-    /// Applies DDL statements whose names are already schema-qualified (bound) to this catalog.
+    /// Runs the DDL statements in `text` against this catalog. The search path is empty, so names must be
+    /// schema-qualified.
     pub(crate) fn make(&mut self, text: &str) -> Result<()> {
         self.add_aliases(text)?;
         let facts = SessionSnapshot::without_path().with_markers(text);

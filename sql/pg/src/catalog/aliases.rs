@@ -17,9 +17,10 @@ use std::{collections::BTreeSet, ops::Range};
 
 use crate::{SessionSnapshot, oids::MAX_OBJECTS};
 
-/// The name prefix of alias schemas. It cannot clash, because users cannot create schemas that start with `pg_`.
+/// The name prefix of the synthetic schemas `pg_object_<id>`. They cannot clash with a user's schema, because the
+/// prefix `pg_` is reserved.
 const PREFIX: &str = "pg_object_";
-/// `pg_namespace.oid` of the alias schema of object 0.
+/// The `pg_namespace.oid` of the synthetic schema `pg_object_<id>` is this number plus `id`.
 const FIRST_OID: u32 = 3_060_000_000;
 
 /// Returns the name of the synthetic schema, `pg_object_<id>`, through which stored SQL refers to an object by id.
@@ -27,8 +28,8 @@ pub(crate) fn schema(id: u32) -> String {
     format!("{PREFIX}{id}")
 }
 
-/// Returns the marker for an object: an SQL comment that puts its alias schema (`pg_object_<id>`) on the search path of
-/// the stored text that contains the comment.
+/// Returns the SQL comment `/*pg_object_<id>*/`, called a marker. When a stored SQL text contains it, the synthetic
+/// schema `pg_object_<id>` is put on that text's search path.
 pub fn marker(id: u32) -> String {
     format!("/*{PREFIX}{id}*/")
 }
@@ -38,7 +39,7 @@ pub(crate) fn namespace(id: u32) -> u32 {
     FIRST_OID + id.min(MAX_OBJECTS)
 }
 
-/// Returns the id in the name of the synthetic schema `pg_object_<id>`, given its oid. `None` for any other schema.
+/// If `namespace` is the oid of a synthetic schema `pg_object_<id>`, returns the `id`.
 pub(crate) fn object_of(namespace: u32) -> Option<u32> {
     namespace.checked_sub(FIRST_OID).filter(|id| *id <= MAX_OBJECTS)
 }
@@ -98,13 +99,14 @@ pub fn renumber(text: &str, new_id: impl Fn(u32) -> u32) -> String {
     )
 }
 
-/// Removes the `pg_object_<id>` qualifiers and marker comments from a stored SQL text, for display. `qualifier` returns
-/// an object's real schema with a dot, or an empty string.
+/// Prepares a stored SQL text for display. Removes the `/*pg_object_<id>*/` comments, and replaces each
+/// `pg_object_<id>.` with `qualifier(id)`: the object's real schema and a dot, or an empty string.
 pub fn remove(text: &str, qualifier: impl Fn(u32) -> String) -> String {
     replace(text, |old| if old.is_marker { String::new() } else { qualifier(old.id) })
 }
 
-/// Appends the `pg_object_<id>` marker comments of `original` to `text`, which was deparsed from it.
+/// Appends the `/*pg_object_<id>*/` comments of the stored SQL `original` to `text`, its deparsed form. Deparsing loses
+/// these comments, but they decide which operators the text refers to.
 pub fn with_markers_of(text: String, original: &str) -> String {
     marked_ids(original).into_iter().fold(text, |text, id| format!("{text} {}", marker(id)))
 }
@@ -115,8 +117,8 @@ impl SessionSnapshot {
         SessionSnapshot { schemas: Vec::new(), ..SessionSnapshot::default() }
     }
 
-    /// Puts the `pg_object_<id>` schemas named by the marker comments in `text` at the front of the search path, so
-    /// that their operators shadow the built-in ones.
+    /// For each `/*pg_object_<id>*/` comment in the stored SQL `text`, puts the synthetic schema `pg_object_<id>` at
+    /// the front of the search path. The operators of that object then take precedence over built-in ones.
     pub fn with_markers(mut self, text: &str) -> SessionSnapshot {
         let marked = marked_ids(text);
         if !marked.is_empty() && !self.schemas.iter().any(|schema| schema == "pg_catalog") {

@@ -2,8 +2,9 @@
 //! analyser reads.
 //!
 //! A relation's oid is computed from its id in FlareDB's catalog ([`oid_of`]), and is the oid that clients see.
-//! [`AnalyzerCatalog::relation`] maps an oid back to the relation's name. Note that rupg never frees a row type that is
-//! registered with it.
+//! [`AnalyzerCatalog::relation`] maps an oid back to the relation's name.
+//!
+//! Note that a row type's memory is never freed once the type has been registered with rupg.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,8 +32,8 @@ pub struct AnalyzerCatalog {
     relations: BTreeMap<u32, (String, String)>,
     /// The catalog's types and functions, computed on first use.
     types: OnceLock<TypeList>,
-    /// A copy of this catalog that lacks the most recently added tables. The keys and defaults of those tables are
-    /// analysed against this small copy, which avoids cloning the full catalog for each one.
+    /// A copy of this catalog from before a batch of tables was added. The keys and defaults of the new tables are
+    /// analysed against this copy, so that the growing catalog need not be cloned for each table.
     before_tables: Option<Arc<AnalyzerCatalog>>,
     /// The columns with the collation "C" or "POSIX": the table's oid, and the position from 0.
     c_columns: BTreeSet<(u32, usize)>,
@@ -70,7 +71,8 @@ pub struct UniqueKey {
     pub primary: bool,
     /// True if the constraint is DEFERRABLE.
     pub deferrable: bool,
-    /// The CREATE INDEX statement of an expression or partial index. If set, all other fields except `oid` are ignored.
+    /// The CREATE INDEX statement, if the index is partial or has expressions as keys. If set, all other fields except
+    /// `oid` are ignored.
     pub definition: Option<String>,
 }
 
@@ -95,7 +97,7 @@ impl AnalyzerCatalog {
         let (name, owner) = ("plpgsql".to_owned(), OWNER);
         let [handler, inline, validator] = PLPGSQL_FUNCTIONS;
         let language = Language { oid: 0, name, owner, trusted: true, handler, inline, validator };
-        // These calls cannot fail, because the names are still free.
+        // Errors are ignored, because nothing in the new catalog can conflict with these objects.
         drop(catalog.create_language(language));
         catalog.set_next_oid(handler);
         for (name, argument, gives) in [
@@ -114,8 +116,8 @@ impl AnalyzerCatalog {
         names
     }
 
-    /// Creates the [synthetic schemas](aliases) `pg_object_<id>` through which a stored SQL text refers to objects by
-    /// id.
+    /// Creates the [synthetic schemas](aliases) `pg_object_<id>` that the stored SQL `text` mentions. Stored SQL uses
+    /// them to refer to an object by its id.
     pub fn add_aliases(&mut self, text: &str) -> Result<()> {
         for id in aliases::ids(text) {
             if self.catalog.schema(aliases::namespace(id)).is_none() {
@@ -129,9 +131,9 @@ impl AnalyzerCatalog {
         Ok(())
     }
 
-    /// Returns a copy of this catalog in which each user-defined function and operator is in the synthetic schema
-    /// `pg_object_<id>`. Text deparsed with the copy then refers to them by object id. The object with the id `except`
-    /// stays in its real schema.
+    /// Returns a copy of this catalog for deparsing SQL that will be stored. Each user-defined function and operator is
+    /// moved to the synthetic schema `pg_object_<id>`, so that the deparsed text refers to it by id. The object with
+    /// the id `except` is not moved.
     pub fn deparsing_aliases(&self, except: Option<u32>) -> Result<AnalyzerCatalog> {
         let mut names = self.clone();
         let alias = |oid: u32| {
@@ -161,14 +163,14 @@ impl AnalyzerCatalog {
         self.types.take();
     }
 
-    /// Returns a snapshot of this catalog, taken before a series of tables is added, for analysing their keys and
-    /// defaults. The first call takes the snapshot, and adding further tables does not update it.
+    /// Returns a copy of this catalog as it was at the first call of this method. The keys and defaults of tables that
+    /// are added later are analysed against this copy, which avoids cloning the catalog for each table.
     pub(crate) fn before_tables(&mut self) -> Arc<AnalyzerCatalog> {
         let known = self.before_tables.clone().unwrap_or_else(|| Arc::new(self.clone()));
         Arc::clone(self.before_tables.insert(known))
     }
 
-    /// Hides the types and functions that `is_hidden` selects from the analyser, until the next
+    /// Makes the analyser ignore each type or function for which `is_hidden` is true, until the next
     /// [`AnalyzerCatalog::set_catalog`].
     pub(crate) fn hide_until_changed(&mut self, is_hidden: impl Fn(&SessionType) -> bool) {
         let mut types = session_types::of(&self.catalog, false);
@@ -204,8 +206,8 @@ impl AnalyzerCatalog {
         oids.chain(catalog.schemas().map(|row| row.oid)).filter_map(object_of).collect()
     }
 
-    /// Returns true if a view or policy may read a relation with this name. The analyser would confuse such a relation
-    /// with a trigger's transition table of the same name.
+    /// Returns true if a view or a policy may read a relation called `name`. If a trigger's transition table had that
+    /// name too, the analyser would confuse the two.
     pub(crate) fn is_read_by_view(&self, name: &str) -> bool {
         let mut read = self.catalog.depends().iter().filter(|row| row.object.class == rupg_catalog::PG_REWRITE);
         name.starts_with("pg_")
@@ -244,7 +246,7 @@ impl AnalyzerCatalog {
         if self.catalog.relation_by_name(namespace, name).is_some() || self.catalog.relation(oid).is_some() {
             return Ok(());
         }
-        // Use a sequence as the placeholder, because it needs no row type.
+        // Any kind of relation would do for resolving the name. A sequence is simplest, because it has no row type.
         self.create_sequence(oid, (namespace, name), Vec::new())
     }
 

@@ -17,7 +17,8 @@ pub trait Authority: fmt::Debug + Send + Sync {
     /// Returns the schemas of the search path on which the user has USAGE. A leading `pg_catalog` is omitted, because
     /// it is searched first by default.
     fn schemas(&self) -> Vec<String>;
-    /// Returns true if the search path names `pg_catalog` first, in which case [`Authority::schemas`] omits it.
+    /// Returns true if `pg_catalog` is explicitly the first schema of the search path. [`Authority::schemas`] does not
+    /// show this, because it omits a leading `pg_catalog`.
     fn begins_with_builtins(&self) -> bool;
     /// The names of all roles.
     fn role_names(&self) -> RoleNames;
@@ -27,20 +28,22 @@ pub trait Authority: fmt::Debug + Send + Sync {
     fn check_schema_of(&self, oid: u32) -> Result<()>;
     /// Checks EXECUTE on a function.
     fn check_execute(&self, function: u32) -> Result<()>;
-    /// Returns the row security policies of `table` that apply to the accessing role, ordered by name, or `None` if row
-    /// security does not apply. That role is the owner of the relation `through`, or else the current user.
+    /// Returns the row security policies of `table` for the current user, ordered by name, or `None` if row security
+    /// does not apply. If `through` is the oid of a view or a rule's table, its owner is used instead of the current
+    /// user.
     fn policies(&self, table: u32, through: Option<u32>) -> Result<Option<Vec<Policy>>>;
 }
 
-/// One use of a relation by a statement. Columns are counted among the visible columns, from 1; 0 is the whole row.
+/// One access to a relation by a statement, with the privileges that it needs. Columns are numbered from 1, not
+/// counting dropped columns, and 0 means the whole row.
 #[derive(Debug)]
 pub struct RelationUse<'a> {
     /// The relation's `pg_class.oid`, or 0 for one of FlareDB's own views in the schema `flaredb`.
     pub relation: u32,
     /// The relation's name.
     pub name: &'a str,
-    /// Which role needs the privileges. `Some(oid)` means the owner of that relation: the view, or the rule's table,
-    /// through which the access happens. `None` means the current user.
+    /// If the relation is accessed through a view or a rule: the oid of that view or of the rule's table, whose owner
+    /// then needs the privileges. `None` if the current user needs them.
     pub through: Option<u32>,
     /// The required privileges, as a bit mask: INSERT 1, SELECT 2, UPDATE 4, DELETE 8.
     pub required: u32,

@@ -11,7 +11,7 @@ use rupg_func::Call;
 use rupg_pgcatalog::builtin::{SessionAggregate, SessionType};
 use rupg_types::{Array, Value};
 
-/// `pg_proc.oid` of the aggregates, from `regr_sxx` to `corr`.
+/// The `pg_proc` oids of the two-variable statistical aggregates, from `regr_sxx` to `corr`.
 pub(crate) const AGGREGATES: RangeInclusive<u32> = 2819..=2829;
 /// The `pg_proc` oids of the aggregates' final functions, in the order of `AGGREGATES`.
 const FINALS: RangeInclusive<u32> = 2807..=2817;
@@ -28,8 +28,8 @@ pub(crate) fn has_state(function: u32) -> bool {
     matches!(function, ACCUMULATE | COMBINE) || FINALS.contains(&function)
 }
 
-/// Returns the `pg_aggregate` rows of FlareDB's two-variable aggregates. Their function oids are PostgreSQL's plus
-/// `offset`.
+/// Returns the `pg_aggregate` rows of FlareDB's versions of `corr`, `covar_…` and `regr_…`. Each function oid in them
+/// is PostgreSQL's oid plus `offset`.
 pub(crate) fn aggregates(offset: u32) -> impl Iterator<Item = SessionType> {
     AGGREGATES.zip(FINALS).map(move |(aggregate, last)| {
         SessionType::Aggregate(SessionAggregate {
@@ -53,8 +53,8 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Resul
     if FINALS.contains(&function) {
         return Ok(result(function, state).map_or(Value::Null, Value::Float8));
     }
-    // PostgreSQL 15's aggregate state has six numbers, but the rupg library's functions expect eight. Append two NaNs,
-    // which tell rupg that the inputs were not all equal.
+    // PostgreSQL 15's aggregate state has six numbers. The rupg library expects two more, which it uses to special-case
+    // inputs that are all equal. Pass NaN for both, which disables that special case.
     let widened = |argument: &Value| match argument {
         Value::Array(_) => Ok(array(numbers(argument)?.into_iter().chain([f64::NAN; 2]))),
         number => Ok(number.clone()),

@@ -1,5 +1,5 @@
-//! Substitutes FlareDB's functions into domain checks. The rupg library evaluates these checks itself, and would
-//! otherwise use its own ASCII-only `lower` and regular expressions.
+//! Makes the CHECK constraints of domains call FlareDB's versions of built-in functions. The rupg library evaluates
+//! these constraints itself, and its own `lower` and regular expressions handle only ASCII.
 
 use std::sync::OnceLock;
 

@@ -7,7 +7,7 @@
 //!
 //! The system views are defined in `views`.
 //!
-//! The caller supplies the rows, as for any other table ([`crate::query::system`]).
+//! The executor supplies the rows of these tables, as it does for a user's table ([`crate::query::system`]).
 
 use std::sync::LazyLock;
 
@@ -69,12 +69,12 @@ pub fn is_known(name: &str) -> bool {
     rupg_pgcatalog::catalog(name).is_some()
 }
 
-/// The name of an internal schema that holds the PostgreSQL 15 definitions of those system tables that the rupg library
-/// defines with different columns. Users' statements cannot refer to this schema.
+/// The name of an internal schema with PostgreSQL 15's definitions of system tables. It is needed because the rupg
+/// library's own `pg_catalog` has the columns of a later version. Users' statements cannot refer to this schema.
 pub(crate) const INSIDE: &str = "pg_catalog 15";
 
-/// Looks up a `pg_catalog` table that the rupg library defines too, so that statements must be redirected to FlareDB's
-/// PostgreSQL 15 definition. Returns its position in `all()`, or `None` for any other name.
+/// If both FlareDB and the rupg library define a `pg_catalog` table with this name, returns the position of FlareDB's
+/// definition in `all()`. References to such a table must be redirected to that definition.
 pub(crate) fn place_inside(schema: Option<&str>, name: &str) -> Option<usize> {
     let is_there = schema.is_none_or(|schema| schema == PG_CATALOG) && is_known(name);
     place(PG_CATALOG, name).filter(|_| is_there)

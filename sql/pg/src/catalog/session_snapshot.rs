@@ -114,8 +114,8 @@ pub struct User {
     /// The checker of the user's privileges. `None` for FlareDB's internal statements and expressions, which are not
     /// checked.
     pub authority: Option<Arc<dyn Authority>>,
-    /// True if [`SessionSnapshot::schemas`] is a real session's search path. If false, a function body given as a
-    /// string uses the search path from when the function was created.
+    /// True if there is a client session, and [`SessionSnapshot::schemas`] is its search path. If false, a function
+    /// defined with `AS '…'` resolves names with the search path from when it was created.
     pub has_search_path: bool,
 }
 

@@ -11,8 +11,8 @@ use crate::{
 
 /// Converts a catalog's user-defined types, functions and operators to the rupg library's `SessionType` entries.
 ///
-/// If `shown` is false, SQL and C functions are declared as PL/pgSQL, so that rupg calls back into FlareDB to run them.
-/// If it is true, they keep their real languages.
+/// Normally SQL and C functions are declared as PL/pgSQL, so that rupg calls back into FlareDB to run them. If `shown`
+/// is true, they keep their real languages instead.
 pub(crate) fn of(catalog: &Catalog, shown: bool) -> Vec<SessionType> {
     let user = |oid: u32| oid >= FIRST_NORMAL_OID;
     let mut all: Vec<SessionType> =
@@ -46,16 +46,16 @@ pub(crate) fn of(catalog: &Catalog, shown: bool) -> Vec<SessionType> {
     all
 }
 
-/// Adds a second entry for each function and operator, in the [synthetic schema](aliases) `pg_object_<id>` through
-/// which stored SQL refers to it. A lookup by oid still finds the first entry, in the real schema.
+/// Lists each user-defined function and operator a second time, in its [synthetic schema](aliases) `pg_object_<id>`, so
+/// that stored SQL can refer to it by id. A lookup by oid still finds the entry in the real schema.
 fn add_aliases(all: &mut Vec<SessionType>, catalog: &Catalog, shown: bool) {
     let alias = |oid: u32, real: u32| {
         Some(catalog.schema(aliases::namespace(object_of(oid)?))?.oid).filter(|alias| *alias != real)
     };
     let operators = Vec::from_iter(all.iter().filter_map(|known| {
         let SessionType::Operator(row) = known else { return None };
-        // The comparison operators of a type like `citext` reuse built-in oids, so they have no object id and no
-        // `pg_object_<id>` schema of their own. Use the schema of their operand type.
+        // The comparison operators of a type like `citext` reuse built-in oids, so they have no object id. Put them in
+        // the `pg_object_<id>` schema of their left operand's type.
         let namespace = alias(if row.oid < FIRST_NORMAL_OID { row.left } else { row.oid }, row.namespace)?;
         Some(SessionType::Operator(builtin::SessionOperator { namespace, ..row.clone() }))
     }));

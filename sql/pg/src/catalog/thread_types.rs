@@ -13,21 +13,24 @@ use std::{
 
 use rupg_pgcatalog::builtin::{self, SessionType};
 
-/// A list of types, functions and operators, identified by its address. An entry shadows later ones with the same oid.
+/// A list of user-defined types, functions and operators. If two entries have the same oid, lookups find the first.
+/// Lists are compared by pointer.
 pub(crate) type TypeList = Arc<[SessionType]>;
 
-/// The maximum number of type lists that are merged on one thread. Without a limit, a procedure that changes the schema
-/// in a loop would add a list in each iteration.
+/// The maximum number of lists of user-defined types that one thread keeps registered at once. Without a limit, a
+/// procedure that changes the schema in a loop would add a list in each iteration.
 const MAX_MERGED: usize = 256;
 
 thread_local! {
     static INSTALLED: RefCell<Vec<TypeList>> = const { RefCell::new(Vec::new()) };
-    /// The memory address of the most recently requested type list in [`INSTALLED`]. It makes a repeated request cheap.
+    /// The address of the type list in [`INSTALLED`] that this thread most recently asked to register. Registering the
+    /// same list again can then be skipped.
     static LAST: Cell<usize> = const { Cell::new(0) };
     static RETENTIONS: Cell<usize> = const { Cell::new(0) };
 }
 
-/// A guard. While one exists, [`include()`] adds to this thread's user-defined types instead of replacing them.
+/// While this guard exists, [`include()`] adds to the user-defined types registered on this thread instead of replacing
+/// them.
 pub(crate) struct RetainTypesGuard(PhantomData<*const ()>);
 
 impl RetainTypesGuard {
@@ -86,7 +89,8 @@ fn install(list: &TypeList) {
     }
 }
 
-/// Merges the entries of all lists. Returns `None` if two lists have different versions of one object.
+/// Merges several lists of user-defined types, functions and operators into one. Returns `None` if two lists define the
+/// same object differently.
 fn merge(lists: &[TypeList]) -> Option<Vec<SessionType>> {
     let (mut first, mut merged) = (BTreeMap::new(), Vec::new());
     for (number, list) in lists.iter().enumerate() {
@@ -102,8 +106,8 @@ fn merge(lists: &[TypeList]) -> Option<Vec<SessionType>> {
     Some(merged)
 }
 
-/// Returns the key that identifies an entry when type lists are merged: its kind, oid, schema and left operand type.
-/// The last two are needed because a function or operator may be listed several times under one oid.
+/// Returns the key that identifies an entry when type lists are merged: `(kind, oid, schema, left operand type)`. The
+/// oid alone is not enough, because one function or operator may be listed in several schemas or for several types.
 fn key(entry: &SessionType) -> (u8, u32, u32, u32) {
     match entry {
         SessionType::Domain(domain) => (0, domain.rows.oid, 0, 0),
@@ -116,7 +120,8 @@ fn key(entry: &SessionType) -> (u8, u32, u32, u32) {
     }
 }
 
-/// Runs `work`, and then restores this thread's user-defined types if `work` replaced them, as deparsing does.
+/// Runs `work`, and then restores the user-defined types that were registered with the rupg library on this thread. Use
+/// this around code that may replace them, such as the deparser.
 pub(crate) fn restoring<T>(work: impl FnOnce() -> T) -> T {
     let before = INSTALLED.with_borrow(|lists| lists.iter().find(|list| address(list) == LAST.get()).cloned());
     let result = work();

@@ -29,13 +29,13 @@ pub use rupg_pgcatalog::builtin::TypeRow;
 
 /// The user-defined types in one version of one database's catalog.
 pub struct TypeSet {
-    /// The set's unique id, which is always even. The counter `GENERATION` is always odd, so callers can use either as
-    /// a cache key without collisions.
+    /// The set's unique id, which callers use as a cache key. It is always even, so that it cannot collide with the odd
+    /// values of `GENERATION`, the key used when there is no session.
     id: u64,
     database: u32,
     names: Arc<AnalyzerCatalog>,
-    /// The user-defined types, without functions and operators. Their order matters: a type added by an extension has
-    /// two entries with the same oid, and lookups must find the first.
+    /// The set's user-defined types, without functions and operators. Keep their order: an extension's type has two
+    /// entries with the same oid, and lookups must find the first.
     types: TypeList,
     oids: BTreeSet<u32>,
 }
@@ -56,13 +56,13 @@ pub type SessionLookup = fn() -> Option<Arc<TypeSet>>;
 
 static SESSION_LOOKUP: OnceLock<SessionLookup> = OnceLock::new();
 
-/// The version counter of the process-wide type registry. It grows by 2 with each change and each new `TypeSet`, and so
-/// stays odd. `TypeSet` ids are even, so the two never collide as cache keys.
+/// The version of the process-wide type registry, used as a cache key. It grows in steps of 2 and is always odd, so
+/// that it cannot collide with a `TypeSet` id, which is always even.
 static GENERATION: AtomicU64 = AtomicU64::new(1);
 
 thread_local! {
-    /// The cached result of [`all_learned`]. It is valid for one value of `GENERATION` and one id of the session's
-    /// `TypeSet`, which are stored with it.
+    /// The cached result of [`all_learned`], keyed by the registry's version (`GENERATION`) and the id of the session's
+    /// `TypeSet`.
     static ALL_LEARNED: RefCell<Option<((u64, u64), TypeList)>> = const { RefCell::new(None) };
 }
 
@@ -104,7 +104,7 @@ impl TypeSet {
         TypeSet { id: GENERATION.fetch_add(2, Ordering::AcqRel) + 1, database, names: Arc::new(names), types, oids }
     }
 
-    /// Returns true if the set has a type with the same oid as `known`, even if its definition differs.
+    /// Returns true if this set contains any version of the type `known`. Only the oids are compared.
     fn contains(&self, known: &SessionType) -> bool {
         identity(known).is_some_and(|(oid, _)| self.oids.contains(&oid))
     }
@@ -125,8 +125,8 @@ pub fn learn(set: &Arc<TypeSet>, lookup: SessionLookup) {
     let mut registry = REGISTRY.write().unwrap_or_else(PoisonError::into_inner);
     let mut live = Vec::from_iter(registry.sets.iter().filter_map(Weak::upgrade).filter(|other| other.id != set.id));
     live.push(Arc::clone(set));
-    // Remove a dropped type from the registry once a new type in its database has the same name. Keep it while any
-    // `TypeSet` that is still in use contains it.
+    // A dropped type stays in the registry until a new type in the same database takes its name, and no `TypeSet` that
+    // is still in use contains the dropped type.
     let taken = BTreeSet::from_iter(set.types.iter().filter_map(identity).map(|(_, name)| name));
     registry.types.retain(|(database, known)| {
         let is_replaced = *database == set.database && identity(known).is_some_and(|(_, name)| taken.contains(name));
@@ -150,8 +150,8 @@ fn find_set(fits: impl Fn(&TypeSet) -> bool) -> Option<Arc<TypeSet>> {
     })
 }
 
-/// Returns a registered analyser catalog that contains the type with this oid. Every catalog contains the built-in
-/// types.
+/// Returns an analyser catalog that contains the type with this oid, from the session or from the process-wide type
+/// registry. For a built-in type, any catalog qualifies.
 pub(crate) fn names_of(oid: u32) -> Option<Arc<AnalyzerCatalog>> {
     let set = find_set(|set| object_of(oid).is_none() || set.names.catalog().type_by_oid(oid).is_some());
     set.map(|set| Arc::clone(&set.names))
@@ -201,8 +201,8 @@ pub fn row_type_of(relation: u32, name: &str) -> Option<u32> {
     builtin::type_by_oid(oid).filter(|row| row.relid == relation).map(|row| row.oid)
 }
 
-/// Prepares the rupg library for handling values of the type `of` on this thread, by registering the user-defined types
-/// that such a value may involve. The types and functions of a running statement stay registered.
+/// Registers with the rupg library, on this thread, the user-defined types that a value of type `of` may contain. If a
+/// statement is running, its types and functions stay registered.
 pub(crate) fn use_learned_for(of: u32) {
     use rupg_types::oid::{RECORD, RECORD_ARRAY, REGTYPE, REGTYPE_ARRAY};
     if of < rupg_catalog::FIRST_NORMAL_OID && !matches!(of, RECORD | RECORD_ARRAY | REGTYPE | REGTYPE_ARRAY) {

@@ -37,8 +37,8 @@ const DOMAINS: [(&str, &str); 5] = [
     ("time_stamp", "timestamptz(2)"),
 ];
 
-/// Text substitutions for the queries of `information_schema`'s views. Each replaces a call of a helper function that
-/// reads a table or takes whole rows with an equivalent inline expression.
+/// Pairs of a helper function call in the `information_schema` views and the equivalent expression that replaces it.
+/// These helpers are inlined because they read a table or take whole rows.
 const CALLS: [(&str, &str); 3] = [
     ("_pg_truetypid(a, t)", "CASE WHEN t.typtype = 'd' THEN t.typbasetype ELSE a.atttypid END"),
     ("_pg_truetypmod(a, t)", "CASE WHEN t.typtype = 'd' THEN t.typtypmod ELSE a.atttypmod END"),
@@ -83,7 +83,8 @@ fn view(relation: &SystemRelation) -> Option<View> {
         Node::RangeVar(range) => {
             let of = |schema| relations::place(schema, range.relname.as_deref().unwrap_or_default());
             let known = of(INFORMATION_SCHEMA_NAME).filter(|_| is_standard).or_else(|| of(relations::PG_CATALOG));
-            // The query comes from a later PostgreSQL version, and may reference a relation that version 15 lacks.
+            // The view's query is from a later PostgreSQL version. It cannot be used as is if it reads a relation that
+            // version 15 lacks.
             is_apart |= known.is_none();
             names.extend(known);
         }

@@ -17,8 +17,8 @@ use rupg_types::{Record, Value, oid};
 use super::column_definitions::{self, Field};
 use crate::oids::SQL;
 
-/// For a call of a polymorphic function that has parameter defaults, returns the actual argument types and the `values`
-/// cast to those types. Returns `None` for any other function.
+/// Resolves the argument types for a call of a polymorphic function with parameter defaults, which the rupg library
+/// leaves untyped. Returns the resolved types, and `values` cast to them. Returns `None` for any other function.
 pub(crate) fn arguments(
     function: &Function,
     given: &[u32],

@@ -18,8 +18,8 @@ pub(crate) struct Field {
     pub type_mod: i32,
 }
 
-/// Appends the column definition list (`AS t (a int, …)`) as an extra argument to each call in the FROM item `relation`
-/// that has one. Fails with 0A000 if `takes_list` returns false for the function.
+/// If a function in the FROM item `relation` has a column definition list, such as `AS t (a int)`, passes that list to
+/// the function as an extra last argument. Fails with 0A000 if `takes_list` is false for the function.
 pub(crate) fn attach(relation: &mut Relation, takes_list: impl Fn(u32) -> bool) -> Result<()> {
     let Some(function) = &mut relation.function else { return Ok(()) };
     let mut rest = relation.columns.as_slice();
@@ -55,8 +55,8 @@ pub(crate) fn of_call(function: u32, arguments: &[Value]) -> Option<Vec<Field>> 
     list.names.as_deref()?.chunks(2).zip(list.values.chunks(2)).map(field).collect()
 }
 
-/// Returns the position of the first field with a different type. `citext` matches `text`, because the rupg library
-/// types some `citext` expressions as `text`.
+/// Returns the position of the first field whose `returned` type differs from the `expected` one. `citext` and `text`
+/// count as equal, because the rupg library types some `citext` expressions as `text`.
 pub(crate) fn mismatch(returned: &[u32], expected: &[Field]) -> Option<usize> {
     let plain = |of: u32| match base_type::within(of) {
         Some((_, base)) if base.is_text && types::element(of) == 0 => oid::TEXT,

@@ -27,8 +27,8 @@ pub(crate) fn assignments(insert: &InsertStmt) -> Vec<(&str, i32)> {
     found
 }
 
-/// In `DO UPDATE SET c = DEFAULT` on a view whose column has no default, replaces DEFAULT with the default of the
-/// column's type, or with NULL.
+/// Rewrites `ON CONFLICT DO UPDATE SET c = DEFAULT` on a view whose column `c` has no default. DEFAULT becomes the
+/// default of the column's type, or NULL. The rupg library would wrongly use the base table's default.
 pub(crate) fn correct(insert: &InsertStmt, env: &dyn Env, tokens: &Tokens<'_>, edits: &mut Edits) {
     for (column, location) in assignments(insert) {
         if let (Some(at), Some(value)) = (tokens.at(location), type_default(insert, column, env)) {

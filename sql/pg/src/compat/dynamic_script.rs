@@ -6,11 +6,11 @@ use rupg_sql::nodes::Node;
 
 use crate::parse::parsed::{Kind, ParsedStatement, first_parameter, not_yet, parse};
 
-/// Splits the multi-statement `text` of a PL/pgSQL EXECUTE. Leaves the last statement in `text` for the interpreter,
-/// and returns the statements before it, which the caller runs first.
+/// Splits the `text` of a PL/pgSQL EXECUTE that has several statements. Leaves the last statement in `text` for the
+/// interpreter, and returns the earlier ones, which the caller runs first.
 ///
-/// Fails with 42P11 if the EXECUTE opens a cursor, and with 0A000 for transaction control. Also fails with 0A000 for a
-/// parameter before the last statement, because only the interpreter has the USING values.
+/// Fails with 42P11 if the EXECUTE opens a cursor. Fails with 0A000 if an earlier statement is transaction control, or
+/// uses `$n`: only the interpreter has the USING values.
 pub(crate) fn take_leading(text: &mut String, is_cursor: bool) -> Result<Vec<ParsedStatement>> {
     // Ignore syntax errors here; the interpreter reports them.
     let mut leading = if text.contains(';') { parse(text).unwrap_or_default() } else { Vec::new() };

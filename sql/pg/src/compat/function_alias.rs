@@ -20,7 +20,7 @@ pub(crate) fn correct(reference: &mut ColumnRef, scope: &Scope<'_>, tokens: &Tok
         [Some(Node::String(name)), Some(Node::A_Star(_))] => (name, 3),
         _ => return,
     };
-    // A column of any query level takes precedence over a relation of the same name.
+    // If the bare name is also a column of this or an enclosing query, it means that column, so leave it alone.
     if let Some(column) = scope.relation(name).and_then(|item| scope.scalar_column(item))
         && (length > 1 || (column != **name && !scope.has_column(name)))
         && let Some(at) = tokens.at(reference.location)
@@ -31,8 +31,8 @@ pub(crate) fn correct(reference: &mut ColumnRef, scope: &Scope<'_>, tokens: &Tok
     }
 }
 
-/// Fails with 0A000 if the query still uses the alias of a scalar function in FROM as a value. `correct` normally
-/// rewrites such uses, but cannot if the function's result type is unknown before analysis.
+/// Fails with 0A000 if an analysed query uses a scalar function's alias as a value, as in `SELECT x FROM f() x`. The
+/// function `correct` rewrites such uses before analysis, but misses those where it cannot tell the result type.
 pub(crate) fn check(query: &Query) -> Result<()> {
     for (at, relation) in query.relations.iter().enumerate().filter(|(_, relation)| is_scalar(relation)) {
         let mut whole_row = |expr: &Expr, levels_up| {

@@ -9,7 +9,8 @@ use rupg_func::{base_type, is_row_type};
 use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_types::{Value, oid};
 
-/// Returns true if the function formats arguments of any type into its result, and `types` may contain a `pg_lsn`.
+/// Returns true if a call could print a `pg_lsn`: the built-in function converts arguments of any type to text or JSON,
+/// like `concat` or `to_json`, and the argument `types` may contain a `pg_lsn`.
 pub(crate) fn applies(function: &ProcRow, types: &[u32]) -> bool {
     let is_pseudo_type = |of: &u32| builtin::type_by_oid(*of).is_some_and(|row| row.kind == b'p');
     function.oid < rupg_catalog::FIRST_NORMAL_OID

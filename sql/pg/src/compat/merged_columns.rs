@@ -22,8 +22,8 @@ fn has_computed_column(item: &FromItem) -> bool {
     (join.alias.is_none() && !join.plain_using) || has_computed_column(&join.left) || has_computed_column(&join.right)
 }
 
-/// Gives the USING columns in `item` names that are not in `taken`, by adding numeric suffixes. `outer` holds the
-/// renames that the enclosing joins have already made.
+/// Makes the names of the USING columns in the join `item` unique, by adding a numeric suffix to each name that is
+/// already in `taken`. `outer` maps old to new names for the enclosing joins.
 fn number(item: &mut FromItem, mut outer: BTreeMap<String, String>, taken: &mut BTreeSet<String>) {
     let FromItem::Join(join) = item else { return };
     if join.alias.is_some() {

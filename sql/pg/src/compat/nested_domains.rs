@@ -11,8 +11,8 @@ use rupg_func::{Call, Session};
 use rupg_pgcatalog::builtin;
 use rupg_types::{Range, Value};
 
-/// The oid of `record_in`. FlareDB reuses it for a function that checks the domains nested in an already parsed value,
-/// and returns that value.
+/// The oid of FlareDB's function that checks the constraints of the domains inside a row, array or range, and returns
+/// the value unchanged. The oid is borrowed from `record_in`.
 pub(crate) const CHECK_FUNCTION: u32 = 2290;
 
 /// Returns the types of a type's parts: the fields of a row, the elements of an array, or the bounds of a range.
@@ -39,8 +39,8 @@ fn has_constrained_part(of: u32, catalog: &Catalog) -> bool {
             .any(|part| has_constraints(part, catalog) || has_constrained_part(part, catalog))
 }
 
-/// Returns the error (23502 or 23514) for the first domain constraint that a value of type `of`, or a part of it,
-/// violates.
+/// Checks a value of type `of` and all its fields, elements and bounds against their domains' constraints. Returns the
+/// error (23502 or 23514) for the first violation.
 pub(crate) fn violation(of: u32, value: &Value, session: &dyn Session) -> Result<Option<Error>> {
     if of < FIRST_NORMAL_OID {
         return rupg_exec::input_failure(of, value, session);
@@ -61,7 +61,8 @@ pub(crate) fn violation(of: u32, value: &Value, session: &dyn Session) -> Result
     if builtin::domain_by_oid(of).is_some() { rupg_exec::input_failure(of, value, session) } else { Ok(None) }
 }
 
-/// Checks the nested domains in the values that PL/pgSQL returned, each given with its type.
+/// Checks the constraints of the domains inside the rows, arrays and ranges that a PL/pgSQL function returned.
+/// `results` yields `(type oid, value)` pairs.
 pub(crate) fn check_results<'a>(results: impl Iterator<Item = (u32, &'a Value)>, session: &dyn Session) -> Result<()> {
     results
         .filter(|(of, _)| session.catalog().is_some_and(|catalog| has_constrained_part(*of, catalog)))
@@ -87,8 +88,8 @@ pub(crate) fn check(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     violation(call.ret, value, call.session)?.map_or_else(|| Ok(value.clone()), Err)
 }
 
-/// Wraps each value whose type has a nested domain in a call that checks the domain's constraints. This applies to
-/// literals, casts from text, and the parameters of a write.
+/// Adds run-time constraint checks for rows, arrays and ranges that contain a domain. A check is added to each such
+/// literal and cast from text, and to each such parameter of a data-modifying statement.
 pub(crate) fn put_in(query: &mut Query, catalog: &Catalog) {
     let writes = query.write.is_some();
     query.each_expr_mut(0, &mut |expr, _| wrap(expr, catalog, writes));

@@ -50,8 +50,8 @@ pub fn later_function(oid: u32) -> bool {
 /// Changes a run-time error to match PostgreSQL 15, like [`worded`]. `functions` are the oids of the functions that the
 /// statement calls, on which the SQLSTATE may depend.
 pub(crate) fn raised(error: Error, functions: &[u32]) -> Error {
-    /// The oids of `json_object` and `jsonb_object`. Their "NULL key" error keeps the rupg library's SQLSTATE. In all
-    /// other functions that build JSON, PostgreSQL 15 uses 22023 for that error.
+    /// The oids of `json_object` and `jsonb_object`. The SQLSTATE of the "NULL key" error is changed to PostgreSQL 15's
+    /// 22023 for all functions except these.
     const FROM_ARRAYS: [u32; 4] = [3202, 3203, 3263, 3264];
     if error.message() == "null value not allowed for object key"
         && !FROM_ARRAYS.iter().any(|oid| functions.contains(oid))
@@ -102,8 +102,8 @@ pub(crate) fn worded(error: Error) -> Error {
         let message = format!("JOIN/USING types {left} and {right} cannot be matched");
         return Error::new(SqlState::DATATYPE_MISMATCH, message);
     }
-    // Add PostgreSQL 15's hint only if the unknown function is being called. One that is named in CREATE or DROP gets
-    // no hint, and its error has no source position.
+    // PostgreSQL 15 adds a hint to "function does not exist" only for a call, not for a name in CREATE or DROP. Only
+    // the error for a call has a source position.
     let is_call = error.state() == SqlState::UNDEFINED_FUNCTION && error.position().is_some();
     if !is_call || error.hint().is_some_and(|hint| hint.starts_with("No ")) {
         return error;
@@ -152,11 +152,11 @@ pub(crate) fn later_cast(query: &Query) -> Option<Error> {
     query.all_exprs(0).into_iter().find_map(|(expr, depth)| expr.find(depth, &mut |expr, depth| is_later(expr, depth)))
 }
 
-/// For a statement whose analysis has failed, returns the error 42846 if an earlier cast is between `bytea` and an
-/// integer. PostgreSQL 15 has no such casts, so it would have reported that error first.
+/// For a statement whose analysis has failed, looks for a cast between `bytea` and an integer type before the point of
+/// failure. Returns 42846 for it, because PostgreSQL 15 lacks such casts and would have failed there first.
 ///
-/// A failed analysis yields no types. So the target of each candidate cast in turn is changed to `circle`, and the
-/// resulting error message reveals the cast's source type.
+/// A failed analysis does not reveal the type of a cast's operand. So each cast in turn is changed to the impossible
+/// `x::circle`, and the type is read from the error "cannot cast type … to circle".
 pub(crate) fn later_cast_before(node: &Node, fails: impl Fn(&Node) -> Option<Error>) -> Option<Error> {
     /// The maximum number of casts to examine. Each one costs a full analysis.
     const MAX_TRIALS: usize = 16;
@@ -255,8 +255,8 @@ pub(crate) fn width_bucket(arguments: &[Value]) -> Result<Option<Value>> {
     let &[Value::Float8(operand), Value::Float8(from), Value::Float8(to)] = values else { return Ok(None) };
     let is_inside = if from < to { from <= operand && operand < to } else { to < operand && operand <= from };
     let bucket = f64::from(*count) * (operand - from) / (to - from) + 1.0;
-    // Return `None`, to use the rupg library's result, if the arithmetic above overflowed. PostgreSQL 15 returns no
-    // valid bucket in that case.
+    // If the operand is out of bounds or the arithmetic overflowed, return `None` so that the rupg library's result is
+    // used. On overflow, PostgreSQL 15's own result is not a valid bucket.
     Ok((is_inside && (to - from).is_finite() && bucket.is_finite()).then_some(Value::Int4(bucket as i32)))
 }
 
@@ -281,8 +281,8 @@ pub(crate) fn interval_field(arguments: &[Value], exact: bool) -> Result<Option<
     }
 }
 
-/// The limits of the `places` argument of `round` and `trunc`. The rupg library supports up to `THEIR_PLACES` in either
-/// direction, and PostgreSQL the range `PLACES`.
+/// The limits of the `places` argument of `round` and `trunc`. The rupg library supports only ±`THEIR_PLACES`, while
+/// PostgreSQL supports the wider range `PLACES`.
 const THEIR_PLACES: i32 = 2000;
 const PLACES: (i32, i32) = (-131_072, 16_383);
 

@@ -1,5 +1,5 @@
-//! Allows renaming an object that a rule or a function body references. The rupg library refuses, because it cannot
-//! rewrite their texts, but [binding](crate::analyze::binding) can.
+//! Allows renaming an object that a rule or a function body refers to. The rupg library refuses such a rename, because
+//! it cannot update their SQL text. FlareDB updates the text itself, in [`binding`](crate::analyze::binding).
 
 use rupg_catalog::{Catalog, DepKind, NewRule, ObjRef, PG_NAMESPACE, PG_PROC, PG_REWRITE, Rule};
 use rupg_common::Result;
@@ -7,8 +7,8 @@ use rupg_common::Result;
 /// The dependencies of rules and functions, which are removed from the catalog during a rename and restored afterwards.
 pub(crate) struct DetachedDependencies(Vec<(ObjRef, Vec<ObjRef>)>);
 
-/// Temporarily removes the dependencies of rules and functions from the catalog, so that the rupg library allows a
-/// rename. Returns them, to be restored afterwards.
+/// Removes the dependencies of rules and functions from the catalog, because the rupg library refuses to rename an
+/// object that they depend on. Returns the dependencies, to be restored after the rename.
 pub(crate) fn detach(catalog: &mut Catalog) -> DetachedDependencies {
     let rules = catalog.rules().filter(|rule| catalog.view_of_rule(rule.oid).is_none());
     let calls = catalog.depends().iter().filter(|row| row.object.class == PG_PROC && row.referenced.class == PG_PROC);
@@ -22,7 +22,7 @@ pub(crate) fn detach(catalog: &mut Catalog) -> DetachedDependencies {
 }
 
 impl DetachedDependencies {
-    /// Restores the removed dependencies.
+    /// Puts back the dependencies of rules and functions that were removed from the catalog for a rename.
     pub(crate) fn attach(self, catalog: &mut Catalog) -> Result<()> {
         for (user, used) in self.0 {
             if let Some(rule) = catalog.rule(user.oid).cloned() {

@@ -51,7 +51,7 @@ pub(crate) fn expand_values(
     }
 }
 
-/// Turns the VALUES with one row at the token `keyword` into a SELECT.
+/// Rewrites a one-row `VALUES (a, b)` to `SELECT a, b`. `keyword` is the index of the token VALUES.
 pub(super) fn write_as_select(keyword: usize, tokens: &Tokens<'_>, edits: &mut Edits) {
     for (at, text) in [(keyword, "SELECT"), (keyword + 1, " "), (tokens.until(keyword + 2, &[]), " ")] {
         edits.replace(tokens.span(at..at + 1), text.to_owned());
@@ -72,7 +72,9 @@ fn expand(star: Range<usize>, columns: &Columns, tokens: &Tokens<'_>, edits: &mu
 }
 
 /// Finds the VALUES list `rows` in the source text, because the parse tree has no location for it. Returns the token
-/// index of the keyword VALUES, and the token range of each item. Returns `None` if `is_wanted` accepts no item.
+/// index of the keyword VALUES, and the token range of each item.
+///
+/// The search starts from the first item for which `is_wanted` is true. Returns `None` if there is no such item.
 pub(super) fn locate(
     rows: &mut [List],
     is_wanted: impl Fn(&mut Node) -> bool,

@@ -6,10 +6,10 @@ use rupg_types::Value;
 
 use crate::parse::walk::visit_mut;
 
-/// The name of the subquery that supplies NEW and OLD.
+/// The name of the subquery that supplies NEW and OLD to a rewrite rule's action.
 pub(crate) const NAME: &str = "*rule*";
 
-/// Returns true for the subquery that supplies NEW and OLD. It contains the statement that fired the rule.
+/// Returns true if `relation` is the subquery that supplies NEW and OLD to a rewrite rule's action.
 pub(crate) fn is_rule_rows(relation: &Relation) -> bool {
     relation.name == NAME && relation.oid == 0 && relation.alias.is_none() && relation.cte.is_none()
 }
@@ -18,8 +18,8 @@ pub(crate) fn is_rule_rows(relation: &Relation) -> bool {
 pub(crate) fn compute_where_read(action: &mut Query) {
     visit_mut(action, &mut |query| {
         let Some(at) = query.relations.iter().position(is_rule_rows) else { return };
-        // If an INSERT fired the rule, the analyser may have wrapped the new rows in one more subquery, to compute
-        // generated columns. Inline that subquery's columns too. UPDATE and DELETE have no such subquery.
+        // If an INSERT fired the rule, NEW may come from two nested subqueries, because the analyser adds one to
+        // compute generated columns. So also inline the columns of the inner subquery.
         let of_insert = |query: &mut Query| {
             if let Some(rows) = query.relations[at].subquery.as_deref_mut()
                 && rows.relations.first().is_some_and(|first| first.oid == 0)
@@ -33,8 +33,8 @@ pub(crate) fn compute_where_read(action: &mut Query) {
     });
 }
 
-/// For the subquery at FROM position `at`, copies each output expression that reads no input column, such as a default,
-/// to the places that refer to it. Output columns that are then unused become NULL.
+/// Inlines the output columns of the subquery at FROM position `at` into `query`, if they read no input column. An
+/// example is a column default such as `nextval(…)`. Output columns that are no longer referenced become NULL.
 fn pull_up(query: &mut Query, at: usize) {
     let Some(mut rows) = query.relations[at].subquery.take() else { return };
     let is_movable = |value: &Expr| {

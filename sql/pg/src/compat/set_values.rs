@@ -16,13 +16,14 @@ use crate::parse::{
     tokens::{Edits, Tokens},
 };
 
-/// Returns true if the INSERT's single VALUES row calls any function. `correct` later checks whether the function may
-/// be set-returning.
+/// Returns true if the INSERT has a single VALUES row, and that row calls any function. This is a quick test for
+/// whether the row might call a set-returning function.
 pub(crate) fn has_call(insert: &mut InsertStmt) -> bool {
     only_row(insert).is_some_and(|row| row.iter_mut().flatten().any(|item| calls(item, |_| true)))
 }
 
-/// Rewrites the VALUES row as a SELECT if it may call a set-returning function.
+/// Rewrites `INSERT … VALUES (…)` to `INSERT … SELECT …` if the row may call a set-returning function, which the rupg
+/// library rejects in VALUES.
 pub(crate) fn correct(insert: &mut InsertStmt, tokens: &Tokens<'_>, edits: &mut Edits) {
     let may_return_set =
         |item: &mut Node| calls(item, |name| builtin::procs_named(name).any(|function| function.retset));

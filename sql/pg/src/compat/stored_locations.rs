@@ -6,8 +6,8 @@ use rupg_analyze::node;
 use rupg_catalog::Catalog;
 use rupg_common::Result;
 
-/// Removes the source locations from all stored expressions, as PostgreSQL does on reading them. Keeps only the
-/// location bits in `marks`, which encode COLLATE clauses.
+/// Removes the source locations from all stored expressions, as PostgreSQL does when it reads them. The bits in the
+/// mask `marks` are kept, because FlareDB records COLLATE clauses in those bits of a location.
 pub(crate) fn remove(catalog: &mut Catalog, marks: usize) -> Result<()> {
     catalog.change_stored_exprs(&mut |stored, _| {
         let Ok(mut expr) = node::read(stored) else { return Ok(None) };

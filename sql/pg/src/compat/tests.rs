@@ -22,7 +22,8 @@ fn tree(text: &str) -> Node {
     raw.stmt.unwrap()
 }
 
-/// Calls `test` with a catalog that the rupg library alone has built from `definitions`.
+/// Runs the DDL statements `definitions` in the rupg library, without FlareDB's workarounds. Then calls `test` with a
+/// runtime for the resulting catalog.
 fn with<T>(definitions: &[&str], test: impl FnOnce(&Runtime<'_>) -> Result<T>) -> Result<T> {
     let (mut names, facts) = (AnalyzerCatalog::new(), SessionSnapshot::default());
     for text in definitions {
@@ -70,8 +71,8 @@ fn interpret(definitions: &[&str], block: &str) -> String {
     }))
 }
 
-/// A minimal host for the rupg library's PL/pgSQL interpreter, which runs its plans unchanged and logs them. It
-/// supports neither cursors nor transactions.
+/// A minimal test host for the rupg library's PL/pgSQL interpreter. It logs the interpreter's queries and runs them
+/// unchanged. It supports neither cursors nor transactions.
 struct Recorder<'a, 'b> {
     runtime: &'a Runtime<'b>,
     cache: Cache,

@@ -25,7 +25,7 @@ pub(crate) fn mark(text: &str, env: &dyn Env, edits: &mut Edits) {
     let (tokens, detour) = (Tokens::new(text), format!("::{}::text ", qualified(schema, &citext.name)));
     let mut is_definition = false;
     for at in 0..tokens.all.len() {
-        // Skip CREATE and ALTER statements. Their casts are protected separately, when the definition is stored.
+        // Skip CREATE and ALTER statements. Their casts to `text` are rewritten later, when the definition is stored.
         is_definition = tokens.is(at, &["create", "alter"]) || (is_definition && tokens.word(at) != ";");
         let (name, last) = match tokens.word(at) {
             _ if is_definition => continue,

@@ -12,10 +12,10 @@ use rupg_types::{Record, Value, oid, unicode::zero_width};
 
 /// A character that separates words and has no meaning in a query, a URL or JSON.
 const SEPARATOR: char = '\x7f';
-/// The amount of context used to locate a word of a `ts_headline` result in the original document: the number of
-/// neighbouring runs of letters or separators that are compared on each side.
+/// To find a word of a `ts_headline` result in the original document, the neighbouring words and separators are
+/// compared too. This is the maximum number compared on each side.
 const CONTEXT_PIECES: usize = 8;
-/// The maximum number of document positions that are tried when locating one piece of a `ts_headline` result.
+/// The maximum number of occurrences of a word that are tried when matching a `ts_headline` result to the document.
 const MAX_CANDIDATES: usize = 256;
 
 /// The kind of text that a text search function takes.
@@ -149,7 +149,7 @@ fn pieces(text: &[char]) -> Vec<(usize, &[char])> {
 }
 
 /// Restores the original case and punctuation in a `ts_headline` result that was computed from case-folded text. Each
-/// run of letters or separators is matched to the document position whose neighbours agree best.
+/// word is copied from the document. If it occurs there several times, the surrounding words decide which one is used.
 fn unfold(headline: &str, document: &str) -> String {
     let (original, headline) = (Vec::from_iter(document.chars()), Vec::from_iter(headline.chars()));
     let folded = Vec::from_iter(document.chars().map(|sign| fold(sign, Input::Headline)));
@@ -158,7 +158,7 @@ fn unfold(headline: &str, document: &str) -> String {
     for (place, (_, piece)) in source.iter().enumerate() {
         places.entry(*piece).or_default().push(place);
     }
-    // Runs that do not occur in the document belong to the highlight tags, such as `<b>`.
+    // Ignore the parts of the headline that are not in the document. They belong to highlight tags such as `<b>`.
     shown.retain(|(_, piece)| places.contains_key(piece));
     let (mut result, mut next) = (headline.clone(), 0);
     for (at, (offset, piece)) in shown.iter().enumerate() {

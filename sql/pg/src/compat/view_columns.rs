@@ -1,5 +1,5 @@
-//! Fixes writes through a view with renamed columns. The rupg library takes the column names from the view's query,
-//! which differ after `CREATE VIEW v (a)` or RENAME COLUMN.
+//! Fixes writes through a view whose columns are named differently from its query's output columns. That happens after
+//! `CREATE VIEW v (a)` or RENAME COLUMN. The rupg library would wrongly use the query's names.
 
 use rupg_analyze::{Env, Query};
 use rupg_catalog::{Relation, ViewInfo};
@@ -56,7 +56,8 @@ fn edits(tokens: &Tokens<'_>, select: &SelectStmt, query: &Query, view: &Relatio
             }
         }
     }
-    // Rewrite bare names in ORDER BY, which resolve to output columns first and so are affected by the new aliases.
+    // The output columns have just been given new aliases, which could change what a bare name in ORDER BY refers to.
+    // So replace each such name with a column position or a qualified name.
     for key in select.sortClause.iter().flatten() {
         if let Node::SortBy(key) = key
             && let Some(Node::ColumnRef(column)) = &key.node

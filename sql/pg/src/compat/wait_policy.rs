@@ -29,7 +29,7 @@ pub enum WaitPolicy {
     Error,
 }
 
-/// Splits a row mark's encoded value into its lock strength and its wait policy.
+/// Returns the lock strength and the wait policy (such as NOWAIT) that are packed into a row mark's `strength` field.
 pub(crate) fn split(mark: LockClauseStrength) -> (LockClauseStrength, WaitPolicy) {
     (LockClauseStrength(mark.0 & ((1 << STRENGTH_BITS) - 1)), policy_of(LockWaitPolicy(mark.0 >> STRENGTH_BITS)))
 }
@@ -44,8 +44,8 @@ fn policy_of(parsed: LockWaitPolicy) -> WaitPolicy {
 
 /// Copies NOWAIT and SKIP LOCKED from the parse tree `source` to the row marks of its analysed `query`.
 ///
-/// Row marks are matched by table name. Fails with 0A000 if that is ambiguous: two similar subqueries lock the same
-/// name with different wait policies.
+/// Row marks are matched by table name. Fails with 0A000 if two subqueries lock the same table name with different wait
+/// policies and cannot be told apart.
 pub(crate) fn restore(mut query: Query, source: &Node, catalog: &Catalog) -> Result<Query> {
     if has_marks(&query) {
         assign(&mut query, &from_items(source.clone()), None, catalog)?;
@@ -59,11 +59,12 @@ pub(crate) fn has_marks(query: &Query) -> bool {
     found
 }
 
-/// A table or subquery in FROM of a parsed query block.
+/// A table or subquery in the FROM clause of a parsed SELECT, with the wait policy of its locking clause.
 struct FromItem {
     /// The item's alias, or else the table's name.
     name: String,
-    /// The item's wait policy. `None` if no locking clause of the SELECT that lists the item applies to it.
+    /// The wait policy (such as NOWAIT) of the FOR UPDATE or FOR SHARE that covers this item. `None` if the item's own
+    /// SELECT has no such clause.
     policy: Option<WaitPolicy>,
     shape: Shape,
 }
@@ -142,8 +143,9 @@ fn assign_block(query: &mut Query, items: &[FromItem], outer: Option<WaitPolicy>
         if let Some(mark) = query.row_marks.iter_mut().find(|mark| mark.relation == at) {
             policy = find_policy(items, &relation.name, shape, outer)?.or(outer);
             if policy.is_none() {
-                // The locking clause may be in a view's definition instead: a write to a view copies in the subqueries
-                // of that view's WHERE condition.
+                // The locking clause may not be in this statement's text. For a write to a view, the analyser copies
+                // the subqueries of the view's WHERE condition into the statement. So search the views' definitions
+                // too.
                 let of_views = Vec::from_iter(catalog.relations().flat_map(items_of_view));
                 policy = find_policy(&of_views, &relation.name, shape, None)?;
             }
@@ -167,8 +169,10 @@ fn assign_block(query: &mut Query, items: &[FromItem], outer: Option<WaitPolicy>
     result
 }
 
-/// Returns the wait policy (such as NOWAIT) of the locked FROM item with this name, or `None` if there is no such item.
-/// If several have that name, picks the one whose SELECT has the clauses (LIMIT, WHERE, …) given by `shape`.
+/// Returns the wait policy (such as NOWAIT) of the locked FROM item called `name`, or `None` if there is none.
+///
+/// If several subqueries lock that name, `shape` selects one: it tells which of LIMIT, ORDER BY, OFFSET and WHERE the
+/// wanted subquery has.
 fn find_policy(items: &[FromItem], name: &str, shape: Shape, outer: Option<WaitPolicy>) -> Result<Option<WaitPolicy>> {
     for compared in 0..=shape.len() {
         let candidates = items.iter().filter(|item| item.name == name && item.shape[..compared] == shape[..compared]);

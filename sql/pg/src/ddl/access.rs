@@ -279,7 +279,8 @@ fn relation_owner(alter: &AlterTableStmt) -> Result<Option<AccessChange>> {
     }
 }
 
-/// Splits out the statements inside CREATE SCHEMA, ordered so that sequences, tables and views precede their users.
+/// Returns the statements nested in CREATE SCHEMA, in the order in which they must run: sequences first, then tables,
+/// then views, then all others.
 fn schema_elements(text: &str) -> Result<Vec<String>> {
     let mut lexer = Lexer::new(text);
     let (mut starts, mut last) = (Vec::new(), lexer.next_token()?);

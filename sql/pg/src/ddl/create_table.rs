@@ -55,7 +55,8 @@ pub enum CommitAction {
     Drop,
 }
 
-/// One LIKE clause. STATISTICS and COMPRESSION are ignored, because no table has them.
+/// A LIKE clause of CREATE TABLE. INCLUDING STATISTICS and INCLUDING COMPRESSION are ignored, because FlareDB's tables
+/// have neither extended statistics nor per-column compression.
 #[derive(Clone, Debug, Default)]
 pub struct LikeClause {
     /// The relation whose columns are copied.

@@ -23,9 +23,9 @@ pub struct Expression {
 pub enum ExpressionForm {
     /// NULL, or a cast of NULL.
     Null,
-    /// The column with this name.
+    /// A plain column reference. Holds the column's name.
     Column(String),
-    /// A single cast of the column with this name.
+    /// A column with exactly one cast, such as `a::bigint`. Holds the column's name.
     ColumnCast(String),
     /// `nextval` of this string constant.
     NextValue(String),

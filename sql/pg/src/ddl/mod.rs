@@ -71,7 +71,7 @@ pub enum Ddl {
     CreateTable(CreateTable),
     /// A CREATE INDEX statement.
     CreateIndex(CreateIndex),
-    /// ALTER of a table, an index or a materialized view; RENAME and SET SCHEMA of a sequence.
+    /// ALTER TABLE, ALTER INDEX or ALTER MATERIALIZED VIEW. Also ALTER SEQUENCE with RENAME or SET SCHEMA.
     AlterTable(AlterTable),
     /// A CREATE SEQUENCE statement.
     CreateSequence(CreateSequence),

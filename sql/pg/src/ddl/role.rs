@@ -131,10 +131,10 @@ pub enum RoleStatement {
         /// The comment; `None` removes it.
         text: Option<String>,
     },
-    /// ALTER SYSTEM SET hba, with the text of the client authentication rules (like `pg_hba.conf`). `None` restores the
-    /// default rules.
+    /// `ALTER SYSTEM SET hba = '…'`, FlareDB's replacement for editing `pg_hba.conf`. Holds the text of the client
+    /// authentication rules, or `None` to restore the default rules.
     LoginRules(Option<String>),
-    /// ALTER SYSTEM SET of a setting other than hba.
+    /// ALTER SYSTEM SET or RESET of any setting except `hba` (the client authentication rules).
     SystemSetting {
         /// The name of the setting, in lower case.
         name: String,

@@ -14,7 +14,8 @@ struct Token {
     depth: usize,
 }
 
-/// A statement's tokens. Methods take and return token indexes; the token count means "not found".
+/// The tokens of a statement. Methods take and return token indexes. A search that finds nothing returns the index one
+/// past the last token.
 pub(super) struct Source<'a> {
     text: &'a str,
     tokens: Vec<Token>,

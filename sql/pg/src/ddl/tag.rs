@@ -41,7 +41,7 @@ const SUPPORTED: &[(O, Tags)] = &[
     (O::OBJECT_MATVIEW, tags!("MATERIALIZED VIEW")),
 ];
 
-/// The kinds of objects whose statements fail with 0A000.
+/// The kinds of objects whose DDL statements FlareDB rejects as unsupported (0A000), with their command tags.
 const UNSUPPORTED: &[(O, Tags)] = &[
     (O::OBJECT_ACCESS_METHOD, tags!("ACCESS METHOD")),
     (O::OBJECT_CAST, tags!("CAST")),
@@ -86,7 +86,8 @@ pub(super) fn of_definition(node: &Node) -> Result<Option<&'static str>> {
     missing.map_or_else(|| Ok(tag(SUPPORTED)), |name| Err(not_yet(name)))
 }
 
-/// Returns the object kind named after ALTER in a RENAME, even if a column or constraint is being renamed.
+/// Returns the kind of object that an `ALTER … RENAME` names after ALTER. For example, for ALTER TABLE … RENAME COLUMN
+/// it is the table, not the column.
 pub(super) fn renamed_kind(rename: &RenameStmt) -> O {
     match rename.renameType {
         O::OBJECT_COLUMN | O::OBJECT_ATTRIBUTE => rename.relationType,

@@ -57,7 +57,7 @@ pub enum DefinitionFunction {
 pub struct ShownIndex {
     /// The CREATE INDEX statement.
     pub definition: ShownExpression,
-    /// The text of each key.
+    /// The SQL text of each column or expression of the index.
     pub columns: Vec<String>,
     /// The keys that are expressions rather than columns.
     pub expressions: Option<ShownExpression>,
@@ -237,8 +237,7 @@ impl AnalyzerCatalog {
         }
     }
 
-    /// Returns a CREATE OPERATOR statement for each operator that belongs to object `id`. The list is empty if all of
-    /// them were dropped.
+    /// Returns a CREATE OPERATOR statement for each operator whose oid is in the range reserved for object `id`.
     pub fn operators_of(&self, id: u32) -> Result<Vec<String>> {
         let (room, facts) =
             (oids::of_object(id), SessionSnapshot { schemas: Vec::new(), ..SessionSnapshot::default() });
@@ -412,8 +411,8 @@ impl AnalyzerCatalog {
         Ok(prepared != *query)
     }
 
-    /// Deparses the query of a view. The query is analysed in `self`, but written with the names that its objects have
-    /// in the catalog `now`.
+    /// Deparses the query of a view, possibly after a rename. Its names are resolved in this catalog, and then written
+    /// as the names that those objects have in the catalog `now`.
     pub(crate) fn query_of_view(
         &self,
         oid: u32,
@@ -488,7 +487,8 @@ impl AnalyzerCatalog {
     }
 }
 
-/// Removes the string body from a function's definition. Such a body is not analysed until the function runs.
+/// Removes the quoted body (`AS '…'`) from a CREATE FUNCTION statement. Names in such a body are not resolved until the
+/// function runs.
 pub fn without_body(text: &str) -> String {
     let (mut lexer, mut before) = (Lexer::new(text), 0);
     while let Some(token) = lexer.next_token().ok().filter(|token| token.kind != 0) {

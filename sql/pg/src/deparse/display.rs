@@ -26,13 +26,13 @@ pub(crate) struct Display<'a> {
     names: &'a AnalyzerCatalog,
     /// The search path.
     schemas: &'a [String],
-    /// The names of the placeholder operators created so far, each spelled `OPERATOR(schema.name)`, in the order of
-    /// their oids.
+    /// The names of the dummy operators created so far, in oid order. Each is literally named `OPERATOR(schema.name)`,
+    /// so that the deparser prints the real operator with its schema.
     operators: Vec<String>,
 }
 
-/// Returns the oid of the placeholder operator with the index `place`. These oids come from a reserved range that no
-/// real object uses.
+/// Returns the oid of the dummy operator `OPERATOR(schema.name)` with the index `place`. These oids come from a
+/// reserved range that no real object uses.
 fn stand_in(place: usize) -> u32 {
     oids::of_object(MAX_OBJECTS - 3).start + place as u32
 }
@@ -43,7 +43,8 @@ impl<'a> Display<'a> {
         Display { names, schemas, operators: Vec::new() }
     }
 
-    /// Returns false if the catalog has nothing that the rupg library would deparse incorrectly.
+    /// Returns true if the catalog has user-defined operators or extension types. Only then do expressions need
+    /// adjusting before the rupg library deparses them.
     pub(crate) fn is_needed(&self) -> bool {
         let catalog = self.names.catalog();
         catalog.operators().next().is_some() || base_type::installed(catalog).next().is_some()
@@ -55,8 +56,8 @@ impl<'a> Display<'a> {
         visit_mut(query, &mut |query| query.exprs_mut().into_iter().for_each(|expr| self.qualify(expr)));
     }
 
-    /// Adjusts a serialized expression, or list of expressions, from the catalog so that the rupg library deparses it
-    /// correctly.
+    /// Prepares an expression for deparsing: restores its `citext` types, and schema-qualifies the operators that are
+    /// not on the search path. `stored` and the result are a serialized expression tree, or a list of them.
     pub(crate) fn stored(&mut self, stored: &str) -> Result<String> {
         if !self.is_needed() {
             return Ok(stored.to_owned());
@@ -72,8 +73,8 @@ impl<'a> Display<'a> {
         }
     }
 
-    /// Returns a catalog for the deparser. It contains the stand-in operators named `OPERATOR(schema.name)`, and its
-    /// stored expressions are rewritten to use them.
+    /// Returns the catalog to deparse with. Its stored expressions call dummy operators named `OPERATOR(schema.name)`
+    /// in place of operators outside the search path, so that those are printed with their schemas.
     pub(crate) fn finish(mut self) -> Result<Cow<'a, AnalyzerCatalog>> {
         if !self.is_needed() {
             return Ok(Cow::Borrowed(self.names));
@@ -109,8 +110,8 @@ impl<'a> Display<'a> {
                 ExprKind::ScalarArrayOp { func, any, args } => {
                     let behind = if *any { " ANY" } else { " ALL" };
                     if let Some(operator) = of_base_type(*func, args).and_then(|own| self.qualified(own, behind)) {
-                        // Wrap the array of ANY or ALL in COALESCE, only to make the deparser put parentheses around
-                        // it. The function `tidied` later removes the word COALESCE from the deparsed text.
+                        // The array in `ANY (…)` or `ALL (…)` needs parentheses, but the deparser would not print them.
+                        // So wrap the array in `COALESCE(…)`; `tidied` later removes the word COALESCE from the text.
                         let (mut args, form) = (std::mem::take(args), FuncForm::Operator(operator));
                         args[1].kind = ExprKind::Coalesce(vec![args[1].clone()]);
                         expr.kind = ExprKind::Func(Func { oid: *func, args, form, variadic: false, retset: false });
@@ -159,8 +160,8 @@ fn with_condition(trigger: Trigger, condition: String) -> NewTrigger {
     }
 }
 
-/// If the left operand has an extension's type, such as `citext`, that redefines the operator, returns the type's
-/// schema and the operator's name.
+/// Extension types such as `citext` have their own versions of some built-in operators. If this call uses one, as
+/// decided by the left operand's type, returns that operator's schema and name.
 fn of_base_type(function: u32, args: &[Expr]) -> Option<(u32, &'static str)> {
     let (base, _) = base_type::below(args.first()?.ty)?;
     Some((builtin::type_by_oid(base)?.namespace, base_type::own_operator(function)?))

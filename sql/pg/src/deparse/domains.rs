@@ -91,8 +91,8 @@ impl AlterDomain {
 }
 
 impl AnalyzerCatalog {
-    /// Adds the base domain's default to a CREATE DOMAIN that has none of its own, because the rupg library does not
-    /// inherit it. Returns `None` if there is nothing to add.
+    /// For a CREATE DOMAIN over another domain, copies that domain's DEFAULT into the statement, because the rupg
+    /// library does not inherit it. Returns `None` if the statement has its own DEFAULT or there is none to copy.
     pub(crate) fn with_base_default(&self, statement: &Node, facts: &SessionSnapshot) -> Option<Node> {
         let Node::CreateDomainStmt(create) = statement else { return None };
         let is_default =

@@ -27,8 +27,8 @@ impl AnalyzerCatalog {
             (ObjectKind::View, Some(oid)) => self.view_statements(oid, &aliased)?,
             (ObjectKind::Trigger, Some(oid)) => aliased.trigger_statements(oid)?,
             (ObjectKind::Function, Some(oid)) if now.catalog().function(oid).is_some_and(|own| own.kind != b'a') => {
-                // Deparsing may fail, because a RETURN or BEGIN ATOMIC body is analysed again, and the names in it may
-                // no longer resolve after the schema change.
+                // Deparsing analyses a RETURN or BEGIN ATOMIC body again, and fails if a name in it no longer resolves
+                // after the schema change. Such a change is reported as unsupported below.
                 aliased.shown(DefinitionFunction::Function, oid, (&[], false)).ok().flatten().map(|text| vec![text])
             }
             (ObjectKind::Operator, _) => Some(now.operators_of(id)?),
@@ -41,7 +41,7 @@ impl AnalyzerCatalog {
         Ok(marked.chain(now.comment_statements(id)).collect())
     }
 
-    /// Returns the COMMENT statements for an object and its parts.
+    /// Returns the COMMENT statements for object `id`, including those on its columns.
     pub(crate) fn comment_statements(&self, id: u32) -> Vec<String> {
         let own = self.comments().filter(|(address, _)| object_of(address.oid) == Some(id));
         own.filter_map(|(address, text)| self.comment_statement(address, text)).collect()

@@ -1,5 +1,5 @@
-//! Preserves the keyword ONLY in `FROM ONLY t`, which the rupg library's deparser omits. The table reference is swapped
-//! for a placeholder name before deparsing, and the placeholder for `ONLY t` in the resulting text.
+//! Preserves the keyword ONLY in `FROM ONLY t`, which the rupg library's deparser omits. Before deparsing, the table is
+//! replaced by a placeholder name. In the resulting text, the placeholder is replaced by `ONLY t`.
 
 use rupg_analyze::{CteRef, Query};
 use rupg_common::Result;
@@ -10,8 +10,10 @@ use crate::{
     runtime::Runtime,
 };
 
-/// The tables that a query reads with ONLY, which are replaced by numbered placeholders during deparsing. Each entry
-/// holds the table's name and, if the query gave it no alias, the unwanted alias that the deparser will add.
+/// The tables that a query reads with ONLY. During deparsing, each is replaced by a numbered placeholder.
+///
+/// Each entry holds the table's name, and the alias to remove afterwards. The deparser adds that alias to the
+/// placeholder if the query gave the table none.
 pub(crate) struct OnlyTables(Vec<(String, Option<String>)>);
 
 /// Returns a placeholder name. It contains a NUL, so that it cannot occur in a statement.
@@ -19,8 +21,9 @@ fn stand_in(number: usize) -> String {
     format!("\0{number}")
 }
 
-/// Replaces each `ONLY table` in a query with a placeholder that survives deparsing, and returns the replaced tables.
-/// If there are any, the expanded subqueries of views are also removed, because the deparser does not need them.
+/// Replaces each `ONLY table` in a query with a placeholder name, because the deparser would omit the keyword ONLY.
+/// Returns the replaced tables. The query is afterwards good only for deparsing, as its views may have lost their
+/// expanded subqueries.
 pub(crate) fn mark(query: &mut Query, runtime: &Runtime<'_>) -> Result<OnlyTables> {
     let mut marked = Vec::new();
     let mut copy = query.clone();

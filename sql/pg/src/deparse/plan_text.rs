@@ -22,7 +22,8 @@ pub struct ExprPrinter<'a> {
     pub reference: &'a dyn Fn(&Expr) -> String,
 }
 
-/// Returns the name of the function with this oid. A replacement function has the name of its original.
+/// Returns the name of the function with this oid. FlareDB's own version of a built-in function is shown under the
+/// built-in's name.
 pub fn function_name(oid: u32) -> &'static str {
     builtin::proc_by_oid(overrides::original(oid)).or_else(|| builtin::proc_by_oid(oid)).map_or("?", |row| row.name)
 }

@@ -108,8 +108,8 @@ impl RuleDeparser<'_> {
             all => format!("({};\n)", all.join(";\n")),
         };
         let text = format!("{}{actions};", head.strip_suffix("NOTHING;").ok_or_else(unsupported)?);
-        // Subscripts and ON CONFLICT keys are copied from the stored text, and may still contain `pg_object_<id>`
-        // qualifiers.
+        // Subscripts and ON CONFLICT keys were copied from the stored text without deparsing. If they contain an
+        // internal `pg_object_<id>` qualifier, fail instead of showing it to the user.
         if aliases::ids(&text).is_empty() {
             self.names.with_aggregates(&text, &self.facts.schemas)
         } else {
@@ -117,8 +117,9 @@ impl RuleDeparser<'_> {
         }
     }
 
-    /// Deparses the CREATE RULE statement `text` as if it were this rule's definition. Callers pass a statement that
-    /// holds only one part of the real rule, so that the rupg library deparses one part at a time.
+    /// Deparses `text`, a CREATE RULE statement that holds just one part of this rule, such as one query. It
+    /// temporarily replaces the real rule in a copy of the catalog, so that the rupg library can deparse that part
+    /// alone.
     fn variant(&self, text: String) -> Result<String> {
         let Rule { oid, name, relation, event, instead, qualified, path, .. } = self.rule.clone();
         let mut names = self.names.clone();
@@ -137,7 +138,7 @@ impl RuleDeparser<'_> {
         names.shown_with(DefinitionFunction::Rule, (oid, self.pretty), self.facts)?.ok_or_else(unsupported)
     }
 
-    /// Deparses a query that may read OLD and NEW. The result begins with a blank.
+    /// Deparses a query of the rule, which may read OLD and NEW. The result begins with a space.
     fn query(&self, query: &str) -> Result<String> {
         let shown = self.variant(format!("CREATE RULE r AS ON UPDATE TO t DO {query}"))?;
         let tokens = Tokens::new(&shown);

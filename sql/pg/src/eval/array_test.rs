@@ -29,8 +29,8 @@ const LINEAR_SEARCH_LIMIT: u32 = 8;
 struct ArrayTest {
     operator: Function,
     is_any: bool,
-    /// True if the test is `= ANY` or `<> ALL` with an equality that [`compare`] implements. The array can then be
-    /// sorted and binary-searched.
+    /// True if the test is `= ANY` or `<> ALL` on a type that [`compare`] can order. The array can then be sorted and
+    /// binary-searched.
     is_membership: bool,
 }
 

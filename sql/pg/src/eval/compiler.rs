@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{Runtime, functions::overrides, parse::parsed::not_yet, tree::Volatility};
 
-/// Compiles expressions into trees of closures. It is cheap to copy, so that a subexpression can use other options.
+/// Compiles expressions into trees of closures.
 #[derive(Clone, Copy)]
 pub(super) struct Compiler<'a> {
     pub runtime: &'a Runtime<'a>,
@@ -157,9 +157,10 @@ fn is_cheap(expr: &Expr) -> bool {
     matches!(expr.ty, oid::INT2 | oid::INT4 | oid::INT8) && expr.children().into_iter().all(is_cheap)
 }
 
-/// Returns how an expression's value can change during one execution of a statement. `Immutable` means not at all,
-/// `Stable` only if a setting changes, and `Volatile` from row to row. User-defined functions count as `Volatile`,
-/// because skipping a call could be noticed.
+/// Returns how an expression's value can change while one statement runs: not at all (`Immutable`), only if a setting
+/// changes (`Stable`), or from row to row (`Volatile`).
+///
+/// User-defined functions count as `Volatile`, so that a cached result never replaces a call to one.
 fn variability(expr: &Expr, depth: usize) -> Volatility {
     /// The maximum depth to examine. The compiler calls `variability` at each level of an expression, so without a
     /// limit the total cost would be quadratic.

@@ -11,8 +11,8 @@ use rupg_types::{Value, oid};
 
 use super::key_encoding::KeyEncoding;
 
-/// Returns true if the function compares rows or arrays that may contain `jsonb` values or nested rows. Its arguments
-/// must then go through `substitute` first.
+/// Returns true if the function compares rows or arrays that may contain `jsonb` values or nested rows. The rupg
+/// library compares those incorrectly, so the arguments must first be converted with `substitute`.
 pub(super) fn needs_substitutes(function: &ProcRow, types: &[u32]) -> bool {
     let compares = match function.src.split_once('_') {
         Some(("record" | "array", operation)) => {
@@ -29,7 +29,7 @@ fn has_such_parts(type_oid: u32) -> bool {
 }
 
 /// Replaces the `jsonb` values nested in `value` with `bytea` sort keys, which the rupg library can compare. Returns
-/// the type to declare for the changed value in an enclosing row: `bytea` for `jsonb`, `record` for a row type.
+/// the value's type after the change: `bytea` for `jsonb`, `record` for any row type, and otherwise `type_oid`.
 pub(super) fn substitute(type_oid: u32, value: &mut Value) -> Result<u32> {
     let of = base_type(type_oid);
     match value {

@@ -41,8 +41,8 @@ impl Decimal {
         };
         let Some((last, leading)) = digits.split_last() else { return Some(Decimal { units: 0, scale }) };
         let leading = leading.iter().fold(0, |sum, digit| sum * 10_000 + i128::from(*digit));
-        // Each base-10,000 digit holds four decimal places, so the last one may end in up to three zeros beyond the
-        // scale.
+        // A `numeric` is stored in groups of four decimal digits. The last group may extend up to three digits past the
+        // scale; those digits are zeros, and are dropped here.
         let units = match 4 * (i32::from(number.weight()) + 1 - digits.len() as i32) + i32::from(scale) {
             -3 => leading * 10 + i128::from(last / 1_000),
             -2 => leading * 100 + i128::from(last / 100),
@@ -68,8 +68,8 @@ impl Decimal {
         Some(Decimal { units: self.units.checked_mul(other.units)?, scale })
     }
 
-    /// Converts to the nearest `f64` by dividing `units` by 10^`scale`. The quotient is correctly rounded if both
-    /// numbers are exact as floats, and `None` is returned if they may not be (Clinger, PLDI 1990).
+    /// Converts to the nearest `f64` by dividing `units` by 10^`scale`. That division rounds correctly only if both
+    /// numbers are exact as `f64` (Clinger, PLDI 1990), so this returns `None` if either is too large.
     pub fn to_f64(self) -> Option<f64> {
         let is_exact = self.units.unsigned_abs() < 1 << f64::MANTISSA_DIGITS && self.scale <= 18;
         is_exact.then(|| self.units as i64 as f64 / POWERS_OF_TEN[usize::from(self.scale)] as i64 as f64)

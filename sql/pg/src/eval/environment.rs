@@ -44,8 +44,8 @@ pub trait Environment {
     fn runtime(&self) -> &Runtime<'_>;
     /// The value of a subquery for the current row.
     fn subplan(&mut self, id: SubplanId) -> Result<Value>;
-    /// Returns the cache for row-independent subexpressions, which must not outlive the statement and its parameters.
-    /// Without one, everything is recomputed for each row.
+    /// Returns the cache for subexpressions that have the same value for all rows, or `None` to recompute them for each
+    /// row. The cache is valid only for one statement with one set of parameter values.
     fn memo(&mut self) -> Option<&mut Memo> {
         None
     }

@@ -85,7 +85,8 @@ pub(crate) fn is_comparable(type_oid: u32) -> bool {
         || matches!(type_oid, DATE | TIME | TIMESTAMP | TIMESTAMPTZ)
 }
 
-/// Compares two values of types that are [`is_comparable`]. `None` for NULL, and for a date compared with a timestamp.
+/// Compares two values whose types pass [`is_comparable`]. Returns `None` if either is NULL, or for a date compared
+/// with a timestamp.
 #[inline]
 pub(crate) fn compare(left: &Value, right: &Value) -> Option<Ordering> {
     Some(match (left, right) {
@@ -137,8 +138,8 @@ fn integer(number: i64, type_oid: u32) -> Option<Value> {
     }
 }
 
-/// Accepts only a normal float result: zero may be an underflow and infinity an overflow, which the rupg library's
-/// general implementation must report.
+/// Returns the result of a float operation, or `None` if it is zero, subnormal, infinite or NaN. The rupg library's
+/// general implementation then takes over, and reports any underflow or overflow.
 fn normal(number: f64) -> Option<Value> {
     number.is_normal().then_some(Value::Float8(number))
 }

@@ -28,8 +28,8 @@ pub(crate) const LARGE_VALUE_BYTES: usize = 1 << 20;
 /// The implementation of a function.
 enum Body {
     Kernel(Kernel),
-    /// A built-in comparison of rows or arrays. [`container::substitute`] first replaces the `jsonb` values nested in
-    /// its arguments with sort keys.
+    /// A built-in comparison of rows or arrays that may contain `jsonb`. The rupg library cannot compare nested `jsonb`
+    /// values, so [`container::substitute`] first replaces them with sort keys.
     Comparison(Kernel),
     SetKernel(SetKernel),
     /// The oid of a function that needs the session: a user-defined function, an extension's function, or one of
@@ -49,7 +49,8 @@ pub(crate) struct Function {
     pub fast_path: Option<FastPath>,
     types: Vec<u32>,
     is_variadic: bool,
-    /// The result may contain the text of a `pg_lsn`; see [`lsn_output::applies`].
+    /// True if the function may print a `pg_lsn` argument, which must then get PostgreSQL 15's format; see
+    /// [`lsn_output::applies`].
     may_show_lsn: bool,
     body: Body,
     /// A template row with the types and names of the function's OUT parameters, if it has several.
@@ -228,8 +229,8 @@ impl Function {
         Ok(rows.map_err(|error| self.reword(error))?.into_iter().map(value).collect())
     }
 
-    /// Starts a user-defined set-returning function that can produce its values on demand. Returns `None` without
-    /// calling for any other function.
+    /// Starts a user-defined set-returning function, and returns a stream that computes its values on demand. Returns
+    /// `None` if the function cannot be streamed; it has then not been called.
     pub fn stream(
         &self,
         arguments: &[Value],
@@ -271,8 +272,8 @@ impl Function {
 /// otherwise. This stops a loop that keeps doubling a value before it exhausts memory.
 #[inline]
 fn reserve_copies(value: &Value, runtime: &Runtime<'_>) -> Result<()> {
-    /// The number of copies of a value that may be in memory at once: `x || x` copies both operands and builds a result
-    /// of twice the size.
+    /// How many times a value's size to allow for. For example, `x || x` copies `x` twice and builds a result of twice
+    /// its size.
     const COPIES: usize = 4;
     let bytes = match value {
         Value::Text(_) | Value::Bytea(_) | Value::Array(_) => super::value_bytes(value),

@@ -1,7 +1,7 @@
-//! Run-time detection of row fields that cannot be compared: their type has no order, such as `json`, or two rows have
-//! different types for them.
+//! Detects at run time that two anonymous rows (`record`) cannot be compared. Either a field's type has no ordering,
+//! such as `json`, or the rows have different types in the same field.
 //!
-//! The analyser cannot detect these, because it does not know the fields of an anonymous row.
+//! The analyser cannot detect this, because it does not know the fields of an anonymous row.
 
 use rupg_analyze::types::element;
 use rupg_common::{Error, Result, SqlState};
@@ -28,8 +28,8 @@ const UNORDERED_TYPES: [u32; 14] = [
     oid::REFCURSOR,
 ];
 
-/// Finds the first field of a row whose type has no ordering, such as `json`. Returns that type's oid, and a row with
-/// the fields up to that one, which is set to NULL.
+/// Finds the first field of a row whose type has no ordering, such as `json`. Returns that type's oid, and the row cut
+/// off after that field, with the field itself set to NULL.
 pub fn incomparable_field(value: &Value) -> Option<(u32, Value)> {
     let Value::Record(row) = value else { return None };
     row.types.iter().zip(&row.values).enumerate().find_map(|(at, (of, field))| {
@@ -60,17 +60,17 @@ pub(super) fn is_anonymous(type_oid: u32) -> bool {
     matches!(type_oid, oid::RECORD | oid::RECORD_ARRAY)
 }
 
-/// Remembers the field types of the first anonymous row (`record`) seen in each sort or grouping key. A later row with
-/// other field types cannot be compared with it.
+/// The field types of the first anonymous row (`record`) seen for each ORDER BY or GROUP BY key. A later value of that
+/// key with other field types cannot be compared with the first.
 #[derive(Default)]
 pub struct RowShapes(Vec<(u64, Vec<u32>)>);
 
 impl RowShapes {
-    /// Returns true if each anonymous row (`record`) in `value` has the same field types as the first row seen in the
-    /// same sort or grouping key. `place` is a number that identifies that key.
+    /// Checks one value of an ORDER BY or GROUP BY key. Returns true if its anonymous rows (`record`) have the same
+    /// field types as in the first value of that key. `place` is a unique number for the key.
     pub fn agrees(&mut self, place: u64, value: &Value) -> bool {
-        /// The multiplier for deriving a unique number for a nested row from its parent's `place` and its field number.
-        /// It exceeds the maximum number of fields in a row.
+        /// A nested row is identified by the number `(place + 1) * PLACES + field number`. This constant exceeds the
+        /// maximum number of fields in a row, so those numbers are distinct.
         const PLACES: u64 = 2048;
         match value {
             Value::Array(array) => array.values.iter().flatten().all(|element| self.agrees(place, element)),
@@ -90,15 +90,15 @@ impl RowShapes {
     }
 }
 
-/// A field of an anonymous row, or the end of such a row.
+/// The type and position of one field in the byte encoding of an anonymous row. An extra entry marks the row's end.
 #[derive(Clone, Copy, Debug)]
 pub struct RowField {
-    /// The byte offset at which this field starts in the row's encoding. Comparing two rows reaches this field only if
-    /// their encodings are equal up to that offset.
+    /// The byte offset at which this field starts in the row's encoding. Two rows need to be compared on this field
+    /// only if their encodings are equal up to this offset.
     pub offset: usize,
     /// The field's 1-based number in its row.
     pub column: usize,
-    /// The field's type, or 0 for the end of the row.
+    /// The oid of the field's type, or 0 in the entry that marks the row's end.
     pub type_oid: u32,
 }
 

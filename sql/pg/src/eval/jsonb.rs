@@ -35,8 +35,8 @@ fn write_value(of: u32, value: &Value, session: &dyn Session, out: &mut String) 
             }
             out.push('}');
         }
-        // Converting these values to JSON may give text that is not in `jsonb`'s normalised form, so normalise it with
-        // `jsonb_in`.
+        // For strings, floats, arrays and rows, the JSON text may not be in `jsonb`'s normalised form. So normalise it
+        // with `jsonb_in`.
         (_, Value::Text(_) | Value::Float4(_) | Value::Float8(_) | Value::Array(_) | Value::Record(_)) => {
             let mut json = String::new();
             rupg_func::json_value(of, value, false, session, &mut json)?;
@@ -47,8 +47,8 @@ fn write_value(of: u32, value: &Value, session: &dyn Session, out: &mut String) 
     Ok(())
 }
 
-/// Returns the positions and names of a row's fields in `jsonb` key order: shorter names first, keeping the last
-/// duplicate.
+/// Returns the position and name of each field of a row, sorted like `jsonb` keys: by length, then by bytes. If several
+/// fields have the same name, only the last is returned.
 fn sorted_keys<'a>(of: u32, row: &'a Record, session: &'a dyn Session) -> Option<Vec<(usize, &'a str)>> {
     let mut keys: Vec<_> = match &row.names {
         Some(names) => names.iter().map(String::as_str).enumerate().collect(),

@@ -65,19 +65,19 @@ pub fn has_binary_order(type_oid: u32) -> bool {
     )
 }
 
-/// Returns the order-preserving prefix of a stored key. Such a key consists of this prefix, followed by the value's
-/// binary format `binary`.
+/// Returns the bytes that make a stored key sort in SQL order. The stored key is this prefix followed by `binary`, the
+/// value's binary format.
 ///
-/// The prefix is empty if the binary format already sorts correctly ([`has_binary_order`]). It is also empty for
-/// invalid bytes, and for a value that contains an enum or another type whose order may change.
+/// The prefix is empty if the binary format already sorts correctly ([`has_binary_order`]). It is also empty if
+/// `binary` is invalid, or if the value contains a type whose order may change, such as an enum.
 pub fn key_prefix(type_oid: u32, binary: &[u8]) -> Vec<u8> {
     thread_local!(static FACTS: SessionSnapshot = SessionSnapshot::default());
     use_learned_for(type_oid);
     if !KeyEncoding::of(type_oid).is_stable() || has_binary_order(type_oid) {
         return Vec::new();
     }
-    // Decode a domain as its base type, and `cidr` as `inet`. The bytes may be a scan bound, which need not fit the
-    // domain's modifier or be a valid network.
+    // The bytes may be the bound of an index scan rather than a stored value, so they need not be valid for a domain or
+    // for `cidr`. Decode them as the domain's base type or as `inet`, which accept more values.
     let of = match rupg_func::base_type(type_oid) {
         oid::CIDR => oid::INET,
         base => base,
@@ -99,8 +99,8 @@ fn has_stable_fields(value: &Value) -> bool {
     }
 }
 
-/// Returns true if stored keys that begin with a [`key_prefix`] sort in SQL order for all values of this type. That is
-/// false for `tsquery`, for example, because equal values may have different keys.
+/// Returns true if stored keys of this type, each a [`key_prefix`] followed by the binary format, always sort in SQL
+/// order. This is false for `tsquery`, for example, because equal values may have different keys.
 pub fn has_prefix_order(type_oid: u32, runtime: &Runtime<'_>) -> bool {
     let of = rupg_func::base_type(type_oid);
     let is_usable = KeyEncoding::of(type_oid).is_stable() && of != oid::TSQUERY;
@@ -120,8 +120,8 @@ pub fn enum_labels(type_oid: u32) -> Option<&'static [(u32, String)]> {
 }
 
 impl KeyEncoding {
-    /// Returns true if sort keys in this encoding may be stored on disk. Those of enums may not, because adding a label
-    /// shifts the later ones. Neither may those of an extension's type, whose encoding may change.
+    /// Returns true if sort keys in this encoding may be stored on disk. This is false for enums, because adding a
+    /// label renumbers the later labels. It is also false for extension types, whose encoding may change.
     fn is_stable(self) -> bool {
         !matches!(self, KeyEncoding::Enum | KeyEncoding::Extension(_))
     }

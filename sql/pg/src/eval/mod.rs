@@ -133,8 +133,8 @@ impl Scalar {
         self.0.expr()
     }
 
-    /// Evaluates the expression for the current row. Returns any error of its functions, or 0A000 for an unimplemented
-    /// one.
+    /// Evaluates the expression for the current row. Fails if a function in it fails, or with 0A000 if a function is
+    /// not implemented.
     #[inline]
     pub fn eval(&self, environment: &mut dyn Environment) -> Result<Value> {
         self.node(environment)?.value(&mut Scope::new(environment))

@@ -26,7 +26,7 @@ impl<'a> Scope<'a> {
         self.environment.runtime()
     }
 
-    /// Runs `body` with a value for [`Node::Placeholder`].
+    /// Runs `body` while [`Node::Placeholder`] evaluates to `value`, such as the operand of a CASE.
     pub fn with_placeholder<T>(&mut self, value: Value, body: impl FnOnce(&mut Self) -> T) -> T {
         let outer = self.placeholder.replace(value);
         let result = body(self);
@@ -99,8 +99,10 @@ impl Node {
         }
     }
 
-    /// The second step of a copy-free evaluation, after `compute`: borrows the value, from `computed` or from where it
-    /// is stored. Other operands may be computed between the two steps.
+    /// Borrows the node's value without copying it. `computed` must be the result of calling `compute` on this node.
+    ///
+    /// The two steps are separate so that an operator can first compute all its operands, and then borrow them
+    /// together.
     #[inline]
     pub fn read<'a>(&'a self, computed: &'a Option<Value>, scope: &'a Scope<'_>) -> Result<&'a Value> {
         let value = match self {

@@ -104,7 +104,8 @@ fn translate_class_escape<'t>(text: &'t [u8], written: &mut String) -> Option<&'
     Some(rest)
 }
 
-/// Translates a literal character, escaped or not, at the start of `text`, and returns the rest.
+/// Translates the literal character at the start of the pattern `text` to the syntax of the crate `regex`, and appends
+/// it to `written`. Returns the rest of the pattern.
 fn translate_letter<'t>(text: &'t [u8], written: &mut String) -> Option<&'t [u8]> {
     let (letter, rest) = match text {
         [b'\\', letter, rest @ ..] if letter.is_ascii_punctuation() => (letter, rest),

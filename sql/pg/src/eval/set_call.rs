@@ -19,8 +19,8 @@ use crate::{
 /// The batch size of `generate_series` over timestamps or numerics: the number of values that one call into the rupg
 /// library computes.
 const SERIES_BATCH: usize = 64;
-/// The number of rows that a user-defined function in FROM computes at a time. Batching spreads the cost of applying
-/// the function's SET clauses and of preparing its result casts.
+/// The number of rows that a user-defined function in FROM computes at a time. The function's SET clauses and result
+/// casts are set up once per batch rather than once per row.
 const FUNCTION_BATCH: usize = 256;
 /// The oids of `string_to_table`, without and with the null-string argument.
 const STRING_TO_TABLE: [u32; 2] = [6160, 6161];
@@ -131,7 +131,7 @@ enum Source {
         is_int4: bool,
     },
     /// A `generate_series` that is computed in batches. `batch` holds the values that are computed but not yet
-    /// returned, and `arguments` are those of the call that generates the remaining values.
+    /// returned. `arguments` holds the arguments for generating the rest of the series.
     Series {
         kernel: SetKernel,
         arguments: Option<Vec<Value>>,

@@ -27,7 +27,7 @@ pub struct SortOrder {
     precedes: Option<(u32, u32)>,
 }
 
-/// Compares two values of a type that are not NULL, in the type's default order.
+/// Compares two non-NULL values in the default sort order of their type.
 pub(crate) fn default_order(type_oid: u32, left: &Value, right: &Value) -> Result<Ordering> {
     match fast_path::compare(left, right).filter(|_| fast_path::is_comparable(type_oid)) {
         Some(order) => Ok(order),
@@ -81,7 +81,8 @@ impl SortOrder {
         }
     }
 
-    /// Returns true if the output of [`SortOrder::encode`] reflects the order, and not only equality.
+    /// Returns true if the bytes from [`SortOrder::encode`] can be used for sorting. If false, as for ORDER BY … USING
+    /// with a non-default order, they can be used only to test equality.
     pub fn is_encodable(&self) -> bool {
         self.precedes.is_none()
     }

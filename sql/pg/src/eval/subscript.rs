@@ -80,8 +80,8 @@ impl Bounds<i32> {
     }
 }
 
-/// Converts a subscriptable fixed-length value, such as a `name` or a `point`, to an array. A geometric value is stored
-/// as big-endian doubles. One of 32 bytes (`lseg` or `box`) becomes an array of two points.
+/// Converts a subscriptable fixed-length value to an array. A `name` becomes an array of `"char"`, a `point` or `line`
+/// an array of doubles, and an `lseg` or `box` an array of two points.
 fn unpack(value: &Value) -> Array<Value> {
     let elements: Vec<Value> = match value {
         Value::Text(name) => {
@@ -106,7 +106,7 @@ fn element(array: &Array<Value>, subscripts: &[Option<i32>]) -> Option<Value> {
     array.values.get(offset).filter(|_| subscripts.len() == array.dims.len())?.clone()
 }
 
-/// Returns the part of an array within the bounds, with lower bounds of 1.
+/// Returns the array slice `array[lower:upper]`. In the result, every dimension starts at subscript 1.
 fn slice(array: &Array<Value>, lower: &[Option<i32>], upper: &[Option<i32>]) -> Array<Value> {
     if upper.len() > array.dims.len() {
         return Array::empty();

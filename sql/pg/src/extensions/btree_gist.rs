@@ -1,5 +1,5 @@
-//! `btree_gist`: the distance operator `<->` for scalar types, and GiST operator classes, whose indexes exist only in
-//! the catalog.
+//! The extension `btree_gist`: the distance operator `<->` and GiST operator classes for scalar types. Indexes that use
+//! these classes are recorded in the catalog, but store no entries.
 
 use rupg_common::Result;
 use rupg_func::Call;

@@ -158,7 +158,7 @@ impl Reader<'_> {
         self.rest.next_if_eq(&wanted).map(drop).ok_or_else(|| self.unexpected())
     }
 
-    /// Reads a quoted string, or at least one character up to whitespace or `end`.
+    /// Reads a key or a value. It is either double-quoted, or ends before whitespace or the character `end`.
     fn word(&mut self, end: char) -> Result<String> {
         let (is_quoted, mut word) = (self.rest.next_if_eq(&'"').is_some(), String::new());
         loop {
@@ -231,7 +231,7 @@ fn texts(arguments: &[Value], at: usize) -> impl Iterator<Item = Option<&str>> {
     array_at(arguments, at).into_iter().flat_map(|array| &array.values).map(|value| value.as_ref()?.as_str())
 }
 
-/// For each key of the second argument, whether the first argument has that key.
+/// Takes an hstore and an array of keys as `arguments`, and returns for each key whether the hstore contains it.
 fn presence(arguments: &[Value]) -> Result<Vec<bool>> {
     let pairs = pairs(arguments, 0)?;
     Ok(texts(arguments, 1).flatten().map(|key| pairs.get(key).is_some()).collect())

@@ -49,9 +49,9 @@ pub type Distance = fn(&[u8], &[u8]) -> Result<f64>;
 pub struct IndexMethod {
     /// The access method's name, as in CREATE INDEX … USING.
     pub name: &'static str,
-    /// Names of the method's operator classes.
+    /// The names of the index access method's operator classes.
     pub classes: &'static [&'static str],
-    /// Whether the method has a default operator class, so that an index need not name one.
+    /// True if the access method has a default operator class, so that CREATE INDEX need not name one.
     pub has_default: bool,
 }
 
@@ -225,11 +225,11 @@ impl Statement {
     }
 }
 
-/// A statement of an extension script that creates a C function or a base type, neither of which the rupg library
-/// supports. rupg creates an `internal` function or a domain instead, and [`LinkedMember::mend`] then corrects the
-/// catalog entry.
+/// A statement in an extension's script that creates a C function or a base type. The rupg library supports neither, so
+/// the statement is rewritten to create an `internal` function or a domain. After it has run, [`LinkedMember::mend`]
+/// corrects the catalog entry.
 pub(crate) struct LinkedMember {
-    /// The rewritten statement that the rupg library executes.
+    /// The CREATE FUNCTION … LANGUAGE internal or CREATE DOMAIN that the rupg library runs in place of the original.
     pub node: Node,
     member: Member,
 }
@@ -239,8 +239,8 @@ enum Member {
     Type(&'static BaseType),
 }
 
-/// The temporary `prosrc` of an extension's function, until [`LinkedMember::mend`] sets the real one. It names a
-/// built-in function that no user would choose, so that the new function can be found by it.
+/// The placeholder `prosrc` with which an extension's C function is first created. [`LinkedMember::mend`] finds the new
+/// function by this value, and sets the real one. No user would define a function as `shell_in`.
 const STAND_IN: &str = "shell_in";
 
 /// Recognises `CREATE FUNCTION … LANGUAGE c AS '$libdir/NAME' [, 'function']` and CREATE TYPE of a known extension.
@@ -282,7 +282,8 @@ fn named_library(library: &str) -> Option<&'static Extension> {
 }
 
 impl LinkedMember {
-    /// Turns the function that was just created into a C function, or the domain into a base type.
+    /// Corrects the catalog after the rewritten statement has run: turns the new `internal` function into a C function,
+    /// or the new domain into the extension's base type.
     pub fn mend(self, catalog: &mut Catalog) -> Result<()> {
         let (library, symbol) = match self.member {
             Member::Function { library, symbol } => (library, symbol),
@@ -290,8 +291,8 @@ impl LinkedMember {
         };
         let made = catalog.functions().find(|function| function.src == STAND_IN).cloned();
         let made = made.ok_or_else(|| Error::internal(format!("the function {symbol} was not made")))?;
-        // If the function's first argument is a `regdictionary`, as for `unaccent`, also create a text search
-        // dictionary with the function's name.
+        // A function that takes a `regdictionary` first, such as `unaccent`, needs a dictionary to name. So also create
+        // a text search dictionary with the function's name.
         if made.argtypes.first() == Some(&oid::REGDICTIONARY) {
             let (name, namespace, owner) = (made.name, made.namespace, made.owner);
             catalog.create_ts_dictionary(TsDictionary {

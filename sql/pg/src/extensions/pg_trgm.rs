@@ -153,11 +153,11 @@ struct Extent<'a> {
     strict: bool,
     /// The position of the window's first trigram. `None` while the window is still empty.
     begin: Option<usize>,
-    /// For each distinct trigram, the position of its last occurrence in the window, if any. The index into this vector
-    /// is the position of the trigram's first occurrence in the text.
+    /// For each distinct trigram, the position of its last occurrence in the sliding window, or `None` if it is not in
+    /// the window. Indexed by the trigram's number from `same`.
     inside: Vec<Option<usize>>,
-    /// For each trigram of the text, the position of its first occurrence in the text. Equal trigrams thus share one
-    /// index into `inside`.
+    /// Maps each position in the text to a number that identifies the trigram there, namely the position of that
+    /// trigram's first occurrence.
     same: Vec<usize>,
     /// The number of distinct trigrams in the window, and how many of them also occur in the searched word.
     counts: (usize, usize),

@@ -1,4 +1,5 @@
-//! `unaccent`: removes accents from letters. The dictionary `unaccent` can be named, but text search does not use it.
+//! The extension `unaccent`, which removes accents from letters. Its dictionary can be passed to the function
+//! `unaccent`, but full-text search does not use it.
 
 use rupg_common::Result;
 use rupg_func::Call;
@@ -39,7 +40,8 @@ fn unaccent(text: &str) -> Value {
     Value::Text(out)
 }
 
-/// Returns whether PostgreSQL maps the character to its Unicode decomposition without combining marks.
+/// Returns true if PostgreSQL's `unaccent` replaces this character with its Unicode decomposition minus the combining
+/// marks, as it replaces `é` with `e`.
 fn is_decomposed(letter: char) -> bool {
     matches!(
         u32::from(letter),
@@ -79,7 +81,7 @@ fn spelling(letter: char) -> Option<&'static str> {
     })
 }
 
-/// Returns whether PostgreSQL maps the character as the crate `deunicode` does.
+/// Returns true if PostgreSQL's `unaccent` replaces this character with the same ASCII text as the crate `deunicode`.
 fn is_transliterated(letter: char) -> bool {
     matches!(
         u32::from(letter),

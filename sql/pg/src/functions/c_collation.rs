@@ -2,8 +2,10 @@
 //! rupg library's analysed tree does not record collations.
 //!
 //! So a COLLATE clause is recorded as flag bits (a "mark") in the upper bits of its operand's source location. The
-//! collation of each expression is then derived bottom-up (manual, 24.2.2). A function that runs under "C" receives
-//! that collation as an extra last argument. In an SQL function, it then applies to the function's parameters.
+//! collation of each expression is then derived bottom-up (manual, 24.2.2).
+//!
+//! A function that is called under "C" receives the collation as an extra last argument. An SQL function applies that
+//! collation to its parameters.
 
 use rupg_analyze::{Expr, ExprKind, Func, FuncForm, Query, Relation, types};
 use rupg_common::Error;
@@ -25,12 +27,13 @@ use crate::{
 /// `pg_collation.oid` of "C" and "POSIX".
 const C: u32 = 950;
 const POSIX: u32 = 951;
-/// Flag bits in a node's source location: the expression has COLLATE "C", or COLLATE with another collation.
+/// COLLATE clauses are recorded as flag bits in the operand's source location. This bit means COLLATE "C", and the next
+/// constant means any other collation.
 const EXPLICIT_C: usize = 1 << 30;
 const EXPLICIT_DEFAULT: usize = 1 << 29;
 pub(crate) const MARKS: usize = EXPLICIT_C | EXPLICIT_DEFAULT;
-/// The pattern of flag bits in a parameter's source location which means that the parameter has the collation "C"
-/// implicitly, without a COLLATE clause. It is both COLLATE bits at once.
+/// Both COLLATE flag bits together. In a parameter's source location, they mean that the parameter has the collation
+/// "C" implicitly, without a COLLATE clause.
 const IMPLICIT_C: usize = MARKS;
 
 /// The collation of an expression, ordered by precedence: a call takes the greatest among its inputs.
@@ -52,8 +55,8 @@ impl Collation {
     }
 }
 
-/// Returns the source location field that will survive analysis for the operand of a COLLATE clause, so that the
-/// collation can be recorded in it.
+/// Returns the source location field in which to record a COLLATE clause on `operand`. It must belong to a node that
+/// still exists in the analysed tree.
 fn location(operand: &mut Node) -> Option<&mut i32> {
     Some(match operand {
         Node::A_Const(it) => &mut it.location,
@@ -66,8 +69,8 @@ fn location(operand: &mut Node) -> Option<&mut i32> {
         Node::CoalesceExpr(it) => &mut it.location,
         Node::MinMaxExpr(it) => &mut it.location,
         Node::SubLink(it) => &mut it.location,
-        // A cast, subscript or COLLATE may produce no node of its own in the analysed tree, so use its argument's
-        // location.
+        // A cast, subscript or COLLATE may leave no node in the analysed tree. So use the location of the expression
+        // that it is applied to.
         Node::TypeCast(it) => location(it.arg.as_mut()?)?,
         Node::A_Indirection(it) => location(it.arg.as_mut()?)?,
         Node::CollateClause(it) => location(it.arg.as_mut()?)?,
@@ -90,8 +93,8 @@ pub(crate) fn mark(statement: &mut Node) -> Vec<usize> {
     marked
 }
 
-/// Records the COLLATE clauses in a DDL statement's defaults, generated columns, domain checks and trigger conditions,
-/// as flag bits in their source locations (see `mark`).
+/// Records the COLLATE clauses in a DDL statement's defaults, generated columns, domain checks and trigger conditions.
+/// The analyser drops collations, so each is stored as flag bits in its operand's source location (see `mark`).
 pub(crate) fn mark_definition(definition: &mut Node) {
     let parts = match definition {
         Node::CreateStmt(table) => &mut table.tableElts[..],
@@ -110,8 +113,8 @@ pub(crate) fn mark_definition(definition: &mut Node) {
     parts.iter_mut().flatten().for_each(mark_definition);
 }
 
-/// Returns the flagged source locations that record the COLLATE clauses of a rule's text. The rupg library parses rules
-/// internally, so their trees cannot be flagged before analysis.
+/// Returns one number for each COLLATE clause in a CREATE RULE: the operand's source location, with the collation in
+/// the upper bits. The rupg library parses rules itself, so these bits can be set in the tree only after analysis.
 pub(crate) fn marks_of_rule(text: &str) -> Vec<usize> {
     match parse(text).ok().and_then(|mut all| all.pop()).map(|parsed| parsed.node) {
         Some(Node::RuleStmt(rule)) => mark(&mut Node::List([rule.actions, vec![rule.whereClause]].concat())),
@@ -119,8 +122,8 @@ pub(crate) fn marks_of_rule(text: &str) -> Vec<usize> {
     }
 }
 
-/// Records COLLATE clauses in a query that is already analysed, by setting flag bits in the source locations of their
-/// operands. `marks` holds those locations with the flag bits already set.
+/// Records COLLATE clauses in an already analysed query. Each of `marks` is the source location of a clause's operand,
+/// with the collation in the upper bits. It replaces the plain location of the matching node.
 pub(crate) fn restore(query: &mut Query, marks: &[usize]) {
     if !marks.is_empty() {
         each_own_expr(query, &mut |expr| {
@@ -137,8 +140,8 @@ pub(crate) fn mark_input(expr: &mut Expr) {
     }
 }
 
-/// For a call of a user-defined function, returns the argument types without the collation argument that [`put_in`]
-/// added, and whether the collation is "C".
+/// Removes the extra last argument by which [`put_in`] passes the collation "C" to a user-defined function. Returns the
+/// remaining argument types, and whether the extra argument was present.
 pub(crate) fn of_routine(declared: usize, types: &[u32]) -> (&[u32], bool) {
     match types {
         [rest @ .., oid::OID] if rest.len() == declared => (rest, true),
@@ -159,21 +162,22 @@ pub(crate) fn written_arguments(call: &Func) -> &[Expr] {
     }
 }
 
-/// Returns the number of parameters of a user-defined SQL function whose body is a string. Returns `None` for other
-/// functions: a parsed body had its collations fixed at creation.
+/// Returns the number of parameters of a user-defined SQL function defined with `AS '…'`, or `None` for any other
+/// function. Only such a body takes its collation from the call; in a BEGIN ATOMIC body it is fixed at creation.
 fn string_body_parameters(function: u32, names: &AnalyzerCatalog) -> Option<usize> {
     let known = names.catalog().function(function).filter(|_| object_of(function).is_some())?;
     (known.lang == SQL && known.kind == b'f' && !known.src.is_empty()).then_some(known.argtypes.len())
 }
 
-/// Removes the COLLATE flag bits from the source position of an error.
+/// Turns an error's position back into a plain byte offset, by clearing the upper bits in which COLLATE clauses are
+/// recorded.
 pub(crate) fn locate(error: Error) -> Error {
     let position = error.position().map(|position| position & !MARKS);
     error.with_position(position)
 }
 
-/// Splits a call's arguments into those that the user wrote and a flag that is true under the collation "C". [`put_in`]
-/// passes that collation as an extra last argument.
+/// Removes the extra last argument by which [`put_in`] passes the collation "C". Returns the remaining arguments, and
+/// whether the extra argument was present.
 pub(crate) fn of_call(function: u32, arguments: &[Value]) -> (&[Value], bool) {
     match arguments {
         [rest @ .., Value::Oid(C)] if overrides::uses_collation(function) => (rest, true),
@@ -181,8 +185,8 @@ pub(crate) fn of_call(function: u32, arguments: &[Value]) -> (&[Value], bool) {
     }
 }
 
-/// Appends an extra argument to the calls in a query that run under the collation "C". Must run after FlareDB's
-/// replacement functions have been substituted.
+/// Passes the collation as an extra last argument to each function call in `query` whose collation is "C". Call this
+/// after built-in functions have been replaced with FlareDB's own versions.
 pub(crate) fn put_in(query: &mut Query, names: &AnalyzerCatalog) {
     let mut is_affected = |expr: &Expr, _| {
         let is_marked = expr.location.is_some_and(|place| place & MARKS != 0);
@@ -199,8 +203,8 @@ pub(crate) fn put_in(query: &mut Query, names: &AnalyzerCatalog) {
     });
 }
 
-/// Adds the collation as an extra argument to each function call in `expr` that runs under the collation "C". `expr` is
-/// a standalone expression, which may read the old and the new row of `table`.
+/// Passes the collation as an extra last argument to each function call in `expr` whose collation is "C". `expr` is not
+/// part of a query; its columns, if any, belong to the OLD and NEW rows of `table`.
 pub(crate) fn put_into_expression(expr: &mut Expr, table: Option<(u32, &AnalyzerCatalog)>) {
     let no_names = AnalyzerCatalog::new();
     let (table, names) = table.unwrap_or((0, &no_names));
@@ -216,14 +220,14 @@ struct Derivation<'a> {
     /// Whether each column in scope has the collation "C", indexed by query level (innermost last), relation and
     /// column.
     levels: Vec<Vec<Vec<bool>>>,
-    /// The COLLATE clauses of the view being visited, each as its operand's source location with the collation in the
-    /// upper bits. They are held here because the rupg library parses views itself, without setting those bits.
+    /// The COLLATE clauses of the view being visited. Each is the source location of the clause's operand, with the
+    /// collation in the upper bits. The view's own tree lacks these bits, because the rupg library parses views itself.
     view_marks: Vec<usize>,
 }
 
 impl Derivation<'_> {
-    /// Passes the collation "C" to the function calls in `query` that run under it. Returns, for each output column,
-    /// whether it has that collation.
+    /// Derives the collations in `query`, and adds an extra argument to each function call whose collation is "C".
+    /// Returns for each output column whether its collation is "C".
     fn query(&mut self, query: &mut Query) -> Vec<bool> {
         let level = self.levels.len();
         self.levels.push(Vec::new());
@@ -258,10 +262,12 @@ impl Derivation<'_> {
         columns
     }
 
-    /// Adds the "C" collation argument to a call, unless the function ignores collations or already has the argument.
+    /// Passes the collation "C" to a function call as an extra argument. Does nothing if the function ignores
+    /// collations, or if the call already has that argument.
     fn add_argument(&self, call: &mut Func) {
         let position = match string_body_parameters(call.oid, self.names) {
-            // Insert the collation right after the declared arguments, so that a column definition list stays last.
+            // The call may already have a column definition list as an extra argument, which must stay last. So insert
+            // the collation directly after the declared arguments.
             Some(count) if call.args.get(count).is_none_or(|added| added.ty != oid::OID) => {
                 let Ok(arguments) = rupg_analyze::expand_arguments(call) else { return };
                 call.args = arguments.into_owned();
@@ -317,7 +323,8 @@ impl Derivation<'_> {
     }
 }
 
-/// Returns the flagged source locations that record the COLLATE clauses of a user-defined view's query.
+/// Returns one number for each COLLATE clause in a user-defined view's query: the operand's source location, with the
+/// collation in the upper bits.
 pub(crate) fn marks_of_view(view: u32, names: &AnalyzerCatalog) -> Option<Vec<usize>> {
     let definition = names.catalog().relation(view).filter(|_| object_of(view).is_some())?.view.as_ref()?;
     let mut query = match parse(&definition.text).ok()?.pop()?.node {

@@ -10,8 +10,8 @@ use std::{
 
 use rupg_common::{Error, Result, SqlState};
 
-/// The context that a statement inherits from the functions and triggers that it runs in. The default value is that of
-/// a statement sent by the client.
+/// The context that a statement inherits from the functions and triggers that it runs in. The `Default` value describes
+/// a statement sent directly by the client.
 #[derive(Clone, Debug, Default)]
 pub struct CallScope {
     /// The number of enclosing triggers, as `pg_trigger_depth()` reports it.
@@ -43,32 +43,33 @@ pub enum SnapshotChoice {
     Statement,
     /// A new snapshot for each statement, because the function is VOLATILE.
     Fresh,
-    /// All statements of the function read at one snapshot, which the first of them takes. Used for a STABLE or
-    /// IMMUTABLE function that is called by a plain expression in a VOLATILE function.
+    /// All statements of the function share one snapshot, taken by the first of them. Used when a VOLATILE function
+    /// calls a STABLE or IMMUTABLE one from an expression that is evaluated without a snapshot, such as `x := f()`.
     Shared(Arc<OnceLock<Box<dyn Any + Send + Sync>>>),
 }
 
 impl CallScope {
-    /// The scope of a foreign key action. In PostgreSQL an action is a trigger, so it counts for `pg_trigger_depth()`.
+    /// Returns the context for running a foreign key action, such as ON DELETE CASCADE. PostgreSQL runs actions as
+    /// triggers, so `pg_trigger_depth()` is one higher.
     #[must_use]
     pub fn of_foreign_key_action(&self) -> CallScope {
         CallScope { depth: self.depth + 1, ..self.clone() }
     }
 
-    /// The scope of a client's statement.
+    /// Returns the context of a statement that the client sent directly, outside any function or trigger.
     pub fn top_level() -> &'static CallScope {
         static TOP: CallScope =
             CallScope { depth: 0, tables: Vec::new(), is_atomic: false, snapshot: SnapshotChoice::Statement };
         &TOP
     }
 
-    /// Returns the scope for the expressions inside one statement of a function. Non-volatile functions that they call
-    /// read at that statement's snapshot.
+    /// Returns the context for evaluating the expressions of one statement in a function's body. A STABLE or IMMUTABLE
+    /// function called from these expressions uses that statement's snapshot.
     pub fn of_statement(&self) -> Self {
         CallScope { snapshot: SnapshotChoice::Statement, ..self.clone() }
     }
 
-    /// The scope of a function's body.
+    /// Returns the context for the body of a function that is called from this context.
     pub(crate) fn of_function(&self, is_volatile: bool, may_commit: bool) -> Self {
         let snapshot = match &self.snapshot {
             _ if is_volatile => SnapshotChoice::Fresh,

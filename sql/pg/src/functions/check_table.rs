@@ -7,8 +7,8 @@ use rupg_types::{Record, Value, oid};
 
 use crate::{Host, oids::FLAREDB};
 
-/// The name of `flaredb.check_table`, under which `Host::call` asks the session to run the check on a table's oid. The
-/// session returns the fields of all result rows in one flat `text[]`.
+/// The function name that is passed to `Host::call` to have the session run `flaredb.check_table`. The argument is the
+/// table's oid. The result is one flat `text[]` with three elements per inconsistency.
 pub const NAME: &str = "check_table";
 /// The `pg_proc` oid of `flaredb.check_table`. PostgreSQL does not use this oid.
 pub(crate) const OID: u32 = 16_100;

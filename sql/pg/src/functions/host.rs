@@ -28,11 +28,11 @@ pub struct SuspendedQuery(pub Box<dyn Any + Send>);
 
 /// The interface through which user-defined functions run SQL statements in their session, like PostgreSQL's SPI.
 pub trait StatementHost {
-    /// Returns an up-to-date version of `names`, extended with every object that its function bodies and `texts` can
-    /// refer to.
+    /// Returns an up-to-date version of the analyser catalog `names`. It also contains every object that the bodies of
+    /// its functions, or the SQL `texts`, may refer to.
     fn routine_names(&self, names: &AnalyzerCatalog, texts: &[String]) -> Result<Arc<AnalyzerCatalog>>;
-    /// Locks the tables of a statement given as text, as in PL/pgSQL's EXECUTE. Returns the names of the other objects
-    /// that the statement needs, to be passed to [`StatementHost::routine_names`].
+    /// Locks the tables of a dynamic statement, such as that of PL/pgSQL's EXECUTE. Returns the names of any further
+    /// objects needed to analyse it, which the caller passes to [`StatementHost::routine_names`].
     fn lock_dynamic(&self, text: &str) -> Result<Vec<String>>;
     /// Takes a statement's table locks. Returns `false` if the catalog has changed, so that the statement must be
     /// analysed again.
@@ -79,7 +79,8 @@ pub trait StatementHost {
     fn fetch_cursor(&self, name: &str, motion: CursorMotion, keep_rows: bool) -> Result<(Rows, u64)>;
     /// Closes a cursor. Fails with 34000 if it does not exist.
     fn close_cursor(&self, name: &str) -> Result<()>;
-    /// Pins or unpins a cursor. A pinned cursor belongs to a running loop, and outlives its transaction.
+    /// Pins or unpins a cursor. The cursor of a running PL/pgSQL FOR loop is pinned, so that it survives a COMMIT
+    /// inside the loop.
     fn pin_cursor(&self, name: &str, is_pinned: bool);
 }
 
@@ -109,7 +110,7 @@ pub trait Host {
     /// Called on entry to a function that has settings (`name=value`) or is SECURITY DEFINER. In the latter case
     /// `definer` is the function's oid.
     fn enter_function(&self, settings: &[String], definer: Option<u32>) -> Result<()>;
-    /// Called on exit from the function of the last [`Host::enter_function`].
+    /// Called on exit from a function, to undo the matching [`Host::enter_function`].
     fn leave_function(&self) -> Result<()>;
     /// Runs `nextval` on the sequence with this schema and name.
     fn next_value(&self, schema: &str, sequence: &str) -> Result<i64>;
@@ -129,7 +130,8 @@ pub trait Host {
     fn call(&self, name: &str, types: &[u32], arguments: &[Value], gives: u32) -> Result<Value>;
 }
 
-/// Returns the error 2D000, for COMMIT or ROLLBACK in a procedure that does not own the transaction.
+/// Returns the error "invalid transaction termination" (2D000), for a COMMIT or ROLLBACK in a procedure that may not
+/// end the transaction.
 pub fn invalid_termination() -> Error {
     Error::new(SqlState::INVALID_TRANSACTION_TERMINATION, "invalid transaction termination")
 }

@@ -4,7 +4,8 @@ use std::cell::RefCell;
 
 use rupg_common::Result;
 
-/// A callback that fails if the computation must stop, or may not allocate this many more bytes.
+/// A callback that takes the number of bytes about to be allocated. It fails if the computation was cancelled or would
+/// exceed its memory limit.
 type Check = Box<dyn FnMut(usize) -> Result<()>>;
 
 thread_local! {

@@ -18,7 +18,8 @@ pub(crate) struct Signature {
     /// The function's `pg_proc.oid`.
     pub oid: u32,
     name: &'static str,
-    /// The first argument is a base row, which supplies the columns that the object lacks.
+    /// True for the `…_populate_…` functions. Their first argument is a row that supplies the values of the columns
+    /// missing from the JSON object.
     has_base: bool,
     /// True for the `…_recordset` functions, which take a JSON array of objects and return a set of rows.
     set: bool,
@@ -39,7 +40,7 @@ pub(crate) const FORMS: [Signature; 8] = [
     form(3491, "jsonb_to_recordset", false, true),
 ];
 
-/// Runs the function and returns its rows.
+/// Runs `form`, a JSON-to-row function such as `json_populate_record`, and returns its rows.
 pub(crate) fn rows(form: Signature, call: &Call<'_>, arguments: &[Value], env: &dyn Env) -> Result<Vec<Value>> {
     let at = usize::from(form.has_base);
     let base = arguments.first().filter(|_| form.has_base);
@@ -159,7 +160,8 @@ impl RecordPopulator<'_> {
         }
     }
 
-    /// Returns the value of a column. `found` is the JSON node under the column's name.
+    /// Converts a JSON value to the type of the column `field`. `found` is the node of the JSON member whose key is the
+    /// column's name, or `None` if there is no such member.
     fn value(&self, found: Option<usize>, field: &Field, before: Option<&Value>) -> Result<Value> {
         let Field { name, oid: of, type_mod } = field;
         let row = builtin::type_by_oid(*of);

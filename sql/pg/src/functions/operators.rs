@@ -30,7 +30,7 @@ pub enum Strategy {
 }
 
 impl Strategy {
-    /// The strategy for swapped operands.
+    /// Returns the comparison that is equivalent when the operands are swapped, such as `>` for `<`.
     pub fn commuted(self) -> Self {
         match self {
             Strategy::Less => Strategy::Greater,
@@ -125,8 +125,8 @@ impl Operator {
         Operator::of_function(builtin::operator_by_oid(self.row.commutator)?.code)
     }
 
-    /// Returns the two types whose sort orders the operator uses for operands of the types `left` and `right`. Types
-    /// that sort alike have one representative ([`order_class`]), such as `int8` for all integer types.
+    /// Returns the types as which the operator compares a left and a right operand of the types `left` and `right`.
+    /// Types that sort alike are mapped to one type by [`order_class`], such as all integer types to `int8`.
     pub fn classes(self, left: u32, right: u32) -> (u32, u32) {
         let class = |declared, actual| order_class(if is_pseudo_type(declared) { actual } else { declared });
         (class(self.row.left, left), class(self.row.right, right))
@@ -165,8 +165,8 @@ pub fn row_comparison(expr: &Expr) -> Option<(Strategy, &[Expr])> {
     Some((strategy, &rows.ops))
 }
 
-/// Returns a representative type for all types whose values share one sort order with this type, regardless of the
-/// session's settings. For example, all integer types map to `int8`.
+/// Maps types that sort alike to one common type. For example, all integer types map to `int8`, and `varchar` to
+/// `text`. Types whose comparison depends on session settings, such as `timestamp` and `timestamptz`, stay distinct.
 pub fn order_class(of: u32) -> u32 {
     if let Some((extension_type, _)) = base_type::below(of) {
         return extension_type;
@@ -224,8 +224,9 @@ pub fn datetime_bound(value: &Expr, to: u32, is_lower: bool) -> Option<Expr> {
     if !(is_lower && from == oid::TIMESTAMPTZ && to == oid::TIMESTAMP) {
         return Some(cast(value.clone()));
     }
-    // Near a daylight saving change, local time and UTC do not map one to one, so a plain cast could give a lower bound
-    // that is too high. Convert with the UTC offsets of a day before and a day after, and take the smaller.
+    // Around a daylight saving change, casting `timestamptz` to `timestamp` does not preserve order, so the lower bound
+    // could be too high. To be safe, convert twice, with the UTC offsets of a day earlier and of a day later, and use
+    // the earlier result.
     let by_offsets_around = [1, -1].map(|days: i64| {
         let shift = Value::Interval(Interval { time: days * 86_400_000_000, day: 0, month: 0 });
         let shift = Expr::new(ExprKind::Const(shift), oid::INTERVAL);
@@ -257,7 +258,8 @@ pub fn ignores_case(of: u32) -> bool {
     base_type::below(of).is_some_and(|(_, known)| known.is_text)
 }
 
-/// If the expression computes the lower-case comparison key of a type that [`ignores_case`], returns its argument.
+/// If `expr` computes the lower-cased comparison key of a case-insensitive value such as `citext` (see
+/// [`ignores_case`]), returns the expression for that value.
 pub fn case_folded(expr: &Expr) -> Option<&Expr> {
     base_type::keyed(expr).filter(|argument| ignores_case(argument.ty))
 }

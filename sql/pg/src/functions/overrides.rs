@@ -30,8 +30,8 @@ use crate::{
     parse::{json_subscripts, number_syntax, regex_locale, walk},
 };
 
-/// The oid of an internal schema that function lookup searches before `pg_catalog`. It holds those of FlareDB's
-/// replacements for built-in functions that must be found directly by name.
+/// The oid of an internal schema that is searched before `pg_catalog`. Some of FlareDB's versions of built-in functions
+/// are put there, so that name lookup finds them instead of the rupg library's versions.
 pub(crate) const NAMESPACE: u32 = 3_050_000_000;
 /// `pg_language.oid` of PL/pgSQL. The rupg library does not run functions of this language itself, but calls back into
 /// FlareDB.
@@ -86,8 +86,10 @@ const NUMBER_INPUT: u32 = 42;
 const SUBSTRING_SIMILAR: u32 = 2074;
 const SUBSTRING_REGEX: u32 = 2073;
 const SIMILAR_TO_ESCAPE: u32 = 1986;
-/// The oid of `ts_debug(text)`. The next two constants are the oids of the functions that its SQL body calls. FlareDB
-/// inlines that body, because the rupg library would run it with its own versions of those functions.
+/// The oid of `ts_debug(text)`, followed by the oids of the two functions that its SQL body calls.
+///
+/// FlareDB inlines that body. If the rupg library ran it, the two calls would bypass FlareDB's versions of built-in
+/// functions.
 const TS_DEBUG_DEFAULT: u32 = 6184;
 pub(crate) const TS_DEBUG: u32 = 6183;
 const CURRENT_TS_CONFIG: u32 = 3759;
@@ -104,8 +106,8 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (NUMBER_INPUT, Implementation::Called(pg15::number_input)),
     (1707, Implementation::Pg15(|arguments| pg15::rescaled(arguments, true))),
     (1709, Implementation::Pg15(|arguments| pg15::rescaled(arguments, false))),
-    // `age(xid)` always returns 0. FlareDB's transaction ids do not wrap around, and tools that use `age` to find
-    // recently changed catalog rows must then see all rows.
+    // `age(xid)` always returns 0, because FlareDB's transaction ids do not wrap around. Tools that use `age` to find
+    // recently changed catalog rows thus see every row as recent, and miss no change.
     (1181, Implementation::Called(|_, _| Ok(Value::Int4(0)))),
     (CURRENT_SCHEMA, Implementation::Called(|call, _| Ok(current_schema(call.session)))),
     (1403, Implementation::Called(current_schemas)),
@@ -164,8 +166,8 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
 /// library may hold this many copies of the result at once.
 const COPIES: f64 = 3.0;
 
-/// The `pg_proc.oid` of the functions behind ILIKE and NOT ILIKE, for `text` and `character`. Those for `name` need no
-/// replacement, because that type has the collation C.
+/// The `pg_proc` oids of ILIKE and NOT ILIKE for `text` and `character`. The variants for `name` are not listed: that
+/// type has the collation "C", for which the rupg library's ASCII-only version is correct.
 const ILIKE: [u32; 4] = [1633, 1634, 1660, 1661];
 /// The made-up `pg_proc.oid` of FlareDB's internal function [`match_array`]. PostgreSQL has no function with this oid.
 const MATCH_ARRAY: u32 = 9989;
@@ -279,23 +281,23 @@ pub(crate) fn is_replaced(function: u32) -> bool {
         && (replacement(function).is_some() || builtin::proc_by_oid(function).is_some_and(asks_session))
 }
 
-/// Adds the replacement functions to `pg_proc`, once per process.
+/// Adds FlareDB's own versions of built-in functions to `pg_proc`, once per process.
 pub(crate) fn register() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         crate::catalog::domain_checks::REPLACE_CALLS.get_or_init(|| replace_in_check);
         let replaced = builtin::procs().iter().map(|row| row.oid).filter(|oid| is_replaced(*oid));
         for row in Vec::from_iter(replaced.filter_map(builtin::proc_by_oid)) {
-            // If the rupg library implements the function too, the analyser may resolve its name to rupg's version, and
-            // the call is redirected afterwards. Otherwise the name must resolve directly to FlareDB's version.
+            // Does the rupg library have its own implementation of this function? If so, the analyser may resolve calls
+            // to that one, and FlareDB redirects them afterwards. If not, name lookup must find FlareDB's version.
             let is_known = rupg_func::kernel(row.oid).is_some()
                 || matches!(
                     replacement(row.oid),
                     Some(Implementation::Sized(_) | Implementation::Regex | Implementation::Regression)
                 );
-            // The name must also resolve directly to FlareDB's version of a function if rupg's gives different results.
-            // The PL/pgSQL interpreter would otherwise constant-fold the call with rupg's version, before `put_in` can
-            // redirect it.
+            // If rupg's version gives different results, name lookup must find FlareDB's version directly. Redirecting
+            // the call after analysis would be too late, because the PL/pgSQL interpreter may already have
+            // constant-folded it.
             let differs = matches!(
                 replacement(row.oid),
                 Some(
@@ -329,7 +331,7 @@ pub(crate) fn register() {
     });
 }
 
-/// Rewrites the calls in a query to use the replacement functions.
+/// Redirects the calls of built-in functions in a query to FlareDB's own versions, where it has them.
 pub(crate) fn put_in(query: &mut Query) {
     query.each_expr_mut(0, &mut |expr, _| replace_calls(expr));
     // Under a small LIMIT, use the rupg library's `generate_series`, which can stop early. FlareDB's replacement always
@@ -348,17 +350,17 @@ pub(crate) fn put_in(query: &mut Query) {
     });
 }
 
-/// Rewrites the calls in a domain's CHECK constraint to use the replacement functions.
+/// Redirects the calls of built-in functions in a domain's CHECK constraint to FlareDB's own versions.
 fn replace_in_check(check: &mut Expr) {
     replace_calls(check);
     c_collation::put_into_expression(check, None);
 }
 
-/// Rewrites the calls in an expression to use the replacement functions.
+/// Redirects the calls of built-in functions in an expression to FlareDB's own versions, where it has them.
 pub(crate) fn replace_calls(expr: &mut Expr) {
     expr.each_mut(0, &mut |expr, _| {
-        // `unnest` is replaced by FlareDB's version only if it returns rows, because the rupg library's own version
-        // does not expand them into columns in FROM.
+        // FlareDB's version of `unnest` is needed only for an array of rows, which the rupg library's version fails to
+        // expand into columns in FROM.
         let gives_rows = expr.ty == RECORD || builtin::type_by_oid(expr.ty).is_some_and(|row| row.kind == b'c');
         if expr.kind == ExprKind::SqlValue(SqlValue::CurrentSchema) {
             expr.kind = ExprKind::Func(plain_call(CURRENT_SCHEMA, Vec::new()));
@@ -369,7 +371,8 @@ pub(crate) fn replace_calls(expr: &mut Expr) {
         {
             expr.kind = ExprKind::Func(plain_call(NUMBER_INPUT, vec![Expr::clone(value)]));
         }
-        // Inline this `substring` as PostgreSQL does, so that an invalid escape string fails even for a NULL text.
+        // Rewrite `substring(s, pattern, escape)` to `substring(s, similar_to_escape(pattern, escape))`, as
+        // PostgreSQL's inlining does. An invalid `escape` then raises an error even if `s` is NULL.
         if let ExprKind::Func(call) = &mut expr.kind
             && call.oid == SUBSTRING_SIMILAR
         {
@@ -385,8 +388,8 @@ pub(crate) fn replace_calls(expr: &mut Expr) {
         }
         let function = match &mut expr.kind {
             ExprKind::Func(call) if call.oid == UNNEST && !gives_rows => return false,
-            // Keep the rupg library's version for a call with the keyword VARIADIC. FlareDB's version is not told about
-            // the keyword, and would misread the array argument.
+            // For a call written with VARIADIC, keep the rupg library's implementation. FlareDB's version cannot tell
+            // that the last argument is a VARIADIC array, and would misread it.
             ExprKind::Func(call) if call.variadic && sizes::estimate(call.oid).is_some() => return false,
             ExprKind::Func(call) => &mut call.oid,
             ExprKind::Agg(call) => &mut call.oid,
@@ -426,7 +429,8 @@ pub(crate) fn is_own(function: u32) -> bool {
     (OWN_FUNCTIONS..OWN_FUNCTIONS + FIRST_NORMAL_OID).contains(&function)
 }
 
-/// Maps the oid of a replacement to the oid of PostgreSQL's function. Returns any other oid unchanged.
+/// Maps the oid of FlareDB's own version of a built-in function to PostgreSQL's oid for that function. Returns any
+/// other oid unchanged.
 pub(crate) fn original(function: u32) -> u32 {
     if is_own(function) { function - OWN_FUNCTIONS } else { function }
 }
@@ -446,7 +450,7 @@ pub(crate) fn asks(function: u32) -> bool {
     (is_own(function) && is_asked) || of_extension(function).is_some()
 }
 
-/// Runs a replacement function. Returns its value, or all values of a set-returning function.
+/// Runs FlareDB's own version of a built-in function. Returns its value, or all values of a set-returning function.
 pub(crate) fn call(
     call: &Call<'_>,
     function: u32,
@@ -485,8 +489,8 @@ pub(crate) fn call(
         }
         Some(Implementation::Caseless) => kernel(&Vec::from_iter(arguments.iter().map(lowered)))?,
         Some(Implementation::Amended(amend)) => amend(newer()?),
-        // `current_setting` without a session, as in a column default, a CHECK or a columnar plan: read a custom
-        // setting (one with a dot in its name) from the `SessionSnapshot`.
+        // `current_setting` may be evaluated without a session, for example in a column default or a CHECK. A custom
+        // setting (one with a dot in its name) is then read from the `SessionSnapshot`.
         None if CURRENT_SETTING.contains(&oid) && around.host.authority().is_none() && is_custom(arguments) => newer()?,
         Some(Implementation::Regression) => bivariate::call(oid, call, arguments)?,
         Some(Implementation::Called(run)) => run(call, arguments)?,

@@ -7,21 +7,22 @@ use rupg_analyze::{Expr, ExprKind, Query};
 use rupg_common::Result;
 use rupg_types::Value;
 
-/// A callback that runs the function being estimated on trial arguments, so that the size of that result can be
-/// measured.
+/// A callback that runs the SQL function whose result size is being estimated. An estimator calls it with sample
+/// arguments, and measures the result.
 pub(crate) type TrialCall<'a> = &'a dyn Fn(&[Value]) -> Result<Value>;
 /// Estimates the size of the result in bytes. Returns `None` if the function would fail or return NULL.
 pub(crate) type Estimate = fn(&[Value], TrialCall<'_>) -> Option<f64>;
 
-/// PostgreSQL's `MaxAllocSize`. Some functions reject a result of this many bytes themselves, with their own error.
+/// The maximum size of a value (PostgreSQL's `MaxAllocSize`). Some functions need no estimate beyond this size, because
+/// they fail before allocating.
 const MAX_VALUE_BYTES: f64 = (1 << 30) as f64;
 /// The maximum number of elements in an array (PostgreSQL's `MaxArraySize`).
 const MAX_ELEMENTS: f64 = (1 << 27) as f64;
-/// The threshold for refining a size estimate. If a cheap upper bound for a function's result is below this many bytes,
-/// that bound is used as the estimate.
+/// If a quick upper bound for a result's size is below this many bytes, no more precise estimate is computed.
 const SMALL_BYTES: f64 = (1 << 20) as f64;
 const ROW_BYTES: f64 = (size_of::<Vec<Value>>() + size_of::<Value>()) as f64;
-/// A LIMIT up to this value keeps `generate_series` small enough to need no memory estimate.
+/// The largest LIMIT that counts as small. Under such a LIMIT, no memory is reserved for the result of
+/// `generate_series`.
 const FEW_ROWS: i64 = 100_000;
 
 /// Returns the result size estimator for the function with this `pg_proc.oid`.
@@ -43,8 +44,8 @@ pub(crate) fn is_series(function: u32) -> bool {
     matches!(function, 938 | 939 | 1066..=1069 | 3259 | 3260)
 }
 
-/// Calls `see` for each select-list expression of a query that a small LIMIT stops early. Set-returning functions in
-/// such an expression produce only a few rows.
+/// Calls `see` for each select-list expression if a small LIMIT ends the query after a few rows. A set-returning
+/// function in such an expression never has to produce its whole result.
 pub(crate) fn each_limited(query: &mut Query, is_limited: bool, see: &mut impl FnMut(&mut Expr)) {
     let reads_all = query.grouped || !query.sort.is_empty() || !query.distinct.is_empty() || !query.windows.is_empty();
     if reads_all || !query.offset.iter().all(is_few) || !(is_limited || query.limit.as_ref().is_some_and(is_few)) {
@@ -138,8 +139,8 @@ fn replace(arguments: &[Value], trial: TrialCall<'_>) -> Option<f64> {
     Some(unmatched + matches * replacement.len() as f64 + references * (text - unmatched))
 }
 
-/// Estimates how many bytes the result of `format()` can add to its arguments: the padding of width specifiers such as
-/// `%10s`, and the arguments that positional specifiers such as `%1$s` repeat.
+/// Estimates by how many bytes the result of `format()` can exceed the total size of its arguments. The excess comes
+/// from padding (`%10s`) and from repeated arguments (`%1$s`).
 fn format(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
     let (template, values) = arguments.split_first()?;
     let width = |digits: &str| digits.trim().parse::<i32>().ok().and_then(i32::checked_abs).map(f64::from);

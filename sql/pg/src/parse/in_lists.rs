@@ -67,7 +67,7 @@ fn compared(list: &A_Expr) -> Option<Node> {
 /// all list items before it compares any. So if `error` comes from a comparison and some item has an error of its own,
 /// this returns the item's error.
 pub(crate) fn error_of_item(statement: &Node, error: &Error, fails: impl Fn(&Node) -> Option<Error>) -> Option<Error> {
-    /// A sentinel position beyond the end of any statement.
+    /// The source location given to the dummy column that is appended below, so that its error can be recognised.
     const BEHIND_ITEMS: i32 = i32::MAX;
     let place = i32::try_from(error.position()?).ok()?;
     let mut statement = statement.clone();
@@ -83,14 +83,16 @@ pub(crate) fn error_of_item(statement: &Node, error: &Error, fails: impl Fn(&Nod
         }
         children(node, &mut open);
     };
-    // Append a nonexistent column, so that this trial analysis fails, and so stops, right after the list's items.
+    // Only the list's items are to be analysed. So append a nonexistent column, which makes the analysis stop with an
+    // error right after them.
     let end = ColumnRef { fields: vec![Some(Node::String("".into()))], location: BEHIND_ITEMS };
     items.push(Some(Node::ColumnRef(Box::new(end))));
     *list = Node::RowExpr(Box::new(RowExpr { args: items, location: place, ..RowExpr::default() }));
     fails(&statement).filter(|error| error.position() != usize::try_from(BEHIND_ITEMS).ok())
 }
 
-/// Returns the IN list items on the right side of one of the comparisons that replaced the list.
+/// An IN list may have been rewritten to comparisons such as `a = 1` and `a IN (2, 3)`. Returns the right-hand items of
+/// one such comparison.
 fn items_of(comparison: &Node) -> List {
     match comparison {
         Node::A_Expr(compared) => match &compared.rexpr {
@@ -114,8 +116,8 @@ fn reads_column(node: &mut Node) -> bool {
     inner.into_iter().any(reads_column)
 }
 
-/// Returns whether a subquery has a column qualified by a relation from outside it. Unqualified columns are ignored,
-/// because only analysis can resolve them.
+/// Returns true if a subquery has a column reference `t.a` where `t` is not one of its own FROM items. Unqualified
+/// columns are ignored, because only analysis can resolve them.
 fn is_correlated(subquery: &mut Node) -> bool {
     let (mut open, mut own, mut named) = (vec![subquery], Vec::new(), Vec::new());
     while let Some(node) = open.pop() {

@@ -53,8 +53,8 @@ fn one(text: &str) -> Result<Node> {
     }
 }
 
-/// Reads up to the `)` that matches an already consumed `(`. Returns the start and end of that token, and the positions
-/// of the top-level commas before it.
+/// Reads up to the `)` that matches an already consumed `(`. Returns the start and end offsets of the `)`, and the
+/// offsets of the top-level commas between the two.
 fn closed(lexer: &mut Lexer<'_>) -> Result<(usize, usize, Vec<usize>)> {
     let (mut depth, mut commas) = (1usize, Vec::new());
     loop {

@@ -93,7 +93,8 @@ fn read_call(read: &A_Indirection) -> Option<Node> {
     Some(function("jsonb_extract_path", args))
 }
 
-/// Merges all assignments to elements of the column at `place` into one assignment to the whole column.
+/// Merges an UPDATE's assignments `SET j['a'] = …, j['b'] = …` into one assignment to the whole column `j`. `place` is
+/// the byte offset of one of them.
 fn assign(targets: &mut List, table: &str, place: usize) -> bool {
     let at = |node: &Option<Node>| match node {
         Some(Node::ResTarget(target)) => usize::try_from(target.location).ok() == Some(place),

@@ -1,8 +1,8 @@
 //! Collects every name that a SQL text may refer to, using PostgreSQL's lexer. Pure logic, without I/O.
 //!
-//! The analyser catalog must contain these objects before analysis. A parse tree is not enough, because function
-//! bodies, dynamic statements and `regclass` constants have names inside strings. A superfluous name only makes that
-//! catalog larger.
+//! The objects with these names must be loaded into the analyser's catalog before analysis. The parse tree would miss
+//! names inside strings, as in function bodies, dynamic statements and `regclass` constants. Collecting too many names
+//! is harmless.
 
 use std::collections::BTreeSet;
 

@@ -86,7 +86,7 @@ impl Reindex {
 pub struct Maintenance {
     /// The command tag.
     pub tag: &'static str,
-    /// The name to use in the error if the statement cannot run inside a transaction block; `None` if it can.
+    /// If the statement cannot run inside a transaction block: the command name for that error, such as `CLUSTER`.
     pub alone: Option<&'static str>,
     /// The named tables; empty for the whole database.
     pub kept: Vec<MaintenanceTarget>,

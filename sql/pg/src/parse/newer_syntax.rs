@@ -7,7 +7,7 @@ use rupg_types::{PathItem, PathOp, Value};
 
 use super::regex_locale::each_path_item;
 
-/// Returns PostgreSQL 15's syntax error if its grammar lacks this node.
+/// Returns the syntax error that PostgreSQL 15 raises for this parse node, if the node is syntax from a later version.
 pub(crate) fn refusal(node: &Node) -> Option<Error> {
     match node {
         Node::RangeSubselect(query) if query.alias.is_none() => {

@@ -23,11 +23,11 @@ pub struct ParsedStatement {
     pub(crate) is_corrected: bool,
     /// Some expression has a COLLATE clause.
     pub(crate) has_collate: bool,
-    /// The error to raise if the statement has syntax that PostgreSQL 15 lacks. It is not raised at parse time, because
-    /// stored definitions may have such syntax.
+    /// The error to raise if the statement has syntax that PostgreSQL 15 lacks. Parsing does not raise it, so that
+    /// stored definitions with such syntax can still be parsed.
     pub(crate) later_syntax: Option<Error>,
-    /// The edits by which [`newer_keywords`] quoted names in the client's text. They map error positions back to that
-    /// text.
+    /// The quotes that [`newer_keywords`] inserted into the client's text before parsing. They are needed to map error
+    /// positions back to the original text.
     pub(crate) quotes: Option<Arc<Edits>>,
 }
 
@@ -124,11 +124,11 @@ impl ParsedStatement {
         matches!(self.node, Node::CallStmt(_))
     }
 
-    /// Returns whether the statement creates, replaces or comments on one object without affecting any object that it
-    /// does not name.
+    /// Returns true if this DDL statement affects only the object that it names. It returns false for a rename, for
+    /// example, which can also change the definitions of dependent objects.
     pub fn stands_alone(&self) -> bool {
         match &self.node {
-            // Replacing a view may add columns, which changes the meaning of `*` in other views.
+            // CREATE OR REPLACE VIEW may add columns, and so affects other views that select `*` from this one.
             Node::ViewStmt(view) => !view.replace,
             Node::AlterEnumStmt(alter) => alter.oldVal.is_none(),
             Node::RenameStmt(_) | Node::AlterObjectSchemaStmt(_) | Node::AlterTableStmt(_) => false,

@@ -20,8 +20,10 @@ enum Flags {
     Argument(usize),
 }
 
-/// Returns where the regex function with this oid gets its flags (such as `i`) from, or `None` for any other function.
-/// The operators on the type `name` are not listed, because its collation "C" needs no non-ASCII handling.
+/// Returns how the regex function with this oid gets its flags, such as `i`: they are either fixed or an argument.
+/// Returns `None` for any other function.
+///
+/// The operators on `name` are not listed, because that type has the collation "C" and needs no non-ASCII handling.
 fn flags_of(function: u32) -> Option<Flags> {
     Some(match function {
         // The case-insensitive operators `~*` and `!~*`.
@@ -41,9 +43,9 @@ pub(crate) fn takes_pattern(function: u32) -> bool {
     flags_of(function).is_some()
 }
 
-/// Returns the arguments of a regex function, with the pattern rewritten so that it also matches the right non-ASCII
-/// characters of the subject string. The arguments of other functions are returned unchanged. Fails with 0A000 if the
-/// pattern cannot be rewritten.
+/// Returns the arguments of a regex function, with the pattern extended so that character classes and case-insensitive
+/// matching also work for non-ASCII characters. The arguments of other functions are returned unchanged. Fails with
+/// 0A000 if the pattern cannot be extended.
 pub(crate) fn arguments(function: u32, arguments: &[Value]) -> Result<Cow<'_, [Value]>> {
     if takes_path(function) {
         return path_arguments(arguments);
@@ -61,8 +63,8 @@ pub(crate) fn arguments(function: u32, arguments: &[Value]) -> Result<Cow<'_, [V
         Flags::Argument(first) => {
             if let Some(Value::Text(given)) = changed.iter_mut().skip(first).find(|it| matches!(it, Value::Text(_))) {
                 flags += given;
-                // The flag `q` makes the pattern a literal string. Drop it, because `extended` turns such a pattern
-                // into an escaped regular expression.
+                // The flag `q` means that the pattern is a literal string. Remove it, because the function `extended`
+                // below turns that string into an escaped regular expression.
                 given.retain(|flag| flag != 'q');
             }
         }
@@ -251,9 +253,9 @@ impl Extension {
         })
     }
 
-    /// Returns the contents of a bracket expression that is equivalent to a class escape such as `\w`. For `\W` and
-    /// `\S` the characters are listed explicitly, because in the rupg library these escapes match every non-ASCII
-    /// character.
+    /// Returns what to write for a class escape such as `\w` inside a bracket expression, so that non-ASCII characters
+    /// match correctly. `\W` and `\S` are replaced by explicit lists, because in the rupg library they match every
+    /// non-ASCII character.
     fn class_escape(&self, letter: char) -> String {
         let members = self.class(letter.encode_utf8(&mut [0; 4]));
         let others = || String::from_iter(self.letters.iter().filter(|letter| !members.contains(**letter)));
@@ -264,8 +266,8 @@ impl Extension {
         }
     }
 
-    /// Rewrites the bracket expression at the start of `pattern`, adding the non-ASCII characters of the searched
-    /// string that it should match. Returns the new expression, and the original's length in bytes.
+    /// Extends the bracket expression at the start of `pattern`, such as `[[:alpha:]]`, with the matching non-ASCII
+    /// characters of the searched string. Returns the new expression, and the old one's length in bytes.
     fn bracket(&self, pattern: &str) -> (String, usize) {
         let start = 1 + usize::from(pattern.starts_with("[^"));
         let (mut written, mut at) = (pattern[..start].to_owned(), start);

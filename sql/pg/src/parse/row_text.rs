@@ -1,4 +1,5 @@
-//! The fields of a composite type, and of its text form (PostgreSQL manual, 8.16.6).
+//! Helpers for composite values: lists a composite type's fields, and splits a row literal such as `(1,"a")` into its
+//! fields (PostgreSQL manual, 8.16.6).
 
 use rupg_catalog::Column;
 use rupg_func::Session;

@@ -71,8 +71,8 @@ impl SetRole {
     }
 }
 
-/// The kind of statement that sets transaction modes (such as the isolation level). It decides which transactions they
-/// apply to.
+/// The kind of statement that sets transaction modes, such as the isolation level. The kind decides which transactions
+/// get those modes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ModeScope {
     /// BEGIN or START TRANSACTION: the modes apply to the new transaction.

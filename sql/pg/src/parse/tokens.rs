@@ -63,7 +63,7 @@ impl<'a> Tokens<'a> {
         self.all.len()
     }
 
-    /// Returns the token after the select-list item that begins at `start`.
+    /// Returns the index of the first token after the select-list item that begins at token `start`.
     pub(crate) fn target_end(&self, start: usize) -> usize {
         const CLAUSES: &str = ", from into where group having window order limit offset fetch for union intersect except \
                                on returning with using loop";

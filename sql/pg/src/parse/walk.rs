@@ -31,8 +31,10 @@ pub(crate) fn clauses_mut(write: &mut Write) -> impl Iterator<Item = &mut Query>
     write.returning.as_deref_mut().into_iter().chain(update).chain(when).chain(check)
 }
 
-/// Returns the queries that check written rows against row security policies, each with its name. They are stored as
-/// dummy data-modifying WITH queries that never run, with the conditions in their RETURNING clause.
+/// Returns the name and query of each check of written rows against row security policies.
+///
+/// A check is attached to the statement as a dummy data-modifying WITH query that never runs. Its RETURNING clause
+/// holds the policy conditions.
 pub(crate) fn row_checks(query: &Query) -> impl Iterator<Item = (&str, &Query)> {
     let checks = query.ctes.iter().filter(|cte| cte.write.is_none() && cte.query.write.is_some());
     checks.map(|cte| (cte.name.as_str(), &*cte.query))

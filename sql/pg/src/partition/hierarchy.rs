@@ -92,14 +92,15 @@ impl AnalyzerCatalog {
         for relation in partitions {
             let Some(id) = id_of(relation.oid).filter(|id| is_wanted(*id)) else { continue };
             let text = names.shown(DefinitionFunction::PartitionConstraint, relation.oid, (&[], false))?;
-            // There is no constraint if this is the only partition and it accepts every row.
+            // A partition has no constraint if it is the only partition and accepts every row. Use `true` for that
+            // case.
             found.push((id, text.unwrap_or_else(|| "true".to_owned())));
         }
         Ok(found)
     }
 
-    /// Returns the oids of the tables that store a table's rows: the table itself unless it is partitioned, its leaf
-    /// partitions, and its inheritance descendants.
+    /// Returns the oids of the tables that hold the rows of table `oid`. For a partitioned table, these are its leaf
+    /// partitions. Otherwise they are the table itself and its inheritance descendants.
     pub fn family(&self, oid: u32) -> Vec<u32> {
         let has_rows =
             |oid: &u32| self.catalog().relation(*oid).is_none_or(|relation| relation.kind != RelKind::Partitioned);
@@ -155,7 +156,7 @@ fn said_bound(node: &Node) -> Option<&PartitionBoundSpec> {
     partition.bound.as_deref()
 }
 
-/// Returns the text of a constant in a bound, or `None` for NULL.
+/// Returns the text of a constant in a partition bound (`FOR VALUES …`), or `None` for NULL.
 fn constant_text(node: &Node) -> Result<Option<String>> {
     Ok(match node {
         Node::A_Const(constant) if constant.isnull => None,

@@ -17,8 +17,8 @@ use crate::{
 /// The partition key of a table and the bounds of its direct partitions.
 #[derive(Clone, Debug)]
 pub struct PartitionBounds {
-    /// The columns or expressions of the partition key. In them, `Var::attnum` counts the table's visible columns from
-    /// 1.
+    /// The columns or expressions of the partition key. Their column numbers (`Var::attnum`) start at 1 and skip
+    /// dropped columns.
     pub keys: Vec<Expr>,
     /// The oids of the partitions in the order of their bounds, the default partition last.
     pub partitions: Vec<u32>,
@@ -62,7 +62,7 @@ pub struct KeyTest {
     pub key: usize,
     /// How the key compares with `value`.
     pub strategy: Strategy,
-    /// The value to compare with, of the key's [`order_class`].
+    /// The value to compare the key column with. Its type must sort like the column's type (same [`order_class`]).
     pub value: Value,
 }
 
@@ -219,8 +219,8 @@ impl PartitionBounds {
         matches
     }
 
-    /// Returns the partitioning hash of the key values that `tests` select, or `None` unless there is an `=` test for
-    /// every key column. Equal numbers hash alike whatever their width, such as `int4` and `int8`.
+    /// For hash partition pruning: if `tests` has a condition `key = value` for every key column, returns the hash of
+    /// those values. Equal numbers have the same hash even if their types differ, such as `int4` and `int8`.
     fn hash(&self, tests: &[KeyTest]) -> Option<u64> {
         let typed = |(key, class): (usize, &u32)| {
             let value = equality(tests, key)?.value.clone();

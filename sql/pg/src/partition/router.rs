@@ -86,8 +86,8 @@ impl PartitionRouter {
         Ok((table.oid, row))
     }
 
-    /// Checks the partition constraint: fails with 23514 unless every ancestor of `table` would route the row towards
-    /// it.
+    /// Checks a row against the partition constraint of `table`. Fails with 23514 if routing the row from the root of
+    /// the partition tree would not lead to `table`.
     fn check_ancestors(&mut self, table: &Relation, row: &[Value], runtime: &Runtime<'_>) -> Result<()> {
         let mut child = table;
         while let Some(partition) = &child.partition_of {

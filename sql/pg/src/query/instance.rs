@@ -1,4 +1,5 @@
-//! Compares analysed statements, so that a plan cache can prove that one equals another with its parameters filled in.
+//! Tests whether a statement with constants equals a parameterised statement with those constants as its parameter
+//! values. A plan cache uses this to verify that the two can share a plan.
 
 use rupg_analyze::{ExprKind, Query};
 use rupg_types::Value;

@@ -41,11 +41,11 @@ pub enum RowCheck {
 }
 
 impl RowCheck {
-    /// Returns the query that performs this row security check for the data-modifying statement `write`, if there is
-    /// one.
+    /// Returns the query that performs this kind of row security check for the data-modifying statement `write`, or
+    /// `None` if the statement needs no such check.
     ///
-    /// The query's first relation is the row to check, and each output column is one condition. If a condition fails,
-    /// the column's name is the message of the error (42501) to raise.
+    /// The query reads the row to check as its first relation, and has one output column per policy condition. A
+    /// column's name is the error message (42501) to raise if its condition fails.
     pub fn of(self, write: &Query) -> Option<&Query> {
         row_checks(write).find(|(name, _)| *name == self.name())?.1.write.as_ref()?.returning.as_deref()
     }

@@ -34,7 +34,7 @@ fn schema_of(namespace: u32) -> &'static str {
     if namespace == PG_CATALOG { "pg_catalog" } else { "information_schema" }
 }
 
-/// Returns the `pg_class.oid` that clients see for a system table with this internal oid.
+/// Converts the internal oid that analysed statements use for a system table to the `pg_class.oid` that clients see.
 pub(crate) fn shown_oid(oid: u32) -> u32 {
     let place = oids::system_place(oid).unwrap_or(0);
     match place.checked_sub(OWN) {
@@ -44,7 +44,8 @@ pub(crate) fn shown_oid(oid: u32) -> u32 {
     }
 }
 
-/// Makes `tableoid` of a system table return PostgreSQL's oid instead of the internal one.
+/// Rewrites references to `tableoid` of system tables, so that they return PostgreSQL's oid for the table. They would
+/// otherwise return the internal oid that FlareDB uses in analysed statements.
 pub(crate) fn settle_table_oids(query: &mut Query) {
     each_query(query, &mut table_oids);
 }
@@ -58,9 +59,9 @@ fn table_oids(query: &mut Query) {
                     && (var.attnum, var.levels_up) == (TABLE_OID, depth)
                     && let Some(oid) = oids.get(var.relation).filter(|oid| is_system(**oid))
                 {
-                    // Replace `tableoid` with `oidsmaller(tableoid, <PostgreSQL's oid>)`. The result is PostgreSQL's
-                    // oid, because FlareDB's internal oid is always greater. Unlike a constant, it is NULL for an
-                    // unmatched row of an outer join.
+                    // Replace `tableoid` with `oidsmaller(tableoid, <PostgreSQL's oid>)`. This always yields
+                    // PostgreSQL's oid, because FlareDB's internal oid is greater. A plain constant would be wrong:
+                    // `tableoid` must be NULL in the unmatched rows of an outer join.
                     let shown = Expr { kind: ExprKind::Const(Value::Oid(shown_oid(*oid))), ..expr.clone() };
                     let (oid, args) = (OID_SMALLER, vec![expr.clone(), shown]);
                     expr.kind =
@@ -174,8 +175,8 @@ pub(crate) fn put_in(query: &mut Query, names: &Arc<AnalyzerCatalog>) -> Result<
     Ok(Arc::new(names))
 }
 
-/// The name of a hidden schema for the ordinary tables that replace the rupg library's system tables in analysed
-/// statements. Users' statements cannot refer to it.
+/// In analysed statements, the rupg library's system tables are replaced by ordinary tables whose rows FlareDB
+/// supplies. This is the name of their hidden schema, to which users' statements cannot refer.
 const APART: &str = "system tables";
 
 fn column((name, oid): &(&str, u32)) -> Column {
@@ -198,8 +199,8 @@ impl AnalyzerCatalog {
         Ok(())
     }
 
-    /// Adds the PostgreSQL 15 definition of a system relation to this catalog, along with the relations that it reads.
-    /// Does nothing for an unknown name.
+    /// Adds the PostgreSQL 15 definition of a system table or view to this catalog. For a view, the relations that it
+    /// reads are added too. Does nothing for an unknown name.
     pub fn add_relation(&mut self, schema: &str, name: &str) -> Result<()> {
         relations::place(schema, name).map_or(Ok(()), |place| self.add_own(place))
     }
@@ -220,8 +221,8 @@ impl AnalyzerCatalog {
         let inside = if relations::is_known(name) { relations::INSIDE } else { schema };
         let Some(view) = views::at(place) else { return self.add_system(oid, (inside, schema, name), columns) };
         view.names.iter().try_for_each(|needed| self.add_own(*needed))?;
-        // Resolve system relations to their PostgreSQL 15 definitions first, and to the rupg library's newer ones only
-        // after that.
+        // The view's search path. It finds the PostgreSQL 15 definition of a system relation before the rupg library's
+        // newer one.
         let path = [relations::INSIDE, INFORMATION_SCHEMA_NAME, relations::PG_CATALOG];
         let path: Vec<u32> = path.iter().map(|schema| self.system_schema(schema)).collect::<Result<_>>()?;
         let namespace = self.system_schema(inside)?;

@@ -1,7 +1,7 @@
 //! A session's cache of compiled user-defined functions, and of the analysed and planned statements in their bodies.
 //!
-//! Each session has its own thread, so the cache is thread-local. It holds one [`Routines`] for the `AnalyzerCatalog`
-//! of each recent calling statement.
+//! Each session has its own thread, so the cache is thread-local. It has one entry ([`Routines`]) for each recent
+//! statement that called functions. Statements with the same `AnalyzerCatalog` share an entry.
 
 use std::{
     any::Any,
@@ -27,11 +27,10 @@ use crate::{
     tree,
 };
 
-/// The maximum number of `Routines` caches per session. Each holds the compiled functions for one calling statement, or
-/// for several statements that refer to the same objects.
+/// The maximum number of `Routines` per session. Each caches the compiled functions that one statement calls.
 const MAX_ROUTINES: usize = 64;
-/// The maximum number of cached combinations of catalog version, user and search path per calling statement. Functions
-/// with SECURITY DEFINER or SET clauses switch between a few of them.
+/// The maximum number of `CatalogView`s in one `Routines` cache. There is one per combination of catalog version, user
+/// and search path, so functions with SECURITY DEFINER or SET clauses need several.
 const MAX_VIEWS: usize = 6;
 /// The maximum number of analysed PL/pgSQL statements that one `CatalogView` caches. A limit is needed because a
 /// dynamic EXECUTE may produce a different statement each time.
@@ -46,7 +45,8 @@ thread_local! {
     static GENERATION: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Drops the compiled functions and analysed statements of the calling thread. Running calls keep theirs.
+/// Empties this thread's cache of compiled functions and their analysed statements. Functions that are currently
+/// running are not affected.
 pub fn clear_function_cache() {
     drop(RECENT.take());
 }
@@ -55,8 +55,8 @@ pub fn clear_function_cache() {
 /// `AnalyzerCatalog` share one such cache.
 pub(super) struct Routines {
     callers_names: Arc<AnalyzerCatalog>,
-    /// The code of DO blocks, and the names used by dynamic statements (EXECUTE). The objects that these texts name
-    /// must be loaded into the analyser's catalog, in addition to those that the function bodies name.
+    /// Extra SQL texts whose objects must be loaded into the analyser's catalog: the code of DO blocks, and the names
+    /// used by EXECUTE. Objects mentioned in function bodies are always loaded.
     texts: RefCell<BTreeSet<String>>,
     /// The cached statements for each combination of catalog version, user and search path, most recently used first.
     views: RefCell<Vec<Rc<CatalogView>>>,
@@ -82,14 +82,14 @@ enum CatalogViewKey {
     Path(Vec<String>),
 }
 
-/// A cached statement of the PL/pgSQL interpreter. The cache key is the memory address of the interpreter's plan, which
-/// can be reused, so the entry also keeps the data to verify that the plan is the same.
+/// A cached statement of the PL/pgSQL interpreter, keyed by the memory address of the interpreter's plan. A new plan
+/// may reuse that address, so `query` and `call_stack` are kept to check that the entry still matches.
 pub(super) struct PlpgsqlStatement {
     pub query: Query,
-    /// The PL/pgSQL call stack when the statement was cached, which includes its source text. It distinguishes
-    /// statements whose `query` is the same, such as two that differ only in NOWAIT. `None` if `query` alone is enough.
+    /// The PL/pgSQL error context from when the statement was cached, which quotes the statement's text. It tells apart
+    /// statements with the same `query`, such as two that differ only in NOWAIT. `None` if that is not needed.
     pub call_stack: Option<String>,
-    /// The maximum number of rows that the interpreter will use.
+    /// The maximum number of rows that PL/pgSQL will read from the statement, such as 1 for SELECT INTO.
     pub row_limit: Option<u64>,
     pub prepared: Rc<PreparedStatement>,
 }
@@ -173,14 +173,14 @@ impl Routines {
         })
     }
 
-    /// Returns whether a statement analysed with the catalog `names` should use this cache. That is true for the
-    /// calling statement's catalog, and for the catalogs of the statements inside the cached functions.
+    /// Returns true if this cache serves statements that were analysed with the catalog `names`. Those are the
+    /// statement that created the cache, and the statements in the bodies of the functions that it calls.
     fn serve(&self, names: &Arc<AnalyzerCatalog>) -> bool {
         Arc::ptr_eq(&self.callers_names, names)
             || self.views.borrow().iter().any(|view| Arc::ptr_eq(&view.names, names))
     }
 
-    /// Ensures that analyser catalogs built from now on include the objects that these texts name.
+    /// Ensures that analyser catalogs built from now on contain all objects mentioned in these SQL texts.
     pub(super) fn cover(&self, texts: impl IntoIterator<Item = String>) {
         for text in texts {
             if self.texts.borrow_mut().insert(text) {
@@ -224,8 +224,9 @@ impl Routines {
 
     /// Returns an up-to-date `AnalyzerCatalog` for analysing the function bodies.
     ///
-    /// A function with polymorphic or `record` arguments may be passed values of any type that the caller knows. So the
-    /// catalog then also gets the caller's system tables, and the relation names needed to show `regclass` values.
+    /// If some function has a polymorphic or `record` argument, the calling statement may pass it a row of a system
+    /// table or a `regclass`. In that case the catalog also gets the caller's system tables and the relation names for
+    /// `regclass`.
     fn current_names(&self, session: &dyn StatementHost) -> Result<Arc<AnalyzerCatalog>> {
         let (callers, mut texts) = (self.callers_names.catalog(), Vec::from_iter(self.texts.borrow().iter().cloned()));
         let is_open = |of: &u32| *of == rupg_types::oid::RECORD || rupg_analyze::types::is_polymorphic(*of);
@@ -243,8 +244,9 @@ impl Routines {
         Ok(names)
     }
 
-    /// Returns the cache of compiled PL/pgSQL functions to use at this call nesting depth. Every `CALLS_PER_STACK`
-    /// levels have their own cache, because the cache also holds the interpreter's call stack.
+    /// Returns the cache of compiled PL/pgSQL functions for a call at this nesting depth. A cache also holds the
+    /// interpreter's call stack, whose depth is limited. So a new cache is used after every `CALLS_PER_STACK` nested
+    /// calls.
     pub(super) fn compiled(&self, depth: usize) -> Rc<rupg_plpgsql::Cache> {
         Rc::clone(self.compiled.borrow_mut().entry(depth / CALLS_PER_STACK).or_default())
     }

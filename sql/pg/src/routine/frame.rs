@@ -88,7 +88,8 @@ impl<'a> Frame<'a> {
         Ok(self.runtime())
     }
 
-    /// Prepares a statement and takes its table locks. `prepare` is called again if the catalog has changed meanwhile.
+    /// Prepares a statement and locks its tables. If the catalog has changed by the time the locks are held, calls
+    /// `prepare` again.
     pub(super) fn lock(
         &self,
         mut prepare: impl FnMut() -> Result<Rc<PreparedStatement>>,
@@ -116,8 +117,8 @@ impl<'a> Frame<'a> {
             let mut environment = RowEnvironment::new(&[], parameters, runtime);
             (vec![expressions.iter().map(|expression| expression.eval(&mut environment)).collect::<Result<_>>()?], 1)
         } else if runtime.host().statements().is_none() && statement.relations().is_empty() {
-            // FlareDB's executor needs a session, but a domain's CHECK constraint that runs while a value is parsed has
-            // none. In that case run the query with the rupg library's executor.
+            // FlareDB's executor needs a session. There is none if, for example, a domain's CHECK constraint calls this
+            // function while a value is being parsed. Use the rupg library's executor in that case.
             let rows = rupg_exec::prepare(statement.query().clone(), runtime)?.run(parameters, runtime)?;
             let count = rows.len() as u64;
             (rows, count)

@@ -85,7 +85,8 @@ impl Functions for UserFunctions {
         is_in_from: bool,
     ) -> Result<Option<Box<dyn ValueStream>>> {
         let known = runtime.host().statements().and_then(|_| runtime.names()?.catalog().function(function));
-        // In FROM, a function's SET clause must apply to the whole call, so such a function is not streamed.
+        // Do not compute rows on demand for a function in FROM that has a SET clause. The setting must stay in effect
+        // for the whole call, without interruption.
         let known = known.filter(|known| !is_in_from || known.config.is_empty());
         let Some(known) = known.filter(|known| known.lang == SQL && !extensions::is_native(function)) else {
             return Ok(None);
@@ -143,8 +144,8 @@ fn is_code(function: &Function) -> bool {
     object_of(function.oid) == Some(INLINE_CODE)
 }
 
-/// Runs a function's body. The EXECUTE privilege is checked on each call, because domains and stored expressions call
-/// functions that the statement does not list.
+/// Checks the EXECUTE privilege and runs a function's body. Checking once per statement would not be enough, because a
+/// function may also be called indirectly, by a domain's constraint or a stored expression.
 fn in_frame<T>(runtime: &Runtime<'_>, function: &Function, body: impl FnOnce(&Frame<'_>) -> Result<T>) -> Result<T> {
     let host = runtime.host();
     runtime.authority().map_or(Ok(()), |user| user.check_execute(function.oid))?;
@@ -161,7 +162,7 @@ fn in_frame<T>(runtime: &Runtime<'_>, function: &Function, body: impl FnOnce(&Fr
     })
 }
 
-/// Runs a PL/pgSQL trigger function for a table with this row type.
+/// Runs a PL/pgSQL trigger function. `row_type` is the oid of the table's row type, which NEW and OLD have.
 pub(crate) fn call_trigger(
     runtime: &Runtime<'_>,
     function: &Function,
@@ -172,8 +173,8 @@ pub(crate) fn call_trigger(
     with_settings(runtime, function, || Interpreter::new(&Frame::new(runtime, scope, None)?).trigger(call, row_type))
 }
 
-/// Runs a body with its function's settings, and as the function's owner under SECURITY DEFINER. Fails with 54001 if
-/// calls nest too deeply.
+/// Runs `body` with the function's SET clauses applied, and as the function's owner if it is SECURITY DEFINER. Fails
+/// with 54001 if calls nest too deeply.
 fn with_settings<T>(runtime: &Runtime<'_>, function: &Function, body: impl FnOnce() -> Result<T>) -> Result<T> {
     let result = if function.secdef || !function.config.is_empty() {
         runtime.check_function_settings(&function.config)?;

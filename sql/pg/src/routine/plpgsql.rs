@@ -46,14 +46,15 @@ use crate::{
 pub(super) struct Interpreter<'a, 'b> {
     frame: &'a Frame<'b>,
     compiled: Rc<Cache>,
-    /// The error from a failed start or end of a subtransaction. It fails every later statement and the call itself, so
-    /// that no exception handler can hide it.
+    /// The error from a failed attempt to start or end a subtransaction. Once it is set, every later statement and the
+    /// function call itself fail with it, so that no EXCEPTION handler can hide it.
     failure: RefCell<Option<Error>>,
     callee: Option<Callee>,
     /// The code of the DO block, if this call runs one.
     code: Option<&'a str>,
     planning: plpgsql_query::PlanningDetector,
-    /// The hash of the text of the EXECUTE that is about to run, or 0.
+    /// The hash of the command string that EXECUTE is about to run, or 0 otherwise. It is part of the key under which
+    /// the statement is cached.
     dynamic_text: Cell<u64>,
     /// The USING values of the last EXECUTE.
     using: RefCell<Vec<Argument>>,
@@ -117,7 +118,7 @@ impl<'a, 'b> Interpreter<'a, 'b> {
         self.check_failure().map(|()| values)
     }
 
-    /// Runs a trigger's function for a table with this row type.
+    /// Runs a trigger function. `row_type` is the oid of the table's row type, which NEW and OLD have.
     pub(super) fn trigger(mut self, call: &TriggerCall<'_>, row_type: u32) -> Result<Option<Vec<Value>>> {
         self.callee =
             Some(Callee { function: call.trigger.function, trigger_row: Some(row_type), ..Callee::default() });
@@ -127,8 +128,9 @@ impl<'a, 'b> Interpreter<'a, 'b> {
         self.check_failure().map(|()| row)
     }
 
-    /// If the PL/pgSQL interpreter is about to compile the called function, returns a copy of the catalog with
-    /// FlareDB's workarounds applied to that function. Returns `None` at any other time, or if no workaround is needed.
+    /// If the PL/pgSQL interpreter is about to compile a function, returns a copy of the catalog in which that function
+    /// is edited to work around the interpreter's differences from PostgreSQL. Returns `None` at any other time, or if
+    /// no edit is needed.
     fn for_compilation(&self, catalog: &Catalog) -> Option<Catalog> {
         let callee = self.callee.as_ref().filter(|callee| callee.is_cache_checked.replace(true))?;
         let known = catalog.function(callee.function)?;
@@ -145,8 +147,8 @@ impl<'a, 'b> Interpreter<'a, 'b> {
         self.failure.borrow().clone().map_or(Ok(()), Err)
     }
 
-    /// Calls `step` with the session, if there is one. An error is saved in `failure` to be raised later, because this
-    /// is used by interpreter callbacks that cannot return one.
+    /// Calls `step` with the session, if there is one. This is for interpreter callbacks that cannot return an error,
+    /// so an error is saved in `failure` and raised later.
     fn tell_session(&self, step: impl FnOnce(&dyn StatementHost) -> Result<()>) {
         if let Some(session) = self.frame.runtime().host().statements()
             && let Err(error) = self.check_failure().and_then(|()| step(session))
@@ -193,8 +195,8 @@ impl<'a, 'b> Interpreter<'a, 'b> {
         Ok((prepared, row_limit))
     }
 
-    /// Runs the EXPLAIN that the placeholder query `marker` represents. Returns a ready-to-run query that yields its
-    /// rows.
+    /// Runs `text`, an EXPLAIN in a PL/pgSQL body, and returns a prepared query that yields its output rows. `marker`
+    /// is the placeholder SELECT that the interpreter sees in place of the EXPLAIN.
     fn explain(&self, text: &str, marker: &Query, parameters: &[Value]) -> Result<Rc<PreparedStatement>> {
         self.frame.runtime().call_scope().check_writes("EXPLAIN")?;
         let text = explain_rows::with_arguments(text, (marker, parameters), self.using.take(), self.frame.runtime())?;
@@ -203,13 +205,14 @@ impl<'a, 'b> Interpreter<'a, 'b> {
         self.frame.lock(|| self.prepare(explain_rows::result(marker, &rows)))
     }
 
-    /// Returns the PL/pgSQL call stack. Uses a separate interpreter, so that this one's state is unchanged.
+    /// Returns the PL/pgSQL call stack as text. Getting it means running a small PL/pgSQL block, so a separate
+    /// `Interpreter` is used to leave `self` unchanged.
     fn call_stack(&self) -> Result<String> {
         plpgsql_query::call_stack(&Interpreter::new(self.frame))
     }
 
-    /// Returns the query as it was before the PL/pgSQL interpreter's constant folding, which can remove parts that
-    /// FlareDB needs.
+    /// Returns the query as it was before the PL/pgSQL interpreter's constant folding, by analysing its `source` again.
+    /// The folded query may lack parts that FlareDB needs, such as subquery columns.
     ///
     /// Fails with 40001 if a concurrent schema change has altered the query's result types since the interpreter
     /// analysed it.
@@ -242,9 +245,10 @@ impl<'a, 'b> Interpreter<'a, 'b> {
         PreparedStatement::new(Statement::of_function(query, &Authorship::User, runtime)?, runtime)
     }
 
-    /// Prepares the text of a PL/pgSQL EXECUTE, which may hold several statements. Runs all but the last, and leaves
-    /// the last in `text`, rewritten so that the rupg library's interpreter handles it correctly. `types` are the known
-    /// types of its parameters.
+    /// Prepares the command string of a PL/pgSQL EXECUTE, which may hold several statements. Runs all but the last. The
+    /// last is left in `text` for the interpreter, edited where needed to work around the rupg library.
+    ///
+    /// `types` holds the types of the USING arguments, with 0 where unknown.
     fn begin_dynamic(&self, text: &mut String, is_cursor: bool, types: &[u32]) -> Result<()> {
         self.using.take();
         for statement in dynamic_script::take_leading(text, is_cursor)? {
@@ -407,8 +411,8 @@ impl Spi for Interpreter<'_, '_> {
     }
 }
 
-/// Returns whether the text begins like a statement that the interpreter analyses itself. Any other statement is passed
-/// to the session.
+/// Returns true if the text starts like a query, a data-modifying statement or a CALL. The PL/pgSQL interpreter
+/// analyses these itself, and passes all other statements to the session as text.
 fn is_query(text: &str) -> bool {
     use token::{CALL, DELETE_P, INSERT, MERGE, SELECT, TABLE, UPDATE, VALUES, WITH};
     let mut lexer = Lexer::new(text);

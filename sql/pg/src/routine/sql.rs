@@ -103,8 +103,8 @@ pub(super) fn start(
     Ok(result)
 }
 
-/// Returns whether the result columns must be combined into a row. A single column that already has the result's row
-/// type is returned as is.
+/// Returns true if an SQL function that returns the type `gives` must combine the `columns` of its last query into one
+/// row value. That is false for a scalar result, and for a single column that already is such a row.
 fn builds_row(columns: &[u32], gives: u32) -> bool {
     let is_row = |oid: u32| oid == RECORD || builtin::type_by_oid(oid).is_some_and(|row| row.kind == b'c');
     is_row(gives) && !matches!(*columns, [one] if one == gives || (gives == RECORD && is_row(one)))
@@ -125,7 +125,7 @@ fn cached(frame: &Frame<'_>, oid: u32, types: &[u32]) -> Result<Rc<SqlFunction>>
     Ok(function)
 }
 
-/// Returns the statement at position `at`, analysed against the current catalog.
+/// Returns statement number `at` of an SQL function's body, analysed against the current catalog.
 fn prepare(frame: &Frame<'_>, function: &Rc<SqlFunction>, at: usize) -> Result<Rc<PreparedStatement>> {
     let is_current = frame.view().sql_functions.borrow().iter().any(|known| Rc::ptr_eq(known, function));
     if let Some(known) = function.statements[at].get().filter(|_| is_current) {

@@ -4,7 +4,8 @@ use std::cell::Cell;
 
 use rupg_common::{Error, Result, SqlState};
 
-/// Bytes of stack that nested calls may take. The innermost statement needs its own stack beyond that.
+/// The stack space, in bytes, that nested calls of user-defined functions may use. The thread's stack must be larger,
+/// because the statement in the innermost function needs space too.
 pub const CALL_STACK_BYTES: usize = 8 << 20;
 
 thread_local! {

@@ -249,8 +249,8 @@ impl Trigger {
         condition.test.is_true(&mut RowEnvironment::new(&registers, &[], &runtime))
     }
 
-    /// Calls the trigger function. `transition` has the rows of OLD TABLE and NEW TABLE. Returns the function's row, or
-    /// `None` for NULL.
+    /// Calls the trigger function, and returns the row that it returned, or `None` for NULL. `transition` holds the
+    /// rows of OLD TABLE and NEW TABLE.
     pub fn call(
         &self,
         old: Option<Vec<Value>>,

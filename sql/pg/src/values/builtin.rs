@@ -1,8 +1,8 @@
 //! Built-in operators and casts that can be called without an analysed statement. Each is resolved once for its operand
 //! types, then called for each row.
 //!
-//! They are used by the fast path for simple statements that look up rows by key. Operators therefore behave the same
-//! on that path as in the general executor (PostgreSQL manual, 10.2 and 10.4).
+//! The fast path for simple lookups by key uses them, so that its operators behave exactly like those of the general
+//! executor (PostgreSQL manual, 10.2 and 10.4).
 
 use std::{
     collections::BTreeMap,
@@ -125,9 +125,9 @@ impl Builtin {
 }
 
 impl Step {
-    /// Builds the step that calls the built-in function `oid`, with as many of `constants` as it takes after its first
-    /// argument. Returns `None` if the function is not strict, or if FlareDB overrides the rupg library's
-    /// implementation of it.
+    /// Builds a `Step` that calls the built-in function `oid`. Its arguments after the first are taken from
+    /// `constants`; surplus constants are ignored. Returns `None` if the function is not strict, or if FlareDB has its
+    /// own version of it.
     fn function(oid: u32, constants: &[Value]) -> Option<Step> {
         let row = builtin::proc_by_oid(oid).filter(|row| row.strict && !overrides::is_replaced(oid))?;
         let constants = constants.iter().take(row.argtypes.len() - 1).cloned().collect();

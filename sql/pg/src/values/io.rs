@@ -26,7 +26,7 @@ pub fn named(text: &str, facts: &SessionSnapshot) -> Result<(u32, i32)> {
     named_among(text, &AnalyzerCatalog::new(), facts)
 }
 
-/// Like `named`, but also finds the types in `names`.
+/// Parses a type name into its oid and modifier. Unlike `named`, it also finds the user-defined types in `names`.
 pub fn named_among(text: &str, names: &AnalyzerCatalog, facts: &SessionSnapshot) -> Result<(u32, i32)> {
     let (oid, type_mod) = rupg_analyze::parse_type(text, &Runtime::naming(facts, names))??;
     catalog::check_modifier(oid, type_mod)?;
@@ -76,8 +76,8 @@ pub fn check_domain(oid: u32, value: &Value, facts: &SessionSnapshot) -> Result<
     let runtime = Runtime::for_type(facts, oid);
     let check = || nested_domains::violation(oid, value, &runtime)?.map_or(Ok(()), Err);
     check().or_else(|error| match types::names_of(oid) {
-        // The constraint may have failed because it calls a user-defined function. Those are slow to register with the
-        // rupg library, so they are registered only now, and the check is retried.
+        // These errors may mean that the constraint calls a user-defined function. Such functions are not registered
+        // with the rupg library up front, because that is slow. Register them and retry.
         Some(names) if ["0A000", "42883"].contains(&error.state().as_str()) => {
             types::use_names(&names);
             crate::functions::overrides::register();

@@ -135,7 +135,7 @@ fn span(value: &Interval) -> i128 {
     i128::from(value.time) + (i128::from(value.month) * DAYS_OF_A_MONTH + i128::from(value.day)) * DAY_US
 }
 
-/// Converts a span in microseconds to an interval, using as many days as fit.
+/// Converts microseconds to an interval of whole days plus a time. Months are used only if the days overflow an `i32`.
 fn in_days(mut span: i128) -> Interval {
     let [day, month] = [DAY_US, DAYS_OF_A_MONTH * DAY_US].map(|unit| {
         let count = (span / unit).clamp(i32::MIN.into(), i32::MAX.into());

@@ -48,8 +48,8 @@ pub fn serves(subject: u32, operator: &str, operand: u32) -> bool {
     }
 }
 
-/// Returns the index search for `value OPERATOR operand`, for an operator that this module [`serves`]. Returns `None`
-/// if the index cannot help.
+/// Returns the index search that finds the candidates for `value OPERATOR operand`. The operator must be one for which
+/// [`serves`] is true. Returns `None` if the index cannot help.
 pub fn search(operator: &str, operand: &Value) -> Option<TermQuery> {
     if let Value::Inet(address) = operand {
         return of_networks(operator, address);
@@ -77,8 +77,8 @@ fn numbers(value: &Value) -> Vec<f64> {
     bytes.as_chunks().0.iter().map(|number| f64::from_be_bytes(*number)).collect()
 }
 
-/// Returns the index term (search key) of one coordinate of a point. Where NaN sorts does not matter, because no
-/// operator is true for NaN and a finite operand.
+/// Returns the index term (search key) of one coordinate of a point. NaN may sort anywhere, because a NaN coordinate
+/// never matches a search, whose operand is always finite.
 fn coordinate(axis: u8, number: f64) -> Vec<u8> {
     let bits = if number < 0.0 { !number.to_bits() } else { number.to_bits() | 1 << 63 };
     [&[axis][..], &bits.to_be_bytes()].concat()

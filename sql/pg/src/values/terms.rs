@@ -18,23 +18,24 @@ use rupg_types::{JsonItem, JsonTree, QueryItem, TSQUERY_NOT, TSQUERY_OR, Value, 
 
 use crate::values::{io, keys};
 
-/// Longer index terms are truncated to this length, so one stored term may represent several with the same prefix.
+/// The maximum length of a term (key) in an inverted index. Longer terms are truncated, so a search may find false
+/// matches with the same prefix.
 const MAX_TERM_BYTES: usize = 200;
-/// The maximum number of items in a `tsquery` that is turned into a search. This bounds the recursion.
+/// The maximum number of items in a `tsquery` for which an index is used. It limits the recursion depth.
 const MAX_QUERY_ITEMS: usize = 256;
 
 /// A search of an inverted index: a condition on the terms (keys) extracted from a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TermQuery {
-    /// The value has this term.
+    /// Matches the values that are indexed under exactly this term.
     Term(Vec<u8>),
-    /// The value has a term that begins with these bytes of UTF-8.
+    /// Matches the values that are indexed under a term with this UTF-8 prefix.
     Prefix(Vec<u8>),
-    /// The value has a term in this inclusive range.
+    /// Matches the values that are indexed under a term in this inclusive range.
     Between(Vec<u8>, Vec<u8>),
-    /// The value satisfies all of these searches. An empty list matches every value.
+    /// Matches the values that satisfy all of these conditions. An empty list matches every value.
     All(Vec<TermQuery>),
-    /// The value satisfies at least one of these searches.
+    /// Matches the values that satisfy at least one of these conditions.
     Any(Vec<TermQuery>),
 }
 
@@ -62,7 +63,8 @@ pub fn of(of: u32, value: &Value) -> Result<BTreeSet<Vec<u8>>> {
     })
 }
 
-/// Returns whether [`search`] supports this operator for the type `subject`, which must be one that [`has`] terms.
+/// Returns whether an inverted index on a column of the type `subject` can [`search`] with this operator. The type must
+/// be indexable (see [`has`]).
 pub fn serves(subject: u32, operator: &str) -> bool {
     match subject {
         oid::JSONB => matches!(operator, "@>" | "?" | "?|" | "?&"),
@@ -93,13 +95,15 @@ pub fn search(subject: u32, operator: &str, operand: &Value) -> Option<TermQuery
         ("@@", Value::TsQuery(items)) if subject == oid::TSVECTOR && items.len() <= MAX_QUERY_ITEMS => {
             of_query(items, 0)
         }
-        // `%`, `_` and `\` are not letters, so every trigram of the pattern occurs in any matching text.
+        // Trigrams consist only of letters and digits, so none contains a LIKE wildcard. Any matching text therefore
+        // contains every trigram of the pattern.
         ("~~" | "~~*" | "=", Value::Text(pattern)) if is_text => TermQuery::All(each(trigrams(pattern))),
         _ => return None,
     })
 }
 
-/// Returns whether the operand is a `tsquery` that matches every `tsvector` containing any of its terms.
+/// Returns true if `operand` is a `tsquery` that only ORs plain words, such as `a | b`. The index search for such a
+/// query has no false positives.
 pub fn is_exact_union(operand: &Value) -> bool {
     let is_plain = |item: &QueryItem| match item {
         QueryItem::Operand { word, weight, .. } => *weight == 0 && word.len() < MAX_TERM_BYTES,
@@ -112,8 +116,8 @@ fn top_key(key: &str) -> Vec<u8> {
     cut(&[b"?", key.as_bytes()])
 }
 
-/// Returns the inverted-index terms of a JSON document. Array indexes are not part of a term's path, because
-/// containment ignores the positions of elements.
+/// Returns the inverted-index terms of a JSON document: each scalar with the path of keys that leads to it, and each
+/// top-level key. Paths omit array positions, because `@>` ignores them.
 fn of_json(tree: &JsonTree<'_>) -> BTreeSet<Vec<u8>> {
     let (mut terms, mut next) = (BTreeSet::new(), vec![(0, Vec::new())]);
     while let Some((at, path)) = next.pop() {
@@ -147,7 +151,8 @@ fn trigrams(text: &str) -> BTreeSet<Vec<u8>> {
     runs.map(|run| String::from_iter(run).into_bytes()).collect()
 }
 
-/// Converts the `tsquery` item at `at` to a search. An operator's right operand is the next item.
+/// Converts the `tsquery` subtree rooted at `items[at]` to an index search. The items are in prefix order, with an
+/// operator's right operand directly after the operator.
 fn of_query(items: &[QueryItem], at: usize) -> TermQuery {
     match items.get(at) {
         Some(QueryItem::Operand { word, prefix: true, .. }) => TermQuery::Prefix(cut(&[word.as_bytes()])),

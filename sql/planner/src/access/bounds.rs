@@ -21,8 +21,8 @@ use crate::{
 pub(super) struct IndexClause<'a> {
     pub expr: &'a Expr,
     pub predicate: Option<Predicate<'a>>,
-    /// For a row comparison such as `(a, b) > (x, y)`: the comparisons of its leading fields. The list ends at the
-    /// first field that does not compare a column of the scanned relation with an outside value.
+    /// For a row comparison such as `(a, b) > (x, y)`: the field comparisons `a > x` and `b > y`. The list stops before
+    /// the first one that is not a test of the scanned relation against an outside value.
     fields: Vec<Predicate<'a>>,
     /// For a keyset pagination condition `a > x OR (a = x AND …)`: its predicates on `a`, from [`keyset_arms`].
     arms: Vec<Predicate<'a>>,
@@ -46,8 +46,8 @@ fn keyset_arms<'a>(expr: &'a Expr, reads_row: &dyn Fn(&Expr) -> bool) -> Option<
     let [single] = &single[..] else { return None };
     let first = Predicate::of(single[0], reads_row)?;
     let Test::Compare(Strategy::Less | Strategy::Greater, bound) = first.test else { return None };
-    // Match the arms of the form `a = x AND …`. Their `x` need not be the same expression, as each may be a separate
-    // parameter or subquery. But reject different constants, for which one index range per arm is better.
+    // Match the arms of the form `a = x AND …`. Each arm may spell `x` as a different parameter or subquery. Different
+    // constants are rejected, because a separate index range for each arm is then better.
     let is_tie = |own: &Predicate| {
         is_same(own.subject, first.subject)
             && matches!(own.test, Test::Compare(Strategy::Equal, value) if value.as_const() == bound.as_const())
@@ -84,7 +84,7 @@ fn scalar(expr: &Expr) -> Scalar {
 impl<'a> IndexMatch<'a> {
     pub fn new(index: &Index, clauses: &[IndexClause<'a>]) -> Self {
         let mut this = IndexMatch { spans: 1.0, ..IndexMatch::default() };
-        // A unique index stores the row key in the entry's value, so only its own columns can be bounded.
+        // The primary key columns are not part of a unique index's key, so bounds can only use the declared columns.
         let mut keys = if index.is_unique { &index.keys[..index.own_keys] } else { &index.keys[..] };
         while keys.first().is_some_and(|key| this.add_equality(key, clauses)) {
             keys = &keys[1..];
@@ -97,8 +97,8 @@ impl<'a> IndexMatch<'a> {
         this
     }
 
-    /// Returns the bounds on the index columns that come too late in the key to narrow the scanned range, each with its
-    /// column's position. They are used to filter index entries.
+    /// Returns bounds on the index columns that cannot narrow the scanned range, such as `b` in `a > 1 AND b = 2` on an
+    /// index `(a, b)`. Each comes with its column's position. They are used to filter index entries.
     pub fn of_later_keys(&self, index: &Index, clauses: &[IndexClause<'a>]) -> Vec<(usize, Self)> {
         let end = if index.is_unique { index.own_keys } else { index.keys.len() };
         let (mut all, mut used) = (Vec::new(), self.used.clone());
@@ -119,8 +119,8 @@ impl<'a> IndexMatch<'a> {
         !self.equal.is_empty()
     }
 
-    /// Returns the bounds on the single index column at position `at`, for conditions on a column behind the index's
-    /// leading ones. `self` must come from [`IndexMatch::of_later_keys`].
+    /// Converts a result of [`IndexMatch::of_later_keys`] to bounds on the single index column at position `at`. They
+    /// filter index entries, and do not narrow the scanned range.
     pub fn into_later_bounds(self, index: &Index, at: usize) -> IndexBounds {
         let bounds = self.into_bounds(index);
         IndexBounds { columns: bounds.columns[at..=at].into(), ..bounds }
@@ -135,16 +135,16 @@ impl<'a> IndexMatch<'a> {
         }
     }
 
-    /// Returns the number of leading index columns among which an enum can be scanned in enum order. Index keys store
-    /// the label's text, so enum order needs a separate key range for each label.
+    /// Returns how many leading index columns can be read in enum order, should they be enums. Index keys hold an
+    /// enum's label text, so enum order is only possible by scanning one key range per label.
     pub fn listed_keys(&self, index: &Index) -> usize {
         let lists = self.equal.iter().filter(|values| !values.is_single()).count();
         let listed = if lists <= 1 { self.equal.len() + 1 } else { 1 };
         listed.min(if index.is_unique { index.own_keys } else { index.keys.len() })
     }
 
-    /// If `order` sorts by the enum column that follows the columns with equalities, switches the scan to one key range
-    /// per enum label. The rows then come in the order that [`Index::presorted`] reported.
+    /// If `order` sorts by an enum, and that enum is the first index column without an equality, makes the scan read
+    /// one key range per label. That yields enum order, as [`Index::presorted`] assumes.
     pub fn follow_order(&mut self, index: &Index, order: &[(Expr, SortOrder)]) {
         if let Some(next) = index.keys[..self.listed_keys(index)].get(self.equal.len())
             && order.iter().any(|(expr, _)| next.has(expr, next.key_type.class))
@@ -222,8 +222,8 @@ impl<'a> IndexMatch<'a> {
     }
 
     fn note(&mut self, condition: &'a Expr, is_exact: bool) {
-        // The executor ignores the later IN lists and bounds if their combinations make too many key ranges. So from
-        // the second IN list on, the scan's filter must still test each condition.
+        // If several IN lists combine into too many key ranges, the executor uses only the earlier ones. So conditions
+        // from the second IN list on must stay in the scan's filter.
         let lists = self.equal.iter().filter(|values| !values.is_single()).count();
         self.used.push(condition);
         self.enforced.extend((is_exact && lists <= 1).then_some(condition));
@@ -234,7 +234,8 @@ impl<'a> IndexMatch<'a> {
         self.equal.is_empty() && self.range.iter().all(|bound| matches!(bound, KeyBound::NotNull))
     }
 
-    /// Returns whether the only bound is a non-constant pattern, which may turn out to have no fixed prefix.
+    /// Returns whether the only bound is a pattern that is unknown until run time, as in `a LIKE $1`. If the pattern
+    /// starts with a wildcard, the scan reads the whole index.
     pub fn may_be_unbounded(&self) -> bool {
         self.equal.is_empty()
             && matches!(&self.range[..], [KeyBound::Prefix(_, pattern)] if pattern.expr().as_const().is_none())
@@ -255,7 +256,8 @@ impl<'a> IndexMatch<'a> {
     }
 }
 
-/// Returns the bound for `(a, b) > (x, y)`, using the leading fields that match index keys of one sort direction.
+/// Returns the index bound for a row comparison such as `(a, b) > (x, y)`. It uses the leading fields for as long as
+/// they match the index columns, and those columns all sort in the same direction.
 fn row_bound(keys: &[IndexKey], clause: &IndexClause) -> Option<KeyBound> {
     let Test::Compare(strategy, _) = clause.fields.first()?.test else { return None };
     let values = Vec::from_iter(clause.fields.iter().zip(keys).enumerate().map_while(|(at, (field, key))| {

@@ -43,7 +43,7 @@ impl Condition {
         Rc::new(Condition { scalar: Scalar::new(expr), columns, is_volatile, cost })
     }
 
-    /// The conjuncts of expressions, without the constant TRUE.
+    /// Splits `exprs` at their ANDs into separate conditions, and drops any constant TRUE.
     pub fn split(exprs: &[Expr], estimator: &Estimator) -> Vec<Rc<Self>> {
         let conjuncts = exprs.iter().flat_map(|expr| operands(BoolOp::And, expr));
         let conjuncts = conjuncts.filter(|expr| expr.as_const() != Some(&Value::Bool(true)));
@@ -73,8 +73,8 @@ impl Condition {
         leak.is_none()
     }
 
-    /// Returns the cost rounded to whole operator calls, so that conditions of equal cost keep the statement's order,
-    /// as in PostgreSQL.
+    /// Returns the condition's cost in whole operator calls. The rounding makes similar conditions tie, so that they
+    /// are tested in the order written, as in PostgreSQL.
     pub fn calls(&self) -> u64 {
         (self.cost / cost::OPERATOR).round() as u64
     }
@@ -106,7 +106,8 @@ pub(crate) fn in_test_order(conditions: &[Rc<Condition>]) -> Vec<Scalar> {
     sorted.into_iter().map(|condition| condition.scalar.clone()).collect()
 }
 
-/// Adds a Filter node with `conditions`, if any, above `input`, which assigns `columns`.
+/// Adds a Filter node for `conditions` above `input`, unless there are none. `columns` are the columns that `input`
+/// produces.
 pub(crate) fn filter(
     input: Node,
     conditions: &[Rc<Condition>],
@@ -129,8 +130,8 @@ pub(crate) fn no_rows(columns: impl IntoIterator<Item = ColumnId>, goal: &PathGo
 }
 
 impl PathGoal {
-    /// Returns the total cost of getting the wanted rows in the wanted order from a plan with the cost `estimate`. The
-    /// plan's output is sorted by the first `presorted` keys; the cost of sorting by the others is added.
+    /// Returns the cost of meeting this goal with a plan whose own cost is `estimate`. That includes any sort still
+    /// needed, given that the plan's rows are already sorted by the first `presorted` keys.
     pub(crate) fn cost(&self, estimate: Estimate, presorted: usize, estimator: &Estimator) -> f64 {
         let finished = match presorted {
             _ if presorted >= self.order.len() => estimate,

@@ -36,11 +36,11 @@ pub(crate) struct TableAccess {
 /// The properties shared by all partitions or inheritance children of the table.
 struct Hierarchy {
     relation: TableRelation,
-    /// The table's row-level security conditions, grouped into the levels in which they must be tested. No group is
-    /// empty.
+    /// The conditions from row-level security and security barrier views: one non-empty list per security level, in the
+    /// order in which they must be tested.
     security: Vec<Vec<Rc<Condition>>>,
-    /// Whether the join includes a table of at least [`LEAST_ROWS`] rows. Only then are automatically collected
-    /// statistics used for smaller tables.
+    /// Whether this table is part of a join with a table of at least [`LEAST_ROWS`] rows. If not, the automatically
+    /// collected statistics of a small table are ignored.
     is_beside_large_table: bool,
 }
 
@@ -99,7 +99,8 @@ impl TableAccess {
 }
 
 impl Hierarchy {
-    /// Prepares a partition or inheritance child. It has the columns of the table in FROM, possibly at other positions.
+    /// Prepares a partition or inheritance child for planning. Its columns are matched to the parent's by name, because
+    /// their positions may differ.
     fn member(&self, catalog: &mut dyn AccessCatalog, table: Table) -> SqlResult<Member> {
         let (named, mut columns) = (&self.relation.table, self.relation.columns.clone());
         for (_, source) in columns.iter_mut().filter(|_| table.id != named.id) {
@@ -177,8 +178,8 @@ impl Hierarchy {
         Ok(self.append(paths, pruning, key_order.is_some(), request))
     }
 
-    /// Combines the paths of the partitions or children in an Append. `is_in_order` means that concatenating them
-    /// already gives the order of the goal's first sort key, so that no merge is needed.
+    /// Combines the paths of the partitions or children in an Append node. `is_in_order` means that the partitions are
+    /// listed in the wanted sort order, so their rows can be concatenated instead of merged.
     fn append(&self, mut paths: Vec<Path>, pruning: Option<Pruning>, is_in_order: bool, request: Request) -> Path {
         let columns =
             Vec::from_iter(self.relation.columns.iter().map(|(id, _)| *id).filter(|id| request.needed.contains(id)));

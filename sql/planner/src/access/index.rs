@@ -26,14 +26,14 @@ pub(super) struct Index {
     pub codec: Option<Arc<IndexCodec>>,
     pub prefix: Bytes,
     pub shards: Shards,
-    /// The index's declared keys, then the primary key columns, which order entries with equal declared keys.
+    /// The index's declared keys, followed by the primary key columns as tie-breakers.
     pub keys: Vec<IndexKey>,
     /// The number of leading `keys` that come from the index definition. The rest are primary key columns.
     pub own_keys: usize,
     /// Whether no two rows have the same non-NULL key values.
     pub is_unique: bool,
-    /// Whether a scan may also return deleted rows that the transaction's snapshot must still see (`table::dead_rows`).
-    /// Such a row can have the same unique key as another row.
+    /// Whether a scan may return two rows with the same unique key. That happens if the transaction has reused the key
+    /// of a deleted row that its snapshot still sees (`table::dead_rows`).
     pub has_dead_rows: bool,
     pub predicate: Option<Expr>,
 }
@@ -42,7 +42,7 @@ pub(super) struct Index {
 pub(super) struct InvertedIndex {
     pub codec: Arc<IndexCodec>,
     pub keys: Vec<Expr>,
-    /// For each index key, the kind of search terms extracted from its values; `None` if it has no terms.
+    /// For each indexed column or expression: the kind of search terms that the index extracts from it, if any.
     pub terms: Vec<Option<TermKind>>,
     pub predicate: Option<Expr>,
 }
@@ -51,24 +51,24 @@ pub(super) struct InvertedIndex {
 pub(super) struct IndexKey {
     pub expr: Expr,
     pub key_type: KeyType,
-    /// The key's position in the table, if it is a plain column.
+    /// The position of the indexed column in the table; `None` for an expression.
     pub position: Option<usize>,
     pub is_nullable: bool,
 }
 
-/// The part of a wanted sort order in which an index scan already returns its rows, so that it needs no sort.
+/// How much of a wanted sort order an index scan provides without sorting.
 #[derive(Clone, Copy, Default)]
 pub(super) struct IndexOrder {
     /// The number of leading sort keys by which the index scan's rows are already sorted.
     pub keys: usize,
-    /// Set if the last sort key is a text of which the index stores only a prefix. It is that prefix's length in
-    /// characters: the rows are sorted only that far.
+    /// If the last of these sort keys is a text that the index truncates: the number of characters that it keeps. The
+    /// rows are then sorted only by that prefix.
     pub kept_characters: Option<usize>,
 }
 
 impl IndexKey {
-    /// Returns whether this index key can answer comparisons on the expression `subject`. `class` identifies the
-    /// comparison's sort order (see `order_class`), and must be the key's own.
+    /// Returns whether this index key is on the expression `subject`, and can serve comparisons of the type family
+    /// `class` (see `order_class`).
     pub fn has(&self, subject: &Expr, class: u32) -> bool {
         let subject = if ignores_case(self.expr.ty) { case_folded(without_relabeling(subject)) } else { Some(subject) };
         class == self.key_type.class
@@ -91,7 +91,8 @@ pub(super) fn register(columns: &[(ColumnId, ScanColumn)], at: usize) -> ColumnI
     found.map_or(ColumnId(u32::MAX - at as u32), |(id, _)| *id)
 }
 
-/// Returns the table's readable sorted indexes, the primary key first, and its inverted indexes.
+/// Returns the table's usable indexes as two lists: the ordered ones, starting with the primary key, and the inverted
+/// ones.
 pub(super) fn of_table(
     table: &Table,
     columns: &[(ColumnId, ScanColumn)],
@@ -196,8 +197,9 @@ impl Index {
         self.is_unique && !self.has_dead_rows && self.keys[..self.own_keys].iter().all(is_fixed)
     }
 
-    /// Returns by how many leading keys of `order` a scan of this index is already sorted, given that its rows satisfy
-    /// `predicates`. An enum column comes in enum order only if it is among the first `listed_keys` index columns.
+    /// Returns how many leading keys of `order` a scan of this index is sorted by, given that its rows satisfy
+    /// `predicates`. An enum counts as sorted only within the first `listed_keys` index columns, which can be scanned
+    /// label by label.
     pub fn presorted(
         &self,
         order: &[(Expr, SortOrder)],
@@ -216,7 +218,8 @@ impl Index {
             fixing().any(|own| key.is_tested_by(own))
                 || (key.position.is_some() && self.keys[..at].iter().any(|earlier| earlier.position == key.position))
         };
-        // The first `distinct_keys` index keys identify a row, so any sort keys after them are satisfied.
+        // The first `distinct_keys` index keys identify a row. Rows sorted by them have no ties, so further sort keys
+        // do not matter.
         let is_distinct = self.is_unique && (self.has_dead_rows || !self.keys[..self.own_keys].iter().any(has_nulls));
         let (distinct_keys, mut at) = (if is_distinct { self.own_keys } else { self.keys.len() }, 0);
         for (sorted, (expr, wanted)) in order.iter().enumerate() {

@@ -1,4 +1,5 @@
-//! Combines indexes for AND and OR (PostgreSQL manual, 11.5), and matches conditions to inverted indexes and to `ctid`.
+//! Plans bitmap scans: AND and OR of several indexes (PostgreSQL manual, 11.5), inverted index searches, and lookups by
+//! `ctid`.
 
 use std::sync::Arc;
 
@@ -131,8 +132,8 @@ impl<'a> ScanPlanner<'a> {
         let predicate = clause.predicate.as_ref()?;
         let is_ctid = self.table.columns.contains(&(as_column(predicate.subject)?, ScanColumn::Ctid));
         let one = |value: &Expr| KeySet::Ctid(Scalar::new(value.clone()));
-        // Unless the primary key is one integer, `ctid` is a hash that cannot be converted back to a row key. A lookup
-        // is still cheap if the value comes from a column or subquery: the executor remembers the `ctid`s it computed.
+        // `ctid` is a hash of the row, unless the primary key is a single integer. A lookup by hash is cheap only if
+        // this statement computed that hash, which is likely if the value comes from a column or subquery.
         let is_read = |value: &Expr| {
             value
                 .find(0, &mut |part, _| {

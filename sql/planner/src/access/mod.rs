@@ -5,8 +5,8 @@
 //!   goal          partitions         └─► key_set    AND and OR of indexes, inverted indexes, ctid
 //! ```
 //!
-//! A condition may read registers of other relations, so the inner side of a lookup join is planned like any other
-//! scan.
+//! Columns of other relations count as constants in a condition. So the inner side of a lookup join is planned like any
+//! other scan.
 
 mod bounds;
 mod condition;

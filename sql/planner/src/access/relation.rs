@@ -15,7 +15,7 @@ use crate::{
 pub trait AccessCatalog {
     /// Returns the relations, types and functions that the SQL analyser resolved for this statement.
     fn names(&self) -> &pg::AnalyzerCatalog;
-    /// The runtime for evaluating constants, and conditions on table samples.
+    /// Returns the context for evaluating expressions during planning, for example on a table's sampled rows.
     fn runtime(&self) -> &pg::Runtime<'_>;
     /// Returns the partition or inheritance child with this OID.
     fn table(&mut self, oid: u32) -> SqlResult<Table>;
@@ -41,11 +41,11 @@ pub struct TableRelation {
     pub alias: String,
     /// Whether the statement says ONLY, so that the table's partitions and inheritance children are not read.
     pub only: bool,
-    /// The registers (value slots) of the table's columns, possibly more than the statement reads. All children assign
-    /// the same ones.
+    /// The registers (value slots) of the table's columns, possibly more than the statement reads. The scans of all
+    /// partitions and inheritance children write to these same registers.
     pub columns: Vec<(ColumnId, ScanColumn)>,
     /// The conditions from row-level security and security barrier views, one per security level, innermost first. They
-    /// read only this table. A condition of a higher level may be tested before them only if it is leakproof.
+    /// read only this table. Any other condition must be tested after them, unless it is leakproof.
     pub security: Vec<Expr>,
     /// The TABLESAMPLE clause, if any.
     pub sample: Option<TableSample>,
@@ -68,6 +68,6 @@ pub struct PathGoal {
 pub struct Path {
     /// The root node of the plan.
     pub node: Node,
-    /// The number of the goal's leading keys by which the rows are sorted.
+    /// How many leading keys of the wanted sort order the rows are already sorted by.
     pub presorted: usize,
 }

@@ -31,16 +31,16 @@ use crate::{
 
 /// A cost added to unbounded scans, so that a usable index wins even on a table that is small now but may grow.
 const FULL_SCAN_PENALTY: f64 = 2.5 * ROUND_TRIP;
-/// The fraction of a scan's non-matching rows that is charged to its startup cost. Matching rows tend to cluster, so
-/// the first one usually comes later than an even spread would suggest.
+/// Matching rows tend to cluster, so a filtered scan usually finds its first match later than an even spread suggests.
+/// To model that, this fraction of the cost of reading the non-matching rows counts as startup cost.
 const CLUSTERING: f64 = 0.002;
 /// The assumed size of a secondary index entry, in bytes.
 const ENTRY_BYTES: f64 = 40.0;
-/// A leakproof condition that costs fewer operator calls than this may run before the conditions of lower security
-/// levels, as in PostgreSQL.
+/// A leakproof condition may be tested before the row-level security conditions if it costs less than this many
+/// operator calls, as in PostgreSQL.
 const CHEAP_CALLS: u64 = 10;
 
-/// A table that stores rows itself (not a partitioned one), with its indexes and estimates for one relation in FROM.
+/// The planner's view of one scanned table or leaf partition: its columns, indexes and estimates.
 pub(super) struct StoredTable {
     table: Table,
     pub columns: Vec<(ColumnId, ScanColumn)>,
@@ -49,7 +49,7 @@ pub(super) struct StoredTable {
     pub inverted: Vec<InvertedIndex>,
 }
 
-/// Chooses among the access paths of one table, for one request.
+/// Chooses the cheapest way to scan one table, for one set of conditions and one wanted sort order.
 pub(super) struct ScanPlanner<'a> {
     pub table: &'a StoredTable,
     catalog: &'a dyn AccessCatalog,
@@ -89,12 +89,12 @@ impl StoredTable {
         self.indexes.iter().any(|index| index.predicate.is_none() && index.is_unique_for(predicates))
     }
 
-    /// Returns whether a row's key can normally be computed from its `ctid`.
+    /// Returns whether the primary key is a single integer. `ctid` then normally encodes the key instead of a hash.
     pub fn has_exact_ctid(&self) -> bool {
         locator::integer_key(&self.table).is_some()
     }
 
-    /// Returns the cheapest scan for `request`. `security` has the conditions of each security level of `relation`.
+    /// Returns the cheapest scan for `request`. `security` has the row-level security conditions, one list per level.
     pub fn plan(
         &self,
         catalog: &mut dyn AccessCatalog,
@@ -130,8 +130,8 @@ impl StoredTable {
     }
 }
 
-/// Completes the order of an index scan whose last sort key is a text. The index orders that text by its first `kept`
-/// characters only, so this adds an incremental sort by the whole text.
+/// Adds an incremental sort above an index scan whose last sort key is a text. It is needed because the index orders
+/// that text only by its first `kept` characters.
 fn sort_long_texts(catalog: &mut dyn AccessCatalog, input: Node, order: &[(Expr, SortOrder)], kept: usize) -> Node {
     let Some(((text, text_order), first)) = order.split_last() else { return input };
     let texts = [first_characters(text.clone(), kept), text.clone()].map(|expr| (expr, text_order.clone()));
@@ -186,7 +186,8 @@ impl<'a> ScanPlanner<'a> {
         cost::clamp_rows(known.rows * known.selectivity(conditions, self.catalog.estimator(), runtime))
     }
 
-    /// Returns whether an index with this predicate contains all rows that satisfy the scan's conditions and `clauses`.
+    /// Returns whether the partial index `predicate` follows from the scan's conditions and `clauses`, so that the
+    /// index contains every wanted row. Always true for an index without a predicate.
     pub fn has_all_rows(&self, predicate: Option<&Expr>, clauses: &[IndexClause]) -> bool {
         predicate.is_none_or(|predicate| {
             let own =
@@ -222,8 +223,8 @@ impl<'a> ScanPlanner<'a> {
         self.table.columns.iter().copied().filter(move |(id, _)| is_read(id))
     }
 
-    /// Returns whether a generic plan with `access` may read much of a large table, although an index would suit some
-    /// parameter values. See [`Scan::depends_on_values`].
+    /// Returns whether `access` scans a large table without an index equality, although knowing the parameter values
+    /// might allow one. A generic plan is then risky; see [`Scan::depends_on_values`].
     fn depends_on_values(&self, access: &Access) -> bool {
         let has_index = |clause: &IndexClause| {
             let Some(own) = clause.predicate.as_ref().filter(|own| own.is_list() && has_parameter(clause.expr)) else {
@@ -258,9 +259,11 @@ impl<'a> ScanPlanner<'a> {
         best.filter(|best| rank(best) < rank(&primary)).unwrap_or(primary)
     }
 
-    /// Returns whether to prefer the scan `other` to `primary`, a scan of a primary key prefix such as a tenant id. One
-    /// tenant may have far more rows than the average, so `primary` is riskier than its estimate. `other` is preferred
-    /// if it uses the same index conditions, and either has more of them or returns the rows sorted for a LIMIT.
+    /// Returns whether to prefer `other` to `primary`, which scans a primary key prefix such as a tenant id. One tenant
+    /// may have far more rows than the average, so the estimate of `primary` is unreliable.
+    ///
+    /// `other` wins if its index bounds include all those of `primary`, and it also has more bounds or provides the
+    /// sort order for a LIMIT.
     fn refines(&self, other: &Candidate, primary: &Candidate) -> bool {
         let Access::Index(IndexScan { bounds: prefix, .. }) = &primary.access else { return false };
         if prefix.equal.is_empty() || prefix.is_whole_key || self.table.estimate.rows <= LEAST_ROWS as f64 {

@@ -17,8 +17,8 @@ use crate::{
 
 /// PostgreSQL's limit on the number of grouping sets. The SQL analyser has already enforced it.
 const MAX_GROUPING_SETS: usize = 4096;
-/// The maximum nesting depth at which a subquery is considered on its own for the columnar engine. The limit is needed
-/// because each such subquery keeps a copy of all queries nested in it.
+/// Subqueries nested deeper than this are not offered separately to the columnar engine. Each offered subquery needs a
+/// copy of its whole query tree, so memory use would grow quadratically with the depth.
 const MAX_ORIGIN_DEPTH: usize = 8;
 
 impl Binder<'_, '_> {
@@ -92,7 +92,7 @@ impl Binder<'_, '_> {
         Some(Rc::new(BlockOrigin { query: query.clone(), output: output.to_vec(), relations: relations.collect() }))
     }
 
-    /// Binds the keys of GROUP BY, and then the other targets over these keys.
+    /// Binds the GROUP BY keys, and then the rest of the select list, which may refer to them. Returns the bound list.
     fn targets(&mut self, query: &Query, grouping: &mut Grouping) -> SqlResult<Vec<Expr>> {
         let mut bound = vec![None; query.targets.len()];
         let mut keys = Vec::new();
@@ -180,8 +180,8 @@ fn has_grouping_sets(query: &Query) -> bool {
     !query.grouping_sets.is_empty()
 }
 
-/// Returns the part of a select list entry that is compared when sorting or grouping by it. That is normally the whole
-/// entry. In an input of a set operation, the implicit casts around it may have to be skipped.
+/// Returns the expression that is compared when sorting or grouping by the select list entry `target`. That is normally
+/// `target` itself. But a set operation may have wrapped the entry in implicit casts, which are skipped.
 fn key_operand<'e>(target: &'e mut Expr, item: &SortGroup) -> &'e mut Expr {
     fn has_operand(expr: &mut Expr, type_oid: u32) -> bool {
         let operand_type = cast_operand(expr).ty;

@@ -138,7 +138,7 @@ fn readers_in(query: &Query, ctes: &[tree::Cte], name: &str) -> usize {
     in_from.chain(parts).chain(query.exprs().into_iter().map(|expr| readers_in_expr(expr, name))).sum()
 }
 
-/// Like `readers_in`, for a nested query whose own WITH clause may shadow the name.
+/// Counts the references to the WITH query `name` in a nested query, except where its own WITH clause shadows the name.
 fn readers(query: &Query, name: &str) -> usize {
     match query.ctes.iter().position(|cte| cte.name == name) {
         None => readers_in(query, &query.ctes, name),

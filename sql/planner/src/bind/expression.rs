@@ -40,7 +40,8 @@ impl Binder<'_, '_> {
         Ok(expr)
     }
 
-    /// Returns the bound replacement of one node; `None` if the node stays and its operands must be visited.
+    /// Binds one expression node, such as a column reference or an aggregate call, and returns its replacement. Returns
+    /// `None` if the node itself needs no change, and only its operands must be bound.
     fn replacement(&mut self, source: &Expr, output: &[ColumnId]) -> SqlResult<Option<Expr>> {
         let column = match &source.kind {
             ExprKind::Const(_) => return Ok(None),
@@ -89,8 +90,8 @@ impl Binder<'_, '_> {
         let relation = level.relations.get(var.relation);
         let value =
             relation.ok_or_else(|| SqlError::internal("a column of no relation"))?.attribute(var.attnum, source.ty)?;
-        // Take the column's type from the analysed expression. For extension types it is more exact than the planner's
-        // own record.
+        // Use the type that the SQL analyser gave this column reference. For an extension type, it is more exact than
+        // the type that the planner recorded for the column.
         let column = eval::as_column(&value).filter(|_| var.attnum > 0);
         Ok(column.map_or(value, |column| eval::column(column, source.ty, source.typmod)))
     }
@@ -126,8 +127,8 @@ impl Binder<'_, '_> {
         column
     }
 
-    /// Returns a register (value slot) of this query level that holds `value`, allocating one if needed. A column of an
-    /// outer query is copied to a new register, because this level's plan nodes may overwrite the one returned.
+    /// Returns a register (value slot) that holds `value` and belongs to this query level, allocating one if needed. A
+    /// column of an outer query is always copied, so that this level's plan nodes cannot overwrite the original.
     pub(super) fn register(&mut self, value: Expr, assignments: &mut Assignments) -> ColumnId {
         let is_own = |column: &ColumnId| *column >= self.level.start && !self.outer_aggregates.contains(column);
         let is_typed = |column: &ColumnId| self.state.columns[column.index()].type_oid == value.ty;

@@ -16,8 +16,8 @@ use crate::{
 pub(super) struct Position {
     /// Whether an outer join can make the item's columns NULL.
     pub is_nullable: bool,
-    /// The lowest column id of this query that a pulled-up LATERAL subquery may read in its conditions. Lower ids
-    /// belong to FROM items outside the enclosing outer join.
+    /// Column ids below this one belong to FROM items outside the enclosing outer join. A LATERAL subquery whose
+    /// conditions read such a column of this query cannot be pulled up.
     pub reach: ColumnId,
 }
 

@@ -1,7 +1,7 @@
 //! Merges a simple subquery into the query that reads it (PostgreSQL's `pull_up_simple_subquery`).
 //!
-//! The subquery's relations join those of the outer query, and its targets are computed where the outer query reads
-//! them.
+//! The subquery's FROM items become FROM items of the outer query, and references to its output columns are replaced by
+//! their expressions.
 
 use pg::tree::Expr;
 

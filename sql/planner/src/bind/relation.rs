@@ -37,7 +37,7 @@ pub(super) enum Source {
 }
 
 impl Binder<'_, '_> {
-    /// Binds the relation `at` of a query, and brings its columns into scope.
+    /// Binds the FROM item with the index `at` in `query.relations`, and brings its columns into scope.
     pub(super) fn relation(&mut self, query: &Query, at: usize, position: Position) -> SqlResult<JoinTree> {
         let relation = &query.relations[at];
         let mark = tree::marks(query).find(|(marked, ..)| *marked == at);
@@ -76,7 +76,8 @@ impl Binder<'_, '_> {
         Ok(tree)
     }
 
-    /// Binds a subquery, WITH reference, VALUES or function; `None` for a table or a sequence.
+    /// Binds a FROM item that is a subquery, WITH reference, VALUES list or function. Returns `None` for a table or
+    /// sequence.
     fn source(&mut self, relation: &Relation) -> SqlResult<Option<Source>> {
         Ok(Some(if let Some(reference) = &relation.cte {
             self.cte_reference(relation, reference)?

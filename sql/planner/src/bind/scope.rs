@@ -47,7 +47,7 @@ pub(super) struct GroupKey {
     pub column: ColumnId,
 }
 
-/// The columns of one relation.
+/// The columns of one FROM item, as the query's expressions can refer to them.
 #[derive(Clone, Default)]
 pub(super) struct RelationScope {
     /// The bound expression of each column, by attribute number.
@@ -86,8 +86,8 @@ impl RelationScope {
         RelationScope { columns: columns.into_iter().collect(), fields, presence: None, table: None, origin: None }
     }
 
-    /// Returns the column with this attribute number, or the whole row for 0. Fails with 0A000 for a missing system
-    /// column.
+    /// Returns the expression for the column with this attribute number; 0 means the whole row. Fails with 0A000 for a
+    /// system column that is not available in this place.
     pub fn attribute(&self, number: i16, type_oid: u32) -> SqlResult<Expr> {
         // In UPDATE and DELETE, the analysed query identifies the old row by a special `ctid` reference, whose type is
         // not `tid`. Bind that reference to the row's storage key.

@@ -55,8 +55,8 @@ impl Binder<'_, '_> {
         Ok(inner_join(items, conditions))
     }
 
-    /// Returns whether an EXISTS or IN subquery can become a semi or anti join. It may refer to the enclosing query
-    /// only in the conditions that would become the join condition, and only to the columns in `left`.
+    /// Returns whether an EXISTS or IN subquery can become a semi or anti join. Its references to the enclosing query
+    /// must all end up in the join condition, and may read only the join's left side, whose columns are `left`.
     fn can_join(&self, SubQuery { block, test, .. }: &SubQuery, left: &Columns) -> bool {
         let (items, conditions) = items_of(&block.tree);
         let (mut right, mut on) = (self.usage(), self.usage());
@@ -87,8 +87,8 @@ impl Binder<'_, '_> {
         (tree, vec![test])
     }
 
-    /// Updates the subqueries inside `condition` after the condition was pulled up into this query. This query is now
-    /// their direct parent, so their references to it no longer count as references to a query further out.
+    /// Makes the current query the parent of the subqueries inside `condition`, after `condition` was pulled up into it
+    /// from a nested query.
     fn adopt_sublinks(&mut self, condition: &Expr) {
         condition.find(0, &mut |part, _| {
             if let SubLink::Unplanned(subquery) = &mut self.state.sublinks[as_subplan(part)?.index()] {
@@ -124,8 +124,8 @@ impl Binder<'_, '_> {
             block = Block::new(block.tree, Vec::new());
         }
         let test = link.test.as_ref().map(|test| self.test(test, &block.output)).transpose()?;
-        // If the parent query has no FROM clause, this subquery runs once per row of the queries further out. So treat
-        // the columns of those queries as if they were the parent's.
+        // A parent query without FROM has no rows of its own, as in `SELECT (SELECT (SELECT t.a)) FROM t`. The subquery
+        // then runs once per row of the queries further out, so their columns count as the parent's.
         let has_level_rows = !self.level.relations.is_empty();
         let level_start = if has_level_rows { self.level.start } else { ColumnId(0) };
         Ok(SubQuery { kind: link.kind, block, test, level_start, has_level_rows, updated_row: Vec::new() })

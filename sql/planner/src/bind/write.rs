@@ -1,4 +1,4 @@
-//! Binds and plans the source rows and clauses of INSERT, UPDATE, DELETE and MERGE, for the `modify` module.
+//! Binds and plans the parts of INSERT, UPDATE, DELETE and MERGE: their source rows, and clauses such as RETURNING.
 
 use std::collections::BTreeMap;
 
@@ -42,8 +42,8 @@ impl<'a> QueryPlanner<'a> for Binder<'_, 'a> {
 
     fn plan_clause(&mut self, clause: &Query, rows: Vec<BTreeMap<i16, Expr>>) -> SqlResult<Clause> {
         self.in_level(clause, |binder| {
-            // Make all column ids count as this query's own. Those in `rows` were allocated before the clause's scope
-            // began, and would otherwise look like references to an outer query.
+            // The columns in `rows` were allocated before this clause's scope began, so their low ids would look like
+            // references to an outer query. Let the scope start at id 0 instead.
             binder.level.start = crate::plan::ColumnId(0);
             let relations = clause.relations.iter().zip(rows);
             binder.level.relations = relations.map(|(relation, row)| RelationScope::new(relation, row)).collect();

@@ -14,8 +14,8 @@ use crate::{
     state::PlannerState,
 };
 
-/// The maximum number of relations or set operation inputs in one query level for the columnar engine. It plans them as
-/// a tree of that depth, which takes superlinear time.
+/// The columnar engine declines a query level with more relations or set operation inputs than this, because its
+/// planning time grows faster than linearly with their number.
 const MAX_RELATIONS: usize = 101;
 
 /// Prepares `query` for the columnar engine. Returns it with the expressions for its parameters, or `None` if it must
@@ -34,8 +34,8 @@ pub(super) fn prepare(state: &PlannerState, mut query: Query, scans: &[&Scan]) -
     if !is_closed {
         return None;
     }
-    // Folding can fail here only for a constant that is never used: any other error was raised while the row-at-a-time
-    // plan was made.
+    // Ignore a constant folding error. The row-at-a-time plan was built without one, so the failing expression is never
+    // used.
     pg::fold::query(&mut query, state.request.parameters, state.request.runtime).ok()?;
     let mut arguments = Vec::new();
     query.each_expr_mut(0, &mut |expr, _| expr.each_mut(0, &mut |part, _| take_argument(part, &mut arguments)));
@@ -43,8 +43,8 @@ pub(super) fn prepare(state: &PlannerState, mut query: Query, scans: &[&Scan]) -
     Some((ColumnarBlock { query, tables, names }, arguments.into_iter().map(Scalar::new).collect()))
 }
 
-/// Adds the tables that a FROM item reads to `tables`. Returns `false` if the columnar engine cannot read the item: it
-/// is a system table, or a materialized WITH query that might give different rows when recomputed.
+/// Adds the tables that a FROM item reads to `tables`. Returns `false` if the columnar engine cannot read the item.
+/// That applies to a system table, and to a materialized WITH query whose rows might differ if it were computed again.
 fn add_relation(
     state: &PlannerState,
     relation: &Relation,
@@ -64,7 +64,8 @@ fn add_relation(
         statistics: (state.request.statistics)(table),
         members,
     };
-    // Skip the partitions that the row plan has pruned: they cannot affect the result, and they are not locked.
+    // Include only the partitions that the row-at-a-time plan scans. The pruned ones have no matching rows, and the
+    // statement takes no table lock on them.
     let mut members = Vec::new();
     for oid in
         state.request.statement.names().family(relation.oid).into_iter().filter(|_| table.family.has_others_rows())

@@ -1,8 +1,8 @@
 //! The choice between a row plan and the columnar engine.
 //!
-//! Each query block is considered twice: first its FROM and WHERE, then the whole block. The engine reads whole tables
-//! or primary key ranges, and uses hash joins. So its cost can be derived from the tables that the row plan scans,
-//! without building a columnar plan.
+//! The engine is offered each query block twice: first only its FROM and WHERE, then the whole block. It always reads
+//! whole tables or primary key ranges, and uses hash joins. So its cost can be estimated from the list of scanned
+//! tables, without building a columnar plan.
 
 mod block;
 
@@ -23,7 +23,7 @@ use crate::{
 
 /// The cost of creating and starting the columnar engine's operators, in microseconds.
 const STARTUP: f64 = 500.0;
-/// The additional startup cost of each scan and its join, in microseconds.
+/// The startup cost that each scanned table adds to a columnar plan, including the cost of joining it, in microseconds.
 const SCAN_STARTUP: f64 = 300.0;
 /// The columnar engine's cost to read one row, and to filter, join or aggregate it, in microseconds.
 const INPUT_ROW: f64 = 0.025;
@@ -40,7 +40,7 @@ const MIN_ROWS: f64 = 4000.0;
 /// row plan, which streams.
 const MAX_OUTPUT_BYTES: f64 = 256e6;
 
-/// The consumer's requirements on a block that is offered to the columnar engine.
+/// What the parent plan node needs from a query block, for deciding whether to run the block on the columnar engine.
 #[derive(Clone, Copy)]
 pub(crate) struct BlockRequirements<'a> {
     /// The registers (value slots) that receive the result, one for each column of the query.
@@ -55,7 +55,8 @@ pub(crate) struct BlockRequirements<'a> {
     pub only_projects: bool,
 }
 
-/// Returns a columnar node to replace `row_plan`, if that is cheaper or forced. `query` must give the same rows.
+/// Returns a columnar node to replace `row_plan`, if it is cheaper or `flaredb.columnar` is `force`. `query` supplies
+/// the analysed query that `row_plan` computes.
 pub(crate) fn choose(
     state: &PlannerState,
     row_plan: &Node,
@@ -91,9 +92,8 @@ pub(crate) fn choose(
     Some(Node::new(NodeKind::Columnar(leaf), estimate))
 }
 
-/// Returns a penalty factor for the cost of the row-at-a-time plan when it is compared with the columnar engine. It is
-/// above 1 for joins of tables without samples: their sizes are only guesses, on which the columnar cost does not
-/// depend.
+/// Returns the factor by which the row-at-a-time plan's cost is inflated before it is compared with the columnar cost.
+/// It is 2 if the plan joins a table that has no sampled rows, because the join's row estimates are then guesses.
 fn risk(state: &PlannerState, scans: &[&Scan]) -> f64 {
     let is_guessed = |scan: &&Scan| {
         (state.request.statistics)(&scan.table).is_some_and(|known| known.drawn == 0 && known.summary.rows > 0)

@@ -18,8 +18,8 @@ use super::{OPERATOR, clamp_rows, selectivity};
 pub(super) const UNKNOWN_DISTINCT: f64 = 200.0;
 /// The default width of a value without statistics, in bytes.
 pub(super) const UNKNOWN_WIDTH: f64 = 32.0;
-/// The maximum number of times per statement that subqueries and nested joins are replanned for other conditions.
-/// Without a limit, the number would grow exponentially with their depth.
+/// The maximum number of times per statement that subqueries and nested joins are planned again with different
+/// pushed-down conditions. Without a limit, that work would grow exponentially with their nesting depth.
 const MAX_ALTERNATIVES: usize = 256;
 
 /// The statistics of a table column, before any filter.
@@ -90,7 +90,7 @@ impl Estimator {
         self.columns.borrow_mut().remove(&column);
     }
 
-    /// Counts one more optional replanning of a subquery. Returns `false` once `MAX_ALTERNATIVES` is reached.
+    /// Returns whether a subquery may be planned once more, and counts the attempt against `MAX_ALTERNATIVES`.
     pub(crate) fn allows_alternative(&self) -> bool {
         self.alternatives.replace(self.alternatives.get() + 1) < MAX_ALTERNATIVES
     }

@@ -74,8 +74,8 @@ pub fn is_generic_as_good(generic: &Plan, custom: &Plan) -> bool {
             && generic.root.estimate.total <= custom.root.estimate.total + planning)
 }
 
-/// Returns whether the plan may call a user-defined function more than once. Every call counts, except one in the index
-/// bounds of a scan that runs only once.
+/// Returns whether the plan may call a user-defined function once per row. Any call is assumed to repeat, unless it
+/// only computes the index bounds of a scan that runs once.
 pub fn calls_users_for_each_row(plan: &Plan) -> bool {
     let subplans = plan.subplans.iter().map(|subplan| (&subplan.root, &subplan.outer_columns));
     let mut others = subplans.chain(plan.ctes.iter().map(|cte| (&cte.root, &cte.outer_columns)));

@@ -85,7 +85,8 @@ pub fn for_rows(estimate: Estimate, rows: Option<f64>) -> f64 {
     estimate.startup + (estimate.total - estimate.startup) * share
 }
 
-/// Returns the round-trip cost of `node` that a lookup join pays once per batch instead of once per outer row.
+/// Returns the part of the cost of `node` that is network round trips and can be batched. On the inner side of a lookup
+/// join, it is paid once per batch of outer rows.
 pub(crate) fn shared_round_trips(node: &Node) -> f64 {
     match &*node.kind {
         NodeKind::Scan(scan) => match &scan.access {

@@ -1,4 +1,5 @@
-//! Row estimates for one stored table. Conditions are evaluated on its sample, which also captures correlated columns.
+//! Row estimates for one stored table. Conditions are tested on a random sample of the table's rows, which accounts for
+//! correlations between columns.
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, sync::Arc};
 
@@ -26,7 +27,7 @@ const UNKNOWN_ROWS: f64 = 1000.0;
 const MAX_SAMPLED_CONDITIONS: usize = 16;
 /// A condition that costs more operator calls than this (by `pg_proc.procost`) is not evaluated on the table's sample.
 const MAX_SAMPLED_CALLS: f64 = 32.0;
-/// The number of sampled rows used for a condition on JSON, arrays or long texts, which takes microseconds per row.
+/// Conditions on JSON, arrays or long texts are slow to evaluate, so they are tested on only this many sampled rows.
 const SLOW_SAMPLE_ROWS: usize = 100;
 /// The average column width in bytes above which a condition on the column counts as slow to evaluate on the sample.
 const SLOW_WIDTH: f64 = 100.0;
@@ -82,7 +83,8 @@ impl TableEstimate {
         estimator.reads(expr, |column| self.columns.contains_key(&column))
     }
 
-    /// Returns the fraction of rows that satisfy all conditions. The sample is only used if `runtime` is given.
+    /// Returns the fraction of rows that satisfy all conditions. With a `runtime`, suitable conditions are evaluated on
+    /// the table's sampled rows; otherwise only column statistics are used.
     pub fn selectivity(&self, conditions: &[&Expr], estimator: &Estimator, runtime: Option<&Runtime>) -> f64 {
         let model = Model {
             reads_row: &|expr| self.is_read_by(expr, estimator),
@@ -101,12 +103,11 @@ impl TableEstimate {
         let Some(drawn) = matches.iter().map(|found| found.len()).min() else { return model.all(&others) };
         let hits = (0..drawn).filter(|row| matches.iter().all(|found| found[*row])).count() as f64;
         let expected = model.all(&sampled) * drawn as f64;
-        // If the sample differs from the statistics-based estimate by no more than the sampling error, keep the
-        // estimate. Otherwise a random sample could change the plan.
+        // If the sample agrees with the estimate from column statistics to within sampling error, use that estimate.
+        // This keeps sampling noise from changing the plan.
         let is_chance = (drawn as f64) < self.rows && (hits - expected).abs() <= 2.0 * expected.sqrt() + 1.0;
-        // A generic plan is estimated with the parameter values of one example execution. Let those values lower the
-        // row estimate but never raise it. A plan made for many rows is very slow for few rows, while the reverse costs
-        // less.
+        // For a generic plan, the sample is tested with one execution's parameter values. They may lower the row
+        // estimate but never raise it, because a plan made for many rows is far too slow for executions that match few.
         let is_wide_example = hits > expected && sampled.iter().copied().any(has_parameter);
         model.all(&others) * if is_chance || is_wide_example { expected } else { hits.max(0.5) } / drawn as f64
     }
@@ -128,8 +129,8 @@ impl TableEstimate {
         found
     }
 
-    /// Returns whether to estimate `condition` by evaluating it on the table's sample. That is done if it is cheap and
-    /// safe, and if the columns' distinct counts alone give no good estimate.
+    /// Returns whether to estimate `condition` by evaluating it on the table's sampled rows. The condition must be
+    /// cheap and safe to evaluate, and too hard to estimate from distinct counts alone.
     fn needs_sample(&self, condition: &Expr, estimator: &Estimator) -> bool {
         let predicate = Predicate::of(condition, &|expr| self.is_read_by(expr, estimator));
         let is_range = match predicate.as_ref().map(|own| &own.test) {
@@ -139,7 +140,7 @@ impl TableEstimate {
         let is_unknown = |expr: &Expr| match expr.kind {
             ExprKind::Param(number) => !is_range || number > estimator.example_parameters.len(),
             ExprKind::SubColumn(_) | ExprKind::CoerceToDomain(..) | ExprKind::CurrentOf(_) => true,
-            // These operators may be user-defined, which the call of `behaviour` below would not detect.
+            // Treat a user-defined operator here as unsafe to evaluate. The `behaviour` check below would miss it.
             ExprKind::ScalarArrayOp { func, .. }
             | ExprKind::Distinct { equal: func, .. }
             | ExprKind::NullIf { equal: func, .. } => pg::oids::object_of(func).is_some(),

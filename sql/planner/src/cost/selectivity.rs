@@ -14,8 +14,8 @@ use crate::predicate::{Predicate, Test, operands};
 const INEQUALITY: f64 = 1.0 / 3.0;
 /// The default selectivity of a range with two bounds, a pattern match, a containment test and IS NULL.
 pub(super) const NARROW: f64 = 0.005;
-/// The most rows that a condition with the default selectivity `NARROW` is assumed to match. An application's searches
-/// usually return no more rows as its tables grow.
+/// Caps the row estimate of a condition with the default selectivity `NARROW`, such as a LIKE. Such a search usually
+/// matches few rows, however large the table is.
 const NARROW_ROWS: f64 = 100.0;
 /// The assumed number of elements of a non-constant array.
 const UNKNOWN_ELEMENTS: f64 = 10.0;

@@ -127,7 +127,8 @@ impl ExplainNode {
         ExplainNode { title: node_type.to_owned(), identity: vec![("Node Type", node_type.into())], ..Self::default() }
     }
 
-    /// Replaces the title. The structured formats show the added information as the property `key` with `value`.
+    /// Sets the node's title for FORMAT TEXT. The JSON, YAML and XML formats get the property `key` with `value`
+    /// instead.
     pub fn titled(mut self, title: String, key: &'static str, value: &str) -> Self {
         self.identity.push((key, value.into()));
         ExplainNode { title, ..self }

@@ -9,8 +9,8 @@ use crate::plan::{
     SystemRelation, SystemScan,
 };
 
-/// Appends "on name alias" to a node's title, for the table or function that it reads or writes. `key` is the property
-/// under which the structured formats show the name.
+/// Appends the table or function that a node reads or writes to its title, as in `Seq Scan on orders o`. `key` is the
+/// property that holds `name` in the JSON, YAML and XML formats.
 pub(super) fn on(
     mut node: ExplainNode,
     key: &'static str,

@@ -117,7 +117,7 @@ impl TreeBuilder<'_> {
         all
     }
 
-    /// Shows each subplan below the first node that reads it.
+    /// Adds the subplans that `expr` runs as children of `parent`, except those already shown under another node.
     fn add_subplans(&mut self, expr: &Expr, parent: &mut ExplainNode) {
         expr.children().into_iter().for_each(|child| self.add_subplans(child, parent));
         let ExprKind::SubColumn(id) = expr.kind else { return };

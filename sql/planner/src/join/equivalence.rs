@@ -1,4 +1,4 @@
-//! Columns that the equalities of a join list make equal (PostgreSQL's equivalence classes).
+//! Finds sets of columns that the join conditions make equal to each other (PostgreSQL's equivalence classes).
 //!
 //! ```text
 //!   a.x = b.y AND b.y = c.z      also a.x = c.z, so that a and c can be joined first
@@ -15,7 +15,8 @@ use pg::{
 
 use crate::{access::Condition, cost::Estimator};
 
-/// A class with more members gets no derived equalities, because their number is quadratic.
+/// The maximum number of columns in an equivalence class for which all pairwise equalities are derived. The number of
+/// pairs grows quadratically.
 const MAX_MEMBERS: usize = 16;
 
 /// An equivalence class: columns of inner-joined items that are equal in every joined row.
@@ -23,11 +24,11 @@ pub(super) struct Equivalence {
     /// The columns that are equal to each other. Each is a plain column reference, possibly under a binary-compatible
     /// cast.
     pub members: Vec<Expr>,
-    /// A value that all members must equal, if there is one. It reads none of the joined relations, so it is constant
-    /// here.
+    /// A value that all columns of the class must equal, if any, such as `$1` in `a.x = $1`. It reads none of the
+    /// joined relations.
     pub constant: Option<Expr>,
     operator: Operator,
-    /// The statement's equalities between two members.
+    /// The original conditions that equate two columns of this class, such as `a.x = b.y`.
     links: Vec<Rc<Condition>>,
 }
 
@@ -77,9 +78,9 @@ impl Equivalence {
         classes
     }
 
-    /// Rewrites the equalities of this equivalence class: removes the original ones from `conditions`, and returns
-    /// derived ones. If the class has a constant, each member is equated with it; otherwise with every other member.
-    /// Does nothing if a needed equality operator does not exist.
+    /// Replaces this class's column equalities by derived ones: removes the originals from `conditions`, and returns
+    /// the replacements. If the class has a constant, each column is equated with that constant; otherwise every pair
+    /// of columns is equated. Does nothing if a needed equality operator does not exist.
     pub fn expand(&self, conditions: &mut Vec<Rc<Condition>>, estimator: &Estimator) -> Vec<Rc<Condition>> {
         let says = |condition: &Condition, left: &Expr, right: &Expr| {
             equality(condition).is_some_and(|(_, [a, b])| {

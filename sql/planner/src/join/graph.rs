@@ -154,11 +154,11 @@ impl JoinGraph {
         Some(Condition::new(combine(BoolOp::Or, arms.iter().map(own_part).collect::<Option<_>>()?), estimator))
     }
 
-    /// Returns the part of the wanted sort order `goal` that a scan of the relation `item` alone can provide. These are
-    /// the leading sort keys that read only that relation, without the keys that are known to be constant.
+    /// Reduces the wanted sort order `goal` to what a scan of the relation `item` can provide: the leading sort keys
+    /// that read only that relation. Keys that are known to be constant are dropped.
     ///
-    /// Also returns a lookup table: if the relation is sorted by the first `n` returned keys, element `n` is the number
-    /// of leading keys of `goal` by which its rows are then sorted.
+    /// The returned vector maps back to `goal`: rows sorted by the first `n` reduced keys are sorted by `vector[n]`
+    /// keys of `goal`.
     pub fn goal_for(&self, item: usize, goal: &PathGoal, estimator: &Estimator) -> (PathGoal, Vec<usize>) {
         let (mut order, mut reach, mut end) = (Vec::new(), Vec::new(), 0);
         for (expr, wanted) in goal.order.iter().take_while(|(expr, _)| !estimator.is_volatile(expr)) {
@@ -174,8 +174,7 @@ impl JoinGraph {
         }
         reach.push(end);
         let rows = goal.rows.filter(|_| end == goal.order.len() || !order.is_empty());
-        // If the relation's rows are sorted by none of its keys, no key of `goal` counts as sorted. The exception is a
-        // goal whose keys are all constant.
+        // An unsorted scan satisfies no sort key of `goal`, unless all the keys are constant.
         reach[0] = if reach[0] == goal.order.len() { end } else { 0 };
         (PathGoal { order, can_hash: goal.can_hash, rows }, reach)
     }

@@ -4,7 +4,8 @@ use smallvec::SmallVec;
 
 const BITS: usize = u64::BITS as usize;
 
-/// A bit set of positions in a join list. The last word is never zero.
+/// A set of the relations of one join, as a bit set over their positions. It has no trailing zero words, so equal sets
+/// compare as equal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ItemSet(SmallVec<[u64; 1]>);
 

@@ -1,4 +1,4 @@
-//! The methods of one join, and their costs.
+//! Chooses how to execute one join (nested loop or hash join), and estimates the cost of each method.
 
 use std::{collections::BTreeSet, rc::Rc};
 
@@ -61,10 +61,10 @@ pub(super) fn hash_join(probe: Estimate, build: Estimate) -> Estimate {
     Estimate { rows: probe.rows, width: probe.width + build.width, startup: built + probe.startup, total }
 }
 
-/// Returns the number of row pairs to charge for a nested loop over a materialized inner side.
+/// Returns the number of row pairs from which the cost of a nested loop over a materialized inner side is computed.
 ///
-/// The count is biased so that a cross join picks the same outer side as PostgreSQL, and so returns rows in the same
-/// order. That is the smaller input if both are functions, and otherwise the larger one.
+/// The count is slightly biased, so that a cross join picks the same outer side as PostgreSQL and returns rows in the
+/// same order. PostgreSQL's outer side is the smaller input if both are functions, and otherwise the larger one.
 fn stored_pairs(outer_rows: f64, inner: &Node, step: &Step) -> f64 {
     match *inner.kind {
         NodeKind::FunctionScan(_) if step.on.is_empty() => outer_rows * (inner.estimate.rows + 1.0),
@@ -139,7 +139,8 @@ impl Search<'_> {
         Ok(JoinSet { rows, is_single, is_volatile, candidates })
     }
 
-    /// Returns the join method and the total cost of all runs of an inner plan that is parameterized by the outer row.
+    /// Costs a nested loop whose `inner` plan looks rows up by the outer row's values. Returns the join method
+    /// (possibly batched or memoized), and the total cost of all lookups.
     fn lookup_join(&self, outer: &JoinSet, step: &Step, lookup: &Lookup, inner: &Node) -> (Method, f64) {
         let is_repeated = !outer.is_single && !self.bases[step.item].is_volatile;
         let shared = if is_repeated && !outer.is_volatile { cost::shared_round_trips(inner) } else { 0.0 };
@@ -183,9 +184,9 @@ impl Search<'_> {
         pushed.retain(|at| relation.can_use(&self.graph.clauses[*at].condition));
         let mut plan = None;
         if !pushed.is_empty() && self.may_plan_again(item) {
-            // Keep the parameterized plan only if it is cheaper than reading the whole relation. For a subquery it must
-            // cost less than half. A pushed condition that only filters makes a subquery slightly cheaper too, but
-            // would rerun all of it for each outer row.
+            // Look rows up for each outer row only if one lookup is cheaper than reading the whole relation. For a
+            // subquery it must cost less than half: a smaller gain suggests that each lookup would still run the entire
+            // subquery.
             let gain = if relation.is_table() { 1.0 } else { 2.0 };
             let node =
                 self.plan_item(item, &pushed, &PathGoal { rows: step.wanted_rows(), ..PathGoal::default() })?.node;

@@ -1,6 +1,6 @@
-//! The input of join planning: FROM and WHERE of one query block, expressed over registers.
+//! The input of join planning: the FROM and WHERE clauses of one query block.
 //!
-//! A register that no relation of the tree assigns comes from outside, and counts as a constant of unknown value.
+//! A column that none of the joined relations produces belongs to an outer query, and counts as an unknown constant.
 
 use std::collections::BTreeSet;
 
@@ -68,10 +68,10 @@ pub struct DerivedRelation {
     pub columns: Vec<ColumnId>,
     /// The columns from outside that the relation reads, such as LATERAL references.
     pub outer_columns: Vec<ColumnId>,
-    /// Whether the relation calls a volatile function, locks or writes. It then runs only once, unless it is LATERAL,
-    /// and is never read ahead.
+    /// Whether the relation calls a volatile function, locks rows or writes. Such a relation is never read ahead, and
+    /// only a LATERAL one is run more than once.
     pub is_volatile: bool,
-    /// Sets of `columns` in which no two rows are equal. An empty set means that there is at most one row.
+    /// The relation's unique keys, each as a subset of `columns`. An empty key means that there is at most one row.
     pub unique_keys: Vec<Vec<ColumnId>>,
 }
 
@@ -85,13 +85,13 @@ pub enum DerivedSource {
     Subquery {
         /// The id by which the `JoinHost` knows the subquery.
         id: usize,
-        /// The output columns on which conditions can be pushed down into the subquery. Only a join condition on one of
-        /// them makes it worthwhile to rerun the subquery for each outer row.
+        /// The subquery's output columns whose join conditions can be pushed down into it. Without such a condition, it
+        /// is not worth rerunning the subquery for each outer row.
         pushable: Vec<ColumnId>,
     },
 }
 
-/// The callback through which join planning has subqueries in FROM planned.
+/// A callback that the join planner uses to plan the subqueries in FROM.
 pub trait JoinHost: AccessCatalog {
     /// Plans the [`DerivedSource::Subquery`] `id`, filtered by `conditions`. The plan outputs at least those of the
     /// subquery's columns that are in `needed`.

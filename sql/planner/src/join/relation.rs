@@ -134,8 +134,9 @@ impl Flattener<'_> {
         Condition::split(conditions, self.host.estimator())
     }
 
-    /// Builds the join list item for the right side of an outer, semi or anti join. That side's WHERE conditions move
-    /// into ON. They mean the same there, and a correlated equality can then become a hash key.
+    /// Builds the item for the right side of an outer, semi or anti join. That side's own non-volatile filter
+    /// conditions are moved into the ON clause. The result is the same, and a correlated equality can then serve as a
+    /// hash key.
     fn right_side(&mut self, join_type: JoinType, tree: JoinTree, on: &[Expr]) -> SqlResult<Item> {
         let mut list = JoinList::default();
         self.add(tree, &mut list)?;
@@ -157,7 +158,7 @@ fn one_row() -> JoinTree {
     })
 }
 
-/// The columns that the parts of a relation produce, and those that they read.
+/// The columns that a relation or nested join produces, and the columns that its expressions read.
 #[derive(Default)]
 struct Footprint {
     columns: BTreeSet<ColumnId>,
@@ -221,9 +222,9 @@ impl Relation {
             && self.admits(condition)
     }
 
-    /// Returns whether a join condition is safe to push into every subquery that it reads. Only a plain comparison on
-    /// one of the subquery's `pushable` columns is. Any other condition might tell apart values that GROUP BY treats as
-    /// equal, or raise an error on a row that the subquery would have filtered out.
+    /// Returns whether a join condition may be pushed down into the subqueries of this relation. That is allowed only
+    /// for a plain comparison on one of a subquery's `pushable` columns. Other conditions might distinguish values that
+    /// GROUP BY treats as equal, or fail on a row that the subquery filters out.
     fn admits(&self, condition: &Condition) -> bool {
         match &self.source {
             _ if condition.columns.is_disjoint(&self.columns) => true,

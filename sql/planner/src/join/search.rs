@@ -1,7 +1,7 @@
 //! The search for a join order: dynamic programming over sets of relations, called items (Selinger et al., 1979).
 //!
-//! With up to eight items, the search is exhaustive. With more, only the cheapest sets of each size are kept, down to a
-//! single one, which makes the search greedy.
+//! With up to eight relations, the search is exhaustive. With more, it keeps only the cheapest partial joins of each
+//! size. For very large joins it keeps just one, and so becomes greedy.
 
 use std::{collections::BTreeMap, rc::Rc};
 
@@ -26,8 +26,8 @@ use crate::{
 const SEARCH_EFFORT: usize = 4500;
 /// Costs within this factor count as equal; the join order written in the statement then wins.
 const FUZZ: f64 = 1.01;
-/// An anti join is expected to keep at least this fraction of its rows, since queries rarely look for rows that never
-/// exist.
+/// The minimum fraction of its rows that an anti join is assumed to keep. A query that searches for unmatched rows
+/// usually finds some.
 const LEAST_UNMATCHED: f64 = 0.1;
 
 pub(super) struct Search<'a> {
@@ -74,7 +74,8 @@ pub(super) struct Step {
 /// A candidate plan that joins one set of relations (items).
 #[derive(Clone)]
 pub(super) struct Candidate {
-    /// The outer plan, the step and the method of the last join; `None` for a single item.
+    /// The plan's topmost join: its outer input, the relation that it adds, and its method. `None` if the plan reads a
+    /// single relation.
     pub join: Option<(Rc<Candidate>, Rc<Step>, Method)>,
     /// The plan of the relation that is joined last.
     pub inner: Rc<Node>,
@@ -93,7 +94,7 @@ pub(super) struct JoinSet {
 
 type Level = BTreeMap<ItemSet, JoinSet>;
 
-/// Returns the cheapest plan for a join list.
+/// Returns the cheapest plan that joins all relations in `list`.
 pub(super) fn plan(host: &mut dyn JoinHost, list: &mut JoinList, request: Request) -> SqlResult<Path> {
     let graph = JoinGraph::new(list, request, host.estimator());
     let conditions = in_test_order(&graph.one_time);
@@ -200,7 +201,8 @@ impl Search<'_> {
     fn clause_estimate(&self, clause: &JoinClause) -> ClauseEstimate {
         let (estimator, expr) = (self.host.estimator(), clause.condition.expr());
         let Some(sides) = clause.sides.as_ref().filter(|sides| sides.iter().all(|side| !side.is_empty())) else {
-            // Column statistics do not include the NULLs that an outer join adds, so keep a minimum selectivity.
+            // A condition such as `b.x IS NULL` after a left join also matches the NULL-extended rows, which the column
+            // statistics do not count. So keep a minimum selectivity.
             let least = if clause.items.only().is_some() { LEAST_UNMATCHED } else { 0.0 };
             let selectivity = estimator.selectivity(std::slice::from_ref(expr)).max(least);
             return ClauseEstimate { selectivity, distinct: [1.0; 2], table_rows: 1.0 };
@@ -240,8 +242,8 @@ impl Search<'_> {
         Some(set)
     }
 
-    /// Returns the step that joins the relation `item` to the set `outer`; `None` if it is already in that set, or if
-    /// other relations must be joined first.
+    /// Describes the join of the relation `item` to the already joined relations `outer`. Returns `None` if `item` is
+    /// among them, or if it depends on a relation that is not joined yet.
     fn step(&self, outer: &ItemSet, item: usize) -> Option<Step> {
         let (vertex, all) = (&self.graph.vertices[item], outer.clone().with(item));
         if outer.contains(item) || !vertex.lateral.is_subset(outer) {
@@ -262,8 +264,8 @@ impl Search<'_> {
         Some(step)
     }
 
-    /// Joins the relation set `items` with each remaining relation, and adds the plans to `next`. A cross join of two
-    /// multi-row sides is postponed until no other join is possible.
+    /// Extends the partial join `items` by each remaining relation in turn, and adds the resulting plans to `next`. A
+    /// cross join is considered only if one side has a single row, or if no other join is possible.
     fn extend(&mut self, items: &ItemSet, outer: &JoinSet, next: &mut Level) -> SqlResult<()> {
         self.host.check_interrupts()?;
         let mut steps = Vec::from_iter((0..self.bases.len()).filter_map(|item| self.step(items, item)));
@@ -283,7 +285,7 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// Returns the estimated number of rows that a step produces per outer row.
+    /// Returns the estimated number of rows that the join `step` produces per outer row.
     pub fn fanout(&self, step: &Step, is_unique: bool) -> f64 {
         let (mut of_keys, mut of_others, mut matched) = (1.0_f64, 1.0_f64, 1.0_f64);
         let (mut rarest, mut table_rows) = (1.0_f64, f64::INFINITY);
@@ -296,8 +298,8 @@ impl Search<'_> {
             (rarest, table_rows) = (rarest.min(known.selectivity), table_rows.min(known.table_rows));
             matched = matched.min(known.distinct[side] / known.distinct[1 - side]);
         }
-        // Do not treat several join equalities as independent, because they usually form one multi-column foreign key.
-        // Together they select at least one row in `table_rows`, the size of the referenced table.
+        // Several join equalities usually form one multi-column foreign key, so they are not independent. Assume that
+        // together they match about one of the referenced table's `table_rows` rows, not fewer.
         let matches = self.base_rows(step.item) * of_keys.max(rarest.min(1.0 / table_rows)) * of_others;
         let matches = if is_unique { matches.min(1.0) } else { matches };
         let joined = match step.join_type {
@@ -309,7 +311,8 @@ impl Search<'_> {
         step.after.iter().fold(joined, |rows, at| rows * self.statistics[*at].selectivity)
     }
 
-    /// Keeps the `count` cheapest relation sets of one size. Also gives all plans of a set the same row estimate.
+    /// Prunes the partial joins of one size to the `count` cheapest. Before that, all plans that join the same
+    /// relations get the same row estimate.
     fn keep_cheapest(&self, mut level: Level, count: usize) -> Level {
         for set in level.values_mut() {
             set.candidates.iter_mut().for_each(|candidate| Rc::make_mut(candidate).estimate.rows = set.rows);
@@ -319,8 +322,8 @@ impl Search<'_> {
         }
         let mut sets = Vec::from_iter(level);
         sets.sort_by_cached_key(|(_, set)| {
-            // Rank each partial join by its cost plus one key lookup per row. That stands for the later joins, and
-            // favours small results. `to_bits` makes the cost sortable: positive floats sort like their bit patterns.
+            // Rank each partial join by its cost plus one key lookup per result row, as a rough cost of the remaining
+            // joins. `to_bits` makes the cost sortable: positive floats sort like their bit patterns.
             let cost = |own: &Candidate| {
                 self.goal.cost(cost::per_row(own.estimate, cost::GET, set.rows), own.presorted, self.host.estimator())
             };

@@ -1,7 +1,7 @@
-//! Query blocks over registers, the logical form of a query: `bind` builds them, `rewrite` simplifies them and `upper`
+//! Query blocks, the planner's logical form of a SELECT. `bind` builds them, `rewrite` simplifies them and `upper`
 //! plans them.
 //!
-//! A block may be planned several times, for different conditions. All its plans assign the same registers.
+//! A block may be planned several times, with different pushed-down conditions. All its plans use the same column ids.
 
 mod origin;
 mod outer_joins;
@@ -79,8 +79,8 @@ pub(crate) struct LimitClause {
     pub with_ties: bool,
 }
 
-/// A table whose rows a clause such as FOR UPDATE locks. Its scan provides all visible columns, and also the system
-/// values listed in [`crate::plan::ScanColumn`].
+/// A table whose rows are locked by a clause such as FOR UPDATE. Its scan provides all visible columns, plus values
+/// such as the row's storage key (see [`crate::plan::ScanColumn`]).
 #[derive(Clone, Debug)]
 pub(crate) struct RowMark {
     pub table: TableRelation,
@@ -133,7 +133,7 @@ pub(crate) struct FunctionCalls {
     pub is_nested: bool,
 }
 
-/// A subquery of an expression. It is planned only if constant folding leaves it in the statement.
+/// A subquery inside an expression. It is planned lazily, because constant folding may remove it.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant)]
 pub(crate) enum SubLink {
@@ -199,8 +199,8 @@ impl Block {
         !merges && self.windows.is_empty() && self.sort.is_empty() && !self.limit.is_present()
     }
 
-    /// Returns the lists of expressions that the query block computes for each row, last evaluated first: the target
-    /// list, the window keys, and the group keys.
+    /// Returns the expressions that the query block computes, in reverse order of evaluation: first the select list,
+    /// then the window keys, then the group keys.
     pub fn row_assignments(&self) -> impl Iterator<Item = &Assignments> {
         let group_keys = self.grouping.iter().filter(|grouping| grouping.sets.is_none());
         [&self.projection, &self.window_keys].into_iter().chain(group_keys.map(|grouping| &grouping.inputs))

@@ -13,7 +13,7 @@ use crate::{
     plan::ColumnId,
 };
 
-/// For one FROM item: the planner's id of each column that has one and, if the item is a subquery, its analysed form.
+/// For one FROM item: the planner's id for each of its columns, if any. For a subquery, also its analysed query.
 type RelationOrigin = (Vec<Option<ColumnId>>, Option<Rc<BlockOrigin>>);
 
 /// The analysed query that a query block was built from, with the registers (value slots) that correspond to its
@@ -24,7 +24,7 @@ pub(crate) struct BlockOrigin {
     /// The register (value slot) of each output column of the query. Junk targets, such as extra sort keys, are left
     /// out.
     pub output: Vec<ColumnId>,
-    /// For each FROM item of `query`: the planner's ids of its columns and, for a subquery, its analysed form.
+    /// For each FROM item of `query`: the planner's ids for its columns. For a subquery, also its analysed query.
     pub relations: Vec<RelationOrigin>,
 }
 
@@ -78,8 +78,8 @@ impl BlockOrigin {
         Some(Query { relations, from, filter, targets, ..Query::default() })
     }
 
-    /// Converts a planner column id back to a column reference of the analysed query. If the column comes from inside a
-    /// subquery, it is added to that subquery's target list.
+    /// Converts a planner column id back to a column reference of the analysed query. A column that is internal to a
+    /// subquery in FROM is first added to that subquery's select list.
     fn expose(&self, relations: &mut [Relation], column: ColumnId) -> Option<Expr> {
         self.relations.iter().zip(relations).enumerate().find_map(|(at, ((registers, inner), relation))| {
             if let Some(place) = registers.iter().position(|own| *own == Some(column)) {

@@ -1,5 +1,5 @@
-//! Simplifies an outer join if a condition above rejects its NULL-extended rows, or accepts only those (PostgreSQL's
-//! `reduce_outer_joins`).
+//! Turns an outer join into an inner join if a later condition rejects its NULL-extended rows, or into an anti join if
+//! a condition accepts only those rows (PostgreSQL's `reduce_outer_joins`).
 //!
 //! ```text
 //!   a LEFT JOIN b ON … WHERE b.x = 1                   →   a JOIN b
@@ -24,8 +24,9 @@ pub(crate) fn reduce_outer_joins(tree: JoinTree) -> JoinTree {
     reduce(tree, &[], &[])
 }
 
-/// Turns outer joins in `tree` into inner or anti joins where the conditions above them allow it. `strict` are all
-/// conditions that the tree's rows must pass later. `exact` are those of them that apply before any further outer join.
+/// Turns outer joins in `tree` into inner or anti joins where later conditions allow it. `strict` lists all conditions
+/// that are applied to the tree's rows later. `exact` is the subset with no other outer join in between; only these can
+/// produce an anti join.
 fn reduce(tree: JoinTree, strict: &[&Expr], exact: &[&Expr]) -> JoinTree {
     match tree {
         JoinTree::Inner { items, mut conditions } => {
@@ -71,8 +72,8 @@ fn is_required(side: &JoinTree, conditions: &[&Expr]) -> bool {
     conditions.iter().any(|condition| rejects_null(condition, &|column| columns.contains(&column)))
 }
 
-/// Returns whether `conditions` keep only the left join's unmatched rows, which makes it an anti join. One of them must
-/// be an IS NULL test on a column of `side` that `on` requires to be non-NULL.
+/// Returns whether `conditions` keep only a left join's unmatched rows, as in `a LEFT JOIN b ON b.x = a.x WHERE b.x IS
+/// NULL`. `side` is the join's right side, and `on` its ON conditions.
 fn is_excluded(side: &JoinTree, on: &[Expr], conditions: &[&Expr]) -> bool {
     conditions.iter().filter_map(|condition| tested_for_null(condition)).any(|tested| {
         on.iter().any(|on| rejects_null(on, &|column| column == tested)) && tree_columns(side).contains(&tested)

@@ -49,7 +49,8 @@ pub(crate) fn outer_join(join_type: JoinType, left: JoinTree, right: JoinTree, c
     JoinTree::Outer { join_type, left: Box::new(left), right: Box::new(right), conditions }
 }
 
-/// Computes the placeholder expressions `columns` above `input`, so that an outer join can make them NULL.
+/// Wraps `input` in a node that computes `columns`. Computed below an outer join, they become NULL in its unmatched
+/// rows, like PostgreSQL's PlaceHolderVars.
 pub(crate) fn with_placeholders(input: JoinTree, columns: Assignments) -> JoinTree {
     if columns.is_empty() { input } else { JoinTree::Project { input: Box::new(input), columns } }
 }

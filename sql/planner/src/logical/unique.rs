@@ -9,8 +9,8 @@ use crate::{
     plan::{ColumnId, ScanColumn, SortKey},
 };
 
-/// Returns the planner's column ids of a unique key, given the key's positions in the table. Returns `None` if child
-/// tables may repeat a key.
+/// Converts a unique key from column positions to the planner's column ids. Returns `None` if the scan includes child
+/// tables, across which the key need not be unique.
 fn key_columns(relation: &TableRelation, positions: impl Iterator<Item = usize>) -> Option<Vec<ColumnId>> {
     // Inheritance children may repeat a key. So may partitions, if the parent's key was created with ONLY.
     if !relation.only && relation.table.family.has_others_rows() {
@@ -25,7 +25,8 @@ pub(crate) fn primary_key(relation: &TableRelation) -> Option<Vec<ColumnId>> {
     key_columns(relation, relation.table.key.iter().copied())
 }
 
-/// Returns the unique keys of a tree that has a single relation. Rows with a NULL in a key may repeat.
+/// Returns the unique keys of a join tree that consists of one relation; a real join gives none. As with a unique
+/// index, keys that contain NULL may occur more than once.
 pub(crate) fn tree_keys(tree: &JoinTree) -> Vec<Vec<ColumnId>> {
     match tree {
         JoinTree::Table(relation) => {

@@ -10,12 +10,13 @@ use crate::{
     plan::{ColumnId, SortKey},
 };
 
-/// Accumulates the registers (value slots) that the added parts of a statement read and assign.
+/// Collects the columns that parts of a query read and produce. Each method adds one part, such as an expression or a
+/// join tree.
 pub(crate) struct Usage<'e> {
     estimator: &'e Estimator,
     pub read: Columns,
     pub assigned: Columns,
-    /// Whether any part calls a volatile function or locks rows.
+    /// Whether anything added so far calls a volatile function or locks rows.
     pub is_volatile: bool,
 }
 
@@ -24,7 +25,7 @@ impl<'e> Usage<'e> {
         Usage { estimator, read: Columns::new(), assigned: Columns::new(), is_volatile: false }
     }
 
-    /// Returns the outer references: the columns that are read but not produced here.
+    /// Returns the outer references: the columns that the added query parts read but do not produce.
     pub fn outer_columns(&self) -> Vec<ColumnId> {
         self.read.difference(&self.assigned).copied().collect()
     }
@@ -76,8 +77,8 @@ impl<'e> Usage<'e> {
         }
     }
 
-    /// Adds the registers (value slots) used by a block's clauses after FROM and WHERE. The block's output is not
-    /// counted as read.
+    /// Records the columns that a query block reads and produces in all clauses except FROM and WHERE. Merely being an
+    /// output column of the block does not count as a read.
     pub fn clauses(&mut self, block: &Block) -> &mut Self {
         if let Some(grouping) = &block.grouping {
             self.assignments(&grouping.inputs)

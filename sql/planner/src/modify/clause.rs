@@ -16,7 +16,8 @@ pub(super) const CTID: i16 = -1;
 const XMAX: i16 = -4;
 pub(super) const TABLE_OID: i16 = -6;
 
-/// Returns the assignments of the columns that an update changes. `values` are the planned targets of `query`.
+/// Returns the position and new value of each column that an UPDATE changes. `values` has the planned select list of
+/// `query`, whose first `width` entries are the new row.
 pub(super) fn assignments(query: &Query, values: Vec<Expr>, width: usize) -> Vec<(usize, Scalar)> {
     let is_kept = |at: usize| {
         query.targets[at].expr.kind == ExprKind::Var(Var { relation: 0, attnum: at as i16 + 1, levels_up: 0 })
@@ -67,9 +68,8 @@ impl WritePlanner<'_, '_> {
         (registers, exprs)
     }
 
-    /// Plans the RETURNING clause. `carried` are the values that it reads from joined tables other than the target. The
-    /// analysed clause addresses these values and `tableoid` as if they were extra columns at the end of the written
-    /// row.
+    /// Plans the RETURNING clause. `carried` are the values that it reads from other tables, as in `UPDATE … FROM`. The
+    /// SQL analyser numbers `tableoid` and these values as extra columns after the written row's last column.
     pub(super) fn returning(&mut self, carried: Vec<Expr>) -> SqlResult<Option<Returning>> {
         let Some(clause) = self.write.returning.as_deref() else { return Ok(None) };
         let next = clause.relations[0].columns.len() as i16 + 1;
@@ -92,7 +92,8 @@ impl WritePlanner<'_, '_> {
         let (&[_, FromItem::Relation(proposed)], None) = (&query.from[..], conflict.select) else {
             return Err(SqlError::unsupported("ON CONFLICT DO SELECT"));
         };
-        // Replace the targets of the columns that SET does not assign by NULL, so that their old values are not loaded.
+        // For the columns that SET does not assign, replace the new value by NULL, so that their old values need not be
+        // loaded.
         let values = query.targets.iter().map(|target| target.expr.clone()).collect();
         let assigned = Vec::from_iter(assignments(&query, values, self.write.width).into_iter().map(|(at, _)| at));
         for (_, target) in query.targets.iter_mut().enumerate().filter(|(at, _)| !assigned.contains(at)) {

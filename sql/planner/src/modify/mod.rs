@@ -87,8 +87,9 @@ pub(crate) fn plan(planner: &mut dyn QueryPlanner<'_>, query: &Query) -> SqlResu
 }
 
 impl WritePlanner<'_, '_> {
-    /// Returns the query that produces the rows to write, without the wrapper that SQL analysis adds to compute
-    /// generated columns and checks. The executor computes those itself, because they must follow the BEFORE triggers.
+    /// Returns the query that produces the rows to write. The SQL analyser may wrap it in an outer query that computes
+    /// generated columns and checks. That wrapper is removed, because the executor does this work after the BEFORE
+    /// triggers.
     fn without_checks<'q>(&self, query: &'q Query) -> &'q Query {
         let mut columns = self.relation.table.iter().flat_map(|table| &table.columns);
         let may_wrap = !self.write.checks.is_empty() || columns.any(|column| column.generated.is_some());
@@ -100,13 +101,14 @@ impl WritePlanner<'_, '_> {
         }
     }
 
-    /// Returns whether the analysed write query selects `tableoid`. It does so for inheritance and partitioned tables.
+    /// Returns whether the SQL analyser added `tableoid` to the write's target list, as it does for partitioned tables
+    /// and tables with inheritance children.
     fn has_table_oid(&self) -> bool {
         self.write.inherit || self.relation.table.as_ref().is_some_and(|table| table.family.partitioned_by.is_some())
     }
 
-    /// Plans the input of an INSERT or of a write to a view. These lock no rows and need no recheck, so the input plan
-    /// computes all new values.
+    /// Plans the input of an INSERT, or of a write to a view. Such writes never recompute a row after a lock wait, so
+    /// the input plan can compute all new values itself.
     fn computed_input(&mut self, query: &Query) -> SqlResult<WriteInput> {
         let Branch { node, mut columns } = self.planner.plan_rows(query)?;
         let (kind, state) = (self.write.kind, self.planner.state());

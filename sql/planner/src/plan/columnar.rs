@@ -1,4 +1,4 @@
-//! The leaf that hands a read-only query block to the columnar engine, and the traits that the engine implements.
+//! The plan node that hands a read-only query block to the columnar engine, and the traits that the engine implements.
 
 use std::{collections::BTreeMap, fmt::Debug, sync::Arc, time::Duration};
 
@@ -104,14 +104,14 @@ pub trait ColumnarRun: Send {
     /// The type of each column in the batches, as `catalog::types::arrow` maps it to Arrow.
     fn column_types(&self) -> &[ColumnType];
 
-    /// Runs the query far enough that it can no longer hit an engine limit, such as 38 numeric digits or the memory for
-    /// a hash table. Returns `false` if it did hit one; the row executor's plan must then run instead.
+    /// Runs the query until no limit of the engine, such as 38 numeric digits or hash table memory, can stop it any
+    /// more. Returns `false` if the query hit such a limit; the row-at-a-time fallback plan must then run instead.
     fn start(&mut self) -> BoxFuture<'_, SqlResult<bool>>;
 
-    /// The next rows after a successful start; `None` at the end.
+    /// Returns the next batch of result rows; `None` at the end. Call it only after `start` has returned `true`.
     fn next_batch(&mut self) -> BoxFuture<'_, SqlResult<Option<RecordBatch>>>;
 
-    /// The operators for EXPLAIN, with their measurements once the run has started.
+    /// Returns the operator tree for EXPLAIN. After `start` it includes run-time metrics.
     fn explain(&self) -> ColumnarOperator;
 }
 

@@ -29,7 +29,7 @@ pub struct Plan {
     pub columns: Vec<PlanColumn>,
     /// The subqueries of expressions, by [`SubplanId`].
     pub subplans: Vec<Subplan>,
-    /// The WITH queries that are computed once, by [`CteScan::cte`].
+    /// The plans of the materialized WITH queries, indexed by [`CteScan::cte`].
     pub ctes: Vec<CtePlan>,
     /// Number of nodes: every [`Node::id`] is below it.
     pub node_count: usize,
@@ -61,8 +61,8 @@ pub struct Subplan {
     /// Whether the subquery's result must never be reused, because the subquery is volatile and reads columns of the
     /// query that directly contains it.
     pub reruns: bool,
-    /// For a volatile subquery: the columns of its parent query that it reads. They count as changed at each run, so
-    /// that nodes inside the subquery do not reuse results cached for an earlier row.
+    /// For a volatile subquery: the columns of its parent query that it reads. They are treated as changed for every
+    /// outer row, so that nodes inside the subquery never reuse a result cached for an earlier row.
     pub row_columns: Vec<ColumnId>,
 }
 
@@ -91,9 +91,10 @@ pub enum SubplanKind {
     Row,
     /// `ARRAY(SELECT …)`: the values of all rows, collected into an array.
     Array,
-    /// ANY: true if the test is true for some row. The test reads [`Subplan::output`].
+    /// `x op ANY (SELECT …)`: true if this comparison is true for some row of the subquery. The comparison reads that
+    /// row from [`Subplan::output`].
     Any(Scalar),
-    /// ALL: true if the test is true for every row.
+    /// `x op ALL (SELECT …)`: true if this comparison is true for every row of the subquery.
     All(Scalar),
     /// A row comparison with the subquery's only row, if any.
     RowCompare(Scalar),

@@ -30,8 +30,8 @@ pub struct RowIdentity {
     pub columns: Vec<(ColumnId, ScanColumn)>,
 }
 
-/// The plan node for FOR UPDATE, FOR SHARE and their variants. It locks the table rows behind each input row. If one of
-/// them was changed concurrently, it rechecks the query's conditions on the new version.
+/// The plan node for FOR UPDATE, FOR SHARE and their variants. It locks the table rows that each input row was built
+/// from. If a table row was updated concurrently, the query's conditions are rechecked on its new version.
 #[derive(Clone, Debug)]
 pub struct LockRows {
     /// The plan that yields the rows to lock.
@@ -40,8 +40,8 @@ pub struct LockRows {
     pub tables: Vec<LockedTable>,
     /// The steps that recheck a row after a concurrent change.
     pub recheck: Vec<RecheckStep>,
-    /// Whether rows may be read ahead and locked in batches. Not if the statement has a volatile function, which could
-    /// observe that.
+    /// Whether rows may be read ahead and locked in batches. False if the statement calls a volatile function, which
+    /// could notice the early locks.
     pub is_batched: bool,
 }
 
@@ -82,7 +82,7 @@ pub struct ModifyTable {
     pub kind: WriteKind,
     /// The table or view that is written.
     pub relation: Arc<ResultRelation>,
-    /// Where the existing row is found in an input row.
+    /// The input columns that hold the existing row to update or delete.
     pub old_row: OldRow,
     /// The steps that recheck a row that another transaction has changed.
     pub recheck: Vec<RecheckStep>,
@@ -90,8 +90,8 @@ pub struct ModifyTable {
     pub actions: Vec<WriteAction>,
     /// The ON CONFLICT clause of an INSERT, if any.
     pub on_conflict: Option<OnConflict>,
-    /// The row-level security checks, by the kind of row that they apply to. Each condition is paired with its error
-    /// message.
+    /// The row-level security checks, grouped by the row that they test, such as the inserted or the updated one. Each
+    /// condition is paired with its error message.
     pub policies: Vec<(RowCheck, RowConditions)>,
     /// The WITH CHECK OPTION conditions of a write through views. Each is paired with the name of its view.
     pub view_checks: Option<RowConditions>,
@@ -106,7 +106,7 @@ pub struct ModifyTable {
 pub enum OldRow {
     /// There is no existing row, as for INSERT.
     None,
-    /// A row of a table.
+    /// The existing row is stored in a table.
     Stored {
         /// The registers (value slots) of the input row that identify the existing row: its storage key and its table's
         /// OID.
@@ -116,7 +116,7 @@ pub enum OldRow {
         /// Whether the input is a join, and so may yield the same target row more than once.
         may_repeat: bool,
     },
-    /// The old row belongs to a view. These registers (value slots) hold its columns.
+    /// The existing row is a row of a view. These registers (value slots) hold its columns.
     View(Vec<ColumnId>),
 }
 
@@ -140,7 +140,8 @@ pub struct Effects {
 /// The action for an input row: one WHEN clause of MERGE, or the only action of another statement.
 #[derive(Clone, Debug)]
 pub struct WriteAction {
-    /// Whether the action applies to input rows that matched an existing row, or to those that did not.
+    /// True if the action applies to input rows that matched an existing row (WHEN MATCHED, UPDATE, DELETE). False if
+    /// it applies to the other rows (WHEN NOT MATCHED, INSERT).
     pub is_matched: bool,
     /// The extra condition of `WHEN … AND condition`.
     pub condition: Option<Scalar>,
@@ -200,7 +201,7 @@ pub enum RowColumn {
 pub struct RowConditions {
     /// The registers (value slots) that must be loaded from the written row before the conditions are evaluated.
     pub row: RowRegisters,
-    /// The conditions, each with the name that its error reports.
+    /// The conditions, each with the text that identifies it in the error if it fails, such as a view's name.
     pub conditions: Vec<(String, Scalar)>,
 }
 

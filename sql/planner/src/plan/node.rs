@@ -158,8 +158,8 @@ pub struct Filter {
     pub input: Node,
     /// The conditions, tested in this order.
     pub conditions: Vec<Scalar>,
-    /// Whether the conditions read no row of `input`, and are tested once before it runs (PostgreSQL's One-Time
-    /// Filter).
+    /// Whether the conditions are independent of the input rows, and so are tested only once, before `input` runs
+    /// (PostgreSQL's One-Time Filter).
     pub is_one_time: bool,
 }
 
@@ -173,28 +173,30 @@ pub struct Project {
     pub columns: Vec<(ColumnId, Scalar)>,
 }
 
-/// Repeats each input row for the values of set-returning functions, which advance in lockstep.
+/// Evaluates set-returning functions in a select list: each input row yields one output row per function result.
+/// Several functions advance in lockstep.
 #[derive(Clone, Debug)]
 pub struct ProjectSet {
-    /// The plan for each of whose rows the functions are called.
+    /// The input plan. The functions are called once for each of its rows.
     pub input: Node,
     /// The set-returning calls with their result registers (value slots). None has a set-returning argument.
     pub calls: Vec<(ColumnId, SetCall)>,
-    /// The volatile select list expressions, evaluated for each output row. As in PostgreSQL, they are evaluated one
-    /// extra time per input row, in the step that finds all calls exhausted.
+    /// The volatile select list expressions, evaluated for each output row. As in PostgreSQL, they are evaluated once
+    /// more per input row, when the functions turn out to have no results left.
     pub columns: Vec<(ColumnId, Scalar)>,
 }
 
 /// Applies OFFSET and LIMIT to its input.
 #[derive(Clone, Debug)]
 pub struct Limit {
-    /// The plan whose rows are skipped and counted.
+    /// The plan that OFFSET and LIMIT are applied to.
     pub input: Node,
     /// OFFSET, a bigint. NULL counts as 0.
     pub offset: Option<Scalar>,
     /// LIMIT, a bigint. NULL means no limit.
     pub count: Option<Scalar>,
-    /// For FETCH … WITH TIES: the sort keys. Further rows are returned while they equal the last row in these keys.
+    /// For FETCH … WITH TIES: the sort keys. Rows beyond the limit are returned too if they tie with the last row
+    /// within it.
     pub ties: Vec<SortKey>,
 }
 
@@ -230,8 +232,8 @@ pub struct Distinct {
     pub is_sorted: bool,
 }
 
-/// Groups its input and computes aggregate functions. Without grouping sets, any input column in [`Node::output`] takes
-/// its value from the group's first row.
+/// Groups its input and computes aggregate functions. Unless there are grouping sets, an ungrouped input column can
+/// also be output; it has its value from the group's first row.
 #[derive(Clone, Debug)]
 pub struct Aggregate {
     /// The plan whose rows are aggregated.
@@ -363,10 +365,10 @@ pub struct Append {
     pub branches: Vec<Branch>,
     /// The output registers (value slots), which receive the columns of the current input row.
     pub columns: Vec<ColumnId>,
-    /// The keys among `columns` by which the sorted branches are merged (PostgreSQL's Merge Append). If empty, the
-    /// branches are concatenated.
+    /// The sort keys by which the already sorted branches are merged (PostgreSQL's Merge Append). If there are none,
+    /// the branches are concatenated.
     pub merge_keys: Vec<SortKey>,
-    /// The run-time partition pruning, which chooses the branches at each start.
+    /// Run-time partition pruning: each time the node starts, it skips the branches that cannot have matching rows.
     pub pruning: Option<Pruning>,
 }
 
@@ -379,19 +381,19 @@ pub struct SetOp {
     pub all: bool,
     /// The left operand. EXCEPT returns rows of this input.
     pub left: Branch,
-    /// The right operand. EXCEPT removes its rows from those of `left`.
+    /// The right operand. For EXCEPT, these are the rows to subtract from `left`.
     pub right: Branch,
     /// The output registers (value slots), one per result column.
     pub columns: Vec<ColumnId>,
-    /// The keys over `columns` by which rows are compared.
+    /// The keys by which rows are compared for equality. They refer to `columns`.
     pub keys: Vec<SortKey>,
 }
 
 /// Evaluates a recursive WITH query: runs `initial` once, then repeats `recursive` until it yields no new rows.
 #[derive(Clone, Debug)]
 pub struct RecursiveUnion {
-    /// A pseudo-column that identifies the work table, and gets a new value in each iteration. Every [`WorkTableScan`]
-    /// counts as reading it, so results cached above such a scan are recomputed in each iteration.
+    /// A pseudo-column that identifies the work table and holds the iteration number. Each [`WorkTableScan`] depends on
+    /// it like on an outer column, so results cached above the scan are invalidated in every iteration.
     pub work_table: ColumnId,
     /// The non-recursive term.
     pub initial: Branch,

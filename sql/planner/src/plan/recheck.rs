@@ -6,7 +6,7 @@ use super::{ColumnId, Scalar};
 /// are not read again.
 #[derive(Clone, Debug)]
 pub enum RecheckStep {
-    /// Tests a condition on the new row version. The row is skipped unless it is true.
+    /// Tests a condition on the new row version, and skips the row unless the condition is true.
     Condition(Scalar),
     /// Recomputes a column whose expression may depend on the new row version.
     Assign(ColumnId, Scalar),

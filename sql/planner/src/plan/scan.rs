@@ -34,7 +34,8 @@ pub struct Scan {
     pub access: Access,
     /// The conditions that a row must satisfy, tested in this order.
     pub filter: Vec<Scalar>,
-    /// TABLESAMPLE, which applies before `filter`. `access` then reads the whole table.
+    /// The TABLESAMPLE clause, if any. A sampled scan reads the whole table, and samples the rows before testing
+    /// `filter`.
     pub sample: Option<TableSample>,
     /// Whether a generic plan is risky here: for a rare parameter value this scan may read much of the table, whereas a
     /// custom plan would choose another index.
@@ -44,15 +45,15 @@ pub struct Scan {
 /// A value that a scan can output for a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScanColumn {
-    /// The column at this position of the descriptor's columns.
+    /// A table column, by its position in the table's descriptor.
     Column(usize),
     /// The system column `ctid`.
     Ctid,
     /// The system column `tableoid`.
     TableOid,
-    /// The row's whole key, as bytea.
+    /// The row's complete storage key, as bytea.
     RowKey,
-    /// The row's stored value, as bytea.
+    /// The encoded value that is stored under the row's key, as bytea.
     RowValue,
 }
 
@@ -70,16 +71,16 @@ pub enum Access {
 pub struct IndexScan {
     /// The index to read, and the bounds that determine its key ranges (spans).
     pub bounds: IndexBounds,
-    /// Conditions on index columns that come too late in the key to narrow the scanned ranges. They filter index
-    /// entries before the rows are fetched, and [`Scan::filter`] tests them again. Each is paired with its column's
-    /// position in the index, and is encoded like a bound on a single-column index.
+    /// Conditions on index columns that cannot narrow the scanned range, such as `b = 2` in `a > 1 AND b = 2` on an
+    /// index `(a, b)`. Each comes with its column's position in the index. They filter index entries before the rows
+    /// are fetched, and [`Scan::filter`] tests them again.
     pub later_bounds: Vec<(usize, IndexBounds)>,
     /// Whether the plan relies on the scan returning rows in index order.
     pub is_ordered: bool,
     /// Whether the scan runs from the greatest key to the least.
     pub is_backward: bool,
-    /// Whether the secondary index's entries supply all of [`Scan::columns`], so that no row is fetched. Each column is
-    /// then an index or primary key column with [`KeyType::is_recoverable`], the row's key, or `tableoid`.
+    /// Whether this is an index-only scan: all of [`Scan::columns`] can be decoded from the secondary index's entries
+    /// (see [`KeyType::is_recoverable`]), so no row is fetched.
     pub is_index_only: bool,
 }
 
@@ -95,8 +96,8 @@ pub struct TableSample {
 }
 
 impl IndexScan {
-    /// Returns the shards of a hash-sharded index whose rows must be merged so that the scan returns them in index
-    /// order. Returns the default (no sharding) if no merge is needed.
+    /// Returns the index's hash shards if the scan must merge their rows to produce index order. Otherwise returns the
+    /// default, which means no shards.
     pub fn merged_shards(&self) -> Shards {
         if self.is_ordered && self.bounds.equal.is_empty() { self.bounds.shards } else { Shards::default() }
     }
@@ -119,8 +120,8 @@ impl IndexScan {
     /// outer columns. Fails if an expression does.
     pub fn key_filters(&self, environment: &mut dyn Environment) -> SqlResult<Vec<KeyFilter>> {
         let prefix = &self.bounds.prefix;
-        // Strips the index's key prefix from a range boundary. Only the upper end of the whole index lacks that prefix;
-        // it becomes the empty key, which means unbounded.
+        // Strips the index's key prefix from a range boundary. The only boundary without that prefix is the end of the
+        // whole index, which becomes the empty key (unbounded).
         let tail = |key: Bytes| if key.starts_with(prefix) { key.slice(prefix.len()..) } else { Bytes::new() };
         let filters = self.later_bounds.iter().map(|(at, bounds)| {
             let ranges = bounds.spans(environment)?.into_ranges().into_iter();
@@ -144,8 +145,8 @@ impl Scan {
         all
     }
 
-    /// Returns whether every row that the inverted index finds satisfies the filter's last condition, for the current
-    /// parameters. A full-text search can then skip that recheck. Fails if evaluating the operand fails.
+    /// Returns whether the filter's last condition can be skipped, because it is a full-text search that the inverted
+    /// index answers exactly. That depends on the current parameters. Fails if evaluating the search operand fails.
     pub fn proves_last_condition(&self, environment: &mut dyn Environment) -> SqlResult<bool> {
         let (Access::KeySet(KeySet::Terms(search)), Some(last)) = (&self.access, self.filter.last()) else {
             return Ok(false);
@@ -217,7 +218,8 @@ pub enum SystemRelation {
     Sequence(Sequence),
 }
 
-/// An equality on a column of a system table. Both sides are oids, or integers of any width, or texts and names.
+/// An equality by which rows of a system table are looked up. Both sides have the same kind of type: OID, integer, or
+/// string (`text` or `name`).
 #[derive(Clone, Debug)]
 pub struct SystemKey {
     /// The name of the column that the equality tests.

@@ -54,8 +54,8 @@ impl Plan {
 }
 
 impl SubplanKind {
-    /// Returns the expressions that compare outer values with the subquery's rows, as in ANY or ALL. Other kinds have
-    /// none.
+    /// Returns the expressions that compare outer values with the subquery's rows, as in ANY or ALL. The result is
+    /// empty for subqueries without a comparison, such as EXISTS.
     pub fn scalars(&self) -> Vec<&Scalar> {
         match self {
             SubplanKind::Exists | SubplanKind::Scalar | SubplanKind::Row | SubplanKind::Array => Vec::new(),

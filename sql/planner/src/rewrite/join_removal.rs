@@ -30,8 +30,8 @@ pub(super) fn is_removable(state: &PlannerState, right: &JoinTree, conditions: &
     tree_keys(right).iter().any(|key| key.iter().all(|column| fixed.contains(column)))
 }
 
-/// Returns the column that `operand` reads, if different values of the column always give different values of
-/// `operand`. A cast to `character` does not qualify, because it ignores trailing spaces.
+/// Returns the column that `operand` is, ignoring casts that preserve uniqueness. A cast to `character` gives `None`,
+/// because it makes values that differ only in trailing spaces equal.
 fn key_column(operand: &Expr) -> Option<ColumnId> {
     match &operand.kind {
         ExprKind::Relabel(inner, _) if operand.ty != oid::BPCHAR => key_column(inner),

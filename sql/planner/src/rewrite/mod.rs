@@ -1,4 +1,5 @@
-//! Simplifies query blocks from the top down, so that each part knows which of its registers are read.
+//! Simplifies query blocks. It works from the outermost query inwards, so that it knows which columns of each subquery
+//! are used.
 //!
 //! Unused expressions are dropped before constant folding. So, as in PostgreSQL, `SELECT a FROM (SELECT a, 1 / 0 FROM
 //! t) s` does not fail.
@@ -76,8 +77,8 @@ fn add_reads<'e>(state: &PlannerState, read: &mut Columns, exprs: impl IntoItera
     read.extend(exprs.into_iter().flat_map(|expr| state.estimator.columns(expr)));
 }
 
-/// Drops the computed columns that are not in `read`, unless they are volatile or set-returning. Folds constants in the
-/// remaining ones, and adds the columns that they read to `read`.
+/// Simplifies a list of computed columns. Unused ones (not in `read`) are dropped, unless they are volatile or
+/// set-returning. The others are constant-folded, and their input columns are added to `read`.
 fn simplify_assignments(state: &mut PlannerState, assignments: &mut Assignments, read: &mut Columns) -> SqlResult<()> {
     assignments
         .retain(|(column, expr)| read.contains(column) || state.estimator.is_volatile(expr) || returns_set(expr));
@@ -89,8 +90,8 @@ fn simplify_assignments(state: &mut PlannerState, assignments: &mut Assignments,
     Ok(())
 }
 
-/// Drops the GROUP BY keys that are functionally dependent on a primary key that is also grouped by. The dropped
-/// columns take their values from each group's first row.
+/// If GROUP BY includes a table's primary key, drops that table's other columns from the group keys. They have the same
+/// value in all rows of a group, so it is taken from the first row.
 fn drop_dependent_keys(grouping: &mut Grouping, tree: &JoinTree) {
     if grouping.sets.is_some() || grouping.keys.len() < 2 {
         return;

@@ -19,7 +19,8 @@ use crate::{
     upper,
 };
 
-/// A correlated EXISTS uses a hash table if building it costs no more than this many full runs of the correlated plan.
+/// A correlated EXISTS is answered from a hash table of the subquery's rows, if building that table costs at most this
+/// many full runs of the correlated subquery.
 const RUNS_PER_HASH_TABLE: f64 = 4.0;
 
 pub(super) fn plan_sublinks(state: &mut PlannerState, expr: &mut Expr) -> SqlResult<()> {
@@ -59,8 +60,8 @@ fn plan_sublink(state: &mut PlannerState, id: SubplanId, mut subquery: SubQuery)
     if is_volatile && subquery.has_level_rows {
         plan.row_columns.extend(plan.outer_columns.iter().filter(|column| **column >= subquery.level_start));
     }
-    // The subquery of `SET (a, b) = …` is evaluated once per assigned column, but must run only once per row. So if it
-    // is volatile, cache its result by the updated row instead of rerunning it.
+    // In `SET (a, b) = (SELECT …)`, each assigned column refers to the same subquery, which must run only once per row.
+    // So a volatile one is not rerun at every reference; it is rerun when the updated row changes.
     match plan.kind {
         SubplanKind::Row if is_volatile => plan.outer_columns.extend(subquery.updated_row),
         _ => plan.reruns = is_volatile,

@@ -1,4 +1,5 @@
-//! Simplifies FROM and WHERE. Relations are visited from right to left, because a LATERAL one reads those before it.
+//! Simplifies FROM and WHERE. FROM items are visited from right to left, so that the columns that a LATERAL item reads
+//! are known before the items to its left drop unused ones.
 
 use std::{mem, rc::Rc};
 
@@ -94,8 +95,8 @@ fn simplify_derived(
     }
     let mut usage = Usage::new(&state.estimator);
     relation.is_volatile = usage.derived(&derived).is_volatile;
-    // A volatile LATERAL subquery must still run once per outer row, even if its only outer reference was in a column
-    // that has just been dropped. So it keeps its original outer columns.
+    // Dropping unused columns may have removed outer references. A volatile LATERAL subquery keeps its original list of
+    // them, so that it still runs once per outer row.
     if !relation.is_volatile {
         relation.outer_columns = usage.outer_columns();
     }

@@ -18,7 +18,8 @@ use crate::{
     state::PlannerState,
 };
 
-/// The maximum number of subqueries turned into joins, since each join buffers the results of all earlier ones.
+/// The maximum number of select list subqueries that are turned into joins. Each join buffers the results of all
+/// earlier ones, so memory use grows quadratically.
 const MAX_JOINS: usize = 32;
 
 /// Replaces the correlated scalar and EXISTS subqueries in `assignments` by batched left joins on top of `input`. The
@@ -67,7 +68,7 @@ fn first_row(state: &mut PlannerState, root: Node) -> (Node, ColumnId) {
     (Node::new(NodeKind::Project(Project { input, columns }), estimate), marker)
 }
 
-/// Finds the subplans that run whenever the expression is computed.
+/// Collects the subplans that run every time `expr` is evaluated, unlike one in a CASE branch, for example.
 fn unconditional_subplans(expr: &Expr, found: &mut Vec<SubplanId>) {
     let certain_operands = match expr.kind {
         ExprKind::Func(_) | ExprKind::Relabel(..) | ExprKind::CoerceViaIo(..) | ExprKind::Row(..) => usize::MAX,

@@ -12,7 +12,8 @@ use crate::{
     state::PlannerState,
 };
 
-/// The assumed number of rows per group, before the joins have been planned.
+/// The assumed number of rows per group, for converting a LIMIT on groups to a number of input rows. It is needed
+/// before the joins are planned, when no better estimate exists.
 const ROWS_PER_GROUP: f64 = 10.0;
 
 /// The sort order and number of rows that a step wants from its input. Unlike in a [`PathGoal`], the sort keys are
@@ -30,16 +31,18 @@ impl Demand {
         Demand { rows: rows.filter(|rows| rows.is_finite()), ..self.clone() }
     }
 
-    /// Derives the order and row count that a plan step needs from its input, given that `self` is wanted of its
-    /// output. The step needs its input sorted by `order`, and consumes `fan_in` input rows per output row.
+    /// Returns the order and row count that a plan step needs from its input; `self` is what is needed from its output.
+    /// The step requires input sorted by `order`, and reads `fan_in` input rows per output row.
     fn below(&self, order: Vec<SortKey>, can_hash: bool, fan_in: f64) -> Demand {
-        // If a full sort follows this step, it reads all rows, so the row limit does not apply.
+        // The row limit applies to the input only if no full sort follows this step, because a full sort reads all
+        // rows.
         let stops_early = self.order.is_empty() || common_prefix(&self.order, &order) > 0;
         Demand { rows: self.rows.filter(|_| stops_early).map(|rows| rows * fan_in), order, can_hash }
     }
 }
 
-/// The expected value of OFFSET or LIMIT; `None` without one, and for NULL.
+/// Returns the value of an OFFSET or LIMIT clause, or a guess if it is not a constant. `None` if the clause is absent
+/// or NULL.
 pub(super) fn bound_rows(bound: &Option<Expr>) -> Option<f64> {
     match bound.as_ref()?.as_const() {
         Some(rows) => rows.as_i64().map(|rows| rows.max(0) as f64),
@@ -78,8 +81,8 @@ pub(super) fn group_order(block: &Block, grouping: &Grouping) -> Vec<SortKey> {
     merged(block.sort.iter().take_while(|key| grouping.keys.contains(key)).chain(&grouping.keys))
 }
 
-/// Returns the sort order and row count that a query block wants from its joins. The order is also returned as a list
-/// of sort keys. `computed` are the columns that are computed only after the joins, so the joins cannot sort by them.
+/// Returns the sort order and row count that a query block wants from its joins, and the same order as sort keys. The
+/// order ends before the first key that reads `computed`, the columns that exist only after the joins.
 pub(super) fn of_joins(
     state: &PlannerState,
     block: &Block,

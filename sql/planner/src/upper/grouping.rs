@@ -19,8 +19,8 @@ use crate::{
     state::PlannerState,
 };
 
-/// PostgreSQL sorts instead of hashing if an aggregate has DISTINCT or ORDER BY. Up to this many input rows we sort
-/// too, because it is cheap and gives the same order of groups.
+/// With at most this many input rows, GROUP BY sorts instead of hashing if an aggregate has DISTINCT or ORDER BY.
+/// PostgreSQL always sorts in that case, so small results come in the same order as there.
 const SORTED_GROUP_ROWS: f64 = 1000.0;
 
 /// Plans the aggregation, without HAVING. It streams if the input is sorted by the group keys, and hashes otherwise.

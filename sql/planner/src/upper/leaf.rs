@@ -16,7 +16,8 @@ use crate::{
 
 /// The assumed length of a non-constant array, as in PostgreSQL.
 const UNKNOWN_ELEMENTS: f64 = 10.0;
-/// The assumed row count of a built-in set-returning function. Most expand one JSON value or one text.
+/// The assumed row count of a built-in set-returning function. It is small, because most of them only split up a single
+/// JSON value or string.
 const UNKNOWN_ROWS: f64 = 100.0;
 
 pub(crate) fn plan_values(state: &PlannerState, columns: Vec<ColumnId>, rows: Vec<Vec<Expr>>) -> Node {
@@ -27,8 +28,8 @@ pub(crate) fn plan_values(state: &PlannerState, columns: Vec<ColumnId>, rows: Ve
 
 pub(crate) fn plan_functions(state: &PlannerState, functions: FunctionCalls) -> Node {
     let FunctionCalls { alias, calls, columns, is_nested } = functions;
-    // On a rescan, PostgreSQL calls a function in FROM again only if its arguments depend on an outer row. To match
-    // that, store the rows of an uncorrelated call if a second call could behave differently or have side effects.
+    // PostgreSQL does not call an uncorrelated function in FROM again on a rescan. To match that, store the function's
+    // rows if a second call could have side effects or a different result.
     let is_stored = is_nested
         && calls.iter().all(|(call, _)| state.estimator.columns(call).is_empty())
         && calls.iter().any(|(call, _)| matches!(tree::behaviour(call), (Volatility::Volatile, _) | (_, true)));

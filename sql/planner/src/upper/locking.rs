@@ -1,5 +1,5 @@
-//! Plans joins whose rows are locked above them. After a lock wait, the block's conditions are rechecked on the newest
-//! version of the row.
+//! Plans the joins under FOR UPDATE, UPDATE and DELETE. If locking finds a newer version of a row, the WHERE and join
+//! conditions are rechecked on that version (EvalPlanQual).
 
 use catalog::error::{SqlError, SqlResult, SqlState};
 use pg::tree::{Expr, LockStrength};

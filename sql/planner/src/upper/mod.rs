@@ -1,4 +1,4 @@
-//! Plans a query block above its joins (PostgreSQL's upper planner).
+//! Plans the steps of a query block that follow its joins (PostgreSQL's upper planner).
 //!
 //! ```text
 //!   joins ─► groups ─► windows ─► keys ─► DISTINCT ─► ORDER BY ─► row locks ─► postponed targets ─► LIMIT
@@ -68,8 +68,8 @@ fn plan_block(state: &mut PlannerState, block: &Block, conditions: Vec<Expr>, de
     Ok(leaf.map_or(stream, |node| Stream { node, order }))
 }
 
-/// Returns whether the query block has window functions over so few rows that the columnar engine would be no faster.
-/// It would also return the window partitions in a different order.
+/// Returns whether the query block has window functions over few rows. Such a block stays on the row executor: the
+/// columnar engine would be no faster, and would return the window partitions in a different order.
 fn has_small_windows(block: &Block, plan: &Node) -> bool {
     const FEW_ROWS: f64 = 1000.0;
     let mut nodes = std::iter::successors(Some(plan), |node| node.inputs().first().copied());
@@ -94,8 +94,8 @@ fn plan_clauses(state: &mut PlannerState, block: &Block, demand: &Demand) -> Sql
     if !block.row_marks.is_empty() {
         recheck.extend(early.iter().map(|(column, expr)| RecheckStep::Assign(*column, Scalar::new(expr.clone()))));
     }
-    // PostgreSQL evaluates volatile DISTINCT keys for all rows, even under a LIMIT. A sort reads all its input, and so
-    // has the same effect here.
+    // PostgreSQL evaluates volatile DISTINCT keys for all rows, even under a LIMIT. To do the same, add a sort, which
+    // reads its whole input.
     let reads_all = block.limit.count.is_some()
         && !block.distinct.is_empty()
         && early.iter().any(|(_, expr)| state.estimator.is_volatile(expr));
@@ -108,7 +108,8 @@ fn plan_clauses(state: &mut PlannerState, block: &Block, demand: &Demand) -> Sql
     }
     stream = stream.sort(&block.sort, goal::rows_below_limit(&block.limit, None));
     if !block.row_marks.is_empty() {
-        // As in PostgreSQL, a volatile target runs before the lock, and again for a newer version of the row.
+        // As in PostgreSQL, a volatile select list expression is evaluated before the row is locked, and again if
+        // locking finds a newer version of the row.
         let volatile = Vec::from_iter(postponed.extract_if(.., |(_, expr)| state.estimator.is_volatile(expr)));
         recheck.extend(volatile.iter().map(|(column, expr)| RecheckStep::Assign(*column, Scalar::new(expr.clone()))));
         stream = projection::project(state, stream, volatile);
@@ -120,8 +121,8 @@ fn plan_clauses(state: &mut PlannerState, block: &Block, demand: &Demand) -> Sql
     Ok(stream)
 }
 
-/// Plans FROM and WHERE. Also returns the steps that recheck a row (EvalPlanQual) if the query has a clause such as FOR
-/// UPDATE.
+/// Plans FROM and WHERE. For a query with FOR UPDATE or similar, also returns the steps that recheck a concurrently
+/// updated row (EvalPlanQual).
 fn plan_from(state: &mut PlannerState, block: &Block, demand: &Demand) -> SqlResult<(Stream, Vec<RecheckStep>)> {
     let tree = reduce_outer_joins(block.tree.clone());
     locking::check_outer_joins(&tree, &block.row_marks)?;

@@ -19,14 +19,15 @@ use crate::{
     state::PlannerState,
 };
 
-/// A target that costs more than this many operator calls is computed only for the rows within LIMIT, as in PostgreSQL.
+/// In a query with ORDER BY and LIMIT, a select list expression that costs more than this many operator calls is
+/// evaluated after the sort, as in PostgreSQL.
 const CHEAP_OPERATORS: f64 = 10.0;
 
 /// Splits the select list into the expressions computed before DISTINCT and ORDER BY, and those postponed until after
 /// them (PostgreSQL's `make_sort_input_target`).
 pub(super) fn split(state: &PlannerState, block: &Block) -> (Assignments, Assignments) {
     let keys: Columns = block.sort.iter().chain(&block.distinct).map(|key| key.column).collect();
-    // Set-returning functions run in lockstep, so they must all be on the same side of the sort.
+    // Set-returning functions run in lockstep. So if one of them is a sort key, all must be evaluated before the sort.
     let sorts_sets = block.projection.iter().any(|(column, expr)| keys.contains(column) && returns_set(expr));
     let is_postponed = |column: &ColumnId, expr: &Expr| match () {
         _ if keys.contains(column) => false,
@@ -50,8 +51,8 @@ pub(super) fn project(
         let rows = calls.iter().map(|(_, call)| call_rows(state, call)).fold(1.0, f64::max);
         let per_row = row_cost(state, calls.iter().map(|(_, call)| call)) + rows * cost::ROW;
         let estimate = cost::per_row(node.estimate, per_row, node.estimate.rows * rows);
-        // As in PostgreSQL, the topmost ProjectSet node also evaluates the volatile select list expressions. This node
-        // is the topmost if no remaining expression reads the results of its set-returning calls.
+        // Nested set-returning calls need a stack of ProjectSet nodes. As in PostgreSQL, the topmost one also evaluates
+        // the volatile select list expressions. A node is the topmost if no remaining expression reads its results.
         let results: Columns = calls.iter().map(|(column, _)| *column).collect();
         let is_top = assignments.iter().all(|(_, expr)| state.estimator.columns(expr).is_disjoint(&results));
         let volatile = assignments.extract_if(.., |(_, expr)| is_top && state.estimator.is_volatile(expr));

@@ -16,7 +16,8 @@ use crate::{
     state::PlannerState,
 };
 
-/// Pushes conditions on a block's output into the block. Returns those that must stay above it.
+/// Pushes the outer query's `conditions` down into the subquery `block`. Returns the conditions that could not be
+/// pushed.
 pub(super) fn push_into_block(
     state: &PlannerState,
     block: &mut Cow<Block>,
@@ -37,7 +38,8 @@ pub(super) fn push_into_block(
     if let Some(grouping) = &mut block.grouping {
         for condition in mem::take(&mut grouping.having).into_iter().chain(mem::take(&mut below)) {
             let moved = below_groups(state, grouping, &condition);
-            // Without group keys even an empty input yields one group, so the condition must also stay in HAVING.
+            // Without GROUP BY, even an empty input yields one row. So a condition that was copied to WHERE must also
+            // stay in HAVING.
             if moved.is_none() || grouping.keys.is_empty() {
                 grouping.having.push(condition);
             }
@@ -49,8 +51,9 @@ pub(super) fn push_into_block(
     Ok(above)
 }
 
-/// Inlines the computed columns `assignments` into `expr`, so that it can be evaluated before them. Returns `None` if
-/// that could change its value, would make it too large, or if a subquery in it reads one of those columns.
+/// Replaces the computed columns in `expr` by their definitions from `assignments`, so that `expr` can be pushed below
+/// the step that computes them. Returns `None` if a definition is volatile or set-returning, if the result is too
+/// large, or if a subquery in `expr` reads one of the columns.
 pub(super) fn below_assignments(state: &PlannerState, assignments: &Assignments, mut expr: Expr) -> Option<Expr> {
     let is_volatile = |(column, _): &(ColumnId, Expr)| {
         let mut value = state.column_expr(*column);
@@ -119,15 +122,15 @@ pub(super) fn passes_conditions(set: &SetOperation) -> bool {
     matches!(set.kind, SetOperator::Union | SetOperator::Intersect)
 }
 
-/// Returns the columns of a subquery whose join conditions can be pushed down to its FROM.
+/// Returns those output columns of a subquery for which a join condition can be pushed down into the subquery's WHERE.
 pub(crate) fn pushable_columns(state: &PlannerState, derived: &DerivedTable) -> Vec<ColumnId> {
     let in_from = |block: &Block, at: usize| {
         let expr = below_targets(state, block, &state.column_expr(block.output[at]))?;
         block.grouping.iter().try_fold(expr, |expr, grouping| below_groups(state, grouping, &expr))
     };
     let is_pushable = |at: &usize| match derived {
-        // Push join conditions only onto plain columns, not computed ones. A pushed condition could evaluate the
-        // computation on rows that the subquery's WHERE rejects, and so raise an error that PostgreSQL would not.
+        // Only plain columns qualify, not computed ones. A pushed condition could evaluate the column's expression on
+        // rows that the subquery's WHERE rejects, and so raise an error that PostgreSQL would not.
         DerivedTable::Block(block) => {
             in_from(block, *at).is_some_and(|expr| as_column(without_relabeling(&expr)).is_some())
         }

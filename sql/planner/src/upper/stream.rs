@@ -12,8 +12,8 @@ use crate::{
 
 pub(super) struct Stream {
     pub node: Node,
-    /// The sort order of the rows. A sort key may be a column that is computed only later, if the rows are already
-    /// sorted by that column's expression.
+    /// The sort order of the rows. A key may name a column that a later step will compute, such as `a + 1`, if the rows
+    /// are already sorted by that expression.
     pub order: Vec<SortKey>,
 }
 
@@ -55,7 +55,8 @@ impl Stream {
         Stream { node: Node::new(NodeKind::Filter(filter), estimate), order: self.order }
     }
 
-    /// Adds a sort by `keys`, unless the rows already have that order. With `top`, only that many rows will be read.
+    /// Adds a sort by `keys`, unless the rows already have that order. `top` is the row limit of a top-N sort, for
+    /// costing.
     pub fn sort(self, keys: &[SortKey], top: Option<f64>) -> Self {
         let presorted = common_prefix(&self.order, keys);
         let estimate = match presorted {
@@ -95,8 +96,8 @@ impl Stream {
     }
 }
 
-/// Returns whether a key is an anonymous record. As in PostgreSQL these are sorted, not hashed, and the sort reports
-/// incomparable fields.
+/// Returns whether any of `keys` is an anonymous record. As in PostgreSQL, such keys are grouped by sorting instead of
+/// hashing, so that fields that cannot be compared raise an error.
 pub(super) fn needs_sort(state: &PlannerState, keys: &[SortKey]) -> bool {
     keys.iter().any(|key| state.columns[key.column.index()].type_oid == pg::oid::RECORD)
 }

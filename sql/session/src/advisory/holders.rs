@@ -11,7 +11,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use super::Name;
 
 const VERSION: u8 = 1;
-/// Maximum number of sessions that share one lock. Bounded because the record is read and written whole.
+/// Maximum number of sessions that share one advisory lock. Each change rewrites the whole stored list of holders.
 pub const MAX_HOLDERS: usize = 10_000;
 
 /// A session that holds a lock.
@@ -159,8 +159,8 @@ impl HeldLocks {
         names.into_iter().filter(unlock).collect()
     }
 
-    /// Removes a lock's entry if all its counts are zero. Returns `true` if the session holds the lock neither in the
-    /// released mode nor in a stronger one.
+    /// Cleans up after a release: removes the lock's entry if the session no longer holds it at all. Returns whether
+    /// the lock was freed or downgraded, rather than still being held at least as strongly.
     fn settle(&mut self, name: Name, shared: bool) -> bool {
         if self.locks.get(&name).is_some_and(|counts| !counts.has(true) && !counts.has(false)) {
             self.locks.remove(&name);

@@ -1,9 +1,10 @@
 //! Advisory locks: application-defined locks, held by a session or a transaction (PostgreSQL manual, 13.3.5).
 //!
 //! ```text
-//!   take   a row lock on the name's key: fair queue, deadlocks, lock_timeout, pg_locks             in a leader's memory
-//!          join the name's holder record, once it lists no live conflicting holder                 replicated
-//!   free   leave the record ─► release the row lock
+//!   lock     1  queue for a row lock on the advisory lock's key                        in a leader's memory
+//!               (this provides fairness, deadlock detection, lock_timeout and pg_locks)
+//!            2  add the session to the holder record, once no live holder conflicts    replicated
+//!   unlock   remove the session from the record ─► release the row lock
 //! ```
 //!
 //! The holder record, a replicated list of the sessions that hold the lock, is authoritative. If a leader change loses
@@ -76,13 +77,13 @@ struct PairedTxns {
 #[derive(Default)]
 struct State {
     held: HeldLocks,
-    /// The number of times that this node's catalog lease had expired when the session took its first advisory lock. If
-    /// the lease expires once more, the session has lost its locks.
+    /// The count of this node's catalog lease expirations when the session took its first advisory lock. A higher count
+    /// later means that the session has lost its advisory locks.
     lapses: u64,
-    /// The helper transaction in which the session waits for and holds advisory locks. Each advisory lock is backed by
-    /// a row lock of this transaction, which makes other sessions queue.
+    /// The helper transaction in which the session waits for and holds advisory locks. It holds one row lock per
+    /// advisory lock, and other sessions wait in that row lock's queue.
     owner: Option<Txn>,
-    /// The number of lock requests in progress that use `owner`.
+    /// The number of advisory lock requests in progress. They wait in the helper transaction `owner`.
     asking: usize,
     /// The background task that is releasing advisory locks, if any. Later lock and unlock calls wait for it.
     freeing: Option<Shared<BoxFuture<'static, ()>>>,
@@ -241,14 +242,14 @@ impl SessionAdvisoryLocks {
         self.freed().await;
     }
 
-    /// Returns the number of transaction-level acquisitions so far, as a position for
-    /// [`SessionAdvisoryLocks::end_since`].
+    /// Returns how many transaction-level advisory locks have been taken so far. Passing this count to
+    /// [`SessionAdvisoryLocks::end_since`] releases the locks taken later.
     pub(crate) fn place(&self) -> usize {
         self.state.lock().held.place()
     }
 
-    /// Releases all but the first `place` transaction-level advisory locks, in the background. Called at the end of a
-    /// transaction and at ROLLBACK TO.
+    /// Releases transaction-level advisory locks in the background, keeping only the oldest `place` ones. Called at
+    /// ROLLBACK TO and at the end of a transaction.
     pub(crate) fn end_since(self: &Arc<Self>, place: usize) {
         let gone = self.state.lock().held.end_since(place);
         self.free(gone);
@@ -271,8 +272,8 @@ impl SessionAdvisoryLocks {
         }
     }
 
-    /// Registers one more lock request in progress. Returns the transaction in which the session waits for advisory
-    /// locks, and begins it if necessary.
+    /// Counts a new advisory lock request as in progress. Returns the helper transaction in which the request waits,
+    /// and begins that transaction if necessary.
     async fn ask(&self) -> SqlResult<Txn> {
         let known = self.state.lock().owner.clone();
         let begun = match known {
@@ -346,7 +347,8 @@ impl SessionAdvisoryLocks {
         Ok(dead)
     }
 
-    /// Starts a background task that releases these locks, or downgrades those that the session still holds shared.
+    /// Releases these advisory locks in a background task. A lock that the session still holds in shared mode is only
+    /// downgraded.
     fn free(self: &Arc<Self>, names: Vec<Name>) {
         if names.is_empty() {
             return;

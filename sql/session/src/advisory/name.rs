@@ -7,8 +7,8 @@ use proto::keyspace::{PREFIX_LEN, SQL_KEYSPACE, index_prefix};
 pub const TABLE: u32 = 8;
 /// The index id (a part of the key prefix) of the records that list the sessions holding each advisory lock.
 const HOLDERS: u32 = 0;
-/// The index id (a part of the key prefix) of the keys on which sessions queue for advisory locks. Sessions take row
-/// locks on these keys but never write them.
+/// The index id in the key prefix of the advisory locks' wait queues. A session queues by requesting a row lock on such
+/// a key; no value is ever stored there.
 const QUEUES: u32 = 1;
 /// The length in bytes of an encoded lock name: one byte for its form, and eight for its value.
 const NAME_LEN: usize = 9;

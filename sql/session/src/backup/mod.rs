@@ -33,7 +33,7 @@ const PAGE_BYTES: u64 = 256 << 10;
 /// The description of a backup that has begun: its snapshot, its catalog, and the key ranges to export.
 #[derive(Debug)]
 pub struct Contents {
-    /// The id of the record that postpones the deletion of dropped tables during the backup.
+    /// The id of the backup's hold: a stored record that keeps dropped tables from being deleted during the backup.
     pub hold: u64,
     /// The timestamp of the backup's snapshot.
     pub ts: Timestamp,

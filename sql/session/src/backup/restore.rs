@@ -95,8 +95,8 @@ impl Gateway {
         if !data_ranges().iter().any(|range| range.contains(first) && range.contains(last)) {
             return Err(misplaced());
         }
-        // Use one timestamp both to check that the restore is still running and to write the rows. Then even a delayed
-        // load cannot overwrite anything that was written after the restore.
+        // Write the rows at the timestamp at which the restore was seen to be still running. Then, even if the write is
+        // delayed, it is older than anything written after the restore and cannot overwrite that.
         let txn = self.client().begin().await?;
         if stage(&txn, backup).await? != Stage::Loading {
             return Err(refused("no restore of this backup is under way"));

@@ -1,4 +1,4 @@
-//! Which sessions of the cluster wait for a lock, and for whom: `pg_blocking_pids` and `log_lock_waits`.
+//! Finds the sessions that wait for a lock and those that block them, for `pg_blocking_pids` and `log_lock_waits`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -60,8 +60,8 @@ fn waits<'a>(
 
 /// Implements `log_lock_waits` on one node. A task calls [`LockWaitLog::poll`] every [`LockWaitLog::INTERVAL`].
 ///
-/// A poll asks the other nodes for their locks only if a session with the setting enabled has been running a statement
-/// for at least one interval.
+/// Polls are usually cheap: other nodes are contacted only if a session with `log_lock_waits` on has been running a
+/// statement for a whole interval.
 #[derive(Debug, Default)]
 pub struct LockWaitLog {
     /// For each waiting statement (process id, start time): when its wait was first seen, in µs, and whether the wait
@@ -73,7 +73,7 @@ impl LockWaitLog {
     /// The time between two polls, and so the precision of the logged times.
     pub const INTERVAL: Duration = Duration::from_millis(250);
 
-    /// Logs the waits of the gateway's sessions that have lasted their `deadlock_timeout`, and the end of such waits.
+    /// Logs each lock wait on this node once it has lasted `deadlock_timeout`, and again when it ends.
     pub async fn poll(&mut self, gateway: &Gateway) {
         let now_us = gateway.now_us();
         let sessions = gateway.backends().logging_lock_waits(now_us.saturating_sub(Self::INTERVAL.as_micros() as u64));

@@ -1,4 +1,4 @@
-//! Fetches the rows of the cluster views, and builds those that come from PD.
+//! Fetches the rows of the cluster's monitoring views, such as `flaredb.regions`. Rows from PD's data are built here.
 
 use std::collections::BTreeMap;
 
@@ -206,8 +206,8 @@ async fn placement(rows: &mut SystemTable, catalog: &CatalogSnapshot, pd: &dyn k
     };
     let default = catalog.default_policy()?;
     push("cluster", None, &(&default).into());
-    // The system tables' placement policy cannot be computed from this database's catalog alone. So take it from the
-    // first region, which stores PD's data and has the same policy.
+    // The system tables' placement policy cannot be computed from one database's catalog. The cluster's first region
+    // has the same policy, so report that region's.
     let first = pd.regions(&KeyRange::default(), 1).await?.pop();
     push("system", None, &first.and_then(|status| status.placement?.policy).unwrap_or_default());
     for table in catalog.tables() {

@@ -177,10 +177,10 @@ impl Input {
     }
 
     /// Returns the next row, or `None` if another chunk is needed or the input has ended. A parser made by `new` also
-    /// checks the table's constraints. In a table without a primary key, the hidden row id is left 0 for the writer.
+    /// checks the table's constraints. The hidden row id, if the table has one, is 0 and must be assigned later.
     ///
-    /// Errors name their line: 22P04 for a bad format or column count, 22021 for invalid UTF-8, 23502, 23514, and the
-    /// errors of the types' input functions.
+    /// Fails with 22P04 for a bad format or column count, 22021 for invalid UTF-8, 23502 or 23514 for a constraint
+    /// violation, or with the error of a type's input function. Each error names the input line.
     pub fn next_row(&mut self) -> SqlResult<Option<Vec<Datum>>> {
         let mut fields = std::mem::take(&mut self.fields);
         let row = self.next_fields(&mut fields).and_then(|found| found.then(|| self.row(&fields)).transpose());
@@ -288,8 +288,8 @@ impl Input {
         Ok(row)
     }
 
-    /// Returns NULL, or an error if the column's domain forbids NULL. A domain constraint that can only be evaluated in
-    /// the session is checked later, by the INSERT.
+    /// Returns NULL for a column, or fails if the column's domain forbids NULL. Domain constraints that cannot be
+    /// evaluated without a session are skipped here, and checked when the row is inserted.
     fn null(&self, column: &CopyColumn) -> SqlResult<Datum> {
         let oid = column.column_type.pg_type.oid();
         let check =
@@ -336,7 +336,7 @@ impl Input {
 }
 
 fn shown(bytes: &[u8]) -> String {
-    // A character has at most four bytes, so the rest of the input need not be decoded.
+    // Only `SHOWN` characters are shown, of at most four bytes each, so decode no more than that needs.
     let text = String::from_utf8_lossy(&bytes[..bytes.len().min(SHOWN * 4 + 4)]);
     match text.char_indices().nth(SHOWN) {
         Some((end, _)) => format!("{}...", &text[..end]),

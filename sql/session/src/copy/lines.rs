@@ -22,7 +22,7 @@ struct Quotes {
     /// The character that escapes a quote; `None` if quotes are escaped by doubling.
     escape: Option<u8>,
     inside: bool,
-    /// The last byte was an escape that is not escaped itself.
+    /// Whether the previous byte was the escape character, so that the next byte is escaped.
     escaped: bool,
 }
 

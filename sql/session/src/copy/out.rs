@@ -10,11 +10,9 @@ use catalog::{
 use super::{forced, tuples::SIGNATURE};
 use crate::statement::copy::{Header, Kind, Layout};
 
-/// Writes rows so that [`super::Input`] reads them back.
+/// Formats rows as the output of COPY TO, in a form that [`super::Input`] can read back.
 ///
-/// ```text
-///   row() …, take(), row() …, take(), finish(), take()
-/// ```
+/// Call `row` for each row and `finish` after the last. `take` returns the output produced so far.
 #[derive(Debug)]
 pub struct RowWriter {
     names: Vec<String>,
@@ -51,7 +49,7 @@ impl CopyMessages {
 
 impl RowWriter {
     /// Creates a writer for rows with these columns. `table` is the source table, if there is one. Fails with 42703 or
-    /// 42P10 if FORCE_QUOTE names another column.
+    /// 42P10 if FORCE_QUOTE names a column that is not copied.
     pub fn new(
         columns: impl IntoIterator<Item = (String, ColumnType)>,
         table: Option<&TableDescriptor>,
@@ -106,7 +104,8 @@ impl RowWriter {
         (!ends.is_empty()).then(|| CopyMessages { data: self.out.split().freeze(), ends })
     }
 
-    /// Writes the header once: a line of column names, or the binary signature, which shares the first tuple's message.
+    /// Writes the header on the first call. In text and CSV it is an optional line of column names. The binary header
+    /// is sent in the same CopyData message as the first tuple.
     fn begin(&mut self) {
         if std::mem::replace(&mut self.begun, true) {
             return;

@@ -74,7 +74,8 @@ impl Tuples {
         }
     }
 
-    /// Reads the header up to its extension. Returns `false` if it is still incomplete.
+    /// Reads the fixed part of the binary COPY header: signature, flags and extension length. Returns `false` if more
+    /// input is needed.
     fn header(&mut self) -> SqlResult<bool> {
         let known = self.buffer.len().min(SIGNATURE.len());
         let number = |at: usize| self.buffer.get(at..at + 4)?.try_into().ok().map(i32::from_be_bytes);

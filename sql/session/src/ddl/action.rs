@@ -71,7 +71,7 @@ pub(super) fn drop_identity(
     Ok(None)
 }
 
-/// Runs DROP EXPRESSION on the table and its descendants. Returns the notice of IF EXISTS.
+/// Runs DROP EXPRESSION on the table and its descendants. Returns a notice if IF EXISTS skips the subcommand.
 pub(super) fn drop_expression(
     pending: &mut PendingDdl,
     table: &Table,

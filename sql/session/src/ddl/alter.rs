@@ -3,7 +3,7 @@
 //!
 //! | change | stored rows |
 //! | --- | --- |
-//! | ADD COLUMN | unchanged: the descriptor has the missing value; rewritten for a volatile default |
+//! | ADD COLUMN | unchanged, as the descriptor supplies the default; rewritten if the default is volatile |
 //! | DROP COLUMN, SET and DROP DEFAULT, RENAME | unchanged |
 //! | SET NOT NULL | scanned for NULLs |
 //! | TYPE | unchanged if both types have the same encoding, otherwise rewritten |
@@ -139,7 +139,8 @@ impl AlterScope<'_> {
         self.fill_column(pending, table, new, draws).await
     }
 
-    /// Adds a table's descriptor with a new last column to `pending`, and gives existing rows the column's default.
+    /// Completes ADD COLUMN: gives the existing rows the default of the new column, which is the last one in `new`.
+    /// Then puts the descriptor `new` into `pending`.
     async fn fill_column(
         &self,
         pending: &mut PendingDdl,
@@ -380,8 +381,8 @@ impl AlterScope<'_> {
     }
 }
 
-/// Returns the drop request for DROP COLUMN or DROP CONSTRAINT, and an empty one for other subcommands. Fails with
-/// 42703 or 42704 for an unknown name.
+/// Resolves what a DROP COLUMN or DROP CONSTRAINT drops. The result is empty for any other subcommand. Fails with 42703
+/// or 42704 for an unknown name.
 pub fn dropped_by(table: &Table, operation: &AlterAction) -> SqlResult<Request> {
     let (found, if_exists, cascade) = match operation {
         AlterAction::DropColumn { name, if_exists, cascade } => {
@@ -486,8 +487,8 @@ fn is_binary_coercible(from: ColumnType, to: ColumnType) -> bool {
     keeps_values(from, to) && !from.pg_type.is_integer() && from.is_opaque() == to.is_opaque()
 }
 
-/// Updates the column positions in the foreign keys that reference `parent`. `kept` lists the old positions in their
-/// new order.
+/// After the columns of `parent` have moved, updates their positions in the foreign keys that reference it. `kept[i]`
+/// is the old position of the column that is now at position `i`.
 pub(super) fn moved_columns(pending: &mut PendingDdl, parent: &Table, kept: &[usize]) {
     for child in parent.family.referrers.iter().filter(|child| **child != parent.id) {
         let Some(table) = pending.catalog.by_id(*child) else { continue };

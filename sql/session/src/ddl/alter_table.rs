@@ -26,11 +26,11 @@ use super::{
 enum Pass {
     Drop,
     AlterType,
-    /// DROP of a column that a USING clause reads. It runs after the type change, because USING sees the old row.
+    /// DROP COLUMN, postponed until after ALTER COLUMN TYPE because a USING clause still needs to read the column.
     LateDrop,
     AddColumn,
-    /// The phase in which each ADD CONSTRAINT is requeued into the later phase for its kind of constraint. It thereby
-    /// runs after the constraints that are declared on new columns.
+    /// ADD CONSTRAINT. This phase only requeues each constraint into a later phase, where it runs after the constraints
+    /// of new columns.
     AddConstraint,
     NotNull,
     UsingIndex,
@@ -267,8 +267,8 @@ async fn change_with_children(
     partition::check_keys(pending, table.id).map(|()| notices)
 }
 
-/// Returns `actions` with only the last ALTER COLUMN TYPE of each column. Each conversion reads the old row, so only
-/// the last one matters. Fails with 0A000 if a removed subcommand would have changed the column's type.
+/// Returns `actions` with only the last ALTER COLUMN TYPE of each column. Earlier ones have no effect, because every
+/// conversion starts from the old row. Fails with 0A000 if an earlier one names a type other than the current.
 fn without_superseded(
     catalog: &CatalogSnapshot,
     table: &Table,

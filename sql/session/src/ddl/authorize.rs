@@ -77,8 +77,8 @@ fn truncate(catalog: &CatalogSnapshot, truncate: &Truncate, statement: &Ddl) -> 
     Ok(())
 }
 
-/// Checks that the user owns the relation, the affected descendants, and the other table of ATTACH PARTITION, INHERIT
-/// and the like.
+/// Checks that the user owns each relation that an ALTER TABLE affects: the named one, its descendants if the change
+/// recurses, and the second table of ATTACH PARTITION, INHERIT and the like.
 fn alter_relation(catalog: &CatalogSnapshot, alter: &AlterTable) -> SqlResult<()> {
     let Ok(found) = catalog.securable_relation(&alter.name.pair()) else { return Ok(()) };
     catalog.check_owner(&found)?;
@@ -134,8 +134,8 @@ pub fn database(catalog: &CatalogSnapshot, statement: &DatabaseStatement) -> Sql
     }
 }
 
-/// Checks the user's privileges on the objects that a DDL statement has created or changed. The statement has already
-/// run on `names`, the analyser's copy of the catalog. `id` is the id of the new object.
+/// Checks that the user may create or change the objects in `defined`, the outcome of a DDL statement. `names` is the
+/// analyser's copy of the catalog with that statement already applied. `id` is the new object's id.
 pub fn definition(
     catalog: &CatalogSnapshot,
     defined: &DefinitionOutcome,
@@ -193,7 +193,7 @@ fn parts(catalog: &CatalogSnapshot, object: &pg::Object, (id, names): (u32, &pg:
     Ok(())
 }
 
-/// Checks that a table's new expression names only objects in schemas on which the user has USAGE.
+/// Checks that the user has USAGE on the schema of each object that an expression (such as a new default) names.
 pub fn expression(catalog: &CatalogSnapshot, bound: &str) -> SqlResult<()> {
     let mut named = pg::aliases::ids(bound).into_iter().filter_map(|id| Securable::object(catalog.object(id)?));
     named.try_for_each(|part| catalog.check_schema_usage(&part))

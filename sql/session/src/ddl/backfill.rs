@@ -71,11 +71,11 @@ pub async fn load(
     loader.finish().await.map(|()| has_entries).map_err(not_created)
 }
 
-/// Bulk-loads a new index with its entries backdated to `snapshot`, the read timestamp of the transaction `older`. That
-/// transaction can then use the index that it has just created.
+/// Bulk-loads a new index so that `older`, the transaction that creates it, can use it at once. For that, the entries
+/// are written at the timestamp `snapshot`, at which `older` reads.
 ///
-/// `reader` sees the table's current rows. If those give other entries than the rows at `snapshot`, or if the entries
-/// exceed `CHUNK_BYTES`, this writes nothing and returns `false`.
+/// `reader` sees the table's current rows. Writes nothing and returns `false` if the current rows need different
+/// entries than the rows at `snapshot`, or if the entries exceed `CHUNK_BYTES`.
 pub async fn load_at(
     (gateway, reader): (&Gateway, &Txn),
     (older, snapshot): (&Txn, Timestamp),
@@ -157,8 +157,8 @@ pub async fn beside_writers(
     loop {
         yield_now().await;
         match fill_batch(gateway, rebuild, &rest, rows).await {
-            // The backfill is done, but a concurrent writer that removed one of two duplicate rows may have deleted the
-            // other row's index entry. So compare the index with the table and repair it.
+            // The backfill is done, but a unique index may still lack an entry. Two duplicate rows share one entry key,
+            // so a writer that deleted one row may have deleted the other's entry. Check the index and repair it.
             Ok(None) if codec.descriptor.unique => {
                 return Box::pin(rebuild.beside_writers(gateway)).await;
             }
@@ -211,8 +211,8 @@ async fn fill_batch(
     }
     match txn.commit(CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None }).await {
         Ok(_) => Ok(last),
-        // Another transaction, possibly the row's writer, has just written or locked the index entry. The retry shows
-        // whether it is a duplicate.
+        // Another transaction has just written or locked the same index entry. That may be a duplicate, or just an
+        // update of the same row. Return a retryable error, so that the next attempt finds out.
         Err(kv::Error::AlreadyExists { .. } | kv::Error::CommitUnknown(_) | kv::Error::RowLocked { .. }) => {
             Err(SqlError::serialization("An index entry was written at the same time."))
         }
@@ -220,8 +220,8 @@ async fn fill_batch(
     }
 }
 
-/// Returns the entries that concurrent writers have not already written. Fails with 23505 if a unique entry belongs to
-/// another row.
+/// Filters out the entries of a unique index that concurrent writers have already written. Fails with 23505 if an
+/// entry's key is taken by another row.
 async fn missing(
     txn: &Txn,
     target: &Target,

@@ -39,7 +39,8 @@ pub fn read(
 ) -> SqlResult<(ColumnDescriptor, Option<DefaultSequence>)> {
     let name = &definition.name;
     check_name(name)?;
-    // Only a partition's column definition may omit the type. If it gets here, the parent has no such column.
+    // A definition without a type is a partition's column option. Its type is still missing here only if the parent has
+    // no such column.
     let missing = || SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist"));
     let column_type = type_name::resolve(definition.type_name.as_ref().ok_or_else(missing)?, catalog)?;
     storable(name, column_type)?;
@@ -76,8 +77,8 @@ pub fn set_identity(column: &mut ColumnDescriptor, identity: &IdentityClause) ->
 
 /// Sets a column's DEFAULT without resolving its names. Returns the sequence if the default is a plain `nextval` call.
 pub fn set_default(column: &mut ColumnDescriptor, expr: &Expression) -> Option<DefaultSequence> {
-    // DEFAULT NULL is not stored, except for a domain (it overrides the domain's default) and, as in PostgreSQL, for a
-    // type with a modifier.
+    // DEFAULT NULL normally need not be stored. It is stored for a domain, where it overrides the domain's default. As
+    // in PostgreSQL, it is also stored for a type with a modifier, such as `varchar(10)`.
     let ColumnType { pg_type, type_mod } = column.column_type;
     let is_kept = expr.form != ExpressionForm::Null || pg::types::is_domain(pg_type.oid()) || type_mod != NO_TYPE_MOD;
     (column.default, column.sequence) = (is_kept.then(|| expr.text.clone()), None);

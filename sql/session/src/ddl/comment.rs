@@ -19,8 +19,9 @@ use pg::{Address, ObjectKind, comment::CommentTarget, dependencies::PG_NAMESPACE
 
 use super::PendingDdl;
 
-/// Resolves the target of a COMMENT ON. Returns the target's identity, and the object that the user must own to set the
-/// comment. Returns `None` if the comment is stored with an SQL definition instead, as for a user's schema.
+/// Resolves the target of a COMMENT ON. Returns its address, and the relation or schema that the user must own.
+///
+/// Returns `None` for targets that keep the comment in their own stored definition, such as a user-created schema.
 pub fn find(catalog: &CatalogSnapshot, commented: &CommentTarget) -> SqlResult<Option<(Address, Securable)>> {
     let (holder, class) = match commented {
         CommentTarget::Schema(name) if name == PUBLIC_SCHEMA => {

@@ -30,7 +30,7 @@ pub struct DdlTransaction<'a> {
     pub single: bool,
     /// The session's KV transaction; `None` if it has not begun yet.
     pub txn: Option<Txn>,
-    /// The snapshot that the transaction's later statements will read, if it is already taken.
+    /// The transaction's read timestamp under REPEATABLE READ or SERIALIZABLE, once it is fixed.
     pub snapshot: Option<Timestamp>,
     /// The session's time zone and styles, and the transaction's start time. Computed column values depend on them.
     pub settings: FormatSettings,
@@ -40,7 +40,8 @@ pub struct DdlTransaction<'a> {
     pub(crate) guard: StatementGuard,
     /// The session's shared state, through which index builds and table rewrites report their progress.
     pub(crate) backend: Arc<crate::backend::Backend>,
-    /// The ACCESS EXCLUSIVE lock that an online rewrite takes near its end. Until then others still write to the table.
+    /// The postponed ACCESS EXCLUSIVE lock of an online table rewrite. Other sessions can write to the table until the
+    /// rewrite takes this lock, near its end.
     pub(crate) late_lock: Option<super::rewrite::LateLock>,
 }
 

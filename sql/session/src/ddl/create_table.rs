@@ -72,7 +72,7 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut PendingDdl, create: &C
     Ok(None)
 }
 
-/// Adds the foreign keys of a new table. They get the ids after those of the table, its sequences, indexes and checks.
+/// Adds the foreign keys of a new table, numbering them after the highest id that the table and its parts use.
 fn add_references(
     catalog: &CatalogSnapshot,
     table: &mut TableDescriptor,
@@ -292,8 +292,8 @@ pub struct Key {
 }
 
 impl Key {
-    /// Converts a deferrable primary key into a unique index. Rows cannot be stored under such a key, because it may
-    /// have duplicates for a while. A key that is not deferrable is returned unchanged as `Err`.
+    /// Converts a deferrable primary key into a unique index. Such a key may have duplicates temporarily, so it cannot
+    /// be the key under which rows are stored. Returns any other primary key unchanged as `Err`.
     pub fn beside_rows(self) -> Result<UniqueClause, Key> {
         if self.deferral == Deferral::Never {
             return Err(self);

@@ -27,8 +27,8 @@ pub fn bind(pending: &PendingDdl, table: &mut TableDescriptor, at: usize) -> Sql
     let (column, callable) = (&table.columns[at], &table.family.callable);
     match (&column.default, &column.generated) {
         (_, Some(text)) => super::create_table::generation(text, table, column).map(drop),
-        // Validate the default by compiling it. One that needs a session to be evaluated is validated at the end of the
-        // statement instead.
+        // Validate the default by compiling it. If evaluating it needs a session, it is not validated until the end of
+        // the statement.
         (Some(text), _) if !callable.needs_session(text) => Expression::default(text, column, callable).map(drop),
         _ => Ok(()),
     }

@@ -34,8 +34,8 @@ pub struct Definitions {
     pub comments: Vec<String>,
 }
 
-/// Returns the definitions that a LIKE clause copies to the table `new`. Fails with 42P01, with 42501 without SELECT,
-/// and with 42809 for a sequence or an index.
+/// Returns the definitions that a LIKE clause copies to the table `new`. Fails with 42P01 if the source relation is
+/// unknown, 42501 if the user may not SELECT from it, and 42809 if it is a sequence or an index.
 pub fn of_like(catalog: &Arc<CatalogSnapshot>, like: &LikeClause, new: &RelationName) -> SqlResult<Definitions> {
     if let Some(columns) = of_composite_type(catalog, &like.table)? {
         return Ok(Definitions { columns, ..Definitions::default() });
@@ -117,7 +117,8 @@ pub fn of_table(
     Ok(all)
 }
 
-/// Returns the LIKE options that describe what a partition or child inherits. Foreign keys are copied separately.
+/// Returns the `LIKE … INCLUDING` options that copy exactly what a partition or inheritance child gets from its parent,
+/// except for foreign keys.
 pub fn inheritance(is_partition: bool) -> LikeClause {
     LikeClause {
         defaults: true,
@@ -224,8 +225,8 @@ pub fn foreign_keys(catalog: &CatalogSnapshot, table: &TableDescriptor) -> Vec<C
     table.foreign_keys.iter().filter_map(clause).collect()
 }
 
-/// Returns CREATE INDEX statements that copy to the table `new` those indexes of `table` that back no constraint. The
-/// copies get new names.
+/// Returns CREATE INDEX statements that recreate the indexes of `table` on the table `new`, with generated names.
+/// Indexes that belong to a constraint are left out.
 pub fn indexes(table: &TableDescriptor, new: &RelationName) -> SqlResult<Vec<CreateIndex>> {
     let plain =
         table.indexes.iter().filter(|index| !index.constraint).map(|index| functions::index_definition(table, index));

@@ -101,8 +101,8 @@ pub fn check_alterable(catalog: &CatalogSnapshot, table: &Table, action: &AlterA
     }
 }
 
-/// Adds the partition bound as a CHECK constraint to a detached partition and its subpartitions, unless it already has
-/// that constraint. A hash bound refers to the parent, so it is not kept.
+/// Adds a detached partition's former bound as a CHECK constraint to it and its subpartitions. Does nothing if an equal
+/// CHECK exists, or for a hash bound, whose expression refers to the parent.
 async fn keep_bound(place: DdlScope<'_>, pending: &mut PendingDdl, partition: &Table) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     let Some(bound) = &partition.family.partition else { return Ok(()) };
@@ -135,8 +135,8 @@ async fn keep_bound(place: DdlScope<'_>, pending: &mut PendingDdl, partition: &T
     Ok(())
 }
 
-/// Fails with 23503 if a foreign key references a row of the partition, which `pending` has already detached from
-/// `table`.
+/// Fails with 23503 if a foreign key to `table` still references a row in `partition`. The detach must already be
+/// applied in `pending`.
 async fn check_unreferenced(
     place: DdlScope<'_>,
     pending: &PendingDdl,

@@ -140,7 +140,8 @@ pub async fn run(
             // Drop a partitioned table before its partitions, so that dropping them need not update any bounds.
             Entity::Table(_) => (Step::Tables, -place),
             part if part.table().is_some_and(|table| closure.has(table.address())) => continue,
-            // Skip a trigger's constraint and its copies on partitions: they are removed with the trigger itself.
+            // Skip the constraint of a constraint trigger, and a trigger's copies on partitions. Dropping the trigger
+            // removes both.
             Entity::Object(object)
                 if object.kind == ObjectKind::Trigger && (is_part(address) || closure.is_partition_member(address)) =>
             {
@@ -151,8 +152,8 @@ pub async fn run(
                 narrowed.insert(table.id);
                 (Step::Columns, place)
             }
-            // Drop operators early. Operators that name this one as commutator or negator must be redefined, which
-            // needs their argument types to still exist.
+            // Drop operators before types. Dropping one redefines the operators that name it as COMMUTATOR or NEGATOR,
+            // and their argument types must still exist for that.
             Entity::Object(object) if object.kind == ObjectKind::Operator && object.extension.is_none() => {
                 (Step::Parts, place)
             }

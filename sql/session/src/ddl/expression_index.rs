@@ -26,7 +26,8 @@ use crate::gateway::Gateway;
 use table::codec::IndexCodec;
 use table::expression::Expression;
 
-/// Returns whether the statement creates an expression index, a partial index or one that is no B-tree.
+/// Returns whether this module builds the index. That holds for expression indexes, partial indexes, access methods
+/// other than btree, and some indexes on types that are stored in PostgreSQL's binary form.
 pub fn is_expression_index(create: &CreateIndex, table: &TableDescriptor) -> bool {
     let is_plain = |name: &str| {
         let of = table.position(name).map(|at| table.columns[at].column_type);
@@ -141,8 +142,8 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
         }
         let (class, order) = (operator_class(catalog, key, &method), order_words(key.descending, key.nulls_first));
         shown.push(format!("{label}{class}{order}"));
-        // Decide whether the index stores an order-preserving encoding instead of the value. That encoding cannot be
-        // decoded, so avoid it where possible: duplicate-key errors and index-only scans need the value.
+        // Some types are indexed by a sort key, because their stored bytes do not sort correctly. A sort key cannot be
+        // decoded, so unique indexes never use one: their duplicate-key errors must show the value.
         let of = column_type.pg_type;
         let by_sort_key = !create.unique && (of.is_array() || !pg::keys::is_bytewise(of.oid()));
         let order =

@@ -56,8 +56,8 @@ impl Dependents {
         found
     }
 
-    /// Rewrites the dependents' definitions from the old names (`names[0]`) to the new ones (`names[1]`), and adds them
-    /// to `pending` together with `changed`.
+    /// After a rename, rewrites the dependent objects' definitions to use the new names, and adds them to `pending`
+    /// along with the objects in `changed`. `names` are the analyser's catalogs before and after the rename.
     ///
     /// Fails with 0A000 for a definition that cannot be written in SQL with the new names.
     pub fn follow(
@@ -80,8 +80,8 @@ impl Dependents {
                 pending.put(Arc::new(TableDescriptor { version: old.version + 1, ..new }));
             }
         }
-        // A rename can break a stored definition that has USING, NATURAL JOIN or names that now collide. Regenerate the
-        // SQL of such a definition, which adds aliases as PostgreSQL does. That is not possible for DML.
+        // Substituting the new names can break a definition, for example one with JOIN … USING or colliding names. In
+        // that case regenerate its SQL with aliases, as PostgreSQL does. DML statements cannot be regenerated.
         let mut doubtful = Vec::new();
         for (old, new, bound) in objects {
             if pending.catalog.check_bound(new.id, &bound).is_ok() {

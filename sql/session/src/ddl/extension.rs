@@ -40,7 +40,7 @@ pub async fn run(
             let message = format!("version \"{}\" of extension \"{name}\" is already installed", known.version);
             Ok(vec![notice(SqlState::SUCCESS, message)])
         }
-        // Old dumps comment on `plpgsql`. Accept and ignore that.
+        // Old dumps contain COMMENT ON EXTENSION plpgsql. Accept and ignore it.
         Statement::Comment { name, .. } if name == LANGUAGE => Ok(Vec::new()),
         Statement::Comment { name, text } => {
             let (object, _) = resolve(&pending.catalog, &name)?;
@@ -116,7 +116,8 @@ async fn create(
             .with_detail(format!("FlareDB has the extensions {LANGUAGE}, {}.", known.join(", "))));
     };
     check_version(extension, create.version.as_deref())?;
-    // An extension's objects will belong to `postgres`, so the user's CREATE privilege on the schema is checked here.
+    // Check the user's CREATE privilege on the schema here. The usual check of new objects does not cover an
+    // extension's, because they belong to `postgres`.
     if schema != PUBLIC_SCHEMA {
         pending.catalog.check(&pending.catalog.securable_schema(&schema)?, acl::CREATE)?;
     }

@@ -252,8 +252,8 @@ async fn put(
     Ok(())
 }
 
-/// Removes the foreign keys `gone` from the table `child`. Tables that it no longer references drop it from their lists
-/// of referencing tables.
+/// Removes the foreign keys with the ids `gone` from the table `child`. Also removes `child` from the `referrers` list
+/// of each table that it no longer references.
 pub fn remove(pending: &mut PendingDdl, child: u32, gone: &[u32]) {
     let Some(table) = pending.catalog.by_id(child) else { return };
     let mut new = TableDescriptor { version: table.version + 1, ..(**table).clone() };

@@ -198,8 +198,8 @@ impl<'a> GrantExecution<'a> {
         Ok(())
     }
 
-    /// Returns the columns whose ACLs change, by `attnum`. REVOKE on a relation also revokes on its columns. Fails with
-    /// 42703 for an unknown column.
+    /// Returns the column privileges to grant or revoke, by `attnum`. Revoking a privilege on a whole table also
+    /// revokes it on each column. Fails with 42703 for an unknown column.
     fn columns(
         &self,
         object: &Securable,
@@ -224,8 +224,8 @@ impl<'a> GrantExecution<'a> {
         Ok(changed)
     }
 
-    /// Returns the role to record as grantor, and those of the `wanted` privileges that this role may grant. Warns if
-    /// that is none of them, or only some of an explicit list.
+    /// Returns the role to record as grantor, and the subset of `wanted` that this role may grant. Warns if that subset
+    /// is empty, or if it is incomplete and the statement did not say ALL.
     fn grantor(
         &mut self,
         acl: &Acl,

@@ -104,7 +104,8 @@ fn with_parameters(mut all: Vec<String>, said: &[Parameter], of_table: bool) -> 
     Ok(all)
 }
 
-/// Records the operator classes and the WITH clause of CREATE INDEX as annotations of the table's newest plain index.
+/// Stores the operator classes and WITH parameters of a CREATE INDEX in the table's descriptor. The new index must be
+/// the last one in `table.indexes`.
 pub fn of_new_index(table: &mut TableDescriptor, create: &CreateIndex) -> SqlResult<()> {
     let Some(id) = table.indexes.last().map(|index| index.id) else { return Ok(()) };
     let classes = create.keys.iter().map(|key| key.class.as_ref().map(|class| class.name.clone()));

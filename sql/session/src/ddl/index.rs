@@ -78,8 +78,8 @@ pub fn read_unique(key: &KeyClause, columns: &[ColumnDescriptor]) -> SqlResult<U
     })
 }
 
-/// Returns the column name of an index key that is not an expression. Any operator class whose name ends in `_ops` is
-/// accepted, but does not change the sort order.
+/// Returns the column name of an index key that is a plain column. An operator class is accepted if its name ends in
+/// `_ops`, but has no effect.
 fn plain(key: &IndexKey) -> SqlResult<String> {
     match &key.class {
         Some(class) if !class.name.ends_with("_ops") => {
@@ -125,7 +125,7 @@ pub fn joined(table: &TableDescriptor, columns: &[usize]) -> String {
     parts.join("_")
 }
 
-/// Adds a column to the parts of a generated name. A repeated column gets a number.
+/// Appends a column's name to the parts of a generated index name. A repeated name gets a number: `a`, `a1`.
 pub(super) fn push_name_part(parts: &mut Vec<String>, column: &str) {
     let mut numbered = std::iter::once(column.to_owned()).chain((1..).map(|number| format!("{column}{number}")));
     let free = numbered.find(|name| !parts.contains(name));
@@ -305,7 +305,8 @@ async fn build(
     fill_in(gateway, pending, (table, new), codec, transaction).await
 }
 
-/// Backfills the index that `new` has in addition to `table`, and puts `new` into `pending`.
+/// Backfills the new index `codec` from the table's rows. Then replaces the descriptor `table` in `pending` with `new`,
+/// which includes that index.
 pub async fn fill_in(
     gateway: &Arc<Gateway>,
     pending: &mut PendingDdl,
@@ -329,8 +330,8 @@ pub async fn fill_in(
             return validate::unique(gateway, &new, &index).await.map(|()| at);
         }
         let has_entries = backfill::load((gateway, &reader), &new, codec, transaction).await?;
-        // `at` is the timestamp from which the index is complete. An empty index in a single-statement transaction
-        // needs no new timestamp from PD, because `reader` began after the table was locked.
+        // `at` is the timestamp from which snapshots may use the index. Skip the request to PD for an empty index in a
+        // single-statement transaction: `reader` began after the table was locked, so its timestamp will do.
         let at =
             if has_entries || !transaction.single { gateway.client().timestamp().await? } else { reader.start_ts() };
         validate::unique(gateway, &new, &index).await.map(|()| at)
@@ -387,8 +388,8 @@ pub async fn build_concurrently(
         let (written, version) = change(gateway, table.id, None, write).await?;
         gateway.publish(version).await?;
         gateway.writers_ended(table.id, transaction.txn.as_ref(), &ask).await?;
-        // Take the schema name and the resolved functions from the in-memory descriptor. The stored descriptor
-        // qualifies the schema name with the database, and lacks the functions.
+        // `written` is the descriptor as stored: its schema name has a database prefix, and its functions are not
+        // resolved. Take both fields from the in-memory descriptor `table` instead.
         let written =
             TableDescriptor { schema: table.schema.clone(), family: table.family.clone(), ..(*written).clone() };
         backfill::beside_writers(gateway, &Arc::new(written), index, transaction).await
@@ -459,7 +460,7 @@ async fn give_up(gateway: &Arc<Gateway>, table: &TableDescriptor, index: u32) {
         tracing::warn!(table = %table.name, index, %error, "an index that could not be built stays");
         return;
     }
-    // Current writers of the table may still add entries, so wait for them before deleting the entries.
+    // Running transactions may still add entries to the removed index. Wait for them before deleting its entries.
     let (gateway_then, id, entries) = (Arc::clone(gateway), table.id, (table.storage_id, index));
     let collect = async move {
         let ask = TableLockRequest { wait: true, timeout: None, label: Bytes::new() };

@@ -132,8 +132,8 @@ pub fn followed(
     })
 }
 
-/// Returns a parent's new constraint in the form to add to the child table `heir`; `None` if it is not inherited or
-/// already exists there.
+/// Adapts a constraint that was added to a parent table for its child `heir`. Returns `None` if the child does not
+/// inherit the constraint or already has it.
 fn inherited_constraint(
     mut constraint: Constraint,
     (before, now): (&TableDescriptor, &TableDescriptor),

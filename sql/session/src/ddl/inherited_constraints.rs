@@ -65,8 +65,8 @@ pub fn check_added(
     Ok(())
 }
 
-/// Fails with 42710 for a CHECK clause of the new `table` that has the name of a different constraint of one of its
-/// `parents`.
+/// Checks the CHECK clauses of the new `table` against its `parents`. Fails with 42710 if a clause has the same name as
+/// an inherited constraint but a different expression.
 pub fn check_declared(
     pending: &PendingDdl,
     table: &TableDescriptor,
@@ -93,8 +93,9 @@ pub fn check_declared(
     Ok(())
 }
 
-/// Checks that the parents of a new table agree. Fails with 42710 for different CHECK constraints of the same name.
-/// Fails with 42611 for different defaults or generation expressions of a column, unless `own` overrides them.
+/// Checks that the parents of a new table do not conflict. Fails with 42710 if two have different CHECK constraints of
+/// the same name. Fails with 42611 if two give a column different defaults or generation expressions, unless the
+/// table's `own` definition of that column overrides them.
 pub fn check_between_parents(catalog: &CatalogSnapshot, parents: &[Table], own: &[ColumnDefinition]) -> SqlResult<()> {
     let pairs =
         || parents.iter().enumerate().flat_map(|(at, later)| parents[..at].iter().map(move |earlier| (earlier, later)));
@@ -140,7 +141,8 @@ fn values_conflict(
     match [column, other].map(|column| column.generated.as_deref().or(column.default.as_deref())) {
         [Some(_), Some(_)] if column.sequence.or(other.sequence).is_some() => Ok(column.sequence != other.sequence),
         [Some(text), Some(other_text)] => {
-            // COALESCE with the column gives an untyped literal the column's type. It fails for unrelated types.
+            // Also compare the defaults as `COALESCE(default, column)`, which gives an untyped literal the column's
+            // type. If that is a type error, the defaults count as different.
             let [typed, other_typed] =
                 [text, other_text].map(|text| format!("COALESCE({text}, {})", quoted(&column.name)));
             Ok(differ(catalog, (table, text), (other_table, other_text))?

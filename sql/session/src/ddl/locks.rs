@@ -39,11 +39,12 @@ pub fn of(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
     locks.found
 }
 
-/// Returns the id of the statement's table if it can be rewritten online, while others write to it. The statement must
-/// be a single ALTER COLUMN TYPE on a table without children.
+/// Returns the id of the statement's table if it can be rewritten online, while other sessions write to it. That
+/// requires:
 ///
-/// For a primary key column, USING must be a plain cast, because the rewrite matches old and new rows by key. The table
-/// must have no NOT VALID check, because existing rows that violate it could not be copied after an update.
+/// - a single ALTER COLUMN TYPE, on a table without children;
+/// - for a primary key column, at most a plain cast in USING, because old and new rows are matched by key;
+/// - no NOT VALID check, because copying a concurrently updated row would fail if the row violates it.
 pub fn online(statement: &Ddl, catalog: &CatalogSnapshot) -> Option<u32> {
     let Ddl::AlterTable(alter) = statement else { return None };
     let [AlterAction::AlterColumn(name, ColumnAction::SetType { using, .. })] = &alter.actions[..] else { return None };
@@ -51,8 +52,8 @@ pub fn online(statement: &Ddl, catalog: &CatalogSnapshot) -> Option<u32> {
     let is_cast =
         using.as_ref().is_none_or(|using| matches!(&using.form, ExpressionForm::ColumnCast(cast) if cast == name));
     let keeps_keys = is_cast || !table.key.contains(&table.position(name)?);
-    // An online rewrite copies concurrent changes without a session's context. So the table must have no constraint or
-    // index expression that needs a session to be evaluated.
+    // An online rewrite copies concurrent changes outside of any session. So it cannot evaluate constraints or index
+    // expressions that need one.
     let is_checked =
         table.checks.iter().all(|check| !check.not_valid) && !table.family.callable.has_session_expression();
     (keeps_keys && is_checked && table.family.children.is_empty() && !table.is_temporary()).then_some(table.id)
@@ -65,7 +66,7 @@ pub fn of_drop(request: &Request, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)>
     locks.found
 }
 
-/// Returns the locks of a statement about a type, a view or a trigger. CREATE TRIGGER blocks the table's writers.
+/// Returns the table locks for DDL on a type, a view or a trigger. The lock of CREATE TRIGGER blocks writers.
 pub fn of_definition(sql: &str, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
     if let Some(alter) = super::stored_type::AlterStoredType::of(sql) {
         return alter.locks(catalog);
@@ -134,7 +135,7 @@ impl<'a> Locks<'a> {
         table.foreign_keys.iter().for_each(|key| self.whole(key.parent, Mode::ShareRowExclusive));
     }
 
-    /// Locks a table's default partition and its descendants.
+    /// Locks the default partition of `table`, including any subpartitions.
     fn defaults(&mut self, table: &TableDescriptor) {
         let children = table.family.children.iter().filter_map(|id| self.catalog.by_id(*id));
         children
@@ -226,8 +227,8 @@ impl<'a> Locks<'a> {
         of_children.into_iter().for_each(|mode| self.below(table.id, mode));
         for action in &alter.actions {
             self.referenced(action.constraints());
-            // Adding a primary key changes column positions. Foreign keys store those positions, so lock the
-            // referencing tables too.
+            // Adding a primary key removes the hidden row id column, which can shift other columns. Foreign keys refer
+            // to columns by position, so lock the referencing tables too.
             if action.constraints().iter().any(|new| matches!(new, Constraint::Key(key) if key.primary)) {
                 self.children(table);
             }

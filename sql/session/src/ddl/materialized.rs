@@ -22,12 +22,13 @@ use pg::ObjectKind;
 use super::{PendingDdl, foreign_key, object};
 use crate::gateway::Gateway;
 
-/// Name prefix of the hidden views that hold the queries. They are in `information_schema`, which is never dropped.
+/// Name prefix of the hidden views that store the queries of materialized views. The hidden views are created in
+/// `information_schema`, because that schema is never dropped.
 const QUERY: &str = "flaredb_query_";
 
 /// A catalog step of creating or refreshing a materialized view.
 pub enum Change<'a> {
-    /// Turns the materialized view into an ordinary table, so that it can be filled.
+    /// Temporarily turns the materialized view into an ordinary table, so that an INSERT can fill it.
     Open {
         /// The materialized view's name.
         name: &'a RelationName,

@@ -8,8 +8,8 @@ use catalog::{
 };
 use pg::MembershipChange;
 
-/// Changes memberships in `roles` as the user of `catalog`, and returns the notices. Fails with 42501, or with 0LP01
-/// for a cycle.
+/// Applies a GRANT or REVOKE of roles to `roles`, and returns the notices. Fails with 42501 if the current user lacks
+/// the privilege, and with 0LP01 if the memberships would form a cycle.
 pub fn change(catalog: &CatalogSnapshot, roles: &mut Roles, change: &MembershipChange) -> SqlResult<Vec<SqlError>> {
     let (actor, mut notices) = (catalog.searched().actor, Vec::new());
     let grantor = change.grantor.as_ref().map_or(Ok(actor.user), |name| roles::oid_of(roles, actor, name))?;

@@ -91,17 +91,17 @@ pub struct PendingDdl {
     /// The storage ids (key prefixes of tables) that this transaction created and then dropped again. Their rows must
     /// be deleted, but the catalog needs no change, because no other session ever saw them.
     pub discarded: Vec<u32>,
-    /// The former storage ids (key prefixes) of rewritten tables, under which older snapshots may still read rows.
+    /// The old storage ids (key prefixes) of rewritten tables. Older snapshots may still read the rows stored there.
     pub copied: Vec<u32>,
     /// The indexes that this transaction has built on already committed tables, as (storage id, index id).
     pub unpublished_indexes: Vec<(u32, u32)>,
-    /// The indexes that this transaction built and then dropped again, as (the table's key prefix id, index id). Their
-    /// entries must be deleted.
+    /// The indexes that this transaction built and then dropped again, as (table's storage id, index id). Their entries
+    /// must be deleted.
     pub discarded_indexes: Vec<(u32, u32)>,
     /// For each new index of an existing table, by (table id, index id): the timestamp from which it is complete.
     indexed: BTreeMap<(u32, u32), Timestamp>,
-    /// For each table storage (key prefix) that this transaction has created, the number of write batches so far.
-    /// ROLLBACK TO compares these counts to find the tables that were written since the savepoint.
+    /// The number of write batches to each table that this transaction has created or rewritten, by storage id (key
+    /// prefix). ROLLBACK TO compares these counts to find the tables that were written since the savepoint.
     fills: BTreeMap<u32, u64>,
     created: Vec<u32>,
     created_sequences: Vec<u32>,
@@ -142,8 +142,8 @@ impl PendingDdl {
         self.indexed.iter().for_each(|(index, at)| catalog.index_from(*index, *at));
         (self.base_version, self.catalog) = (base.version, Arc::new(catalog));
     }
-    /// Raises the per-table counts of write batches to those in `other`. Functions called by a DDL statement count
-    /// their writes in `other`, the transaction's copy of the pending changes.
+    /// Merges in the per-table write counts (`fills`) of `other`, keeping the higher count. This is needed because a
+    /// DDL statement works on a copy of the pending changes, while its functions count their writes in the original.
     pub fn keep_fills_of(&mut self, other: &PendingDdl) {
         for (storage_id, count) in &other.fills {
             let own = self.fills.entry(*storage_id).or_default();

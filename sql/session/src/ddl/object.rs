@@ -83,8 +83,8 @@ pub async fn define(
     }
     match defined.made.clone() {
         Some(made) if made.kind == ObjectKind::Schema && made.name == PUBLIC_SCHEMA => restore_public(pending),
-        // Store only the new object, as its CREATE statement. Side effects on other objects (such as a renamed array
-        // type) need not be stored, because they recur whenever that statement is replayed to load the object.
+        // Store only the new object's CREATE statement. Loading the object replays that statement, which also repeats
+        // its side effects on other objects, such as renaming an array type.
         Some(made) => {
             let empty = ObjectDescriptor::new(id, made, Vec::new(), facts.schemas.clone());
             let (new, bound) = with_statement(empty, (parsed.text(), facts), [&before, &names])?;
@@ -264,8 +264,8 @@ pub fn check_changed(before: &CatalogSnapshot, pending: &PendingDdl) -> SqlResul
     })
 }
 
-/// Updates a table's own expressions and the objects that depend on it, after a rename or a change of its columns. A
-/// `SELECT *` in a dependent view keeps meaning the columns that existed before.
+/// After a table was renamed or its columns changed, updates the definitions that refer to it: its own expressions and
+/// its dependent objects. `SELECT *` in a view still means only the columns that existed before.
 pub fn follow(pending: &mut PendingDdl, before: &Table) -> SqlResult<()> {
     let Some(now) = pending.catalog.by_id(before.id).cloned() else { return Ok(()) };
     let columns = |table: &Table| table.visible().map(|(_, column)| column.name.clone()).collect::<Vec<_>>();
@@ -309,7 +309,8 @@ fn alteration(before: &Table, now: &Table) -> pg::AlteredNames {
     }
 }
 
-/// After DROP COLUMN on `tables`, removes the dropped columns from the column alias lists of dependent objects.
+/// After DROP COLUMN on `tables`, updates the objects that depend on them. An alias list such as `FROM t AS x(a, b, c)`
+/// is positional, so it must lose the alias of a dropped column.
 pub fn follow_dropped_columns(
     before: &CatalogSnapshot,
     pending: &mut PendingDdl,
@@ -332,8 +333,8 @@ pub fn follow_dropped_columns(
     check_same_columns(before, &pending.catalog, tables)
 }
 
-/// Fails with 0A000 if dropping columns has changed which columns a view reads. That can happen because alias lists are
-/// positional.
+/// Fails with 0A000 if a view would read different columns after DROP COLUMN. That can happen with an alias list such
+/// as `FROM t AS x(a, b)`, which refers to columns by position.
 fn check_same_columns(before: &CatalogSnapshot, now: &CatalogSnapshot, tables: BTreeSet<u32>) -> SqlResult<()> {
     let views = tables.iter().flat_map(|id| now.users_of(*id));
     let views = views.filter(|user| matches!(user.kind, ObjectKind::View | ObjectKind::Query));

@@ -99,8 +99,8 @@ fn check_create(catalog: &CatalogSnapshot, object: &Securable, role: u32) -> Sql
         _ if catalog.is_superuser() || object.class == Class::Database => return Ok(()),
         None => database,
         Some(schema) if schema.starts_with(TEMPORARY) => {
-            // Refuse temporary functions and types: they could shadow the ones that a more privileged role's function
-            // uses.
+            // Refuse temporary functions and types. A user could otherwise hijack a name that is used inside the
+            // function of a more privileged role.
             if !matches!(object.class, Class::Table | Class::View | Class::Sequence) {
                 return Err(SqlError::unsupported(format!("a temporary {}", object.class.noun())));
             }
@@ -160,8 +160,8 @@ pub fn alter(pending: &mut PendingDdl, object: &Securable, to: u32) -> SqlResult
     transfer(pending, object, to).map(|()| None)
 }
 
-/// Makes the role `to` the owner of an object and of the sequences that the object owns. Fails with 42501 without the
-/// privilege to create such an object.
+/// Makes the role `to` the owner of an object and of its owned sequences. Fails with 42501 if the new owner lacks
+/// CREATE on the object's schema. For a schema or a database, the current user needs the right to create one.
 fn transfer(pending: &mut PendingDdl, object: &Securable, to: u32) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     if object.class == Class::Database && !catalog.roles().may_create_databases(catalog.user()) {

@@ -220,8 +220,8 @@ fn check_attributes(known: &ColumnDefinition, new: &ColumnDefinition, what: &str
     Ok(())
 }
 
-/// Checks that an inherited generated column keeps its expression. `is_own` is true if `new` comes from the table
-/// itself, and false if it comes from another parent.
+/// Checks that two definitions of a column agree on whether it is generated. `known` is the inherited definition. `new`
+/// comes from the table itself if `is_own`, and otherwise from another parent.
 fn check_generation(known: &ColumnDefinition, new: &ColumnDefinition, is_own: bool) -> SqlResult<()> {
     let value = |column: &ColumnDefinition| {
         column.value.as_ref().map(|value| match value {
@@ -468,12 +468,13 @@ pub fn leave(pending: &mut PendingDdl, table: u32, from: Option<u32>) -> SqlResu
             family.partition = None;
         });
     }
-    // Recompute the constraints of the detached table's own partitions, which still include its former bound.
+    // If the detached table is itself partitioned, its partitions' constraints still include its old bound. Recompute
+    // them.
     if from.is_some() && family.partitioned_by.is_some() {
         let names = analyzer_catalog::tree(&pending.catalog, table, None)?;
         constrain(pending, &names, table)?;
     }
-    // The default partition now also accepts the rows of the removed bound.
+    // Recompute the default partition's constraint, which must accept the removed partition's values again.
     if let ([parent], Some(_)) = (&left[..], &family.partition)
         && pending.catalog.descendants(*parent).iter().skip(1).any(|member| is_default(member))
     {

@@ -34,7 +34,7 @@ pub async fn check(gateway: &Gateway, before: &CatalogSnapshot, pending: &Pendin
         return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
     }
     let (old_default, default) = (before.default_policy()?, all.default_policy()?);
-    // Each entry has the subject's name, its old policy and its new policy.
+    // The policies to check, as (what the policy applies to, old policy, new policy).
     let mut policies =
         Vec::from_iter(is_new_default.then(|| ("the cluster".to_owned(), old_default.clone(), default.clone())));
     let tables = if is_new_default { all.tables().filter(|table| table.has_placement()).collect() } else { changed };
@@ -92,8 +92,8 @@ fn obstacle(policy: &PlacementPolicy, stores: &[Store]) -> Option<String> {
         return Some(format!("no store has the label {key}={value}"));
     }
     let allowed = Vec::from_iter(stores.iter().filter(|store| constraints.matches(&store.labels)));
-    // The number of stores needed is the policy's replica count, or else `DEFAULT_REPLICAS`. Without an explicit count,
-    // a cluster smaller than that default needs only one matching store.
+    // A policy needs one matching store per replica. If it sets no replica count, `DEFAULT_REPLICAS` applies, except
+    // that a cluster with fewer stores than that needs just one.
     let needed = replicas.unwrap_or(if stores.len() < DEFAULT_REPLICAS as usize { 1 } else { DEFAULT_REPLICAS });
     if allowed.len() < needed as usize {
         let which = if constraints.is_empty() { String::new() } else { format!(" matching {constraints}") };

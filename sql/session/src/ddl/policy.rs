@@ -22,8 +22,8 @@ use pg::{
 use super::{PendingDdl, object};
 use crate::gateway::Gateway;
 
-/// Name prefix of the hidden views that store policy conditions. They are in `information_schema`, which is never
-/// dropped.
+/// Name prefix of the hidden views that store the conditions of row security policies. The views are created in
+/// `information_schema`, because that schema is never dropped.
 const CONDITION: &str = "flaredb_condition_";
 
 /// Returns the table of a policy statement. Fails with 42P01 or 42809, or with 42501 unless the user owns it.
@@ -103,7 +103,7 @@ pub async fn run(
     Ok(notices)
 }
 
-/// Fails with 42601 for a condition that the policy's command has no use for.
+/// Fails with 42601 for WITH CHECK in a SELECT or DELETE policy, and for USING in an INSERT policy.
 fn check_clauses(policy: &Policy, clauses: &PolicyClauses, alters: bool) -> SqlResult<()> {
     Err(SqlError::syntax(match policy.command as u8 {
         b'r' | b'd' if clauses.check.is_some() && alters => "only USING expression allowed for SELECT, DELETE",

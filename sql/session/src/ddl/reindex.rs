@@ -30,8 +30,8 @@ use table::{
     write::{RowLocking, Target},
 };
 
-/// Maximum number of times that REINDEX CONCURRENTLY scans the table and repairs the index. A repeated scan finds new
-/// differences only if a concurrent writer has removed one of two rows with the same unique value.
+/// Maximum number of passes in which REINDEX CONCURRENTLY compares the index with the table and repairs it. More than
+/// one may be needed, because a writer that deletes one of two duplicate rows can remove the other's entry.
 const MAX_PASSES: usize = 10;
 /// How long a batch is retried while other transactions have its index entries locked.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(600);
@@ -41,7 +41,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// The transactions in which REINDEX writes its repairs.
 #[derive(Clone, Copy)]
 enum Destination<'a> {
-    /// Write in the session's transaction. The keys are row-locked if other transactions can see the table.
+    /// Write in the session's transaction, locking the index keys unless the table is invisible to other transactions.
     Transaction(&'a Txn, Option<&'a RowLocking>),
     /// Write each batch in a separate transaction, as REINDEX CONCURRENTLY does.
     Batches(&'a Gateway),
@@ -73,8 +73,8 @@ impl Rebuild<'_> {
         if index.public {
             return self.beside_writers(gateway).await;
         }
-        // The index is invalid, because a CREATE INDEX CONCURRENTLY was interrupted. Resume that build. Repeat its last
-        // step too, because that step may not have finished.
+        // The index is invalid, because a CREATE INDEX CONCURRENTLY was interrupted. Resume that build, starting by
+        // publishing the index's current state again: some nodes may not have seen it.
         let mut version = None;
         for (public, only_pruned) in [(false, index.only_pruned), (false, false), (true, false)] {
             if public {
@@ -116,8 +116,8 @@ impl Rebuild<'_> {
         self.sweep(txn, self.index.form().range(), destination).await.map(|_| true)
     }
 
-    /// Scans the table's rows or the index's entries in `range`, and repairs the index. Returns how many entries the
-    /// rows should have, and how many writes were needed.
+    /// Scans `range`, which holds either the table's rows or the index's entries, and repairs the index accordingly.
+    /// Returns the number of entries that the scanned rows need, and the number of repairs.
     async fn sweep(self, txn: &Txn, range: KeyRange, destination: Destination<'_>) -> SqlResult<(usize, usize)> {
         let (mut batches, mut counts) = (Batches::new(&txn.as_statement(), range), (0, 0));
         while let Some(batch) = batches.next().await? {
@@ -156,7 +156,8 @@ impl Rebuild<'_> {
         Ok((count, writes))
     }
 
-    /// Repairs and commits the entries for the rows or entries under `keys`. A batch is halved after a write conflict.
+    /// Repairs the index for `keys`, which are keys of rows or of index entries, in one transaction per batch. The
+    /// batch size is halved after a write conflict.
     async fn commit_batches(self, gateway: &Gateway, mut keys: &[Bytes]) -> SqlResult<()> {
         let clock = &gateway.config().clock;
         let (mut size, mut since) = (keys.len(), clock.now());

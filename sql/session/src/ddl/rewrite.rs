@@ -37,7 +37,8 @@ use crate::{
     table_locks::{TableLockRequest, TableLocks},
 };
 
-/// Maximum number of concurrently changed keys that one catch-up round of a rewrite copies. They are held in memory.
+/// Maximum number of keys that an online rewrite copies in one round of catching up with concurrent writes. The keys
+/// are held in memory.
 const MAX_CHANGED: usize = 2_000_000;
 /// Rows per transaction when a rewrite copies concurrent changes.
 const CATCH_UP_ROWS: usize = 1000;
@@ -75,8 +76,8 @@ pub struct Rewrite {
 }
 
 impl Rewrite {
-    /// Returns whether snapshots taken before the rewrite must still see the table's rows. As in PostgreSQL, a rewrite
-    /// that computes new values makes the table look empty to them.
+    /// Returns whether snapshots taken before the rewrite still see the table's rows. If the rewrite computes new
+    /// values, they see an empty table instead, as in PostgreSQL.
     fn keeps_visibility(&self) -> bool {
         !self.sources.iter().any(|source| matches!(source, Source::Computed(_) | Source::Drawn(_)))
     }
@@ -155,7 +156,7 @@ pub(super) struct Copier<'a> {
     sources: Vec<Source>,
     settings: FormatSettings,
     evaluator: SharedEvaluator<'a>,
-    /// For each column of the new table: the sequence values reserved for it but not used yet, the next value last.
+    /// For each column of the new table, a stack of the sequence values that were reserved for it but not used yet.
     drawn: Vec<Vec<i64>>,
 }
 
@@ -169,8 +170,8 @@ impl<'a> Copier<'a> {
     ) -> Self {
         let keeps_visibility = rewrite.keeps_visibility();
         let Rewrite { mut new, sources, checks } = rewrite;
-        // A column's `missing` value is its default for rows stored before the column was added. Rewritten rows store
-        // every column, so keep that value only if older snapshots may still read the old rows.
+        // `missing` is the value of a column in rows that were stored before the column was added. Rewritten rows store
+        // every column, so it is only needed if older snapshots may still read the original rows.
         for (column, source) in new.columns.iter_mut().zip(&sources) {
             column.missing.take_if(|_| !keeps_visibility || !matches!(source, Source::Column(_)));
         }
@@ -196,7 +197,7 @@ impl<'a> Copier<'a> {
         }
         for (source, left) in self.sources.iter().zip(&self.drawn) {
             // If the sequence was created together with the new column, no other transaction can have used it. So
-            // rewind it to the first unused value, which avoids a gap.
+            // rewind the sequence to its first unused value, to avoid a gap.
             if let (Source::Drawn(sequence), Some(next)) = (source, left.last())
                 && !sequence.published
             {
@@ -213,7 +214,8 @@ impl<'a> Copier<'a> {
         self.gateway.note_garbage(filled).await
     }
 
-    /// Copies the changes made since the snapshot `copied`, locks the table, and copies the remaining changes.
+    /// Completes an online rewrite whose rows were copied at the snapshot `copied`. Catches up with concurrent writes,
+    /// then locks the table and copies the last changes.
     async fn follow(&mut self, mut copied: Txn, lock: &LateLock) -> SqlResult<()> {
         self.note().await?;
         for _ in 0..MAX_ROUNDS {
@@ -277,8 +279,8 @@ impl<'a> Copier<'a> {
         WriteOptions { conflict_check, settings: &self.settings, plant: self.gateway.plant() }
     }
 
-    /// Returns a row's key in the rewritten table, given its key in the old table. The new key must not depend on other
-    /// columns than those of the old key.
+    /// Returns a row's key in the rewritten table, given its key in the old table. The new key must be computable from
+    /// the old key's columns alone.
     fn new_key(&self, old_key: &[u8]) -> SqlResult<Bytes> {
         let row = self.from.decode_key(old_key)?;
         let values = self.target.table.key.iter().map(|at| self.computed(&self.sources[*at], &row));

@@ -26,7 +26,8 @@ const RESERVED: &str = "pg_";
 
 /// Runs a role statement, and returns its command tag and notices. Errors match PostgreSQL's.
 ///
-/// The caller has checked the values of session settings. `needs_superuser` tells which of them only a superuser may change.
+/// For ALTER ROLE … SET and the like, the caller must have validated the setting's value. `needs_superuser` tells
+/// whether only a superuser may change a setting.
 pub async fn run(
     client: &kv::Client,
     pending: &mut PendingDdl,
@@ -112,7 +113,8 @@ fn first_memberships(name: &str, options: &RoleOptions) -> [MembershipChange; 3]
     )
 }
 
-/// Runs ALTER SYSTEM for a setting of sessions. Fails with 42501 unless the user is a superuser.
+/// Runs ALTER SYSTEM SET or RESET for a setting that applies to all sessions. Fails with 42501 unless the user is a
+/// superuser.
 fn set_system_setting(catalog: &CatalogSnapshot, roles: &mut Roles, name: &str, value: Option<&str>) -> SqlResult<()> {
     refuse(catalog, &[(true, &format!("permission denied to set parameter \"{name}\""))])?;
     match value {
@@ -156,15 +158,15 @@ fn set_placement(pending: &mut PendingDdl, name: &str, value: Option<&str>) -> S
         Some(value) => roles.placement.insert(name.to_owned(), placement::canonical(name, value)?),
         None => roles.placement.remove(name),
     };
-    // Bypass the helper `put`, which may generate a random secret. That would make simulator runs nondeterministic.
+    // Call `put_roles` directly. `put` may generate a random secret, which would make simulations nondeterministic.
     if roles.placement != pending.catalog.roles().placement {
         pending.put_roles(roles);
     }
     Ok(())
 }
 
-/// Under the default login rules, fails with 55000 if a change locks out all superusers. Returns a notice when the
-/// first password is set or the last one is removed.
+/// Fails with 55000 if a change of roles leaves no superuser able to log in. Returns a notice when the cluster's first
+/// password is set or its last one is removed. Does nothing if custom login rules (`hba`) are in use.
 fn check_logins(before: &Roles, now: &Roles) -> SqlResult<Option<SqlError>> {
     if before.login_rules.is_some() || now.login_rules.is_some() {
         return Ok(None);
@@ -182,7 +184,7 @@ fn check_logins(before: &Roles, now: &Roles) -> SqlResult<Option<SqlError>> {
 
 fn put(pending: &mut PendingDdl, mut roles: Roles) {
     if roles.secret.is_empty() {
-        // A version 4 UUID holds 122 random bits.
+        // Generate a random secret. Two version 4 UUIDs provide 244 random bits.
         roles.secret = Bytes::from([Uuid::new_v4().into_bytes(), Uuid::new_v4().into_bytes()].concat());
     }
     pending.put_roles(roles);

@@ -58,10 +58,11 @@ impl DdlSavepoint {
         Ok(DdlSavepoint { pending: Some(Arc::clone(pending)), snapshot })
     }
 
-    /// Prepares a ROLLBACK TO from the current schema changes `now`. Each uncommitted table that was written since the
-    /// savepoint is restored by copying its earlier rows to a new storage id (key prefix).
+    /// Computes the schema changes after a ROLLBACK TO this savepoint; `now` are the current ones. The caller applies
+    /// the result.
     ///
-    /// Returns the restored schema changes, and the old and new ids of those tables. The caller applies both.
+    /// Writes to an uncommitted table are undone by copying its rows, as of the savepoint, to a new storage id (key
+    /// prefix). The result includes the old and new storage id of each such table.
     pub async fn restore(
         &self,
         gateway: &Arc<Gateway>,
@@ -116,13 +117,14 @@ async fn copy(gateway: &Gateway, snapshot: &Txn, way: StorageMove) -> SqlResult<
 }
 
 impl PendingDdl {
-    /// Counts a write batch to a table whose storage this transaction has created. ROLLBACK TO compares the counts to
-    /// find the tables that it must restore.
+    /// Counts a batch of writes to a table that this transaction has created or rewritten. ROLLBACK TO uses the counts
+    /// to tell which of these tables were written since the savepoint.
     pub fn fill(&mut self, storage_id: u32) {
         *self.fills.entry(storage_id).or_default() += 1;
     }
 
-    /// Returns the storage ids (key prefixes) of the uncommitted tables that were written between `self` and `later`.
+    /// Returns the storage ids (key prefixes) of the uncommitted tables that were written since the savepoint state
+    /// `self`. `later` is the transaction's current state.
     fn filled_since(&self, later: &PendingDdl) -> Vec<u32> {
         let filled = |id: &u32| self.fills.get(id) != later.fills.get(id);
         self.unpublished.iter().copied().filter(filled).collect()

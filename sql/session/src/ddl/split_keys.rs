@@ -16,8 +16,7 @@ use crate::{
     statement::split_points::SplitPoints,
 };
 
-/// Maximum number of regions that one statement may ask for. Each is a Raft group on three stores, and PD accepts a
-/// thousand split keys at a time.
+/// Maximum number of regions that one SPLIT clause may ask for. Regions are costly, because each is a Raft group.
 pub const REGIONS_AT_MOST: usize = 500;
 
 /// The split keys of a SPLIT clause, with an optional notice.
@@ -200,7 +199,7 @@ impl IntegerDomain {
         })
     }
 
-    /// Returns the type's whole value range, shifted so that its smallest value is 0.
+    /// Returns the smallest and largest value of the type, mapped to unsigned numbers: 0 and 65535 for `int2`.
     fn range(self) -> (u128, u128) {
         match self {
             IntegerDomain::Int2 => (0, u16::MAX.into()),
@@ -244,8 +243,8 @@ mod tests {
     };
     use catalog::types::FormatSettings;
 
-    /// Computes the split keys of a CREATE TABLE … SPLIT. Returns the split points as values of the first column
-    /// (without the table's own start and end), and whether the statement raises a notice.
+    /// Returns the values of the first column at which a CREATE TABLE … SPLIT splits, and whether it raises a notice.
+    /// The splits at the table's start and end are left out.
     fn borders(sql: &str) -> SqlResult<(Vec<Datum>, bool)> {
         let Some(split) = statement::split_points::parse(sql, "postgres")? else { panic!("{sql}") };
         let Target::Create(create) = &split.target else { panic!("{sql}") };

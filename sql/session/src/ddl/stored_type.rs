@@ -45,7 +45,7 @@ impl AlterStoredType {
         Some(AlterStoredType { type_name, label })
     }
 
-    /// Returns the types, in any schema, that have the name given in the statement and that the user owns.
+    /// Returns the types that the statement may refer to: those of that name, in any schema, that the user owns.
     fn types<'a>(&'a self, catalog: &'a CatalogSnapshot) -> impl Iterator<Item = &'a Object> {
         let is_own = |known: &&Object| Securable::object(known).is_some_and(|own| catalog.check_owner(&own).is_ok());
         catalog.of_kind(ObjectKind::Type).filter(|known| known.name == self.type_name).filter(is_own)

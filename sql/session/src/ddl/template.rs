@@ -144,8 +144,8 @@ impl Renumbering {
     }
 }
 
-/// Copies the template into the database `new`, which `pending` has created. `all` is the catalog of all databases. No
-/// session may use the template.
+/// Copies the template database into the database `new`, which `pending` has created. `all` is the catalog of all
+/// databases. The caller must make sure that no session is using the template.
 pub async fn copy(
     (gateway, backend): (&Gateway, &Backend),
     pending: &mut PendingDdl,
@@ -174,8 +174,8 @@ pub async fn copy(
         pending.changes.put_sequences.push(sequence);
     }
     for table in Vec::from_iter(old.tables().filter(|table| is_kept(&table.schema))) {
-        // Pass the new descriptor through the scratch catalog `copy`, which resolves the functions that the table's
-        // expressions call.
+        // Put the new descriptor into the scratch catalog `copy` and read it back. That resolves the functions that the
+        // table's expressions call.
         copy.put(Arc::new(ids.table(table)));
         let made = copy.by_id(ids.id(table.id)).ok_or_else(|| SqlError::internal("a copied table is missing"))?;
         let source = |at: usize| ids.source(at, table.columns[at].column_type, made.columns[at].column_type);

@@ -52,8 +52,8 @@ pub async fn first_orphan(
     Ok(None)
 }
 
-/// Validates a deferrable unique index, whose entries allow duplicates. Fails with 23505 for a duplicate, and 23502 for
-/// a NULL in a primary key. The index must be complete, and writers blocked.
+/// Checks a deferrable unique index for duplicates, which its key encoding does not prevent. Fails with 23505 for a
+/// duplicate, and 23502 for a NULL in a primary key. The index must be complete, and writers blocked.
 pub async fn unique(gateway: &Gateway, table: &Table, index: &IndexDescriptor) -> SqlResult<()> {
     if !index.is_deferrable() {
         return Ok(());

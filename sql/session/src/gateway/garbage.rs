@@ -2,13 +2,14 @@
 //! whose DDL never committed. Each piece of garbage has a durable cleanup record, called a *note*.
 //!
 //! ```text
-//!   the note's own gateway       the change is published ─► wait ─► delete keys and note, retrying until it succeeds
-//!   any other, periodically      the note's gateway is dead ─► publish the catalog ─► wait ─► delete likewise
+//!   normally              the schema change is published ─► wait ─► its gateway deletes the keys and the note
+//!   if that gateway died  another one finds the note ─► publishes the catalog ─► waits ─► deletes keys and note
 //! ```
 //!
-//! The wait is needed because a KV client whose commit had an unknown outcome may still read those keys to find it out.
-//! PD decides when a gateway is dead, and its later commits are refused. So a catalog loaded afterwards has all its
-//! changes.
+//! The wait is needed because a KV client may still read those keys to learn whether its commit succeeded.
+//!
+//! PD decides when a gateway is dead, and that gateway's commits are refused from then on. So a catalog that is loaded
+//! afterwards contains all schema changes of the dead gateway.
 //!
 //! A gateway deletes its garbage with one task, in batches. Each batch is a background job, and scans the locks of the
 //! whole SQL keyspace once.
@@ -34,11 +35,11 @@ use crate::{backup_hold as hold, config::GatewayConfig, gateway::Gateway};
 const AGE: Duration = kv::COMMIT_MEMORY.saturating_add(Duration::from_secs(3));
 /// Pause between checks for backups and snapshots that still need the data of dropped tables.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
-/// Pause between searches for dropped data that dead gateways have left undeleted.
+/// How often a gateway looks for dropped tables and indexes that a dead gateway did not get to delete.
 const SWEEP_PAUSE: Duration = Duration::from_secs(60);
 /// Maximum number of key ranges deleted in one batch. They share one scan for leftover transaction locks.
 const BATCH_MAX: usize = 256;
-/// The batching window for deleting dropped data: deletions that are due within this time of the first run together.
+/// Deletions of dropped tables and indexes are batched together if they fall due within this time of the earliest.
 const BATCH_WINDOW: Duration = Duration::from_secs(1);
 
 /// The queue of dropped or abandoned tables and indexes whose keys this gateway must delete.
@@ -46,7 +47,7 @@ const BATCH_WINDOW: Duration = Duration::from_secs(1);
 pub(crate) struct GarbageQueue {
     /// The tables and indexes being bulk-loaded by DDL that has neither committed nor rolled back yet.
     pub unpublished: BTreeSet<Garbage>,
-    /// The data to delete, oldest first, each with the time from which that is safe. One entry per cleanup record.
+    /// The dropped tables and indexes, oldest first, each with the earliest time at which it may be deleted.
     waiting: VecDeque<(kv::Instant, Garbage)>,
     has_worker: bool,
 }
@@ -115,8 +116,8 @@ impl Gateway {
         Ok(())
     }
 
-    /// Removes, in the background, the cleanup records of bulk-loaded tables and indexes. Called once their DDL has
-    /// committed, because their data must then be kept.
+    /// Cancels the cleanup of bulk-loaded tables and indexes, because their DDL has committed and their data must be
+    /// kept. The stored cleanup records are removed in the background.
     pub(crate) fn forget_garbage(self: &Arc<Self>, storage_ids: Vec<u32>, indexes: Vec<(u32, u32)>) {
         let storage = storage_ids.into_iter().map(Garbage::Storage);
         let indexes = indexes.into_iter().map(|(storage_id, index)| Garbage::Index(storage_id, index));
@@ -128,8 +129,8 @@ impl Gateway {
         let client = self.client().clone();
         let forget = async move {
             if let Err(error) = garbage::forget(&client, &published).await {
-                // Only log the failure. A leftover cleanup record is harmless, because data that the catalog refers to
-                // is never deleted.
+                // Only log the failure. A leftover cleanup record is harmless: the cleanup never deletes a table or
+                // index that is in the catalog.
                 tracing::warn!(?published, %error, "a note about published rows was not taken back");
             }
         };
@@ -160,8 +161,7 @@ impl Gateway {
         self.config().spawn.spawn(collect.boxed());
     }
 
-    /// Deletes the entries of dropped indexes in the background. Each index is given as the id in its table's key
-    /// prefix and its own id.
+    /// Deletes the entries of dropped indexes in the background. Each index is given as (table's storage id, index id).
     pub(crate) fn collect_indexes(self: &Arc<Self>, indexes: Vec<(u32, u32)>) {
         self.collect_all(indexes.into_iter().map(|(storage_id, index)| Garbage::Index(storage_id, index)).collect());
     }
@@ -188,8 +188,8 @@ impl Gateway {
         if gone.is_empty() {
             return Ok(());
         }
-        // Publish the newest catalog version first. A node may have died after committing a schema change but before
-        // announcing it to the others.
+        // A dead node may have committed a DROP without publishing it. Publish the newest catalog version first, so
+        // that no node still uses the data.
         self.publish(store::version(&client.begin().await?).await?.into()).await?;
         clock.sleep(AGE).await;
         wait_for_backups(client, &**clock).await;
@@ -197,8 +197,8 @@ impl Gateway {
     }
 }
 
-/// Runs until this gateway is dropped. Periodically deletes the temporary tables and dropped data that dead gateways
-/// have left, and resends the replica placement rules to PD.
+/// The gateway's periodic maintenance loop. It deletes the temporary tables and dropped data that dead gateways have
+/// left behind, and resends the replica placement rules to PD. It ends when the gateway is dropped.
 pub(crate) async fn sweep(gateway: Weak<Gateway>) {
     while let Some(this) = gateway.upgrade() {
         if let Err(error) = this.drop_orphans().await {

@@ -147,8 +147,8 @@ impl Gateway {
         self.id.get().copied().unwrap_or(0)
     }
 
-    /// Lets clients log in to this node without a password (`trust`) under the default login rules, until a role has
-    /// one.
+    /// Lets clients log in to this node without a password (`trust`) until any role is given a password. Applies only
+    /// while the default login rules are in use.
     pub fn trust_until_password(&self) {
         self.trusting.store(true, Ordering::Relaxed);
     }
@@ -340,8 +340,8 @@ impl Gateway {
         self.ids.0.take(self.client(), count, self.known_catalog().highest_id()).await
     }
 
-    /// Writes catalog changes in `txn`, and returns the catalog version to publish after the commit. If `locks` is
-    /// given, the same commit releases that session's locks on those tables.
+    /// Writes catalog changes in `txn`, and returns the catalog version to publish after the commit. `locks` names a
+    /// session and tables; the same commit releases the session's DDL locks on them.
     pub(crate) async fn write_catalog(
         &self,
         txn: &kv::Txn,
@@ -365,8 +365,8 @@ impl Gateway {
             .with_hint("Upgrade all nodes, then run `flaredb ctl cluster finalize-upgrade`."))
     }
 
-    /// Has PD publish a committed catalog version, and waits until every live gateway uses it, including this one. An
-    /// error means that the publication was not confirmed in time.
+    /// Asks PD to publish a committed catalog version, and waits until every live gateway uses it, including this one.
+    /// Fails if the publication is not confirmed in time.
     pub(crate) async fn publish(&self, Version { number: version, entry }: Version) -> SqlResult<()> {
         let clock = &self.config.clock;
         let (deadline, before) = (clock.now() + PUBLISH_PATIENCE, self.known_catalog());
@@ -387,14 +387,14 @@ impl Gateway {
         Ok(())
     }
 
-    /// Handles a request of a session on any node for a DDL table lock. Returns the conflicting locks that this node's
-    /// sessions hold. Before startup the request is ignored, because the node reads all table locks when it starts.
+    /// Handles the announcement that a session, on any node, wants a DDL lock on a table. Returns the conflicting locks
+    /// of this node's sessions. A node that has not started ignores it, and reads all table locks at startup.
     async fn call_back(&self, call: CallBackRequest) -> GatewayResponse {
         let Some(catalog) = self.catalog.get() else { return GatewayResponse::default() };
         let session = SessionId { gateway: call.gateway_id, pid: call.pid };
         let holder = Holder { session, turn: call.turn, modes: Modes::from_bits(call.modes as u8) };
         let gateway_id = self.id();
-        // If the requesting session is on this node, it checks the local table locks itself, so return none.
+        // A requester on this node checks the local sessions' locks itself, so there is nothing to report.
         let uses = match session.gateway == gateway_id {
             true => Vec::new(),
             false => {

@@ -18,8 +18,8 @@ impl Gateway {
         }
     }
 
-    /// Sends PD the current replica placement rules. First publishes the newest committed catalog version if this node
-    /// does not have it yet, because the node that committed it may have failed to do so.
+    /// Sends PD the current replica placement rules. If this node's catalog is out of date, first publishes the newest
+    /// committed version, in case the node that committed it failed to.
     pub(super) async fn reconcile_placement(&self) -> SqlResult<()> {
         let committed = store::version(&self.client().begin().await?).await?;
         if committed > self.known_catalog().version {

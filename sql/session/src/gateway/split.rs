@@ -1,4 +1,4 @@
-//! Has PD split regions, for SPLIT AT and for a restore.
+//! Asks PD to split regions, for SPLIT AT and for a restore.
 
 use std::time::Duration;
 
@@ -12,13 +12,13 @@ use crate::config::GatewayConfig;
 const LOOK_AFTER: Duration = Duration::from_millis(5);
 /// The longest pause between polls of PD for a running split.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
-/// Maximum attempts to have PD split a region, about five seconds in all. PD temporarily refuses a region that has no
-/// leader or is being changed.
+/// Maximum number of split requests to PD, which take about five seconds in all. Retries are needed because PD refuses
+/// to split a region that has no leader or is being changed.
 const ATTEMPTS: u32 = 25;
-/// The longest pause between attempts. PD learns of a new region only shortly after the split.
+/// The longest pause before a failed split request is sent to PD again.
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(250);
 
-/// Has PD split regions at `keys`, and waits for that. Fails with 55000 when PD keeps refusing.
+/// Asks PD to split regions at `keys`, and waits until the splits are done. Fails with 55000 if PD keeps refusing.
 pub(crate) async fn split_at(config: GatewayConfig, keys: Vec<Bytes>) -> SqlResult<()> {
     let (mut trouble, mut pause) = (String::new(), LOOK_AFTER);
     for _ in 0..ATTEMPTS {

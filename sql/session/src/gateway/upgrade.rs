@@ -1,4 +1,5 @@
-//! Resolves the names in definitions that older releases stored unresolved, when a gateway starts and after a restore.
+//! Upgrades object definitions that older releases stored as plain SQL, by resolving the names in them. This runs when
+//! a gateway starts and after a restore.
 
 use catalog::{
     error::{SqlResult, SqlState},

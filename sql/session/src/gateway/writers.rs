@@ -18,8 +18,8 @@ use proto::{Timestamp, wire::TableUse};
 use crate::gateway::Gateway;
 use crate::table_locks::{FIRST_PAUSE, MAX_PAUSE, TableLockRequest};
 
-/// A dummy table id for deadlock detection, which can only track a waiting transaction that holds a row lock. A waiter
-/// without any table lock takes a shared row lock under this id, which blocks no one.
+/// A dummy table id. Deadlock detection only tracks transactions that hold a row lock. So a waiting transaction without
+/// any lock takes a shared row lock on this id's key, which blocks no one.
 const NO_TABLE: u32 = 0;
 
 /// A session's process id and its transaction's start timestamp, which is 0 if it has none yet.
@@ -33,7 +33,8 @@ struct Writers {
 }
 
 impl Writers {
-    /// Records a gateway's current writers. Those that started after its first answer are ignored.
+    /// Records the transactions that currently write the table on a gateway. Only those in the gateway's first answer
+    /// are waited for; later ones are ignored.
     fn answered(&mut self, gateway: u64, now: BTreeSet<Writer>) {
         let Some(there) = self.there.get_mut(&gateway) else {
             self.there.insert(gateway, now);
@@ -47,12 +48,12 @@ impl Writers {
         *there = still;
     }
 
-    /// Returns whether every gateway in `live` has answered and has no awaited writer left.
+    /// Returns whether the wait is over: every gateway in `live` has answered, and all writers it reported have ended.
     fn ended(&self, live: &[u64]) -> bool {
         live.iter().all(|gateway| self.there.get(gateway).is_some_and(BTreeSet::is_empty))
     }
 
-    /// Returns the start timestamps of the awaited writers that have one.
+    /// Returns the start timestamps of the transactions still being waited for, omitting those that have none yet.
     fn transactions(&self) -> Vec<Timestamp> {
         let all = self.there.values().flatten();
         all.filter(|(_, transaction)| *transaction != 0).map(|(_, transaction)| Timestamp(*transaction)).collect()
@@ -82,10 +83,10 @@ impl Gateway {
         self.holders_ended((table, |modes: Modes| !modes.is_empty()), (Some(waiter), NO_TABLE), ask).await
     }
 
-    /// Waits for the end of the transactions that lock `table` in modes for which `count` returns true.
+    /// Waits until the transactions that currently lock `table` have ended. `count` selects which lock modes matter.
     ///
-    /// For deadlock detection, the wait is recorded in the lock queue of the table with the id `queue`. The transaction
-    /// `waiter` must already hold a lock in that queue.
+    /// The wait is reported to deadlock detection under the table id `queue`, on whose queue key the caller's
+    /// transaction `waiter` must hold a row lock.
     async fn holders_ended(
         &self,
         (table, count): (u32, impl Fn(Modes) -> bool),
@@ -96,8 +97,8 @@ impl Gateway {
         let until = ask.until(&**clock);
         let (mut writers, mut pause) = (Writers::default(), FIRST_PAUSE);
         loop {
-            // List the live gateways before asking for locks. A gateway that starts later can be ignored, because it
-            // already knows the newest catalog.
+            // List the live gateways first, then ask them for their table locks. A gateway that starts in between need
+            // not be waited for, because it starts with the newest catalog.
             let live = self.config().pd.live_gateways().await?;
             let own = (self.id(), self.uses());
             let others =

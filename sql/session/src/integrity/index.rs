@@ -70,8 +70,8 @@ impl IndexComparison<'_> {
         Ok(entries.into_iter().map(|entry| ExpectedEntry { entry, row }).collect())
     }
 
-    /// Returns the entries that the index lacks. The flag marks a unique violation: another row legitimately has the
-    /// entry's key.
+    /// Returns the `expected` entries that the index lacks. Each comes with `true` if another row's valid entry
+    /// occupies its key, which means a unique violation.
     pub async fn missing<'r>(&self, expected: Vec<ExpectedEntry<'r>>) -> SqlResult<Vec<(ExpectedEntry<'r>, bool)>> {
         let keys = Vec::from_iter(expected.iter().map(|expected| expected.entry.key.clone()));
         let (mut stored, mut missing) = (Vec::with_capacity(keys.len()), Vec::new());
@@ -108,7 +108,7 @@ impl IndexComparison<'_> {
                 let own =
                     row.map(|row| self.index.entries(&self.rows.decode(row_key, &row)?, row_key, &self.evaluator));
                 let is_own = |entry: &Entry| (&entry.key, &entry.value) == (key, value);
-                // If the row's entries cannot be computed, that is reported for the row, not for this entry.
+                // If computing the row's entries fails, do not call this entry dangling. The row's check reports that.
                 if own.is_none_or(|own| own.is_ok_and(|own| !own.iter().any(is_own))) {
                     dangling.push(key.clone());
                 }
@@ -117,7 +117,8 @@ impl IndexComparison<'_> {
         Ok(dangling)
     }
 
-    /// Counts the index's stored entries. If as many were found by looking up the rows, no entry can be dangling.
+    /// Counts the index's stored entries. If the table's rows account for all of them, the search for dangling entries
+    /// can be skipped.
     pub async fn entry_count(&self) -> SqlResult<usize> {
         let (mut batches, mut count) = (Batches::new(self.txn, self.index.form().range()), 0);
         while let Some(batch) = batches.next().await? {

@@ -84,7 +84,7 @@ impl FaultKind {
 pub struct Fault {
     /// The kind of inconsistency that was found.
     pub kind: FaultKind,
-    /// The table or partition, then a dot and the index, constraint or column if the fault concerns one.
+    /// The affected object: `table` for a table or partition, or `table.name` for an index, constraint or column.
     pub object: String,
     /// A sentence that describes the faulty row or entry.
     pub detail: String,

@@ -22,7 +22,7 @@ use sqlparser::ast::{BinaryOperator, Expr};
 use crate::scalar::{CompileError, Compiler, Env, Function, Scalar, TypedScalar};
 use table::read::bounds::FittedValue;
 
-/// Maximum number of point lookups on the fast path. A statement with more goes to the planner and executor.
+/// Maximum number of keys that a key plan looks up. A statement with more goes through the planner and the executor.
 const MAX_POINTS: usize = 1000;
 
 /// An expression that a key column is compared with. Its value is cast to the column's type when the statement runs.
@@ -70,7 +70,7 @@ enum Comparison {
     Below { inclusive: bool },
 }
 
-/// One bound of a range on the first key column that has no equality condition.
+/// The lower or upper bound of a range scan, such as `b >= 5` in `a = 1 AND b >= 5`.
 #[derive(Clone, Debug)]
 pub struct Bound {
     /// The bounding value.
@@ -234,7 +234,8 @@ fn split<'a>(expr: &'a Expr, out: &mut Vec<&'a Expr>) {
     }
 }
 
-/// Records a conjunct in `bounds` if it bounds a key column. Returns `false` if it has to be a filter instead.
+/// If one AND-ed condition of a WHERE clause restricts a key column, records it in `bounds`. Otherwise returns `false`,
+/// and the condition must be applied as a row filter.
 fn bind(
     compiler: &mut Compiler<'_>,
     table: &TableDescriptor,
@@ -269,8 +270,8 @@ fn bind(
             };
             let found: Option<Vec<_>> = parts.iter().map(|part| bound(table, key, part)).collect::<Result<_, _>>()?;
             let Some(found) = found else { return Ok(false) };
-            // Only one equality, one lower and one upper bound per column can narrow the key range. Any further one
-            // becomes a row filter. A BETWEEN becomes a filter if either of its bounds is already set.
+            // Each column can contribute one equality, one lower bound and one upper bound to the key range. A
+            // condition that needs one already taken becomes a row filter; for BETWEEN, as a whole.
             let taken = |(at, value): &(usize, KeyValue)| {
                 let known = &bounds[*at];
                 match value.comparison {
@@ -371,8 +372,8 @@ fn access(bounds: Vec<ColumnBounds>) -> Result<Access, CompileError> {
         prefix.append(&mut values);
     }
     let next = bounds.next().unwrap_or_default();
-    // Conditions on key columns after the range column are part of neither the range nor the row filter. So leave such
-    // a statement to the planner.
+    // A condition on a later key column, such as `b` in `a > 1 AND b = 2`, cannot be part of the range, and it was not
+    // added to the row filter. So leave such a statement to the planner.
     if bounds.any(|column| column.equal.is_some() || column.low.is_some() || column.high.is_some()) {
         return Err(CompileError::Unknown);
     }

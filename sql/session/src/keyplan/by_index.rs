@@ -1,4 +1,5 @@
-//! Key plans (fast-path statements) that use a secondary index: they read its entries, then fetch the rows in batches.
+//! Reads rows through a secondary index for a key plan (a simple statement that bypasses the planner). The index
+//! entries are read first, and their rows are then fetched in batches.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -113,7 +114,7 @@ impl IndexRead {
     /// Starts the read of `plan`, which returns at most `limit` rows.
     pub fn new(plan: &Arc<KeyPlan>, work: &ExecutionState<'_>, limit: Option<u64>) -> SqlResult<Self> {
         let (read, index) = parts(plan)?;
-        // Read as of this statement: the transaction may write between two fetches from the portal.
+        // Ignore the transaction's later writes. It may run other statements between two fetches from this portal.
         let txn = work.reader.txn(read.target.table.storage_id).as_statement();
         let entries = match spans(&read.selection.access, index.form(), &work.env(&[]))? {
             _ if limit == Some(0) => Entries::End,
@@ -158,8 +159,8 @@ impl IndexRead {
             }
             match value {
                 Some(value) => project(read, [(key, &value)], &env, &mut rows)?,
-                // A missing row is not corruption if the transaction has written: it may have deleted the row between
-                // two fetches.
+                // If this transaction has written anything, it may have deleted the row after its index entry was read.
+                // That is not corruption.
                 None if self.txn.write_count() > 0 => {}
                 None => return Err(SqlError::new(SqlState::DATA_CORRUPTED, "an index has an entry without a row")),
             }

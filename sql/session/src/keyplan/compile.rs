@@ -225,8 +225,8 @@ fn order(
     Ok(order)
 }
 
-/// Returns the position of the table column that an ORDER BY item names. A bare name that is also an alias in the
-/// select list means that output column, and is left to the planner.
+/// Returns the position of the table column that an ORDER BY item names. Fails with `CompileError::Unknown` for
+/// anything else, including an alias from the select list.
 pub(super) fn sorted_column(compiler: &mut Compiler<'_>, select: &Select, expr: &Expr) -> Result<usize> {
     let is_alias = |name| {
         let has_it = |item: &SelectItem| matches!(item, SelectItem::ExprWithAlias { alias, .. } if folded(alias) == folded(name));
@@ -492,8 +492,8 @@ fn modify(
     Ok(CompiledPlan { plan: KeyPlan::Modify(plan), params })
 }
 
-/// Returns whether the selected rows can be locked or changed without the general executor. That excludes lookups of
-/// several primary keys: during a lock wait, another transaction could change a row's key to another one in the list.
+/// Returns whether a key plan can lock or change the selected rows; otherwise the executor must. A lookup of several
+/// primary keys is excluded, because during a lock wait a row could move from one listed key to another.
 fn can_lock(selection: &Selection) -> bool {
     matches!(&selection.access, Access::Points(points) if points.len() == 1 || selection.index.is_some())
 }

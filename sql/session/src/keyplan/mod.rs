@@ -2,10 +2,10 @@
 //! dedicated thread for the session.
 //!
 //! ```text
-//!   SELECT v FROM t WHERE k = $1             key ← $1; get; project
-//!   SELECT v FROM t WHERE email = $1         entry ← $1 in a unique index; get; row; get; project
-//!   UPDATE t SET v = v + $1 WHERE k = $2     key ← $2; get; assign; put
-//!   INSERT INTO t VALUES ($1, now())         row ← values, defaults; insert
+//!   SELECT v FROM t WHERE k = $1             get the row at key $1
+//!   SELECT v FROM t WHERE email = $1         get the unique index entry for $1, then its row
+//!   UPDATE t SET v = v + $1 WHERE k = $2     get the row at key $2, change it, put it back
+//!   INSERT INTO t VALUES ($1, now())         build the row from values and defaults, insert it
 //! ```
 //!
 //! `compile` builds a plan from a statement. A statement that it does not support runs in the executor instead. `run`

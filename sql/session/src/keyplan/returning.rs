@@ -101,7 +101,8 @@ impl Projection {
         self.scalars.iter().for_each(|scalar| mark(scalar, wanted));
     }
 
-    /// Returns the table positions of the selected columns, if the list has only plain columns, in the table's order.
+    /// Returns the selected columns' positions in the table. Returns `None` unless the select list consists only of
+    /// plain columns and names them in the table's order.
     pub fn plain_columns(&self) -> Option<impl Iterator<Item = usize>> {
         let column = |scalar: &Scalar| if let Scalar::Column(at) = scalar { Some(*at) } else { None };
         let columns = self.scalars.iter().map(column);

@@ -70,8 +70,8 @@ fn point_keys(points: &[Vec<KeyValue>], codec: &TableCodec, env: &Env<'_>) -> Sq
     Ok(keys)
 }
 
-/// Returns the primary keys for a statement's point lookups, which may go through a unique index. The index is read
-/// only once: as in PostgreSQL, a row that takes the indexed value during a later lock wait is not seen.
+/// Returns the primary keys for a statement's point lookups, reading a unique index if necessary. The index is not read
+/// again after a lock wait, so a row that gets the wanted value meanwhile is missed, as in PostgreSQL.
 async fn row_keys(
     points: &[Vec<KeyValue>],
     selection: &Selection,
@@ -85,7 +85,8 @@ async fn row_keys(
     }
 }
 
-/// If the plan looks up exactly one primary key, returns its encoded key. Such a read needs no snapshot.
+/// If the plan looks up exactly one primary key, returns that key encoded. A read of a single row is atomic, so it
+/// needs no snapshot.
 pub fn single_key(plan: &ReadPlan, env: &Env<'_>) -> SqlResult<Option<Vec<Bytes>>> {
     match &plan.selection.access {
         Access::Points(points) if points.len() == 1 && plan.limit.is_none() && plan.selection.index.is_none() => {
@@ -374,8 +375,8 @@ fn assigns_key(plan: &ModifyPlan) -> bool {
     plan.assignments.iter().flatten().any(|(at, _)| is_key(at))
 }
 
-/// Returns the row lock mode for the rows under `keys`. An UPDATE that assigns a key column reads the rows first,
-/// because it needs the stronger mode only if the value changes.
+/// Returns the mode in which an UPDATE or DELETE locks the rows under `keys`. An UPDATE of a key column needs a
+/// stronger lock only if the value really changes, so in that case the rows are read first.
 async fn lock_mode(plan: &ModifyPlan, work: &ExecutionState<'_>, txn: &Txn, keys: &[Bytes]) -> SqlResult<RowLockMode> {
     if !assigns_key(plan) {
         return Ok(if plan.assignments.is_some() { RowLockMode::NoKeyWrite } else { RowLockMode::KeyWrite });
@@ -384,7 +385,8 @@ async fn lock_mode(plan: &ModifyPlan, work: &ExecutionState<'_>, txn: &Txn, keys
     Ok(plan.target.update_lock(&changes_of(plan, work, seen)?))
 }
 
-/// Returns the rows to change, locked if the table needs row locks.
+/// Returns the rows that an UPDATE or DELETE changes. Locks them, unless the statement runs without row locks or reads
+/// its row speculatively.
 async fn chosen(plan: &ModifyPlan, work: &ExecutionState<'_>, txn: &Txn) -> SqlResult<Vec<(Bytes, Vec<Datum>)>> {
     let Access::Points(points) = &plan.selection.access else {
         return Err(SqlError::internal("a range was compiled into a write"));
@@ -393,8 +395,8 @@ async fn chosen(plan: &ModifyPlan, work: &ExecutionState<'_>, txn: &Txn) -> SqlR
     let Some(locking) = work.locking(plan.target.table.storage_id) else {
         return seen_rows(&plan.target, &plan.selection, work, txn, keys).await;
     };
-    // Try to read the row from a local follower without locking it; the commit validates the read. Skip this for an
-    // UPDATE of a key column, which needs a stronger row lock than the commit checks for.
+    // Try to read the row from a local follower without locking it; the commit then verifies that it was current. Do
+    // not do this for an UPDATE of a key column, which must take a stronger row lock.
     if let [key] = &keys[..]
         && work.may_speculate
         && !assigns_key(plan)
@@ -413,7 +415,8 @@ async fn chosen(plan: &ModifyPlan, work: &ExecutionState<'_>, txn: &Txn) -> SqlR
     locked_rows(&plan.target, &plan.selection, work, txn, keys, (mode, OnLocked::Wait), lock).await
 }
 
-/// Whether the statement is an UPDATE of a table with a CHECK constraint or a partition bound, or assigns NULL to a NOT NULL column.
+/// Returns whether an UPDATE could violate a constraint: the table has a CHECK or a partition bound, or the statement
+/// assigns NULL to a NOT NULL column.
 fn may_violate(plan: &ModifyPlan, params: &[Datum]) -> bool {
     let (Some(assignments), table) = (&plan.assignments, &plan.target.table) else { return false };
     !plan.target.checks.is_empty()
@@ -432,8 +435,8 @@ fn is_null(scalar: &Scalar, params: &[Datum]) -> bool {
     }
 }
 
-/// Locks the rows of an UPDATE. If a row is locked by another transaction, first checks the constraints on the new
-/// values as computed from the snapshot. A violation is thus reported without waiting for the lock.
+/// Locks the rows of an UPDATE. Before waiting for another transaction's lock, checks the new values (computed from the
+/// snapshot) against the constraints, so that a violation is reported at once.
 async fn check_and_lock(
     plan: &ModifyPlan,
     work: &ExecutionState<'_>,
@@ -477,10 +480,10 @@ async fn seen_rows(
     Ok(rows)
 }
 
-/// Locks the rows under `keys` by calling `lock`, and returns those of their newest versions that pass the filter.
+/// Locks the rows under `keys` by calling `lock`. Returns the newest version of each row, if it passes the filter.
 ///
-/// If there is a filter, or the isolation level keeps one snapshot, only the rows that match in the snapshot are
-/// locked. The other rows then cause no lock wait.
+/// With a filter, or under REPEATABLE READ or SERIALIZABLE, the rows are first read at the snapshot. Only those that
+/// match there are locked, so the others cause no lock wait.
 async fn locked_rows<L>(
     target: &Target,
     selection: &Selection,
@@ -506,8 +509,8 @@ where
     for (asked, mut locked) in lock(keys).await? {
         let mut key = asked.clone();
         if let Some(locking) = work.locking.as_ref().filter(|_| locked.fate != RowStatus::Same) {
-            // During the lock wait, the row was deleted or its primary key was changed. Follow the row to its new key.
-            // Any row that has the old key now is a different one and is not wanted.
+            // The row was deleted or got a new primary key during the lock wait, so follow it to its new key. If a
+            // different row has taken the old key, it is unlocked again below.
             unwanted.extend(locked.value.is_some().then(|| asked.clone()));
             let request = locking.request(mode, on_locked);
             let followed = Box::pin(txn.follow_row(key, locked, &request)).await;
@@ -518,8 +521,8 @@ where
         }
         let Some(value) = locked.value.filter(|_| !locked.skipped) else { continue };
         let row = target.codec.decode(&key, &value)?;
-        // Recheck the locked row. The filter includes the conditions on a secondary index, but not those on the primary
-        // key, so compare the key too.
+        // Recheck the WHERE clause on the locked row. The filter lacks the conditions on the primary key, so for a
+        // lookup by primary key also check that the key is unchanged.
         match (selection.index.is_some() || key == asked) && passes(selection, &work.env(&row))? {
             true => rows.push((key, row)),
             false => unwanted.push(key),

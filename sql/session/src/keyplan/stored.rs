@@ -23,7 +23,7 @@ pub enum Value<'a> {
 #[derive(Clone, Debug)]
 pub struct StoredRows {
     plan: Arc<KeyPlan>,
-    /// The table positions of the result columns, ascending.
+    /// For each result column, its position in the table. The positions are ascending.
     columns: Arc<[usize]>,
     rows: Vec<(Bytes, Bytes)>,
 }

@@ -62,7 +62,7 @@ pub(crate) fn proof(
     let refused = |message: &str| SqlError::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, message).fatal();
     let encryption = if tls { "SSL encryption" } else { "no encryption" };
     let client = format!("host \"{address}\", user \"{user}\", database \"{database}\", {encryption}");
-    // Being a superuser does not count as membership here.
+    // For `+role` in a rule only real membership counts: a superuser is not implicitly a member of every role.
     let is_member = |of: &str| {
         roles
             .named(user)

@@ -54,14 +54,14 @@ pub struct Rule {
     pub network: Option<IpNet>,
     /// The authentication method.
     pub method: Method,
-    /// The client certificate that is required in addition to the method.
+    /// The `clientcert` option: whether the client must also present a certificate, and how it is verified.
     pub client_cert: Option<ClientCert>,
 }
 
 /// The reason why a line of the rules is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BadRule {
-    /// The line is invalid, in PostgreSQL too. Holds the error message.
+    /// The line is malformed, so PostgreSQL would reject it too. Holds the error message.
     Invalid(String),
     /// The line uses this PostgreSQL feature, which is not supported.
     Unsupported(String),

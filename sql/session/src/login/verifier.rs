@@ -14,7 +14,7 @@ const HASH_BYTES: usize = 32;
 /// PostgreSQL's length of a salt.
 const SALT_BYTES: usize = 16;
 
-/// PostgreSQL's number of rounds for a new password.
+/// The PBKDF2 iteration count for hashing a new password, the same as in PostgreSQL.
 const ITERATIONS: usize = 4096;
 
 /// The stored form of a password. Its text is that of PostgreSQL's `pg_authid.rolpassword`:

@@ -1,9 +1,11 @@
 //! The plan cache that a node's sessions share, so that a known statement is not parsed, analysed or planned again.
 //!
-//! A statement is looked up by its text or, in the simple protocol, by its *shape*: the text without its literals. For
-//! a simple lookup or write by key, all literals become parameters. For other statements only the literals that were
-//! seen to vary do, so that the planner still sees constants such as `LIMIT 10`. A plan is cached on the statement's
-//! second use, so that one-off statements evict little.
+//! A statement is looked up by its text or, in the simple protocol, by its *shape*: the text without its literals.
+//!
+//! In a simple lookup or write by key, all literals become parameters. In other statements, a literal becomes a
+//! parameter only once it has been seen to vary, so that the planner still sees constants such as `LIMIT 10`.
+//!
+//! A plan is cached only on the statement's second use, so that one-off statements do not fill the cache.
 
 use std::sync::Arc;
 
@@ -27,7 +29,8 @@ const MAX_BYTES: usize = 64 << 20;
 const PLAN_FACTOR: usize = 32;
 /// Estimated bytes of an entry, excluding its texts.
 const ENTRY_BYTES: usize = 512;
-/// Maximum failed attempts to turn a statement's literals into parameters. Each attempt costs two analyses.
+/// How many times the cache tries to turn a statement's literals into parameters before it gives up. Each attempt
+/// analyses the statement twice.
 const MAX_ATTEMPTS: u8 = 3;
 
 /// The session state that a statement's meaning depends on, and that is therefore part of the cache key.
@@ -66,8 +69,8 @@ impl CacheScope<'_> {
         Some((self.key(shape.text, true, types)?, shape.literals))
     }
 
-    /// Parses the values of literals. Returns `None` if one is invalid, so that the uncached path reports the error for
-    /// the original text.
+    /// Parses literals as values of these types. Returns `None` if one is invalid; the statement then bypasses the
+    /// cache, and planning it reports the error.
     fn values<'a>(
         &self,
         sql: &str,
@@ -91,8 +94,8 @@ struct Entry {
     /// The parsed statement and the context of its analysis, for analysing it again later. Set only if the entry's key
     /// is the statement's exact text.
     source: Option<(Command, Arc<Analysis>)>,
-    /// For each literal of the statement: its text if that was the same in all runs, or `None` if it has varied and
-    /// become a parameter. Used only if the entry's key is the statement's text with the literals removed.
+    /// For each literal: its text while that has been the same in every run, or `None` once it has varied and become a
+    /// parameter. Empty for a statement that is cached by its exact text.
     constants: Vec<Option<String>>,
     /// The catalog version at which the statement last failed to compile to a fast-path plan (direct key accesses). The
     /// attempt is not repeated at the same version.

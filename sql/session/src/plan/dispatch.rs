@@ -41,14 +41,15 @@ impl StatementPlanner {
         self.runs.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Compiles a text, whose literals were replaced by parameters of these types, to direct key accesses.
+    /// Compiles a statement to a key plan (direct key accesses), if possible. The literals in `text` are already
+    /// replaced by parameters, which have these `types`.
     pub(super) fn compile_shape(
         &self,
         text: &str,
         types: &[PgType],
         catalog: &CatalogSnapshot,
     ) -> Option<StatementPlan> {
-        // The text may not even parse if a parameter stands where the grammar requires a literal.
+        // Parsing fails if a parameter has replaced a literal that the grammar requires.
         let Ok(Command::Sql(statement)) = parse_one(text) else { return None };
         self.count_run();
         let compiled = compile::compile(&statement, catalog, StatementInputs::new(types, None)).ok()?;
@@ -140,8 +141,8 @@ impl StatementPlanner {
         self.analyze(sql, catalog, options, None)
     }
 
-    /// Analyses a statement for the executor. `refused` is the error with which the fast-path compiler has rejected the
-    /// statement, if any. It is reported if the analyser fails with 0A000 (not supported).
+    /// Analyses a statement for the executor. `refused` is the error, if any, from an earlier attempt to compile it to
+    /// a key plan. That error is returned instead if it is certain, or if the analyser only says "not supported".
     pub fn analyze(
         &self,
         sql: &str,
@@ -154,9 +155,8 @@ impl StatementPlanner {
         }
         let plan =
             QueryStatement::analyze(sql, catalog, options.declared, options.facts).map_err(|error| match refused {
-                // If the analyser only says "not supported", prefer the error of the earlier attempt to compile a
-                // fast-path plan. An "unknown table" from that attempt is not trusted, because the fast path does not
-                // know the system tables.
+                // The key plan compiler's error is more specific than the analyser's "not supported". The exception is
+                // "unknown table", because that compiler does not know the system tables.
                 Some(refused)
                     if error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED
                         && refused.sqlstate != SqlState::UNDEFINED_TABLE =>
@@ -170,8 +170,8 @@ impl StatementPlanner {
     }
 }
 
-/// Returns whether the user's table-level privileges allow this fast-path plan. Column privileges, row security and
-/// permission errors are left to the executor.
+/// Returns whether the user has the table-level privileges for this key plan. If not, the statement goes to the
+/// executor, which handles column privileges and row security, and reports permission errors.
 fn is_permitted(plan: &KeyPlan, catalog: &CatalogSnapshot) -> bool {
     if catalog.is_superuser() {
         return true;
@@ -238,10 +238,11 @@ fn check_cursor(cursor: &pg::DeclareCursor, query: &StatementPlan) -> SqlResult<
     Ok(())
 }
 
-/// Returns whether a compile error may be due to a limit of the fast path rather than to a faulty statement.
+/// Returns whether the key plan compiler's error may just reflect that compiler's limits, so that the statement should
+/// be tried in the executor.
 fn may_be_unknown(error: &SqlError) -> bool {
     let state = error.sqlstate.0;
-    // Data exceptions (class 22) are left to the analyser too, because only it reports the invalid value's position.
+    // Class 22 (data exception) is included because only the analyser reports the position of an invalid value.
     ["0A", "22", "42", "XX"].iter().any(|class| state.starts_with(class))
 }
 

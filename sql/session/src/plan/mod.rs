@@ -84,7 +84,7 @@ pub struct StatementPlan {
 /// The session's inputs to the analysis of a statement.
 #[derive(Clone, Copy, Debug)]
 pub struct PlanOptions<'a> {
-    /// The types that the client has given to the first parameters.
+    /// The parameter types that the client has declared, from `$1` on. The statement may have more parameters.
     pub declared: &'a [PgType],
     /// The session's settings and current time, used to parse literals.
     pub facts: &'a pg::SessionSnapshot,
@@ -121,8 +121,8 @@ impl ConstraintChecks {
         let unique = table.indexes.iter().filter(|index| index.unique);
         let keys =
             table.key.iter().copied().chain(unique.flat_map(|index| index.columns.iter().map(|column| column.at)));
-        // Checks are needed for a change to a column of a deferrable index. They are also needed for a change to such a
-        // table's primary key, because a deferred check finds its row by that key.
+        // An update of a column in a deferrable index needs checks. So does an update of that table's primary key,
+        // because a deferred check finds its row by the primary key.
         let shared = table.indexes.iter().filter(|index| index.is_deferrable());
         let shared = shared.flat_map(|index| &index.columns).any(|column| assigned.contains(&column.at));
         let linked = own || shared || (table.is_linked() && keys.into_iter().any(|at| assigned.contains(&at)));
@@ -184,7 +184,7 @@ impl StatementPlan {
             fields: plan.projection().map(|projection| projection.fields.clone().into()),
             tables: linked.reached(table, mode, catalog),
             writes: plan.writes() || plan.locks(),
-            // `volatile` matters only for reads, and a read by direct key access never calls a volatile function.
+            // Only reads need this flag, and a SELECT that compiles to a key plan never calls a volatile function.
             volatile: false,
             kind: PlanKind::Key(Arc::new(plan)),
             version: catalog.plan_version(),
@@ -235,7 +235,7 @@ impl StatementPlan {
         }
     }
 
-    /// Fails with 42501 if the plan's user lacks a privilege. A fast-path plan was already checked when it was made.
+    /// Fails with 42501 if the plan's user lacks a privilege. Key plans are skipped: they were checked when compiled.
     pub fn check_privileges(&self) -> SqlResult<()> {
         Ok(self.queries().iter().try_for_each(|query| query.statement().check_privileges())?)
     }
@@ -264,8 +264,8 @@ impl StatementPlan {
         }
     }
 
-    /// Returns whether the statement should be rerun in the executor after `error`. A read by direct key access fails
-    /// with 0A000 on a numeric of more than 38 digits, which only the executor can represent.
+    /// Returns whether a read that failed with `error` should be rerun in the executor. Key plans fail with 0A000 on a
+    /// numeric of more than 38 digits, which the executor can handle.
     pub fn may_be_wider(&self, error: &SqlError) -> bool {
         matches!(self.kind, PlanKind::Key(_)) && !self.writes && error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED
     }

@@ -35,8 +35,8 @@ pub struct QueryStatement {
     pub has_domain_parameters: bool,
     /// The table locks of all queries, except those that are only known after planning.
     pub locks: Vec<(u32, Mode)>,
-    /// An SQL text that names all objects that the statement needs, and the subset of the catalog that was loaded for
-    /// those names. The statement was analysed against that subset.
+    /// The statement's text plus the names of its parameter types, and the part of the catalog that was loaded for the
+    /// names in that text. The statement was analysed against that part.
     pub(super) names: (String, Arc<AnalyzerCatalog>),
     valid_for: ValidCatalog,
 }
@@ -114,7 +114,8 @@ impl QueryStatement {
         self.queries.get(self.main?)
     }
 
-    /// Returns whether rows can be computed as the client fetches them. Any other statement runs to completion first.
+    /// Returns whether the statement computes its rows as the client fetches them, rather than running to completion
+    /// first.
     pub fn is_streamed(&self) -> bool {
         self.tag.is_none() && self.write_kind.is_none() && matches!(&self.queries[..], [query] if !query.writes)
     }

@@ -18,9 +18,9 @@ use sqlparser::ast::{
 use super::{Env, Function, Scalar};
 use crate::statement::{identifier::folded, type_names};
 
-/// Maximum nesting depth of an expression on the fast path. A statement with a deeper one runs in the executor.
+/// Maximum nesting depth of an expression in this compiler. A statement with a deeper one runs in the executor.
 const MAX_DEPTH: usize = 64;
-/// Highest number of a parameter, as the protocol counts them in 16 bits.
+/// The highest `n` in a parameter `$n`. The wire protocol counts parameters in 16 bits.
 const MAX_PARAMS: usize = u16::MAX as usize;
 
 /// Why an expression was not compiled.
@@ -62,7 +62,8 @@ pub struct TypedScalar {
 #[derive(Clone, Debug, Default)]
 pub struct StatementInputs {
     types: Vec<PgType>,
-    /// The settings for parsing literals. If `None`, session-dependent literals are parsed at each run.
+    /// The session settings, such as TimeZone, for parsing literals. If `None`, literals that depend on them are parsed
+    /// at each execution instead.
     settings: Option<FormatSettings>,
 }
 
@@ -91,8 +92,8 @@ pub struct Compiler<'a> {
     table: Option<(&'a TableDescriptor, String)>,
     /// The parameter types so far, and the settings for literals.
     pub params: StatementInputs,
-    /// The catalog for looking up sequences, and the sequences on which the current row calls `nextval`. The i-th call
-    /// is compiled to a reference to input column i. `None` if `nextval` is not allowed.
+    /// The catalog for looking up sequences, and the sequence of each `nextval` call compiled for the current row.
+    /// `None` if `nextval` is not allowed. The value of call number i is later passed in as input column i.
     draws: Option<(&'a CatalogSnapshot, Vec<Sequence>)>,
     depth: usize,
 }
@@ -121,11 +122,12 @@ impl<'a> Compiler<'a> {
     pub fn drawing(catalog: &'a CatalogSnapshot, params: StatementInputs) -> Self {
         Compiler { table: None, params, draws: Some((catalog, Vec::new())), depth: 0 }
     }
-    /// Returns the sequences used by the expressions compiled since the last call, and clears that list.
+    /// Returns the sequence of each `nextval` call compiled so far, and starts a new list for the next row.
     pub fn take_draws(&mut self) -> Vec<Sequence> {
         self.draws.as_mut().map(|(_, draws)| std::mem::take(draws)).unwrap_or_default()
     }
-    /// Compiles a reference to a sequence's next value for the current row.
+    /// Compiles a `nextval` call on the sequence with this id. The caller fetches the value and passes it in as a
+    /// column.
     pub fn draw(&mut self, sequence: u32) -> CompileResult {
         let Some((catalog, draws)) = &mut self.draws else { return Err(CompileError::Unknown) };
         let Some(sequence) = catalog.sequence(sequence) else {
@@ -140,8 +142,8 @@ impl<'a> Compiler<'a> {
         Compiler { table: Some((table, alias)), params, draws: None, depth: 0 }
     }
 
-    /// Compiles an operand. Fails with `CompileError::Unknown` for a type that only the executor can compute with: one
-    /// without a native `Datum` form, or an OID alias type such as `regclass`.
+    /// Compiles an operand. Fails with `CompileError::Unknown` if its type needs the executor: a type that `Datum`
+    /// holds only as opaque bytes, or an OID alias type such as `regclass`.
     fn operand(&mut self, expr: &Expr) -> CompileResult {
         let typed = self.expr(expr)?;
         let pg_type = typed.column_type.pg_type;

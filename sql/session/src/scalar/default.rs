@@ -1,4 +1,4 @@
-//! Column defaults for fast-path INSERT and for COPY, compiled once per table descriptor.
+//! Compiles column defaults for COPY and for simple INSERTs that bypass the planner, once per table descriptor.
 
 use std::sync::{Arc, LazyLock};
 

@@ -30,8 +30,8 @@ impl Function {
         Some(Function { takes, gives: known(&builtin.gives)?, builtin })
     }
 
-    /// Returns the cast between two types. Returns `None` if `context` allows no such cast, or if a type has no native
-    /// `Datum` form ([`PgType::is_known`]).
+    /// Returns the cast between two types. Returns `None` if `context` allows no such cast, or if `Datum` holds one of
+    /// the types only as opaque bytes ([`PgType::is_known`]).
     pub fn cast(from: ColumnType, to: ColumnType, context: CastContext) -> Option<Function> {
         let are_known = from.pg_type.is_known() && to.pg_type.is_known();
         let builtin = are_known.then(|| Builtin::cast(from.pg_type.oid(), (to.pg_type.oid(), to.type_mod), context))?;

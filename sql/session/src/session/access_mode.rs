@@ -11,9 +11,9 @@ use crate::{
 };
 
 impl Session {
-    /// Fails with 25006 if the transaction is read-only and `forbidden` returns a command name for the error.
-    /// `forbidden` is passed `false` if the transaction reads a past snapshot, where even temporary tables must not be
-    /// written.
+    /// Checks that the transaction's access mode allows a statement. In a read-only transaction, calls `forbidden`, and
+    /// fails with 25006 if that returns a command name. The argument of `forbidden` is `false` when reading a past
+    /// snapshot, where not even temporary tables may be written.
     ///
     /// Also passes the access mode to the session's sequences, since any expression may call `nextval`.
     fn admit(&mut self, forbidden: impl FnOnce(bool) -> Option<&'static str>) -> SqlResult<()> {
@@ -34,7 +34,7 @@ impl Session {
         self.admit(|is_current| (!is_current).then_some(command))
     }
 
-    /// Fails with 25006 if a fast-path statement writes or locks rows in a read-only transaction.
+    /// Fails with 25006 if a key plan (direct key accesses) would write or lock rows in a read-only transaction.
     pub(super) fn admit_plan(&mut self, plan: &StatementPlan) -> SqlResult<()> {
         match &plan.kind {
             PlanKind::Key(key) if plan.writes => {

@@ -1,8 +1,8 @@
 //! Reading the past: AS OF SYSTEM TIME, and reads from the nearest replica.
 //!
 //! Such a transaction is read-only, has one snapshot, and holds back garbage collection. Rows are decoded with the
-//! current table definitions, so reading a table whose definition has changed since the snapshot is an error. To detect
-//! that, the catalog is read at the snapshot too, unless this node knows that it is unchanged.
+//! current table definitions, so it is an error to read a table whose definition has changed since the snapshot. To
+//! detect such changes, the catalog as of the snapshot is loaded too, unless this node knows that there were none.
 //!
 //! With `flaredb.read_from = 'nearest'`, a read-only statement or transaction uses a snapshot a few seconds old, which
 //! followers can serve. If a table's definition may have changed since then, it reads current data from the leaders.
@@ -25,8 +25,8 @@ use crate::{
     statement::{AsOfTime, NEARBY},
 };
 
-/// Maximum age of the cached PD timestamp that a follower read takes as the current time. The read's snapshot lies
-/// [`NEARBY`] before that timestamp, so its total staleness is at most the sum of both.
+/// A follower read picks its snapshot [`NEARBY`] before a cached PD timestamp. This is the maximum age of that cached
+/// timestamp, and so adds to the read's staleness.
 const RECENT: Duration = Duration::from_secs(1);
 
 impl Session {
@@ -83,8 +83,8 @@ impl Session {
         self.enter_past(moment, Some(&plan.tables)).await
     }
 
-    /// Begins a read-only transaction at `moment`. `tables` are all tables that it will read, if known; if they are
-    /// unchanged, the past catalog is not loaded.
+    /// Begins a read-only transaction at `moment`. `tables` are the tables that it will read, if known. If none of
+    /// their definitions has changed since `moment`, the catalog of that time need not be loaded.
     async fn enter_past(&mut self, moment: &AsOfTime, tables: Option<&[(u32, Mode)]>) -> SqlResult<()> {
         let settings = self.settings.format.clone();
         let client = self.gateway.client().clone();
@@ -100,8 +100,8 @@ impl Session {
             let is_known = tables.is_some_and(|tables| catalog.same_since(tables, at));
             let past = if is_known { None } else { Some(store::load_past(&txn).await?.of_database(database)) };
             let past = past.map(|past| Arc::new(past.upgrade(&pg::SessionSnapshot::default()).applied_to(&past)));
-            // Load the user-defined types of the past catalog into the type cache, then those of the current one. Types
-            // dropped since then become known, and all others keep their current definition.
+            // Make the type cache know the types that were dropped since then. Load the current catalog last, so that
+            // types that still exist keep their current definition.
             if let Some(past) = &past {
                 [past, &catalog].into_iter().for_each(|catalog| catalog::user_types::learn(catalog));
             }

@@ -87,7 +87,7 @@ impl Session {
     /// or large commands are boxed, to keep this future small for BEGIN and COMMIT.
     pub(super) async fn command(&mut self, statement: &Arc<Statement>, single: bool) -> SqlResult<RunningStatement> {
         if !single && matches!(**statement, Statement::Set(_) | Statement::Reset(_)) {
-            // Open the implicit transaction, so that a later error in it undoes the setting.
+            // Open the implicit transaction, so that the SET or RESET is rolled back if a later statement fails.
             self.open(false)?;
         }
         match &**statement {
@@ -500,8 +500,8 @@ impl Session {
         self.lock_changed(&statement).await
     }
 
-    /// Authorizes a schema change outside of a transaction block, and takes its table locks. An online table rewrite
-    /// takes its ACCESS EXCLUSIVE lock only near its end; in that case the postponed lock is returned.
+    /// Authorizes a schema change outside of a transaction block, and takes its table locks. For an online table
+    /// rewrite, returns the ACCESS EXCLUSIVE lock without taking it; the rewrite takes it near its end.
     async fn begin_online(&mut self, statement: SchemaStatement<'_>) -> SqlResult<Option<LateLock>> {
         self.admit_change(statement).await?;
         if let SchemaStatement::Ddl(ddl, sql) = statement {
@@ -575,7 +575,7 @@ impl Session {
         let before = Arc::clone(&pending.catalog);
         statement.authorize(&before)?;
         // Refuse ALTER TABLE up front if the table has deferred constraint checks pending. Otherwise a table rewrite
-        // could fail first, on duplicates that are still allowed.
+        // could fail with the wrong error, on duplicates that a deferred constraint temporarily allows.
         if let SchemaStatement::Ddl(ddl @ Ddl::AlterTable(_), _) = statement {
             self.check_tables_not_in_use(Some(ddl), (&*before, &pending), "ALTER TABLE").boxed().await?;
         }
@@ -597,8 +597,8 @@ impl Session {
         }
         self.keep_changes(pending)?;
         if locks_late {
-            // An online ALTER takes its ACCESS EXCLUSIVE lock at the end of its table rewrite. If it needed no rewrite,
-            // take the lock now.
+            // The ACCESS EXCLUSIVE lock was postponed to the end of an online table rewrite. Take it now, in case no
+            // rewrite was needed.
             self.lock_changed(&statement).await?;
         }
         Ok(Some(tag))
@@ -629,8 +629,7 @@ impl Session {
         catalog::user_types::learn(&pending.catalog);
         let open = self.open(false)?;
         open.pending.iter().for_each(|meanwhile| pending.keep_fills_of(meanwhile));
-        // Store `pending` even if it is empty, provided the transaction had earlier schema changes: this statement may
-        // have undone them all.
+        // An empty `pending` must still replace earlier schema changes, because this statement may have undone them.
         if open.pending.is_some() || !pending.changes.is_empty() {
             open.pending = Some(Arc::new(pending));
         }
@@ -780,7 +779,7 @@ fn setting_text(expr: &Expr) -> SqlResult<String> {
             other => return Err(SqlError::syntax(format!("syntax error at or near \"{other}\""))),
         },
         Expr::UnaryOp { op: UnaryOperator::Minus, expr } => format!("-{}", setting_text(expr)?),
-        // An interval, as in SET TIME ZONE INTERVAL '2' HOUR. Add the minutes if there are only hours.
+        // An interval, as in SET TIME ZONE INTERVAL '2' HOUR, which becomes `INTERVAL '2:00'`.
         Expr::Interval(interval) => {
             let text = setting_text(&interval.value)?;
             let is_hours = interval.leading_field == Some(DateTimeField::Hour) && !text.contains(':');

@@ -31,8 +31,8 @@ impl Session {
         })
     }
 
-    /// Runs SET CONSTRAINTS. Constraints that become immediate are checked now. `single` means outside of a transaction
-    /// block.
+    /// Runs SET CONSTRAINTS, and checks the constraints that become immediate. If `single` (outside of a transaction
+    /// block), it only raises a warning.
     pub(super) async fn set_constraints(
         &mut self,
         statement: &SetConstraints,
@@ -67,7 +67,8 @@ impl Session {
         Ok(RunningStatement::done("SET CONSTRAINTS"))
     }
 
-    /// Runs the deferred checks that have become immediate, or all of them at COMMIT.
+    /// Runs the pending checks of constraints that SET CONSTRAINTS has made immediate. With `all`, as at COMMIT, runs
+    /// every pending check.
     pub(super) async fn check_deferred(&mut self, sql: &str, all: bool) -> SqlResult<()> {
         if self.transaction.open().is_none_or(|open| open.deferred.lock().is_empty()) {
             return Ok(());

@@ -120,8 +120,8 @@ impl CopyIn {
         Some(Step::CopyIn(CopyFormat { columns: self.input.width() as i16, binary: self.input.is_binary() }))
     }
 
-    /// Returns how many parsed rows COPY FROM collects before storing them. A bulk load stores rows one at a time where
-    /// possible, so that an error can name its input line.
+    /// Returns how many parsed rows COPY FROM collects before storing them. For a bulk load this is usually 1, so that
+    /// an error can be attributed to the input line that was just read.
     fn rows_at_once(&self) -> usize {
         match &self.sink {
             Sink::Bulk(_) if self.drawn.is_empty() && !self.target.table.checks_new_rows() => 1,
@@ -167,7 +167,7 @@ impl Session {
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "COPY (SELECT INTO) is not supported"));
         }
         let prepared = self.prepare_command(text, command, Vec::new()).map_err(placed)?;
-        // Treat the query like one of the simple protocol, for which replanning may change the result's column types.
+        // Mark the query as simple-protocol, so that replanning is allowed to change its result columns.
         let mut query = Portal::new(Arc::new(PreparedStatement { simple: true, ..prepared }), Vec::new());
         if let PlanKind::Query(plan) = &query.plan.kind
             && let Some(error) = &plan.no_copy
@@ -321,7 +321,8 @@ impl Session {
         Ok(Source::CopyIn)
     }
 
-    /// Chooses how COPY initially stores rows that need no executor: by bulk load or through the write buffer.
+    /// Chooses how COPY FROM stores rows when it does not need the executor: by bulk load or through the write buffer.
+    /// If that depends on the number of rows, the choice is postponed.
     async fn sink(&mut self, target: &Target, single: bool) -> SqlResult<Sink> {
         Ok(match self.begin_load(&target.table, false).await? {
             Some(writer) => Sink::Bulk(Box::new(writer)),
@@ -358,8 +359,8 @@ impl Session {
                 if simple {
                     self.end_implicit();
                 }
-                // Name at least the table in the error's context. An error from writing a batch of rows has no line
-                // number, because later lines have been read by then.
+                // An error from writing a batch of rows cannot be attributed to an input line, so give the table's name
+                // as its context.
                 Err(error.with_place(format!("COPY {}", copy.target.table.name)))
             }
         }
@@ -451,7 +452,8 @@ impl Session {
         tracing::trace!(write_path = "copy");
         let txn = self.txn().await?;
         let locking = self.locking("COPY FROM STDIN")?;
-        // A COPY outside of a transaction block commits right away, so it needs no row locks for its keys.
+        // Outside of a transaction block, check for duplicate keys without locking them. The commit follows at once and
+        // detects conflicts.
         let conflict_check = if single { ConflictCheck::Read } else { ConflictCheck::Locked(&locking) };
         let options = WriteOptions { conflict_check, settings: &self.timed_settings(), plant: self.gateway.plant() };
         self.guard().run(target.insert(&txn, rows, options)).await
@@ -543,7 +545,7 @@ fn copied_table<'a>(
     }
 }
 
-/// Returns the query for COPY TO of a table, and the table unless it is a system table.
+/// Builds the SELECT that implements `COPY table TO`. Also returns the table's descriptor; `None` for a system table.
 fn table_query(
     snapshot: &Arc<CatalogSnapshot>,
     named: &(Option<String>, String),

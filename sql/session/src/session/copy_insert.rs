@@ -38,7 +38,7 @@ impl CopyInsert {
         insert.analyze(session).map(|_| insert)
     }
 
-    /// Adds the values of the copied columns. Fails with 53100 when the disk is full.
+    /// Buffers one input row for the INSERT. Fails with 53100 if the buffer spills to a full disk.
     pub fn push(&mut self, row: &[Datum]) -> SqlResult<()> {
         let row =
             row.iter().zip(&self.columns).map(|(datum, at)| values::value(datum, self.table.columns[*at].column_type));

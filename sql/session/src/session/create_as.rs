@@ -88,8 +88,8 @@ impl Session {
         }
     }
 
-    /// Creates the empty table of a CREATE TABLE AS, and returns its name, which may be a scratch name until it is
-    /// filled. Returns `None` if the table exists and the statement says IF NOT EXISTS.
+    /// Creates the empty table of a CREATE TABLE AS. Returns its name, which may be a scratch name that the caller
+    /// changes after filling the table. Returns `None` if IF NOT EXISTS skips the statement.
     pub(super) async fn create_result_table(
         &mut self,
         create: &CreateTableAs,
@@ -97,7 +97,8 @@ impl Session {
     ) -> SqlResult<Option<RelationName>> {
         let mut table = CreateTable { columns: self.result_columns(create, types)?, ..create.table.clone() };
         let ((mut name, exists), wanted) = (self.new_relation(&table)?, &create.table.name.name);
-        // The new table must not shadow a relation that its query reads, so it gets a scratch name until it is filled.
+        // The query may read another relation of the same name, which the new table would shadow. In that case use a
+        // scratch name until the table is filled.
         let may_hide = !exists && self.snapshot().securable_relation(&(None, wanted.clone())).is_ok();
         if may_hide {
             name.name = format!("flaredb_new_{}", self.gateway.new_ids(1).await?);

@@ -86,7 +86,7 @@ impl Session {
         Ok(client.ask_gateways(request).await.map(drop)?)
     }
 
-    /// Records a statement that has ended with this command tag.
+    /// Adds a completed statement to `pg_stat_statements`. Its row count is taken from the command tag.
     pub(super) fn count_statement(&self, sql: &str, tag: &str, started: kv::Instant) {
         let rows = tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0);
         let by = (self.snapshot().user(), oids::database(self.backend.database.id));

@@ -47,7 +47,7 @@ impl Session {
         check_count(self.portals.len(), "portals")
     }
 
-    /// Runs DECLARE. `single` means outside of a transaction block.
+    /// Runs DECLARE. If `single` (outside of a transaction block), fails with 25P01 unless the cursor is WITH HOLD.
     pub(super) fn declare(
         &mut self,
         (declare, text): (&DeclareStatement, &str),
@@ -61,7 +61,7 @@ impl Session {
             return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
         }
         self.check_new_cursor(&cursor.name)?;
-        // Use the executor: the fast path for key lookups can neither scroll nor lock its rows one by one.
+        // Force the executor. A key plan (direct key accesses) cannot scroll, nor lock rows only as they are fetched.
         let command = if matches!(declare.query, Command::Sql(_)) { Command::Rows } else { declare.query.clone() };
         let prepared = self.prepare_command(cursor.query.clone(), command, types)?;
         let scroll = cursor.scroll.or(prepared.plan.locks_rows().then_some(false));
@@ -281,8 +281,8 @@ impl Session {
         });
     }
 
-    /// Before a savepoint is set, reads and stores the remaining rows of each cursor that could not continue after a
-    /// ROLLBACK TO. Those are cursors that lock rows, or that read a table whose storage this transaction has created.
+    /// Reads and stores the remaining rows of the cursors that ROLLBACK TO would break. Called before setting a
+    /// savepoint. This affects cursors that lock rows, or read a table that this transaction has created or rewritten.
     pub(super) async fn materialize_cursors(&mut self) -> SqlResult<()> {
         let (catalog, pending) = (self.snapshot(), self.open(false)?.pending.clone());
         let unpublished = pending.as_ref().map_or(&[][..], |pending| &pending.unpublished);

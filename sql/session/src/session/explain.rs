@@ -67,7 +67,7 @@ impl Session {
         })
     }
 
-    /// Runs an EXPLAIN inside a function. Statements in functions always use the executor, never the fast path.
+    /// Runs an EXPLAIN inside a function. It shows an executor plan, because functions never use key plans.
     pub(super) async fn explain_nested(&mut self, text: &str) -> SqlResult<Vec<String>> {
         check_no_parameters(text)?;
         let Command::Explain(explain) = parse_one(text)? else { return Err(SqlError::internal("no EXPLAIN")) };
@@ -256,7 +256,7 @@ impl Session {
     }
 }
 
-/// Returns the command in a form that forces the executor instead of the fast path for key lookups.
+/// Returns the command in a form that is always planned for the executor, never as a key plan (direct key accesses).
 fn for_executor(command: &Command) -> Command {
     match command {
         Command::Sql(statement) if !matches!(**statement, Statement::Execute { .. }) => Command::Rows,

@@ -28,7 +28,8 @@ impl Session {
         self.noting_failure(kept)
     }
 
-    /// Stores a prepared statement under its name. `said` is the text of the SQL PREPARE, if it came from one.
+    /// Stores a prepared statement under its name. `said` is the text of the PREPARE statement; `None` for a Parse
+    /// message.
     pub(super) fn keep_statement(
         &mut self,
         name: &str,
@@ -124,7 +125,7 @@ impl Session {
         let facts = self.facts_in(Arc::clone(&catalog));
         let plan =
             self.gateway.planner().plan(&sql, &command, &catalog, PlanOptions { declared: &declared, facts: &facts });
-        // In a failed transaction, report that failure rather than a planning error.
+        // In a failed transaction, 25P02 takes precedence over any planning error.
         if !plan.as_ref().is_ok_and(StatementPlan::ends_transaction) {
             self.transaction.check()?;
         }
@@ -294,7 +295,7 @@ impl Session {
             }
         } else {
             taken.resumed_rows = Some(0);
-            // Other statements may have changed the time zone or another format meanwhile.
+            // A SET since the portal's last Execute may have changed TimeZone or another output format.
             if let Progress::Running(running) = &mut taken.progress {
                 running.shape = self.with_present_formats(&running.shape);
             }

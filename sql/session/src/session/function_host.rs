@@ -105,8 +105,8 @@ impl pg::Host for SessionHost<'_> {
         let sequence =
             self.usable_sequence(schema, sequence, SequenceUse::Next(&Vec::from_iter(written.map(|(id, _)| *id))))?;
         let mut session = self.session.borrow_mut();
-        // Outside of a query, pass a call count of 0 so that no sequence values are prefetched. Only a query gives
-        // unused values back when it ends.
+        // A call count of 0 disables the prefetching of sequence values. Use that outside of a query, because only the
+        // end of a query gives unused values back.
         let draws = if self.scope.query.is_some() { session.transaction.nextval_calls } else { 0 };
         session.transaction.nextval_calls += 1;
         self.guard.block_on(session.backend.sequences.next_of_many(&sequence, draws)).flatten().map_err(outside)

@@ -21,7 +21,7 @@ pub(super) struct SessionHost<'a> {
     pub inserts: super::write_host::NestedInserts,
 }
 
-/// The context in which expressions are evaluated. The default is outside of any query.
+/// The context in which expressions are evaluated. The default value means that no query is running.
 #[derive(Clone, Copy)]
 pub(super) struct HostScope<'a> {
     /// The running query.
@@ -42,7 +42,7 @@ impl Default for HostScope<'_> {
 
 impl Session {
     /// Runs `work` with a runtime that evaluates expressions and calls functions in this session. `names` is the
-    /// catalog that they were analysed with. Must be called on the session's dedicated thread.
+    /// catalog against which those expressions were analysed. Must be called on the session's dedicated thread.
     pub(super) fn with_runtime<T>(
         &mut self,
         names: &Arc<AnalyzerCatalog>,
@@ -59,8 +59,8 @@ impl Session {
         };
         let result = work(&host, &Runtime::new(&facts, names, &host));
         let result = match (result, host.verify_carried_keys()) {
-            // A violation found by the postponed uniqueness checks takes precedence over another error, because the
-            // offending INSERT ran earlier.
+            // INSERTs in functions may postpone their uniqueness checks until here. A violation takes precedence over
+            // an error from `work`, because the INSERT ran first.
             (result, Err(error)) if result.is_ok() || error.sqlstate == catalog::error::SqlState::UNIQUE_VIOLATION => {
                 Err(error)
             }

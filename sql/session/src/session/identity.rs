@@ -144,7 +144,7 @@ impl Session {
         }
     }
 
-    /// Returns whether SET LOCAL has an effect. Outside of a transaction block it has none, and raises a warning.
+    /// Returns whether SET LOCAL can take effect. Outside of a transaction block, raises a warning and returns `false`.
     pub(super) fn admits_local(&mut self, single: bool) -> SqlResult<bool> {
         if single {
             let message = "SET LOCAL can only be used in transaction blocks";
@@ -157,8 +157,8 @@ impl Session {
     /// Applies a function's SET clauses (`name=value`) and its SECURITY DEFINER user, if any. Returns the depth to pass
     /// to [`Session::leave_frames`], which undoes them.
     pub(super) fn enter_frame(&mut self, settings: &[String], user: Option<u32>) -> SqlResult<usize> {
-        // The transaction saves the settings before their first change, to restore them when it ends. Save them now, so
-        // that the saved copy does not contain the values of the function's SET clauses.
+        // Let the transaction save its settings for rollback now. If a SET inside the function triggered that later,
+        // the saved copy would include the function's temporary values.
         self.before_setting();
         let (depth, catalog) = (self.settings.frames(), self.snapshot());
         for (name, _) in settings.iter().filter_map(|setting| setting.split_once('=')) {
@@ -169,7 +169,8 @@ impl Session {
         Ok(depth)
     }
 
-    /// Undoes the SET clauses and SECURITY DEFINER users of all running functions but the outermost `depth`.
+    /// Undoes the SET clauses and SECURITY DEFINER users of the functions that were entered since `enter_frame`
+    /// returned `depth`.
     pub(super) fn leave_frames(&mut self, depth: usize) {
         self.settings.leave_frames(depth);
     }

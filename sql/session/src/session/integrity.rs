@@ -24,7 +24,7 @@ use crate::{
 };
 
 const FUNCTION: &str = "flaredb.check_table";
-/// The database of a table that `ctl check` names without one.
+/// The database in which `flaredb ctl check` looks up a table if no database is given.
 const DEFAULT_DATABASE: &str = "postgres";
 
 /// Returns the tables that an integrity check reads: this table, its partitions, and the tables that they reference.
@@ -91,8 +91,8 @@ impl Session {
         }
     }
 
-    /// Returns a table reader like [`Session::reader`], but at a fresh snapshot. Fails with 40001 if one of `tables`
-    /// was changed by DDL after that snapshot.
+    /// Returns a table reader like [`Session::reader`], but at a new snapshot. Fails with 40001 if DDL on one of
+    /// `tables` makes it unreadable at that snapshot.
     pub(super) async fn newest_reader(&mut self, tables: &[u32]) -> SqlResult<(Reader, Option<Txn>)> {
         let (reader, filling) = self.reader().await?;
         let (reader, catalog) = (reader.at_fresh_snapshot(), self.snapshot());

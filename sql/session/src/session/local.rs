@@ -15,9 +15,10 @@ use futures::{FutureExt, future::BoxFuture};
 use super::{Session, Step};
 use crate::{backend::Backend, thread::SessionThread};
 
-/// A [`Session`] with its [`SessionThread`]. Each call that may run a statement lends the session to that thread.
+/// A [`Session`] bundled with its [`SessionThread`], so that callers need not manage the thread themselves.
 ///
-/// Dropping a pending call ends the session. Later calls answer 08003, and a dereference panics.
+/// Dropping the future of an unfinished call ends the session. Later calls then fail with 08003, and dereferencing the
+/// `LocalSession` panics.
 pub struct LocalSession {
     session: Option<Box<Session>>,
     backend: Arc<Backend>,

@@ -9,8 +9,8 @@
 //! handles one message at a time (`&mut self`) and returns rows in batches, so a slow client slows the scan instead of
 //! filling memory.
 //!
-//! A future is copied when it is created, so the rare steps of common statements are boxed. A test checks the sizes of
-//! the futures.
+//! Large futures are costly to move, so common statements box the futures of their rare steps. A test checks the sizes
+//! of the futures.
 //!
 //! | file | |
 //! | --- | --- |
@@ -29,7 +29,7 @@
 //! | `staging` | bulk loads of COPY and INSERT … SELECT |
 //! | `as_of` | AS OF SYSTEM TIME |
 //! | `table_locks` | LOCK TABLE, and waiting for tables |
-//! | `tables_in_use` | DDL under the transaction's own cursors and deferred checks |
+//! | `tables_in_use` | refusing DDL on tables that the transaction's cursors or deferred checks use |
 //! | `extended` | the messages of the extended protocol |
 //! | `session_functions` | built-in functions that need the session |
 //! | `sizes` | `pg_table_size` and related functions |
@@ -149,7 +149,7 @@ enum ActiveWork {
     Portal(String, Option<u64>),
     /// The statements of a Query message.
     Simple(Box<Queue>),
-    /// The statements of a Query message, while they form one transaction that can still be retried.
+    /// A multi-statement Query message whose results are held back, so that it can be retried as a whole.
     Batch(Box<Batch>),
 }
 

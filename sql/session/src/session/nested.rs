@@ -47,7 +47,7 @@ impl SessionHost<'_> {
             .ok_or_else(|| pg::Error::internal("a statement has foreign plans"))
     }
 
-    /// Returns the options, including the snapshot, for a statement of a function with this scope.
+    /// Returns the options for a query that a function runs. `scope` determines which snapshot the query reads.
     fn nested_options(&self, session: &mut Session, scope: &CallScope) -> SqlResult<QueryOptions> {
         let reader = match scope.snapshot() {
             SnapshotChoice::Fresh => None,
@@ -97,8 +97,8 @@ impl StatementHost for SessionHost<'_> {
         let (query, mut rows) = (self.cached_query(statement)?, Rows::new());
         let demand = limit.filter(|_| !query.writes).map_or(Demand::All, Demand::AtMost);
         let count = self.request(|session| {
-            // A CALL with output arguments runs as a nested query, and may commit. So run the postponed uniqueness
-            // checks of earlier INSERTs first.
+            // A CALL with output arguments may commit. The uniqueness checks that earlier INSERTs have postponed must
+            // run before that.
             if self.scope.may_commit && !query.statement().query().out_args.is_empty() {
                 self.verify_carried_keys()?;
             }
@@ -226,8 +226,10 @@ impl StatementHost for SessionHost<'_> {
 }
 
 impl Session {
-    /// Sets the savepoint of a PL/pgSQL block with EXCEPTION, and returns its position. Running statements write newly
-    /// created tables through separate KV transactions, so each of those gets a savepoint too.
+    /// Sets the savepoint of a PL/pgSQL block with EXCEPTION, and returns its position.
+    ///
+    /// The enclosing statements may be writing to newly created tables, which they do in separate KV transactions. Each
+    /// of those transactions gets a savepoint too.
     async fn begin_subtransaction(&mut self) -> SqlResult<usize> {
         let position = self.open(false)?.savepoints.len();
         self.place_savepoint(block_name(position)).await?;
@@ -246,8 +248,8 @@ impl Session {
         self.return_to_savepoint(&block_name(position)).await
     }
 
-    /// Runs a function's utility statement. Fails with 0A000 if it indexes or rewrites a table that an outer statement
-    /// is still filling, because the result would lack that statement's rows.
+    /// Runs a utility statement for a function. Fails with 0A000 if it indexes or rewrites a new table that an
+    /// enclosing statement is still writing to, because it would miss that statement's rows.
     async fn run_nested_utility(&mut self, text: &str) -> SqlResult<u64> {
         let before = self.snapshot();
         let count = self.run_utility(text).await?;

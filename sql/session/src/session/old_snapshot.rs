@@ -13,9 +13,8 @@ use table::{
 use super::Session;
 
 impl Session {
-    /// Prepares `reader` for tables that were rewritten or truncated after its snapshot. Fails with 40001 if the
-    /// snapshot cannot read such a table. Under AS OF SYSTEM TIME, fails with 55000 if a table's definition has changed
-    /// since.
+    /// Makes sure that `reader` can read these tables even if they were rewritten or truncated after its snapshot, or
+    /// fails with 40001. Under AS OF SYSTEM TIME, fails with 55000 if a table's definition has changed since.
     pub(super) async fn usable(&mut self, tables: &[(u32, Mode)], reader: &mut Reader) -> SqlResult<()> {
         if tables.is_empty() {
             return Ok(());
@@ -24,8 +23,7 @@ impl Session {
         if self.is_past() {
             return self.unchanged_since(tables, &catalog);
         }
-        // If the snapshot is not taken yet, it will be newer than any rewrite of these tables and can read them as
-        // usual.
+        // A snapshot that is not taken yet will be newer than any rewrite of these tables, so nothing needs doing.
         let Some(read_ts) = reader.main().read_ts_taken() else { return Ok(()) };
         let is_fixed = self.open(false)?.fixed_snapshot() == Some(read_ts);
         for &(id, _) in tables {
@@ -45,17 +43,17 @@ impl Session {
         Ok(())
     }
 
-    /// Returns whether a lookup by key could miss rows that the transaction's snapshot must see. That happens if a
-    /// table was rewritten since, or if this transaction has reused a key that another one deleted
-    /// ([`table::dead_rows`]).
+    /// Returns whether a lookup by key could miss a row that the transaction's snapshot must see. That can happen if
+    /// the table was rewritten after the snapshot. It can also happen if another transaction deleted the row, and this
+    /// one then reused its key ([`table::dead_rows`]).
     pub(super) fn may_have_dead_rows(&mut self, tables: &[Table], catalog: &CatalogSnapshot) -> bool {
         let Some(open) = self.transaction.open() else { return false };
         let Some((txn, read_ts)) = open.txn.as_ref().zip(open.fixed_snapshot()) else { return false };
         tables.iter().any(|table| txn.has_reinserted() || catalog.is_replaced_since(table.id, read_ts))
     }
 
-    /// Passes to `reader` the transaction's cached information on how to read the tables that were rewritten after its
-    /// snapshot.
+    /// Tells `reader` how to read the tables that were rewritten after the transaction's snapshot, from the
+    /// transaction's cache.
     pub(super) fn add_old_snapshots(&self, reader: &mut Reader) {
         for (storage_id, snapshot) in &self.transaction.old_snapshots {
             snapshot.iter().for_each(|snapshot| reader.add_old_snapshot(*storage_id, snapshot));

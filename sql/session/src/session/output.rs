@@ -11,8 +11,7 @@ use pg::{Value, eval::value_bytes};
 
 use super::{RowBatch, RowShape, Session, host::HostScope};
 
-/// Approximate bytes of values in a batch for the client. A statement whose result fits into one batch can still be
-/// retried.
+/// Approximate size in bytes of a batch of result rows. A statement can be retried until its first batch is sent.
 const BATCH_BYTES: usize = 512 << 10;
 /// `pg_type.oid` of aclitem and of its array, which have no binary form.
 const ACLITEM_TYPES: [u32; 2] = [1033, 1034];
@@ -45,7 +44,7 @@ impl RowBuffer {
 
 impl Session {
     /// Converts the executor's rows to a batch of result rows, for a client that has requested the column `formats`.
-    /// Values that can only be formatted with the session's help are converted to text here, if text was requested.
+    /// Some types, such as `regclass`, need the session to be formatted, so they are converted to text here.
     pub(super) fn client_rows(
         &mut self,
         query: &CachedQuery,

@@ -42,7 +42,7 @@ pub(super) struct PreparedStatement {
     /// only a placeholder.
     pub unparsed: bool,
     /// Whether the statement comes from the simple protocol. If so, replanning may change its result columns, because
-    /// the client is told them only when the statement runs.
+    /// the client has not received a RowDescription in advance.
     pub simple: bool,
     /// The data shown in `pg_prepared_statements` or `pg_cursors`; `None` for an unnamed statement.
     pub named: Option<PreparedSource>,
@@ -88,19 +88,20 @@ pub(super) struct Portal {
     pub cursor: Option<CursorOptions>,
     pub progress: Progress,
     pub hold: HoldState,
-    /// Whether the client fetches the rows in several parts. No row may then be computed before it is requested.
+    /// Whether the client fetches the result in parts, by FETCH or with a row limit. Rows must then not be computed
+    /// ahead.
     pub is_paged: bool,
-    /// Whether the portal is started at Bind rather than at its first Execute. Such a portal must use the executor: the
-    /// fast path for key lookups would read and lock rows as soon as it starts, which is too early.
+    /// Whether the portal is started at Bind rather than at its first Execute. It must then use the executor, because a
+    /// key plan (direct key accesses) would already read and lock its rows at Bind.
     pub starts_at_bind: bool,
     /// Whether the query has begun to compute rows. If it fails after that, the simple protocol still sends
     /// RowDescription before the error.
     pub is_streaming: bool,
-    /// The number of rows that the current Execute has sent; `None` during the first Execute.
+    /// For a resumed portal, the number of rows that the current Execute has sent. `None` until the portal is resumed.
     pub resumed_rows: Option<u64>,
     /// When the statement started; recorded only while `pg_stat_statements` is collecting statistics.
     pub started: Option<kv::Instant>,
-    /// How many of the transaction's savepoints are older than the portal. ROLLBACK TO one of those closes it.
+    /// The number of savepoints that existed when the portal started. ROLLBACK TO any of them closes the portal.
     pub savepoints: usize,
 }
 
@@ -303,7 +304,7 @@ pub(super) fn no_portal(name: &str) -> SqlError {
     SqlError::new(SqlState::INVALID_CURSOR_NAME, format!("portal \"{name}\" does not exist"))
 }
 
-/// Fails with 53400 if the session already has `MAX_NAMED` statements or portals. `what` names which.
+/// Fails with 53400 if `count` has reached `MAX_NAMED`. `what` is "prepared statements" or "portals", for the message.
 pub(super) fn check_count(count: usize, what: &str) -> SqlResult<()> {
     if count < MAX_NAMED {
         return Ok(());

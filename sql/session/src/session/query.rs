@@ -67,12 +67,12 @@ pub(super) struct RunningQuery {
     is_exhausted: bool,
 }
 
-/// Plans one statement for the plan cache.
+/// Makes a plan for a query when the plan cache has no suitable one.
 struct SessionPlanMaker<'a> {
     session: &'a mut Session,
     query: &'a CachedQuery,
     settings: PlanSettings,
-    /// The parameter values of the execution that needs a plan.
+    /// The query's parameter values in the current execution.
     parameters: &'a [Value],
     /// The transaction's snapshot, if taken. The planner must not use indexes built after it.
     read_ts: Option<Timestamp>,
@@ -166,7 +166,7 @@ impl Session {
         self.choose_plan(query, parameters, &QueryOptions::default()).map(|chosen| Arc::clone(&chosen.plan))
     }
 
-    /// Returns the cached plan or a new one, without taking the plan's locks.
+    /// Returns a query's cached plan, or makes a new one. Does not lock the partitions that the plan scans.
     pub(super) fn choose_plan(
         &mut self,
         query: &CachedQuery,
@@ -262,8 +262,8 @@ impl Session {
         })
     }
 
-    /// Returns the newly created tables that are being written while `query` runs. These are the ones that enclosing
-    /// statements write, plus those that `query` writes directly or through foreign key actions.
+    /// Returns the uncommitted new tables that `query` or an enclosing statement writes to. That includes writes by
+    /// foreign key actions.
     fn fills_with(&self, query: &CachedQuery, reader: &Reader) -> OpenFills {
         let (mut fills, catalog, newest) = (self.transaction.fills.clone(), query.catalog(), reader.reading_newest());
         let written = query.tables.iter().filter(|(_, mode)| *mode == Mode::RowExclusive);

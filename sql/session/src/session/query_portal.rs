@@ -61,7 +61,7 @@ impl Session {
     pub(super) fn bind_plan(&mut self, statement: &QueryStatement, portal: &Portal) -> SqlResult<BoundPlan> {
         let parameters = statement.parameters(&portal.params)?;
         let Some(query) = statement.queries.first() else { return Ok(BoundPlan::default()) };
-        // Planning may run functions, which must not change sequences in a read-only transaction.
+        // Planning may evaluate functions that change sequences, so tell the sequences if the transaction is read-only.
         self.admit_read()?;
         if statement.has_domain_parameters {
             let (analysed, scope) = (query.statement(), HostScope { query: Some(query), ..HostScope::default() });
@@ -202,8 +202,8 @@ impl Session {
         Ok(count)
     }
 
-    /// Moves the cursor next to the first row that a FETCH with this `motion` returns. Returns how many rows to read
-    /// from there; a negative number means backward (PostgreSQL manual, FETCH).
+    /// Positions the cursor for a FETCH with this `motion`, just before the first row to return. Returns how many rows
+    /// to read from there; a negative number means backward (PostgreSQL manual, FETCH).
     pub(super) fn seek(&mut self, source: &mut QueryRows, motion: CursorMotion) -> SqlResult<i64> {
         let position = source.rows.position();
         let offset = match motion {

@@ -120,7 +120,7 @@ impl Session {
         Ok(found.keys)
     }
 
-    /// Has PD split at `keys`, and waits until all of them are region boundaries.
+    /// Asks PD to split regions at `keys`, and waits until each key is a region boundary.
     async fn cut(&mut self, keys: Vec<Bytes>) -> SqlResult<()> {
         guarded(self, split_at(self.gateway.config().clone(), keys)).await
     }

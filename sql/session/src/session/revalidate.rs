@@ -1,8 +1,8 @@
 //! Replans prepared statements and portals when the catalog, the search path or the user changes.
 //!
-//! A statement is replanned after any catalog change that may affect it. As in PostgreSQL, replanning does not always
-//! resolve its names and literals again: they keep their meaning while the statement's [`Analysis`] is valid. A portal
-//! keeps the search path that was in effect at its Bind or DECLARE.
+//! A statement is replanned after any catalog change that may affect it. As in PostgreSQL, its names and literals keep
+//! their original meaning, unless the change invalidates the statement's [`Analysis`]. A portal keeps the search path
+//! that was in effect at its Bind or DECLARE.
 
 use std::sync::Arc;
 
@@ -80,11 +80,10 @@ impl Session {
         Ok(())
     }
 
-    /// Replans a portal for the executor if it cannot use its fast-path plan (direct key accesses). That is the case
-    /// if:
+    /// Replans a portal for the executor if its key plan (direct key accesses) cannot be used. That is the case if:
     ///
     /// - the plan's index is newer than the transaction's snapshot,
-    /// - a lookup by key could miss rows of that snapshot, or
+    /// - a lookup by key could miss rows that the snapshot sees, for example after a table rewrite, or
     /// - the portal is started at Bind ([`Portal::starts_at_bind`]).
     pub(super) fn fit_key_plan_to_snapshot(
         &mut self,
@@ -108,7 +107,8 @@ impl Session {
         }
     }
 
-    /// Replans a portal's fast-path statement for the executor. `refusal` is the fast path's error, if it had one.
+    /// Replaces a portal's key plan (direct key accesses) with a plan for the executor. `refusal` is the error with
+    /// which the key plan failed, if any.
     pub(super) fn replace_key_plan(
         &mut self,
         portal: &mut Portal,
@@ -135,8 +135,8 @@ impl Session {
         Ok(())
     }
 
-    /// Plans a statement again, and keeps the result under the statement's name. Fails with 0A000 when its columns or
-    /// parameters have changed.
+    /// Replans a prepared statement, and updates it in the session's list. Fails with 0A000 if its result columns or
+    /// parameter types would change.
     fn replan(
         &mut self,
         prepared: &Arc<PreparedStatement>,

@@ -40,7 +40,7 @@ use crate::{
 pub(super) const MAX_RETRIES: u32 = 100;
 /// First pause before a retry; it doubles up to [`MAX_PAUSE`].
 pub(super) const FIRST_PAUSE: Duration = Duration::from_micros(500);
-/// Maximum retries after conflicts for a DDL statement that consists of several steps and is its own transaction.
+/// Maximum retries after conflicts for multi-step DDL, such as CREATE TABLE AS, outside of a transaction block.
 const STEP_RETRIES: u32 = 3;
 /// The longest pause before a statement is retried after a conflict.
 pub(super) const MAX_PAUSE: Duration = Duration::from_millis(50);
@@ -103,7 +103,8 @@ impl Session {
         self.backend.advisory.check()
     }
 
-    /// Starts a portal's statement. With `last`, a statement outside of a transaction is a transaction of its own.
+    /// Starts a portal's statement. `last` means that no statement follows before the Sync or the end of the Query
+    /// message. If no transaction is open either, the statement runs as a transaction of its own.
     pub(super) async fn start(&mut self, portal: &mut Portal, last: bool) -> SqlResult<RunningStatement> {
         if !portal.plan.ends_transaction() {
             self.transaction.check()?;
@@ -224,8 +225,8 @@ impl Session {
         }
     }
 
-    /// Runs a query or DML statement once. `again` marks a retry after a conflict, which locks the rows that it
-    /// changes.
+    /// Makes one attempt to run a query or DML statement. `again` is true for a retry after a conflict. A retry locks
+    /// the rows that it changes.
     async fn attempt(&mut self, portal: &mut Portal, single: bool, again: bool) -> SqlResult<RunningStatement> {
         self.transaction.is_speculative = false;
         self.open(false)?;
@@ -297,8 +298,8 @@ impl Session {
             self.begin_without_snapshot()?;
         }
         let locking = match &plan.kind {
-            // An UPDATE, DELETE or locking read by key always locks its rows. The request that reads a row also locks
-            // it, so this costs no extra round trip.
+            // An UPDATE, DELETE or SELECT … FOR UPDATE by key always takes row locks. That costs no extra round trip,
+            // because one request both reads and locks a row.
             PlanKind::Key(key_plan) if key_plan.reads_for_write() => Some(self.locking(&portal.prepared.sql)?),
             _ if !single || again || plan.linked == ConstraintChecks::Keys => Some(self.locking(&portal.prepared.sql)?),
             _ => None,
@@ -315,8 +316,8 @@ impl Session {
 
     /// Begins the transaction with a prefetched timestamp if one is available, which saves a round trip to PD.
     ///
-    /// Such a timestamp may be old, so it can serve as the transaction's id but not as its snapshot. Use this only in a
-    /// READ COMMITTED block, or for a write that reads only rows that it locks.
+    /// Such a timestamp may be old, so it can serve as the transaction's id but not as its snapshot. Use this only
+    /// where that snapshot is never read: in a READ COMMITTED block, or for a write that locks every row it reads.
     fn begin_without_snapshot(&mut self) -> SqlResult<()> {
         let open = self.open(false)?;
         if open.txn.is_none()
@@ -331,8 +332,8 @@ impl Session {
     /// Locks the statement's tables, waiting for conflicting locks, and chooses its plan. The plan determines which
     /// partitions are locked.
     pub(super) async fn come_in(&mut self, portal: &mut Portal, single: bool) -> SqlResult<BoundPlan> {
-        // A DEFERRABLE transaction waits for concurrent writers to get a safe snapshot. Do that before taking table
-        // locks, or those writers could in turn be waiting for this statement.
+        // To get a safe snapshot, a DEFERRABLE transaction waits until concurrent writers end. Wait before taking table
+        // locks, which could block those writers and cause a deadlock.
         if !portal.plan.tables.is_empty() && self.transaction.open().is_some_and(|open| open.needs_safe_snapshot()) {
             self.take_safe_snapshot().boxed().await?;
         }
@@ -386,7 +387,8 @@ impl Session {
         self.lock_named_tables(&prepared).await.inspect_err(|_| _ = self.statements.remove(name))
     }
 
-    /// Takes the transaction's snapshot, if its isolation level keeps one, and locks the tables that a statement names.
+    /// Locks the tables that a statement names. Under REPEATABLE READ or SERIALIZABLE, first takes the transaction's
+    /// snapshot.
     pub(super) async fn lock_named_tables(&mut self, prepared: &PreparedStatement) -> SqlResult<()> {
         let (named, mut tables) = (prepared.plan.dependencies(), prepared.plan.tables.to_vec());
         tables.retain(|(id, _)| named.contains(&pg::oids::oid_of(*id)));
@@ -414,8 +416,8 @@ impl Session {
         self.enter_fence(portal.plan.locks(), &catalog, past).map(|entered| (catalog, entered))
     }
 
-    /// Takes the table locks of a query or DML. Returns `false` after a wait or if `catalog` is out of date; the caller
-    /// must then resolve its tables again.
+    /// Tries to take the table locks of a query or DML statement. Returns `false` if it had to wait or if `catalog` is
+    /// out of date. The caller must then resolve the tables again and retry.
     pub(super) async fn try_enter(
         &mut self,
         tables: &[(u32, Mode)],
@@ -457,8 +459,8 @@ impl Session {
         self.catalog.check()
     }
 
-    /// Runs a single-statement read of one primary key by reading the row's newest version, without taking a snapshot.
-    /// Returns `None` for any other plan.
+    /// Runs an autocommit SELECT of one row by primary key. It reads the row's newest version, and so needs no
+    /// snapshot. Returns `None` for any other plan.
     async fn read_latest(&mut self, plan: &StatementPlan, params: &[Datum]) -> SqlResult<Option<RunningStatement>> {
         let PlanKind::Key(key_plan) = &plan.kind else { return Ok(None) };
         let KeyPlan::Read(read) = &**key_plan else { return Ok(None) };
@@ -647,7 +649,7 @@ impl Session {
             Some(_) => (running.is_drained, running.sent) = (false, 0),
             None => portal.progress = Progress::Done(tag.clone().unwrap_or_default()),
         }
-        // Commit a streamed read now. Writes were committed before their rows were sent.
+        // An autocommit SELECT commits here, after its last row. A write has already committed before sending rows.
         if single && matches!(self.transaction.state, State::Open(_)) {
             self.commit().await?;
         }

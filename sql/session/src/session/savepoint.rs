@@ -47,7 +47,7 @@ impl Session {
         Ok(RunningStatement::done("SAVEPOINT"))
     }
 
-    /// Sets a savepoint, also in an implicit transaction.
+    /// Sets a savepoint. Unlike the SAVEPOINT statement, this also works outside of a transaction block.
     pub(super) async fn place_savepoint(&mut self, name: String) -> SqlResult<()> {
         self.materialize_cursors().await?;
         let txn = self.begun().await?;
@@ -150,8 +150,8 @@ impl Session {
         self.backend.pending.lock().roll_back_to(open.savepoints[at].said);
         open.deferred.lock().roll_back_to(&open.savepoints[at].deferred);
         let (values, ended) = open.savepoints[at].settings.clone();
-        // Restore the settings that were saved for COMMIT and ROLLBACK. If none were saved yet at the savepoint, both
-        // outcomes use the savepoint's values.
+        // `open.settings` has the values to apply when the transaction commits or rolls back. Reset it to its state at
+        // the savepoint. If no SET had run by then, the savepoint's values apply in both cases.
         let unchanged = || ChangedSettings { rolled_back: values.clone(), committed: values.clone() };
         open.settings = open.settings.is_some().then(|| ended.unwrap_or_else(unchanged));
         let changes = self.settings.restore(&values);

@@ -9,8 +9,8 @@ use catalog::error::{SqlError, SqlResult, SqlState};
 use pg::{Value, eval::value_bytes};
 use table::spill::{RowStore, SpillSpace};
 
-/// How many bytes of fetched rows a cursor keeps for moving backward, if it has neither SCROLL nor NO SCROLL. It keeps
-/// up to twice this amount. The limit stops a large export through a cursor from being copied to disk in full.
+/// A cursor with neither SCROLL nor NO SCROLL keeps its most recent rows for moving backward: between one and two times
+/// this many bytes. Without a limit, a large export through a cursor would be copied to disk in full.
 const BACKWARD_BYTES: usize = 16 << 20;
 
 /// A cursor's stored rows and its position. The module documentation has the layout.

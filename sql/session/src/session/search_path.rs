@@ -38,8 +38,8 @@ impl Session {
         format!("{TEMPORARY}{}_{}", self.gateway.id(), self.backend.pid)
     }
 
-    /// Returns the session's effective search path and user. With `creating`, it includes the temporary schema even if
-    /// that is still empty.
+    /// Returns the session's effective search path and user. The temporary schema is included once the session has
+    /// temporary objects, or if `creating` is set because the statement may create one.
     pub(super) fn searched(&self, catalog: &CatalogSnapshot, creating: bool) -> SearchPathAndRole {
         let temporary = if creating || self.has_temporary { self.temporary_schema().into() } else { "".into() };
         let actor = self.settings.actor();

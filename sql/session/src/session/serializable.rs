@@ -44,7 +44,7 @@ pub(super) async fn read_enum_definitions(txn: &Txn, ids: &BTreeSet<u32>) -> Sql
     Ok(())
 }
 
-/// Runs transaction mode statements (such as BEGIN) that say `[NOT] DEFERRABLE`, which sqlparser cannot represent.
+/// Runs a BEGIN, SET TRANSACTION or similar statement with `[NOT] DEFERRABLE`, an option that sqlparser lacks.
 impl UtilityStatement for TransactionModes {
     fn log_class(&self) -> LogClass {
         LogClass::All
@@ -98,7 +98,7 @@ impl Session {
         }
     }
 
-    /// Waits for the end of the database's serializable transactions that began before the snapshot and may write.
+    /// Waits until all read-write SERIALIZABLE transactions in this database that began before the snapshot have ended.
     async fn wait_for_writers(&mut self, txn: &Txn) -> SqlResult<()> {
         let (backend, mut pause) = (Arc::clone(&self.backend), FIRST_PAUSE);
         let is_blocker = |session: &SessionStatus| {
@@ -119,8 +119,8 @@ impl Session {
         }
     }
 
-    /// Returns whether a table that the transaction uses was rewritten, or got new indexes or partitions, after its
-    /// snapshot. Its data then has new keys, so key-based detection of serialization conflicts could miss a conflict.
+    /// Returns whether a table that the transaction uses was rewritten, or got new indexes or partitions, after the
+    /// snapshot. Serialization conflicts are detected by key, so one on such a table's new keys could go unnoticed.
     pub(super) fn has_newer_table(&self, txn: &Txn) -> bool {
         let (catalog, snapshot) = (self.snapshot(), txn.first_snapshot());
         let is_newer = |table| catalog.usable_from(table) > snapshot || catalog.is_created_since(table, snapshot);

@@ -228,8 +228,8 @@ pub struct Settings {
     pub(super) analysis_key: Arc<str>,
     /// A counter that is incremented when a setting changes, so that caches derived from `format` can be invalidated.
     pub(super) generation: u64,
-    /// The catalog record with the values of ALTER SYSTEM (it also stores the roles). Those values apply unless the
-    /// session has set its own.
+    /// The cluster-wide values set by ALTER SYSTEM, which are stored in the catalog's `Roles` record. They apply unless
+    /// the session has set its own value.
     system: Option<Arc<Roles>>,
 }
 
@@ -348,7 +348,7 @@ pub(super) fn written(name: &str) -> &str {
 fn place(name: &str) -> SqlResult<SettingSlot> {
     // `SET TIME ZONE` and old clients spell this name differently.
     let name = if name.eq_ignore_ascii_case("timezone") { "TimeZone" } else { name };
-    // Try the exact spelling first: internal callers use it on every statement.
+    // Try a hash lookup of the exact spelling before the case-insensitive search. Internal lookups are frequent.
     let at = PLACES.get(name).copied();
     if let Some(at) = at.or_else(|| ROWS.iter().position(|row| row.name.eq_ignore_ascii_case(name))) {
         return Ok(SettingSlot::BuiltIn(at));
@@ -463,13 +463,14 @@ impl Settings {
         self.name_users();
         settings.try_for_each(|(name, value)| self.set(name, value).map(drop))
     }
-    /// Undoes the SET clauses and SECURITY DEFINER users of all running functions but the outermost `depth`.
+    /// Undoes the SET clauses and SECURITY DEFINER users of nested function calls, innermost first, until only `depth`
+    /// frames remain.
     pub(super) fn leave_frames(&mut self, depth: usize) {
         while self.frames.len() > depth
             && let Some(frame) = self.frames.pop()
         {
-            // Restore the values from before the function's SET clauses. This fails only for a setting that the clause
-            // could not change in the first place, so errors are ignored.
+            // Restore the values from before the function's SET clauses. Ignore errors: if a setting cannot be
+            // restored, the SET clause could not change it either.
             frame.outer.iter().for_each(|(name, value)| drop(self.set(name, value)));
             self.name_users();
         }
@@ -502,7 +503,7 @@ impl Settings {
             (idle.name, self.values.own.get(idle.name).map_or(idle.default, String::as_str))
         };
         let mut all: Vec<_> = rows.chain(ignored_settings::all().iter().map(idle)).collect();
-        // PostgreSQL takes this setting from old dumps, and does not list it.
+        // PostgreSQL accepts this setting for the sake of old dumps, but hides it from SHOW ALL.
         all.retain(|(name, _)| *name != "default_with_oids");
         all.sort_by_key(|(name, _)| name.to_lowercase());
         all.into_iter()
@@ -536,8 +537,8 @@ impl Settings {
             }
         }
     }
-    /// Overwrites a built-in setting without validation. [`super::session_functions`] uses this on a copy of the
-    /// settings, to make them show the current transaction's modes, such as its isolation level.
+    /// Overwrites a built-in setting without validation. [`super::session_functions`] uses this to put the current
+    /// transaction's modes, such as its isolation level, into a copy of the settings.
     pub(super) fn put(&mut self, name: &str, value: String) {
         if let Ok(SettingSlot::BuiltIn(at)) = place(name) {
             Arc::make_mut(&mut self.values).rows[at] = value;
@@ -642,7 +643,7 @@ impl Settings {
         self.system.as_ref().and_then(|roles| roles.system_settings.get(row.name)).map_or(row.default, String::as_str)
     }
 
-    /// Applies the current values of ALTER SYSTEM. `roles` is the newest committed catalog record that stores them.
+    /// Applies the current values of ALTER SYSTEM, which are stored in the catalog record `roles`.
     pub(super) fn reload(&mut self, roles: &Arc<Roles>) {
         if !self.system.as_ref().is_some_and(|known| Arc::ptr_eq(known, roles)) {
             self.system = Some(Arc::clone(roles));

@@ -27,7 +27,7 @@ pub(super) struct Queue {
     /// Whether the message has only one statement. Outside of a transaction, that is a transaction of its own.
     single: bool,
     running: Option<Portal>,
-    /// The row description of `running` has been sent.
+    /// Whether the RowDescription of the running statement has been sent.
     described: bool,
     /// The number of statements started so far.
     begun: usize,
@@ -193,7 +193,7 @@ impl Session {
         }
     }
 
-    /// Plans the next statement; `false` when there is none, and the implicit transaction has been committed.
+    /// Plans the message's next statement. If none is left, commits the implicit transaction and returns `false`.
     async fn next_statement(&mut self, queue: &mut Queue) -> SqlResult<bool> {
         let Some(SimpleStatement { sql, read, before }) = queue.rest.pop_front() else {
             if !self.in_block() {

@@ -66,7 +66,8 @@ fn means(said: &Datum, oid: u32, name: &str) -> bool {
     }
 }
 
-/// Handles a size function's argument that matches no object: an error for a name, and `None` for an oid.
+/// Handles an unknown object in a size function such as `pg_database_size`. Fails if it was given by name, and returns
+/// `None` if it was given by oid.
 fn unknown(said: &Datum, kind: &str, state: SqlState) -> SqlResult<Option<Vec<KeyRange>>> {
     match said {
         Datum::Text(name) => Err(SqlError::new(state, format!("{kind} \"{}\" does not exist", name.as_str()))),
@@ -106,8 +107,8 @@ fn relation_ranges(catalog: &CatalogSnapshot, function: &str, arguments: &[Datum
     }))
 }
 
-/// Returns whether the oid is a relation without its own key range, such as a view or a primary key, which is stored as
-/// the table's rows.
+/// Returns whether the oid is a relation without stored keys of its own: a view, a sequence, a system relation, or a
+/// primary key index (which is the table itself).
 fn has_no_keys(catalog: &CatalogSnapshot, oid: u32) -> bool {
     pg::relations::all().iter().any(|known| known.oid == oid)
         || catalog.tables().any(|table| table.primary_key.is_some() && oids::primary_index(table) == oid)

@@ -30,11 +30,11 @@ use crate::{
 };
 use table::write::{BulkWriter, ConflictCheck, Target, WriteOptions};
 
-/// The row count from which a bulk load saves more time than its catalog change costs.
+/// The minimum number of rows for a bulk load into an existing table. For fewer, its catalog change does not pay off.
 pub(super) const LEAST_ROWS: usize = 10_000;
 
-/// A bulk load into an existing empty table: the table, and its replacement under a new key prefix, which receives the
-/// rows. Dropping this value deletes the loaded rows, unless the transaction has adopted the replacement.
+/// A bulk load into an existing empty table. The rows go into `successor`, a copy of the table under a new key prefix.
+/// Dropping this value deletes them, unless the transaction has switched the table to that copy.
 pub(super) struct StagedTable {
     gateway: Arc<Gateway>,
     table: Table,
@@ -57,9 +57,10 @@ pub(super) fn suits(table: &Table) -> bool {
 }
 
 impl Session {
-    /// Begins a bulk load into `table`; returns `None` if that is not possible. It is always possible for a table that
-    /// this transaction has created. An existing table must be empty, and `may_stage` must be true. Callers set that
-    /// flag for a statement that has many rows and is its own transaction.
+    /// Begins a bulk load into `table`, or returns `None` if that is not possible.
+    ///
+    /// A table that this transaction has created can always be bulk-loaded. Any other must be empty, and needs
+    /// `may_stage`, which callers set for an autocommit statement with many rows.
     pub(super) async fn begin_load(&mut self, table: &Table, may_stage: bool) -> SqlResult<Option<BulkWriter>> {
         let (storage, gateway) = (table.storage_id, Arc::clone(&self.gateway));
         let writer = |table: &Table| {
@@ -85,7 +86,8 @@ impl Session {
         }
     }
 
-    /// Allocates new storage for a bulk load of `table`. `None` if the table has ever had a row.
+    /// Allocates a new key prefix for a bulk load into `table`. Returns `None` unless the table is entirely empty,
+    /// without even deleted rows.
     async fn stage(&mut self, table: &Table) -> SqlResult<Option<StagedTable>> {
         let gateway = Arc::clone(&self.gateway);
         if !is_blank(&gateway, table).await? {
@@ -144,8 +146,8 @@ impl Session {
     }
 }
 
-/// Returns whether the table has no row, no old version and no SPLIT AT boundary, so that replacing its storage loses
-/// nothing.
+/// Returns whether the table has no rows, no old row versions and no region boundaries from SPLIT AT. Moving such a
+/// table to a new key prefix loses nothing.
 async fn is_blank(gateway: &Gateway, table: &Table) -> SqlResult<bool> {
     let indexes = table.stored_indexes().map(|(id, _)| index_range(SQL_KEYSPACE, table.storage_id, id));
     for range in Vec::from_iter([table.rows()].into_iter().chain(indexes)) {

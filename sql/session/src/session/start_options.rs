@@ -10,8 +10,8 @@ pub(super) fn all(parameters: &[(String, String)]) -> SqlResult<Vec<(String, Str
     Ok(options.into_iter().flatten().chain(named).collect())
 }
 
-/// Parses `options` into its settings, in order. Fails with 0A000 for another server switch, and 42601 for anything
-/// malformed.
+/// Parses `options` into its settings, in order. Fails with 0A000 for a server switch other than `-c name=value` or
+/// `--name=value`, and with 42601 for anything malformed.
 fn settings(options: &str) -> SqlResult<Vec<(String, String)>> {
     let mut words = words(options).into_iter();
     let mut settings = Vec::new();

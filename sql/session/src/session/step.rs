@@ -146,8 +146,9 @@ impl RowBatch {
             RowData::Stored(rows) => rows.datum(row, column),
         }
     }
-    /// Appends a DataRow's body (column count, then length and bytes of every column) for a row below [`RowBatch::len`].
-    /// `formats` is empty (all text), of one element (for all columns) or of one for each.
+    /// Appends the body of a DataRow message for `row`, which must be less than [`RowBatch::len`].
+    ///
+    /// As in a Bind message, `formats` is empty (all text), has one element for all columns, or one per column.
     pub fn encode_row(&self, row: usize, formats: &[Format], out: &mut BytesMut) -> SqlResult<()> {
         let width = self.shape.types.len();
         out.put_i16(width as i16);
@@ -176,8 +177,8 @@ impl RowBatch {
         }
         Ok(())
     }
-    /// Appends a text cell, which is the same in both formats. Returns `false` without writing for a non-ASCII
-    /// `char(n)`, whose padding needs a character count.
+    /// Appends a string value, whose text and binary formats are identical. Returns `false` without writing for a
+    /// non-ASCII `char(n)`, because its padding cannot be computed from the byte length.
     #[inline]
     fn put_text(&self, text: &[u8], column: usize, out: &mut BytesMut) -> bool {
         let column_type = self.shape.types[column];

@@ -129,9 +129,10 @@ impl Session {
         !self.catalog.current().has(id)
     }
 
-    /// Locks the ownership and privilege records that a statement has changed, until the transaction ends. Returns
-    /// `false` if another transaction has changed one of them first. The caller can then retry at once, because this
-    /// node's catalog already includes that change.
+    /// Locks the ownership and privilege records that a statement has changed, until the transaction ends.
+    ///
+    /// Returns `false` if another transaction has changed one of them first. By then this node's catalog includes that
+    /// change, so the caller can retry the statement at once.
     pub(super) async fn lock_protections(&mut self, pending: &PendingDdl, tag: &str) -> SqlResult<bool> {
         let earlier = self.open(false)?.pending.clone();
         let mut changes = Vec::from_iter(&pending.changes.protections);
@@ -171,8 +172,8 @@ impl Session {
         if fence.held(table).cover(mode) {
             return Ok(());
         }
-        // Begin the session's transaction and the one that records the lock holder concurrently, so that one request to
-        // PD fetches both start timestamps.
+        // A second KV transaction is needed to store this session as a lock holder. Begin both concurrently, so that
+        // their start timestamps come from one request to PD.
         let client = self.gateway.client().clone();
         let (txn, entering) = futures::future::join(self.begun(), client.begin()).await;
         let (txn, entering) = (txn?, entering?);
@@ -184,7 +185,7 @@ impl Session {
     }
 
     async fn use_table(&mut self, (table, name): (u32, &str), mode: Mode, ask: &TableLockRequest) -> SqlResult<()> {
-        // `enter` also compares two catalog versions to detect a stale plan. There is no plan here, so pass 0 for both.
+        // The last two arguments are catalog versions for detecting a stale plan. There is no plan here, so pass 0.
         while let FenceOutcome::Blocked(table, mode) = self.transaction.fence.enter(&[(table, mode)], false, 0, || 0) {
             if !self.wait_for_table((table, mode), ask).await? {
                 return Err(not_available(name));
@@ -193,8 +194,8 @@ impl Session {
         self.begun().await.map(drop)
     }
 
-    /// Waits until no other session's table lock blocks a query or DML in `mode`. With NOWAIT, returns `false` on a
-    /// conflict instead.
+    /// Waits until no other session's lock on the table conflicts with `mode`, which is a mode of queries or DML. With
+    /// NOWAIT, returns `false` on a conflict instead.
     pub(super) async fn wait_for_table(
         &mut self,
         (table, mode): (u32, Mode),

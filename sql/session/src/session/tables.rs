@@ -41,8 +41,7 @@ pub(super) struct PreparedSource {
 struct SettingDescription {
     unit: &'static str,
     vartype: &'static str,
-    /// The other columns of `pg_settings` as (name, value): context, category, bounds, enum values and two
-    /// descriptions.
+    /// The remaining `pg_settings` columns as (column name, value), such as `context`, `category` and `short_desc`.
     rest: [(&'static str, &'static str); 7],
 }
 
@@ -129,7 +128,7 @@ fn pg_settings(now: &Settings) -> SystemTable {
 }
 
 impl Session {
-    /// Returns the origin record for a statement or cursor that is created now.
+    /// Returns the data that `pg_prepared_statements` or `pg_cursors` shows for a statement or cursor created now.
     pub(super) fn named_now(&self, statement: &str, by_sql: bool) -> PreparedSource {
         PreparedSource {
             statement: statement.to_owned(),

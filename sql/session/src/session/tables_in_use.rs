@@ -1,4 +1,4 @@
-//! Keeps a transaction from altering a table that its own cursors read, or for which it has deferred checks or triggers.
+//! Refuses DDL on a table that the same transaction still uses in a cursor, a deferred check or a deferred trigger.
 
 use catalog::{
     CatalogSnapshot,
@@ -42,16 +42,16 @@ impl Session {
         }
         let is_open = |name: &str, portal: &Portal| match portal.cursor {
             Some(_) => portal.hold != HoldState::Done,
-            // Of the protocol's portals, count only running, named, read-only ones. PostgreSQL would already have
-            // closed the unnamed portal, and run a writing portal to completion.
+            // A protocol-level portal uses its tables only if it is named, running and read-only. PostgreSQL would by
+            // now have closed the unnamed portal, and run a writing portal to completion.
             None => !name.is_empty() && matches!(portal.progress, Progress::Running(_)) && !portal.plan.changes_rows(),
         };
         let cursors = self.portals.iter().filter_map(|(name, portal)| is_open(name, portal).then_some(portal));
         let active = self.transaction.active_queries.iter().flat_map(|query| &query.tables);
         let read = Vec::from_iter(cursors.flat_map(|cursor| &cursor.plan.tables).chain(active).map(|(id, _)| *id));
         for table in read.iter().chain(&firings).chain(&checks).filter_map(|id| before.by_id(*id)) {
-            // A table with deferred triggers pending also counts as replaced if its columns change, because the queued
-            // rows have the old columns.
+            // Refuse the statement if it drops or rewrites the table. With deferred triggers pending, also refuse a
+            // change of columns, because the queued rows have the old ones.
             let is_replaced = after.catalog.by_id(table.id).is_none_or(|now| {
                 now.storage_id != table.storage_id || firings.contains(&table.id) && now.columns != table.columns
             });
@@ -69,8 +69,8 @@ impl Session {
     }
 }
 
-/// Returns the ids of the tables that a CREATE INDEX or ALTER TABLE needs to be unused by cursors and deferred checks.
-/// A rename needs none. Dropping a foreign key also needs the referenced table.
+/// Returns the ids of the tables that must not be in use (by a cursor or a deferred check) for this CREATE INDEX or
+/// ALTER TABLE. The list is empty for a rename. Dropping a foreign key adds the referenced table.
 fn named_tables(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<u32> {
     use AlterAction::{DropConstraint, Rename, RenameColumn, RenameConstraint, SetSchema};
     let tables = match statement {

@@ -45,7 +45,7 @@ impl Session {
             return Ok(());
         }
         let statement = Ddl::Truncate(Truncate { tables, restart_identity: false, cascade: false });
-        // The tables may belong to any role that the session has acted as.
+        // Truncate as the superuser, because the tables may belong to different roles that the session has acted as.
         let depth = self.enter_frame(&[], Some(POSTGRES_OID))?;
         let changed = self.change_schema(SchemaStatement::Ddl(&statement, "ON COMMIT DELETE ROWS"), false).await;
         self.leave_frames(depth);

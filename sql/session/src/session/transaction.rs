@@ -36,8 +36,8 @@ use crate::{
     table_locks::TableLocks,
 };
 
-/// How long an error message waits for the release of locks. An unreachable store must not keep the error from the
-/// client.
+/// How long to wait for an aborted transaction's locks to be released before sending its error to the client. The wait
+/// is limited because a store may be unreachable.
 const RELEASE_PATIENCE: Duration = Duration::from_secs(1);
 
 /// An open transaction.
@@ -56,7 +56,7 @@ pub(super) struct OpenTransaction {
     pub read_only: bool,
     /// Whether the transaction is DEFERRABLE: if also serializable and read-only, it waits for a safe snapshot.
     pub deferrable: bool,
-    /// The catalog at the time of AS OF SYSTEM TIME, if the transaction reads the past and had to load it.
+    /// For AS OF SYSTEM TIME: the catalog as of that time, unless the current catalog was known to be equivalent.
     pub past: Option<Arc<CatalogSnapshot>>,
     /// Whether the transaction reads a past snapshot from the nearest replicas.
     pub near: bool,
@@ -64,7 +64,7 @@ pub(super) struct OpenTransaction {
     pub isolation: Isolation,
     /// The savepoints, oldest first. Of several with the same name, the latest is used.
     pub savepoints: Vec<Savepoint>,
-    /// The bulk load into an existing empty table that this single-statement transaction is running, if any.
+    /// The running bulk load into an existing empty table, if any. Only an autocommit statement can have one.
     pub staged: Option<super::staging::StagedTable>,
     /// The settings to restore at the transaction's end; `None` if no SET has run in it.
     pub settings: Option<ChangedSettings>,
@@ -73,8 +73,8 @@ pub(super) struct OpenTransaction {
 }
 
 impl OpenTransaction {
-    /// Returns the timestamp that all further statements read at, if the transaction keeps one snapshot and has taken
-    /// it.
+    /// Returns the transaction's snapshot timestamp under REPEATABLE READ or SERIALIZABLE. `None` under READ COMMITTED,
+    /// or if the snapshot is not taken yet.
     pub(super) fn fixed_snapshot(&self) -> Option<Timestamp> {
         self.txn.as_ref().filter(|_| self.isolation.keeps_snapshot() && !self.unread)?.read_ts_taken()
     }
@@ -93,14 +93,14 @@ pub(super) struct ChangedSettings {
 pub(super) struct Savepoint {
     pub name: String,
     pub place: kv::Savepoint,
-    /// The savepoints in the separate KV transactions through which running statements write newly created tables. Set
-    /// only for a PL/pgSQL block with EXCEPTION.
+    /// Running statements write newly created tables in separate KV transactions. This has a savepoint in each of them.
+    /// It is empty except for the savepoint of a PL/pgSQL block with EXCEPTION.
     pub fills: Vec<(kv::Txn, kv::Savepoint)>,
-    /// The access mode at the savepoint. RELEASE restores it too.
+    /// Whether the transaction was READ ONLY at the savepoint. Both ROLLBACK TO and RELEASE restore this.
     pub read_only: bool,
     /// The position in the transaction's list of row locks at the savepoint. ROLLBACK TO releases the later locks.
     pub rows: kv::LockPlace,
-    /// The background release, started by an error, of the row locks taken since the savepoint. It must finish before
+    /// After an error, the background task that releases the row locks taken since the savepoint. It must finish before
     /// rows are locked again.
     pub unlocking: Option<LockRelease>,
     /// The number of transaction-level advisory locks taken before the savepoint.
@@ -120,8 +120,8 @@ pub(super) struct Savepoint {
 pub(super) enum State {
     Idle,
     Open(Box<OpenTransaction>),
-    /// A statement has failed, and the client must send ROLLBACK (or Sync, in an implicit transaction). A transaction
-    /// with savepoints is stored in `kept` for ROLLBACK TO. Any other is already rolled back.
+    /// A statement has failed, and the client must send ROLLBACK (or Sync, in an implicit transaction). If there are
+    /// savepoints, `kept` holds the transaction for ROLLBACK TO. Otherwise it is already rolled back.
     Failed {
         explicit: bool,
         kept: Option<Box<OpenTransaction>>,
@@ -133,26 +133,26 @@ pub(super) struct Transaction {
     pub fence: Arc<SchemaFence>,
     /// The transaction's strong table locks: those, like DDL's, that can conflict with queries or DML.
     pub tables: Arc<TableLocks>,
-    /// The arrival time of the current message, until a transaction takes it as its start time. This makes the literal
-    /// `'now'` equal `now()`.
+    /// When the current message arrived, in microseconds since 1970. A transaction that begins in this message uses it
+    /// as its start time, so that `now()` equals a literal `'now'` that was parsed earlier.
     pub message_us: Option<u64>,
-    /// The counter for the generated names of functions' unnamed cursors.
+    /// A counter for generating names for the unnamed cursors that functions open.
     pub unnamed_cursors: u64,
     /// The running queries, the innermost last. Queries nest when one calls a function or trigger that runs another.
     pub active_queries: Vec<Arc<CachedQuery>>,
     /// The tables that this transaction has created and that the running queries are writing to.
     pub fills: OpenFills,
-    /// A procedure has ended a transaction during the client's statement. Such a statement must not run again.
+    /// Whether a procedure has run COMMIT or ROLLBACK during the current statement, which then must not be retried.
     pub was_ended_by_procedure: bool,
     /// Whether the running statement has computed its write from a row read from a follower, which may be outdated
     /// ([`Txn::get_speculative`]).
     pub is_speculative: bool,
-    /// How often the client's statement, with its functions and triggers, has called `nextval`.
+    /// The number of `nextval` calls in the client's current statement, including those in functions and triggers.
     pub nextval_calls: u64,
-    /// The catalog as of the transaction's first query, under isolation levels that keep one snapshot.
+    /// The catalog as of the transaction's first query, under REPEATABLE READ and SERIALIZABLE.
     pub snapshot_catalog: Option<Arc<CatalogSnapshot>>,
-    /// A cache of how to read the tables that were rewritten after the transaction's snapshot, by the table's storage
-    /// id (key prefix). `None` means that the table can be read as usual.
+    /// For each table that was rewritten after the transaction's snapshot: how to read it at that snapshot, or `None`
+    /// if an ordinary read works. The key is the table's storage id (key prefix).
     pub old_snapshots: BTreeMap<u32, Option<Arc<OldSnapshot>>>,
     /// Counts the KV round trips of the running statement, for EXPLAIN ANALYZE.
     pub round_trips: Option<kv::RoundTrips>,
@@ -271,8 +271,8 @@ impl Session {
         })
     }
 
-    /// Takes the transaction's snapshot before its first query waits for a table lock, as PostgreSQL does. Returns its
-    /// timestamp, or `None` under READ COMMITTED or if the snapshot was already taken.
+    /// Takes the transaction's snapshot now, so that it precedes any wait for a table lock, as in PostgreSQL. Returns
+    /// its timestamp. Returns `None` under READ COMMITTED, or if the snapshot was already taken.
     pub(super) async fn snapshot_before_wait(&mut self) -> SqlResult<Option<Timestamp>> {
         let open = self.open(false)?;
         if !open.isolation.keeps_snapshot() || open.fixed_snapshot().is_some() {
@@ -297,7 +297,7 @@ impl Session {
         Ok(txn)
     }
 
-    /// Installs a newly begun KV transaction in the open transaction.
+    /// Makes the newly begun `txn` the KV transaction of the session's open SQL transaction.
     pub(super) fn begin_with(&mut self, txn: &Txn) -> SqlResult<&mut OpenTransaction> {
         let open = self.open(false)?;
         (open.txn, open.unread) = (Some(txn.clone()), true);
@@ -360,13 +360,13 @@ impl Session {
         error.into()
     }
 
-    /// Commits the open transaction, if there is one. The transaction ends whatever the result. An unknown outcome is
-    /// 40003.
+    /// Commits the open transaction, if there is one. The transaction ends even if the commit fails. Fails with 40003
+    /// if it is unknown whether the commit succeeded.
     pub(super) async fn commit(&mut self) -> SqlResult<()> {
         self.transaction.message_us = None;
         let committed = if matches!(self.transaction.state, State::Open(_)) {
-            // Remember the current role before committing, because the commit may switch back to a more privileged one.
-            // An error of the commit must not reveal details that the current role may not see.
+            // A commit error must hide the details that the current role may not see. Capture that role now, because
+            // the commit ends SET LOCAL ROLE and may restore a more privileged one.
             let catalog = self.snapshot();
             match std::panic::AssertUnwindSafe(self.commit_said()).catch_unwind().await {
                 Ok(committed) => committed.map_err(|error| catalog.redacted(error)),
@@ -506,8 +506,8 @@ impl Session {
         {
             txn.keep_commit_order();
         }
-        // Bulk loads and constraint validations ran after the transaction's start timestamp. If there were any, take
-        // the commit timestamp from PD, so that the new table definition does not appear older than they are.
+        // A new table definition must have a later commit timestamp than the bulk loads and constraint validations that
+        // it relies on. Those ran after the start timestamp, so get a fresh timestamp from PD.
         let is_filled = |id: &u32| self.gateway.garbage().unpublished.contains(&garbage::Garbage::Storage(*id));
         let rests_on_rows =
             pending.is_some_and(|own| !own.changes.expected.is_empty() || own.unpublished.iter().any(is_filled));
@@ -560,8 +560,8 @@ impl Session {
         self.abandon(pending, queues);
     }
 
-    /// Aborts the transaction after an error. A `single` statement's transaction ends, and any other enters the failed
-    /// state. Within a function nothing happens yet, because the function may catch the error.
+    /// Aborts the transaction after an error, and puts it into the failed state. An autocommit statement (`single`)
+    /// leaves the session idle instead. Does nothing inside a function, which may still catch the error.
     pub(super) fn fail(&mut self, single: bool) {
         if !self.transaction.active_queries.is_empty() {
             return;
@@ -600,8 +600,8 @@ impl Session {
         self.transaction.tables.left().await;
     }
 
-    /// Releases the locks taken since the last savepoint. An error aborts the innermost subtransaction at once, without
-    /// waiting for ROLLBACK TO.
+    /// Releases the locks taken since the last savepoint. Called on an error, which aborts the innermost subtransaction
+    /// even before the client sends ROLLBACK TO.
     fn unlock_since_savepoint(&mut self, open: &mut OpenTransaction) {
         let (Some(txn), Some(savepoint)) = (open.txn.clone(), open.savepoints.last_mut()) else { return };
         let (rows, (used, locked)) = (savepoint.rows, savepoint.tables);

@@ -1,5 +1,5 @@
-//! The services that a session provides to writes: table locks, row ids, bulk loads, and the statements of foreign key
-//! actions.
+//! The services that a session provides to writing statements: locking tables, allocating row ids, bulk loading, and
+//! running foreign key actions such as ON DELETE CASCADE.
 
 use std::{
     cell::{Cell, RefCell},
@@ -27,14 +27,14 @@ use table::{
 use super::{Session, host::SessionHost, query::QueryOptions};
 use crate::thread;
 
-/// How many INSERTs in functions check uniqueness immediately, per calling statement. Further INSERTs batch their
-/// checks for speed, so their errors may lack the function's context.
+/// When a statement's functions run INSERTs, this many check uniqueness immediately. Later ones batch their checks for
+/// speed, so their errors may not name the function.
 const UNBATCHED_INSERTS: u64 = 16;
 /// Maximum number of analysed foreign key actions that a session caches.
 const MAX_ACTIONS: usize = 64;
 
 thread_local! {
-    /// The analysed foreign key actions of this thread's session, the newest first.
+    /// The session's cache of analysed foreign key actions (such as the DELETE of ON DELETE CASCADE), newest first.
     static ACTIONS: RefCell<Vec<Arc<CachedQuery>>> = RefCell::default();
 }
 
@@ -132,8 +132,8 @@ impl Session {
                 return Ok(known);
             }
             let catalog = self.snapshot();
-            // The action runs with the table owner's rights, so do not resolve its operators by the caller's search
-            // path. Analyse it without a user, which skips privilege checks and row security.
+            // A foreign key action is exempt from privilege checks and row security, so analyse it without a user.
+            // Ignore the caller's search path too, which could substitute other operators.
             let own_types =
                 types.iter().flat_map(|oid| catalog.parts_of_type(*oid)).filter_map(|id| catalog.object(id));
             let schemas =

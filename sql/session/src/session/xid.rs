@@ -26,8 +26,8 @@ const PENDING_XID: u64 = u64::MAX;
 /// The pause before `pg_current_snapshot()` polls again, if some transaction is still fetching its id from PD.
 const PENDING_PAUSE: Duration = Duration::from_millis(1);
 
-/// A guard for fetching a transaction id from PD. Dropping it stores `xid` in the session's shared state, so that the
-/// id does not stay marked as pending after a cancel.
+/// Publishes the transaction id `xid` to other sessions when dropped. This clears the "pending" placeholder even if the
+/// request to PD for the id is cancelled.
 struct XidAssignment<'a> {
     backend: &'a Backend,
     xid: u64,
@@ -91,7 +91,8 @@ impl Session {
         }
     }
 
-    /// Formats a snapshot as `xmin:xmax:xip_list`. The list has the ids below `xmax` of the other running transactions.
+    /// Formats a snapshot as `xmin:xmax:xip_list`. The list has the other running transactions whose id is below
+    /// `xmax`.
     async fn snapshot_text(&mut self, xmax: u64) -> SqlResult<String> {
         let mut running = running_xids(&self.gateway).await?;
         running.retain(|xid| (1..xmax).contains(xid));

@@ -171,8 +171,8 @@ impl AsOfTime {
     }
 }
 
-/// How far in the past `follower_read_timestamp()` lies. Followers can serve reads only up to the resolved timestamp,
-/// which lags by one second and is sent to them every half second. So this value must exceed both together.
+/// How far in the past `follower_read_timestamp()` lies. It must exceed the lag of the resolved timestamp, up to which
+/// followers can serve reads. That lag is one second, plus up to half a second until followers are told.
 pub const NEARBY: Duration = Duration::from_secs(3);
 
 /// The number of bits in the physical (millisecond) part of a cluster timestamp.
@@ -187,8 +187,8 @@ fn cluster_timestamp(text: &str) -> Option<Timestamp> {
     (ms < 1 << MS_BITS && logical < 1 << proto::timestamp::LOGICAL_BITS).then(|| Timestamp::new(ms, logical))
 }
 
-/// Parses an interval such as `-10s`, `-1h30m` or `-1 hour 30 minutes` into microseconds. A sign applies until the next
-/// one.
+/// Parses an interval such as `-10s`, `-1h30m` or `-1 hour 30 minutes` into microseconds. A sign also applies to the
+/// unsigned parts after it, so `-1h30m` is minus 90 minutes.
 fn interval_micros(text: &str) -> Option<i64> {
     const UNITS: &[(&[&str], i64)] = &[
         (&["us", "microsecond", "microseconds"], 1),

@@ -46,7 +46,7 @@ pub fn check_no_parameters(sql: &str) -> SqlResult<()> {
 pub enum Command {
     /// Nothing but blanks and comments.
     Empty,
-    /// A query or DML statement that sqlparser did not parse. It cannot use the fast path and runs in the executor.
+    /// A query or DML statement without a sqlparser tree. It always runs in the executor, never as a key plan.
     Rows,
     /// DDL for an object other than a table or a sequence, such as a view or a function. Holds the command tag.
     Define(&'static str),

@@ -22,8 +22,8 @@ pub const MAX_LITERALS: usize = 256;
 /// Maximum length in bytes of a statement whose plan is cached. Longer ones would only fill the cache.
 pub const MAX_SHAPE_BYTES: usize = 16 * 1024;
 
-/// The literals that get a narrower type when negated: -2147483648 is an integer, but 2147483648 is a bigint. They are
-/// therefore never replaced by a placeholder.
+/// Integer literals that are never replaced by a placeholder, because their type depends on their sign: -2147483648 is
+/// an integer, but 2147483648 is a bigint.
 const TYPED_BY_SIGN: [&str; 2] = ["2147483648", "9223372036854775808"];
 
 /// The lexical form of a literal.

@@ -19,10 +19,10 @@ const MAX_TERMS: usize = 100;
 const MAX_CONDITIONS: usize = 1000;
 /// Maximum number of UNIONs, INTERSECTs and EXCEPTs in a statement. They form a left-deep tree.
 const MAX_SET_OPERATIONS: usize = 100;
-/// Maximum number of set operations in a statement if most of them are UNIONs, which the planner flattens. It replaces
-/// `MAX_SET_OPERATIONS` for statements that are parsed by PostgreSQL's grammar instead of sqlparser.
+/// A higher limit than `MAX_SET_OPERATIONS`, for statements that consist mostly of UNIONs, which the planner flattens.
+/// It applies only to statements parsed by PostgreSQL's grammar.
 const MAX_UNIONS: usize = 1000;
-/// Maximum nesting depth of parentheses, brackets and CASE. The parser's own limit is lower.
+/// Maximum nesting depth of parentheses, brackets and CASE that this check tracks. Deeper statements are rejected.
 const MAX_GROUPS: usize = 1000;
 
 /// The kinds of operators. Each kind has its own count and limit, at its index in a [`Lengths`] array.
@@ -47,8 +47,8 @@ struct Group {
     is_between: bool,
     /// The number of operators of each kind in the current chain, such as `a + b + c`.
     own: Lengths,
-    /// For each kind of operator, the longest chain inside the parenthesised operands of the current chain. In `a +
-    /// (b + c + d)` it is 2.
+    /// For each kind of operator, the longest chain inside the parenthesised operands of the current chain.
+    /// For `a + (b + c + d)` it is 2.
     inner: Lengths,
     /// For each kind of operator, the length of the longest finished chain at this nesting level.
     longest: Lengths,
@@ -59,7 +59,8 @@ impl Group {
         self.own[kind as usize] += 1;
     }
 
-    /// Ends the current operator chain for the first `kinds` variants of `Kind`, and updates the maxima in `longest`.
+    /// Ends the current chains of the first `kinds` operator kinds (in the order of `Kind`). Records each chain's
+    /// length in `longest` if it is the longest so far.
     fn end_chains(&mut self, kinds: usize) {
         for at in 0..kinds {
             self.longest[at] = self.longest[at].max(self.own[at] + self.inner[at]);
@@ -93,7 +94,7 @@ impl Group {
     }
 }
 
-/// The open levels of parentheses: `present` is the innermost, and `outer` has the enclosing ones.
+/// The stack of open parentheses at the current token. `present` is the innermost level.
 #[derive(Default)]
 struct Groups {
     outer: Vec<Group>,

@@ -20,8 +20,8 @@ pub const THREAD_STACK_BYTES: usize = 16 << 20;
 pub const MAX_DEPTH: usize = 100;
 /// Longest statement, in bytes; the parser needs many times as much memory.
 pub const MAX_STATEMENT_BYTES: usize = 16 << 20;
-/// Operator chains in DDL may be this many times as long as in a query: they are never planned, so only the stack size
-/// limits them.
+/// How many times longer an operator chain (`a + b + …`) may be in DDL than in a query. DDL is not planned, so only the
+/// stack size limits its chains.
 const DEFINITION_CHAIN_FACTOR: usize = 10;
 
 fn check_length_in_bytes(sql: &str) -> SqlResult<()> {

@@ -32,8 +32,8 @@ pub fn may_lock(sql: &str) -> bool {
     sql.as_bytes().windows(4).any(|word| word[..3].eq_ignore_ascii_case(b"for") && word[3].is_ascii_whitespace())
 }
 
-/// Removes the top-level locking clauses from a statement's tokens and returns them. Those inside parentheses move to
-/// the end of their subquery.
+/// Removes the top-level locking clauses (such as FOR UPDATE) from a statement's tokens, and returns the remaining
+/// tokens and those clauses. A subquery's locking clause stays in the tokens, but is moved to the subquery's end.
 pub fn take(tokens: Vec<TokenWithSpan>) -> SqlResult<(Vec<TokenWithSpan>, Vec<RowLockClause>)> {
     let (mut rest, mut clauses) = (Vec::with_capacity(tokens.len()), Vec::new());
     // The clauses collected at each enclosing level of parentheses.

@@ -101,7 +101,7 @@ fn timestamp(precision: Option<u64>, zone: &TimezoneInfo) -> SqlResult<ColumnTyp
     Ok(ColumnType { pg_type, type_mod })
 }
 
-/// Resolves a type name that is no keyword of sqlparser: `oid`, `name`, `pg_catalog.int4`, `"char"`.
+/// Resolves a type name that sqlparser has no keyword for, such as `oid`, `name`, `pg_catalog.int4` or `"char"`.
 fn custom(name: &ObjectName, arguments: &[String]) -> SqlResult<ColumnType> {
     let parts: Vec<String> = name.0.iter().filter_map(|part| part.as_ident()).map(folded).collect();
     let modified = match arguments {

@@ -84,7 +84,7 @@ fn describe(
             ("inherited", truth(false)),
             ("null_frac", Datum::Float4(summary.null_share as f32)),
             ("avg_width", int4(summary.width as i32)),
-            // As in PostgreSQL, a negative `n_distinct` is a fraction of the rows, used if it grows with the table.
+            // As in PostgreSQL, if over 10% of the values are distinct, show that fraction negated instead of a count.
             ("n_distinct", Datum::Float4(if of_rows > 0.1 { -of_rows } else { summary.distinct } as f32)),
             (
                 "most_common_freqs",
@@ -118,7 +118,8 @@ fn distribution<'a>(
             counts.entry(key).or_insert((shown, 0)).1 += 1;
         }
     }
-    // Among many distinct values, one that was sampled a few times may be common only by chance.
+    // The number of times that a value must occur in the sample to count as common. The threshold is higher if there
+    // are many distinct values, because a few repeats may then be chance.
     let least = if distinct <= TARGET as f64 { 2 } else { 10 };
     let (mut common, rare): (Vec<_>, Vec<_>) = counts.into_values().partition(|(_, count)| *count >= least);
     common.sort_by_key(|(_, count)| std::cmp::Reverse(*count));

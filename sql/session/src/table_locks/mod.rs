@@ -10,26 +10,27 @@
 //!   release        leave the record ─► lower the barriers ─► release the row lock
 //! ```
 //!
-//! The holder record is the replicated list of the sessions that hold a strong lock on a table. A schema change removes
-//! its session from the record in its own commit, and lowers the barriers once the change is published. The session may
-//! die in between. So every reader of a record also reads the catalog version, and waits until its gateway has that
-//! version.
+//! The holder record is the replicated list of the sessions that hold a strong lock on a table. The commit of a schema
+//! change removes its session from the record; the barriers are lowered later, once the change is published. The
+//! session may die between these two steps. So whoever reads a record also reads the catalog version, and waits until
+//! its own gateway has that version.
 //!
 //! As with advisory locks ([`crate::advisory`]), the record is authoritative: if the queue is lost, the next request
 //! still waits for the record's holders. A gateway that starts, or whose lease has expired, reads all records before it
-//! serves. So a lock is granted once every gateway that PD considers live has acknowledged it. A gateway is dead once
-//! its lease has expired both by PD's timestamps, which bound its commits, and by the clock after which it returns no
-//! results. If it comes back, it aborts its open transactions.
+//! serves. So a lock can be granted once every gateway that PD considers live has acknowledged it.
+//!
+//! A gateway counts as dead once its lease has expired by two measures: by PD's timestamps, so that it cannot commit,
+//! and by elapsed time, so that it returns no more results. If it comes back, it aborts its open transactions.
 //!
 //! A gateway whose node has restarted is dead at once, for two reasons that are both needed. The new process holds the
 //! lock of the data directory, so the old one returns no more results. And every store has confirmed that it refuses
 //! the old process's requests and has finished those it had begun (`kv::service::callers`); otherwise an in-flight
 //! write could commit after the lock was granted. If a store does not answer, the lease has to expire first.
 //!
-//! A statement blocked by a barrier also joins the table's queue, so that it keeps its order, appears in lock views and
+//! A statement blocked by a barrier also joins the table's queue, so that it keeps its turn, appears in lock views and
 //! takes part in deadlock detection. It proceeds as soon as the barrier is lowered, or the record shows that the
-//! barrier has no holder. A transaction that already has a use which the lock waits for is not blocked. A request at
-//! the head of the queue reports the transactions that it waits for to the queue's store.
+//! barrier's lock was released. A barrier does not block a transaction that the strong lock is itself waiting for. For
+//! deadlock detection, the request at the head of the queue reports the transactions that it waits for.
 //!
 //! A request at the head of the queue that still waits may be part of a soft deadlock (`kv::deadlock`). It then lowers
 //! its barriers and moves to the end of the queue.
@@ -67,8 +68,8 @@ const MAX_LOCKS: usize = 10_000;
 /// The first pause between polls of a table lock's holders. Waiters poll because a release is not always announced.
 pub(crate) const FIRST_PAUSE: Duration = Duration::from_millis(10);
 pub(crate) const MAX_PAUSE: Duration = Duration::from_millis(200);
-/// How long other nodes may delay their first answer to a DDL lock request, waiting for their sessions to release the
-/// table. It is shorter than `LOOK`, the limit for later requests, so that deadlocks are detected early.
+/// When a DDL lock is first announced, how long each node may wait for its sessions to release the table before it
+/// answers. Later rounds wait longer (`LOOK`); a quick first answer lets deadlock detection start early.
 const FIRST_LOOK: Duration = Duration::from_millis(5);
 const LOOK: Duration = Duration::from_millis(400);
 
@@ -124,7 +125,8 @@ impl TableLocks {
         Arc::new(TableLocks { config, catalog, me, state: Mutex::default() })
     }
 
-    /// Returns the number of strong locks taken so far, as a position for [`TableLocks::end_since`].
+    /// Returns how many strong (DDL) locks the transaction has taken so far. Passing this count to
+    /// [`TableLocks::end_since`] releases the locks taken later.
     pub(crate) fn place(&self) -> usize {
         self.state.lock().held.len()
     }

@@ -58,8 +58,8 @@ enum Attempt {
     Deadlock(Box<Deadlock>),
 }
 
-/// How often a lock request tries to break a deadlock with the same transaction by moving to the end of the queue.
-/// After that it fails with 40P01. The older transaction gets one more try, so that the younger one fails first.
+/// How many times a lock request moves to the end of the queue to break a deadlock with one transaction, before it
+/// fails with 40P01. The older of the two transactions gets one more try, so that the younger one fails first.
 const MAX_YIELDS: usize = 2;
 /// How long a lock request waits before queueing again, after it has left the queue to break a deadlock.
 const YIELD_PAUSE: std::time::Duration = std::time::Duration::from_millis(20);
@@ -109,7 +109,8 @@ impl TableLocks {
     }
 
     /// Makes one attempt to take a table lock: waits in the table's queue, adds the session to the stored list of
-    /// holders, and has all gateways acknowledge the lock. If the lock is not granted, the last two steps are undone.
+    /// holders, and waits until all gateways acknowledge the lock. If the lock is not granted, the last two steps are
+    /// undone.
     async fn attempt(
         self: &Arc<Self>,
         (txn, entering): (&Txn, Txn),
@@ -123,8 +124,8 @@ impl TableLocks {
         let (queued, early) =
             join(txn.lock_rows(&[record::queue_key(table)], &ask.row_lock(row_mode)), self.read_in(entering, table))
                 .await;
-        // If the list of lock holders that was read during the wait is empty, use it instead of reading it again. That
-        // is safe, because writing the list fails with a conflict if it has changed since.
+        // The list of lock holders was read while queueing. If it was empty, save a second read. That is safe, because
+        // writing the list fails with a conflict if it has changed since.
         let early = early.ok().filter(|(_, holders)| holders.is_empty());
         match queued {
             Ok(_) => {}
@@ -194,7 +195,7 @@ impl TableLocks {
         Ok(())
     }
 
-    /// Returns those `holders` whose session has ended and can no longer commit.
+    /// Returns the lock holders whose sessions have ended, and so can no longer commit.
     pub(super) async fn dead(&self, holders: &[Holder]) -> SqlResult<Vec<Holder>> {
         let mut dead = Vec::new();
         if holders.is_empty() {
@@ -220,8 +221,8 @@ impl TableLocks {
         Ok(dead)
     }
 
-    /// Cleans up after lock holders whose sessions died: publishes any schema change that they committed, and has the
-    /// gateways unblock the table.
+    /// Cleans up after lock holders whose sessions died. Publishes any schema change that they committed, and then
+    /// tells all gateways that their locks are released.
     async fn bury(&self, table: u32, dead: Vec<Holder>) -> SqlResult<()> {
         if dead.is_empty() {
             return Ok(());
@@ -256,16 +257,15 @@ impl TableLocks {
                 return Ok(if round.done { Attempt::Granted } else { Attempt::Unavailable });
             }
             if round.in_the_way.is_empty() && clock.now().since(began) < MAX_PAUSE {
-                // Some gateway has not answered, so pause and ask again. It counts as dead only once its lease has
-                // expired.
+                // Some gateway has not answered, so pause and ask again. It cannot be ignored until its lease expires.
                 clock.sleep(MAX_PAUSE).await;
             }
             (look, in_the_way) = (LOOK, round.in_the_way);
         }
     }
 
-    /// Awaits `round`, which asks all nodes once to acknowledge the table lock. Fails early at the lock timeout, or on
-    /// a deadlock between `txn` and the conflicting lock holders `in_the_way`.
+    /// Waits for `round`, one round of asking all nodes to acknowledge the table lock. Fails early at the lock timeout,
+    /// or if `txn` deadlocks with `in_the_way`, the transactions that hold conflicting locks.
     async fn unless_ended(
         &self,
         round: impl Future<Output = SqlResult<PollResult>>,
@@ -326,8 +326,8 @@ impl TableLocks {
         Ok(PollResult { done: live?.iter().all(|gateway| acknowledged.contains(gateway)), in_the_way })
     }
 
-    /// Other sessions wait for a table lock by queueing on a row lock. Detaches those row locks from `txn`, so that
-    /// they outlast its commit until [`TableLocks::end`] releases them. Returns `None` if there are none.
+    /// Detaches from `txn` the row locks that serve as its table locks' wait queues. They then outlast the commit, and
+    /// keep waiters blocked until [`TableLocks::end`]. Returns `None` if there are no table locks.
     pub(crate) fn detach(&self, txn: &Txn) -> Option<DetachedRows> {
         let held = &self.state.lock().held;
         let queues: Vec<Bytes> = held.iter().map(|(table, _)| record::queue_key(*table)).collect();
@@ -350,12 +350,13 @@ impl TableLocks {
         drop(queues);
     }
 
-    /// Releases all but the first `place` table locks in the background, for ROLLBACK TO.
+    /// Releases the table locks taken since a savepoint, in the background. `place` is the number of locks to keep.
     pub(crate) fn end_since(self: &Arc<Self>, place: usize) {
         self.give_back(self.held_since(place), None);
     }
 
-    /// Removes all but the first `place` locks from the session's list of table locks. Returns the ids of their tables.
+    /// Truncates the session's list of table locks to its first `place` entries. Returns the tables of the removed
+    /// ones.
     fn held_since(&self, place: usize) -> BTreeSet<u32> {
         let mut state = self.state.lock();
         let place = place.min(state.held.len());
@@ -370,8 +371,8 @@ impl TableLocks {
         }
     }
 
-    /// Releases table locks in the background. For each of `tables`, it updates the stored list of holders to the modes
-    /// that the session still holds.
+    /// Releases or downgrades the locks on `tables` in the background, so that the stored lists of holders show only
+    /// the modes that the session still holds.
     fn give_back(self: &Arc<Self>, tables: impl IntoIterator<Item = u32>, queues: Option<DetachedRows>) {
         let tables: Vec<u32> = tables.into_iter().collect();
         if tables.is_empty() {

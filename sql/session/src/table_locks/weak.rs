@@ -15,7 +15,7 @@ use kv::{RowLockMode, Txn};
 
 use super::{MAX_PAUSE, TableLockRequest, TableLocks};
 
-/// One in this many polls of a table's stored lock holders also asks all nodes whether those sessions are alive.
+/// A blocked statement polls the table's lock holders. Every this many polls, it also checks that they are still alive.
 const LOOKS_FOR_DEAD: u32 = 10;
 /// How long a statement that waits for a table lock sleeps, if another waiter on this gateway is already polling the
 /// lock's holders.
@@ -58,7 +58,8 @@ impl TableLocks {
         self.catalog.barriers().stop(table, mode, held, self.me)
     }
 
-    /// Waits until this gateway unblocks the table. Polls the stored lock holders, in case a release was missed.
+    /// Waits until this gateway learns that the blocking DDL lock is released. Also polls the stored list of holders,
+    /// in case the release message was lost.
     async fn lowered(&self, wanted: WeakLockRequest, ask: &TableLockRequest) -> SqlResult<()> {
         let until = ask.until(&*self.config.clock);
         let (clock, barriers) = (&self.config.clock, self.catalog.barriers());
@@ -83,11 +84,11 @@ impl TableLocks {
         }
     }
 
-    /// Removes this node's in-memory copies (barriers) of DDL locks on the table that have been released, according to
-    /// the stored list of holders. With `thorough`, also removes those whose session has died.
+    /// Lowers this node's barriers (in-memory copies of DDL locks) on the table if their session is no longer in the
+    /// stored list of holders. With `thorough`, also lowers those whose session has died.
     async fn look(&self, wanted: WeakLockRequest, thorough: bool) -> SqlResult<()> {
-        // List the barriers before reading the stored holders. In the other order, the barrier of a lock taken in
-        // between would look stale.
+        // List the barriers before reading the stored holders. Otherwise a lock taken between the two reads would have
+        // a barrier but no holder, and its barrier would be lowered by mistake.
         let seen = self.catalog.barriers().on(wanted.table);
         let against = seen.iter().filter(|holder| holder.session != self.me);
         let against: Vec<Holder> = against.copied().collect();

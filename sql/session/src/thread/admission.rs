@@ -21,11 +21,11 @@ use super::run_queue::{MAX_HOLD, Priority, RunQueue, SLICE, SliceTimes};
 
 /// How often a thread that waits for a CPU slot wakes up to reclaim slots that others have held for too long.
 const STALL_CHECK: Duration = MAX_HOLD.saturating_mul(2);
-/// The number of checks for interrupts per reading of the clock, which tells a thread whether its time slice is over.
+/// To see whether its time slice is over, a thread reads the clock only once per this many interrupt checks.
 const CHECKS_PER_READING: u32 = 8;
 
-/// Whether a short statement has finished since a long-running one last ended a time slice. Simple lookups and writes
-/// by key count as short statements too, although they take no CPU slot.
+/// Whether a short statement has finished since the last time slice of any long-running statement ended. Lookups and
+/// writes by key count as short statements, although they take no CPU slot.
 static SAW_SHORT: AtomicBool = AtomicBool::new(false);
 
 /// The operating system services that admission control needs. Each function applies to the calling thread.
@@ -110,11 +110,10 @@ struct Usage {
     slot: Option<(Slot, Instant)>,
     /// How much of the current time slice was used before the thread last waited.
     time: Duration,
-    /// The thread's CPU time at the end of the statement's first time slice. Later usage is measured from here, in CPU
-    /// time, so that time spent descheduled by the kernel does not count.
+    /// The thread's CPU time when the statement's first time slice ended. Later slices are counted in CPU time from
+    /// here, so that a thread is not charged for waiting for a core.
     cpu_time: Option<Duration>,
-    /// The number of time slices that the statement has used beyond its first. It counts as long-running if this is not
-    /// 0.
+    /// The number of time slices that the statement has used beyond its first. Above 0, the statement is long-running.
     slices: u8,
     checks: u32,
     /// The thread's total CPU time and time spent waiting for a core, as of the end of its last time slice. Only
@@ -185,7 +184,7 @@ pub(super) fn occupy(slot: Slot) {
     });
 }
 
-/// Returns whether the thread must wait for [`next_slice`] before it continues.
+/// Returns whether the thread's CPU time slice is over, so that it must await [`next_slice`] before it continues.
 pub(crate) fn is_slice_over() -> bool {
     let is_over = with_usage(|usage| {
         let Some((_, since)) = &usage.slot else { return true };

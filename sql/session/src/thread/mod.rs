@@ -34,7 +34,7 @@ use worker::Worker;
 /// The state of the handshake by which a session's future asks to be moved from its async task to a dedicated thread.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ThreadHandoff {
-    /// The future is not polled by a [`SessionThread`], so it cannot get a thread.
+    /// No [`SessionThread`] is polling the future, so no dedicated thread is available.
     Absent,
     Open,
     Accepted,
@@ -60,8 +60,8 @@ impl SessionThread {
         SessionThread { admission: Some(admission), ..SessionThread::default() }
     }
 
-    /// Creates a deterministic `SessionThread`: its thread runs only while the async task is being polled, even on a
-    /// tokio runtime.
+    /// Creates a `SessionThread` for deterministic tests. The dedicated thread runs only while the async task is being
+    /// polled, so the two never run at the same time.
     pub(crate) fn in_lockstep() -> Self {
         SessionThread { is_lockstep: true, ..SessionThread::default() }
     }
@@ -70,7 +70,7 @@ impl SessionThread {
     async fn take_worker(&mut self, predecessors: u32) -> Option<Worker> {
         let slot = match (&self.worker, self.admission) {
             (Some(_), _) => return self.worker.take(),
-            // Starting a thousand threads at once would hold up the runtime's other tasks.
+            // Wait for a CPU slot first, so that a burst of new threads cannot starve the runtime's other tasks.
             (None, Some(admission)) => Some(admission.acquire(Priority::Start).await),
             (None, None) => None,
         };
@@ -83,8 +83,9 @@ impl SessionThread {
         self.run(enter()).await
     }
 
-    /// Runs a future that uses a [`crate::Session`], and moves it to a dedicated thread when it asks for one. Dropping
-    /// the returned future makes any blocking wait on that thread fail, and then drops `future`.
+    /// Runs a future that uses a [`crate::Session`], and moves it to a dedicated thread when it asks for one.
+    ///
+    /// If the returned future is dropped, a blocking wait on that thread fails, so that `future` can be dropped too.
     pub fn run<T: Send + 'static>(
         &mut self,
         future: impl Future<Output = T> + Send + 'static,

@@ -23,10 +23,10 @@ const SLOTS_PER_CORE: usize = 4;
 /// Statements that have used at least this many time slices share the lowest priority.
 const MAX_COUNTED_SLICES: u8 = 8;
 
-/// The ratio of waiting for a core to running above which long statements indicate that the process is starved of CPU.
-/// Contention among the process's own threads gives a lower ratio.
+/// The process counts as starved of CPU if long statements wait for a core more than this many times as long as they
+/// run. Contention among the process's own threads stays below this ratio.
 const STARVED_WAIT_PER_RUN: u32 = 5;
-/// How long after the last short statement long-running statements are still throttled, if CPU is scarce.
+/// When CPU is scarce, long-running statements are throttled until no short statement has run for this long.
 const YIELD_FOR: Duration = Duration::from_secs(2);
 /// The longest pause imposed on a long-running statement while CPU is scarce. The statement keeps its CPU slot during
 /// the pause, so this must be well below [`MAX_HOLD`].
@@ -74,18 +74,17 @@ pub(super) struct RunQueue<W> {
     grants: u64,
     /// The waiting threads by priority, each with its arrival time. No list is empty.
     levels: BTreeMap<Priority, VecDeque<(Instant, W)>>,
-    /// When a CPU slot was last granted to prevent starvation. Such grants happen at fixed intervals, and may go to a
-    /// thread of low priority.
+    /// When the last anti-starvation grant was made. At fixed intervals, one CPU slot may go to a low-priority thread.
     extra_turn_at: Instant,
-    /// Whether the next periodic anti-starvation grant goes to the thread that has waited longest. The flag alternates:
-    /// on a slow machine every grant is of that kind, and priorities would otherwise never apply.
+    /// Whether the next anti-starvation grant goes to the longest waiter. Only every second one does. On a slow machine
+    /// all grants are anti-starvation grants, and priorities would otherwise never apply.
     takes_oldest: bool,
     /// Whether the next CPU slot goes to the newest waiter of its priority instead of the oldest. The flag alternates,
     /// so that a statement that arrives after a burst need not wait for the whole burst.
     takes_newest: bool,
     /// How long the long-running statements have recently run and waited for a core, as exponentially decaying sums.
     recent: SliceTimes,
-    /// Until this time, short statements are assumed to be competing for CPU, so that long ones may be throttled.
+    /// Long statements may be throttled until this time, because a short statement has run recently.
     has_short_until: Instant,
     /// Whether the process gets too little CPU from the OS. Long-running statements then run one at a time.
     is_yielding: bool,
@@ -146,8 +145,8 @@ impl<W> RunQueue<W> {
     /// Grants a CPU slot to the next waiting thread that may run. Returns that waiter and the slot's number.
     pub fn pop(&mut self, now: Instant) -> Option<(W, u64)> {
         while self.holders.pop_front_if(|holder| now.since(holder.since) >= MAX_HOLD).is_some() {}
-        // At fixed intervals, relax the priority rules for one grant, so that long statements make progress however
-        // many short ones run.
+        // At fixed intervals, grant one slot with relaxed priority rules, so that short statements cannot starve long
+        // ones.
         let is_due = now.since(self.extra_turn_at) >= SLICE / self.cores as u32;
         let is_by_age = is_due && self.takes_oldest;
         let mut eligible = self.levels.iter().filter(|(priority, _)| self.has_room(**priority, is_due));

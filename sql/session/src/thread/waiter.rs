@@ -18,22 +18,22 @@ use table::memory::thread_bytes;
 
 use super::admission::{end_slice, reset_usage};
 
-/// The number of consecutive ReadyForQuery messages without a need for the session's thread, after which the thread
-/// ends. Running on an async task is cheaper, and at about this count the saving outweighs starting a new thread later.
+/// A session's dedicated thread ends after this many ReadyForQuery messages in a row without being needed. By then, the
+/// savings of running on the async task outweigh the cost of starting a thread again.
 const MAX_UNUSED_ROUNDS: u32 = 16;
-/// The higher value of `MAX_UNUSED_ROUNDS` for a thread that has cached compiled user functions. Such a thread is kept
-/// longer, because a new one would have to compile them again.
+/// Replaces `MAX_UNUSED_ROUNDS` for a thread that has cached compiled user functions. Such a thread is kept longer,
+/// because a new one would have to compile them again.
 const MAX_UNUSED_ROUNDS_WITH_FUNCTIONS: u32 = 1000;
-/// The idle time after which a session's first dedicated thread ends, to free its stack and allocator caches (about 100
-/// KiB).
+/// The initial idle timeout of a session's dedicated thread. Ending an idle thread frees its stack and allocator
+/// caches, about 100 KiB.
 const FIRST_IDLE_TIMEOUT: Duration = Duration::from_millis(20);
 /// Each time a session needs a new thread, its idle timeout doubles, at most this many times.
 const MAX_DOUBLINGS: u32 = 6;
 /// The idle time after which a session's thread ends if it has cached compiled user functions.
 const IDLE_TIMEOUT_WITH_FUNCTIONS: Duration = Duration::from_secs(60);
 
-/// The memory growth of a session's thread at which its cache of compiled user functions is cleared. That cache limits
-/// only its number of entries, and one entry may take megabytes.
+/// If a session's thread has grown by this many bytes, its cache of compiled user functions is cleared. That cache has
+/// no size limit in bytes, and one entry may take megabytes.
 const MAX_GROWTH_BYTES: i64 = 32 << 20;
 
 /// A future for the session's thread. It sends its output through a channel.
@@ -42,7 +42,7 @@ pub(super) type Job = BoxFuture<'static, ()>;
 thread_local! {
     /// The thread's `Waiter` and waker. Set only on a session's thread.
     static CURRENT: OnceCell<(Arc<Waiter>, Waker)> = const { OnceCell::new() };
-    /// The number of ReadyForQuery messages since the session last needed this dedicated thread.
+    /// The number of ReadyForQuery messages since a statement last asked for this thread, for example for the executor.
     static UNUSED_ROUNDS: Cell<u32> = const { Cell::new(0) };
     /// The baseline for measuring the thread's memory growth, in bytes: its lowest memory use between statements since
     /// its cache of compiled functions was last cleared.
@@ -66,7 +66,7 @@ pub(super) enum Stage {
 /// thread polls.
 #[derive(Default)]
 pub(super) struct Waiter {
-    /// Whether the task blocks while the thread runs, which makes simulator runs deterministic.
+    /// Whether the session's async task blocks while its thread runs. This makes simulator runs deterministic.
     pub is_lockstep: bool,
     /// How many threads the session has had before this one.
     pub predecessors: u32,
@@ -75,8 +75,8 @@ pub(super) struct Waiter {
     pub task: AtomicWaker,
     /// Whether the session's async task has been dropped, so that the thread must stop.
     pub is_abandoned: AtomicBool,
-    /// The number of wake-ups. A counter rather than a flag, so that an inner wait cannot consume the wake-up of an
-    /// outer one.
+    /// The number of wake-ups so far. With a plain flag, a nested `block_on` could consume a wake-up meant for its
+    /// caller.
     pub wakeups: AtomicU64,
 }
 
@@ -94,7 +94,7 @@ impl Wake for Waiter {
 impl Waiter {
     /// Wakes the session's thread, so that it rechecks `is_abandoned` and `wakeups`.
     pub fn notify(&self) {
-        // The thread holds the lock from its check until it waits, so taking the lock here prevents a lost wake-up.
+        // Prevent a lost wake-up: the session's thread holds this mutex from checking its condition until it waits.
         drop(self.stage.lock());
         self.changed.notify_all();
     }
@@ -119,7 +119,8 @@ impl Waiter {
         if let Stage::Submitted(job) = std::mem::replace(&mut *stage, Stage::Running) { Some(job) } else { None }
     }
 
-    /// Polls a job until it completes. Returns the unfinished job if it no longer needs the thread.
+    /// Polls a session's future on this thread, and returns `None` once it completes. Returns the unfinished future if
+    /// the thread has been idle or unneeded for too long, so that the async task can continue it.
     fn run_job(&self, mut job: Job, waker: &Waker) -> Option<Job> {
         while !self.is_abandoned.load(SeqCst) {
             let wakeups = self.wakeups.load(SeqCst);
@@ -188,8 +189,8 @@ pub(crate) fn is_abandoned() -> bool {
     CURRENT.with(|current| current.get().is_some_and(|(waiter, _)| waiter.is_abandoned.load(SeqCst)))
 }
 
-/// Returns whether the caller runs on a session's dedicated thread, and the session still needs that thread. Blocking
-/// there delays no other session.
+/// Returns whether the caller may block, because it runs on its session's dedicated thread. Returns `false` on a thread
+/// that is about to end because no recent statement has needed it.
 pub fn is_dedicated() -> bool {
     CURRENT.with(|current| current.get().is_some()) && is_needed()
 }

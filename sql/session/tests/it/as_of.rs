@@ -36,7 +36,8 @@ async fn state(session: &mut LocalSession, sql: &str) -> SqlState {
     rows(session, sql).await.map(|rows| panic!("{sql}: {rows:?}")).unwrap_err().sqlstate
 }
 
-/// Repeats `sql` until it fails with 72000. The store learns of a new safe point only when its cached one has expired.
+/// Repeats `sql` until it fails with 72000 (snapshot too old). That takes a while, because the store caches the GC safe
+/// point.
 async fn too_old(session: &mut LocalSession, sql: &str) {
     for _ in 0..100_000 {
         match rows(session, sql).await {

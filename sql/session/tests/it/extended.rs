@@ -321,8 +321,8 @@ async fn what_a_savepoint_takes_back_is_deleted() {
     assert_eq!(simple(&mut session, "select * from u").await.unwrap(), ["1|1", "SELECT 1"]);
 }
 
-/// Limits the sizes of the futures of `execute`, `next` and `sync`, which are copied several times per statement. At 14
-/// KiB, those copies would cost a sixth of the time of a point read.
+/// Checks that the futures of `execute`, `next` and `sync` stay small. They are copied several times per statement;
+/// futures of 14 KiB would spend a sixth of a point read's time on that.
 #[tokio::test]
 async fn the_futures_of_a_statement_are_small() {
     let local = local();

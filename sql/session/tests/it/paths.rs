@@ -59,8 +59,8 @@ const LISTED: &str = "
     + i4; - t; NOT i4; i4 AND b; i2 < 40000; i2 = 40000; i4 = 3000000000; i4 > 2147483648; i8 < 9223372036854775808; i4 > 0.5; nothing; one.i4; other.i4
 ";
 
-/// Maximum number of listed expressions that the fast path (key plans) may leave to the executor: function calls,
-/// division of numerics and the like.
+/// Maximum number of expressions in `LISTED` that key plans do not support, such as function calls. Those run in the
+/// executor both times, so their comparison proves nothing.
 const MAX_GENERAL: usize = 100;
 
 #[tokio::test(flavor = "current_thread")]
@@ -159,7 +159,7 @@ fn expression() -> impl Strategy<Value = String> {
     prop_oneof![number, truth]
 }
 
-/// Evaluates an expression over one row on the fast path and in the executor, and describes any difference.
+/// Evaluates an expression over one row both by a key plan and in the executor, and describes any difference.
 async fn difference(session: &mut LocalSession, expr: &str, row: usize) -> Option<String> {
     let by_key = ask(session, &format!("SELECT {expr} FROM one WHERE k = {row}")).await;
     let general = ask(session, &format!("SELECT {expr} FROM one WHERE k + 0 = {row}")).await;

@@ -39,7 +39,7 @@ const STATEMENTS: [(&str, u32); 20] = [
     ("WITH RECURSIVE up AS (SELECT 1990 + $1 AS id UNION SELECT parent FROM job JOIN up USING (id)) TABLE up", 12),
 ];
 
-/// Counts the rows that the scans of `job` returned or filtered out, from the output of EXPLAIN ANALYZE.
+/// Returns how many rows the scans of the table `job` read, including filtered ones, according to EXPLAIN ANALYZE.
 fn rows_read(plan: &[String]) -> u32 {
     let number = |line: &str, label: &str| line.split_once(label)?.1.split([' ', ')']).next()?.parse::<u32>().ok();
     let (mut read, mut loops) = (0, 0);
@@ -85,8 +85,8 @@ async fn a_generic_plan_is_adopted_where_no_value_needs_another() {
     {
         let prepare = format!("DEALLOCATE ALL; PREPARE s AS SELECT upper(name) FROM job WHERE {condition}");
         rows(&mut session, &prepare).await.expect(condition);
-        // Execute 12 times, more than the switch to a generic plan normally needs. The count of executions restarts if
-        // the cached table statistics expire in between.
+        // Execute 12 times to be sure of the switch to a generic plan. Fewer would normally do, but the execution count
+        // restarts if the cached table statistics expire.
         let plans =
             rows(&mut session, &format!("EXPLAIN EXECUTE s ({value});").repeat(12)).await.expect(condition).concat();
         assert_eq!(plans.iter().any(|line| line.contains("$1")), is_adopted, "{plans:#?}");

@@ -20,7 +20,7 @@ const MANY: usize = 10_001;
 enum Class {
     /// Each row is checked as it is written.
     Row,
-    /// The constraint is checked at the end of the statement or later, so not even an empty table can be bulk-loaded.
+    /// The constraint is checked at the end of the statement or later, as a foreign key is. This rules out bulk loads.
     Linked,
     /// Only the executor can compute or check the values (generated columns, domains). So INSERT cannot use the fast
     /// path, and COPY runs as an INSERT.
@@ -76,7 +76,7 @@ pub async fn create_types(session: &mut LocalSession) {
 struct WritePath {
     /// The code path that the statements should take, as named in the trace field `write_path`.
     path: &'static str,
-    /// The table's row count before and after the statements. COPY receives the additional rows.
+    /// The table's row count before and after the statements. A COPY is sent the rows that make up the difference.
     rows: (usize, usize),
     /// Messages of the simple protocol, with ` / ` between them.
     statements: &'static str,

@@ -39,14 +39,14 @@ pub struct KeyDecoder {
 }
 
 impl KeyDecoder {
-    /// Creates a decoder for the entries of a secondary index. `wanted` lists the columns to decode, as for
-    /// [`RowDecoder::new`]. The columns that this decoder provides are removed from that list.
+    /// Creates a decoder for the keys of a secondary index. `wanted` lists the columns to decode, as for
+    /// [`RowDecoder::new`]. On return, it lists only those that the caller must still get from the table row.
     pub fn of_index(table: &TableDescriptor, index: &IndexCodec, wanted: &mut Vec<(usize, usize)>) -> Self {
         let mut decoder = KeyDecoder { shards: index.form().shards(), ..KeyDecoder::default() };
         for (place, (at, column)) in index.form().columns().iter().enumerate() {
             decoder.columns.push(*column);
             let position = if index.key_type(place).is_some() { index.key_column(place) } else { Some(*at) };
-            // Primary key columns are decoded from the row key instead, where they are never truncated.
+            // Leave the primary key columns to the row key's decoder. In an index key, long values may be truncated.
             let is_here = |(at, _): &mut (usize, usize)| Some(*at) == position && !table.key.contains(at);
             let target =
                 |(at, slot): (usize, usize)| KeyTarget { place, slot, column_type: table.columns[at].column_type };
@@ -67,7 +67,7 @@ impl KeyDecoder {
             out[target.slot] = match key::decode(&mut &*rest, self.columns[place])? {
                 Datum::Int4(number) => Value::Int4(number),
                 Datum::Int8(number) => Value::Int8(number),
-                // Keys hold numerics without their trailing zeros.
+                // A key stores a numeric without trailing zeros, so restore the column's declared scale.
                 Datum::Numeric(number) if let Some((_, scale)) = target.column_type.precision_scale() => {
                     values::value(&Datum::Numeric(number.rescale(scale)?), target.column_type)?
                 }
@@ -85,9 +85,9 @@ struct FieldTarget {
     slot: usize,
     column_type: ColumnType,
     is_opaque: bool,
-    /// The column's value in rows written before ADD COLUMN, encoded as a row with only this column.
+    /// The value for rows that predate the column: the default at the time of ADD COLUMN, encoded as a one-column row.
     missing: Option<bytes::Bytes>,
-    /// Cached enum labels: stored bytes with their decoded values. See [`RowDecoder::learn_labels`].
+    /// For an enum column: a cache from a label's stored bytes to its decoded value. See [`RowDecoder::learn_labels`].
     labels: Vec<(Vec<u8>, Value)>,
 }
 

@@ -49,11 +49,11 @@ use crate::expression::{Evaluator, Expression};
 
 /// The format version of an entry's value.
 const VERSION: u8 = 1;
-/// The marker byte of a guard key: a key without a value, which a transaction locks while it checks a deferrable unique
-/// constraint. No encoded first column starts with this byte, so guard keys cannot collide with index entries.
+/// The byte that marks a guard key. A guard key is only locked, never written: it serializes the checks of one value of
+/// a deferrable unique constraint. No index entry has this byte after the index prefix, so the two cannot collide.
 const GUARD: u8 = 3;
-/// The number of characters of a text that a non-unique expression or partial index stores. Longer texts are truncated,
-/// so scans of such an index recheck their conditions on the rows.
+/// The maximum number of characters of a text value in a non-unique expression index or partial index. Longer texts are
+/// truncated, so a scan of such an index must recheck its conditions on the table rows.
 const KEPT_CHARACTERS: usize = 200;
 
 /// The key layout of a primary or secondary index: its prefix and columns, without the row key suffix.
@@ -88,7 +88,7 @@ impl KeyForm {
     pub fn columns(&self) -> &[(usize, KeyColumn)] {
         &self.columns
     }
-    /// Returns the table position of the key column at index `place`.
+    /// Returns the position in the table of key column number `place`, counted from 0.
     pub fn position(&self, place: usize) -> usize {
         self.columns[place].0
     }
@@ -140,8 +140,8 @@ pub struct IndexCodec {
     /// to the table's columns.
     pub descriptor: IndexDescriptor,
     form: KeyForm,
-    /// For a hash-sharded table: its shards, and the column that is hashed. They are needed to rebuild a row's key,
-    /// which index entries store without its shard byte.
+    /// If the table's primary key is hash-sharded: its shards, and the encoding of the hashed column. An index entry
+    /// stores its row's key without the shard byte, so the byte must be recomputed.
     row_shards: Option<(Shards, KeyColumn)>,
     /// The compiled expressions of an expression, partial or inverted index, or the error if they no longer compile.
     computed: Option<Arc<SqlResult<IndexExpressions>>>,
@@ -199,7 +199,7 @@ fn sort_type(of: ColumnType, order: KeyOrder) -> Option<u32> {
     let own = of.pg_type.oid();
     let base = (order.by_sort_key && of.is_opaque() && !pg::types::is_of_extension(own))
         .then(|| of.pg_type.below_domains())?;
-    // Text is stored as it is, not as a sort key: its bytes are already in order, and they allow prefix searches.
+    // Text needs no sort key: its bytes already sort correctly. Storing the text itself also allows prefix searches.
     Some(base.oid()).filter(|oid| !base.is_text() && pg::eval::has_stored_sort_key(*oid))
 }
 
@@ -233,7 +233,8 @@ impl IndexExpressions {
         Ok(Datum::Bytea(pg::eval::stored_sort_key(of, &values::value(&datum, self.keys[place].gives())?)?.into()))
     }
 
-    /// Computes the column values of each index entry of a row.
+    /// Evaluates the index expressions for `row`, and returns the key values of each resulting entry. A partial index
+    /// may yield no entry, and an inverted index many.
     fn of(&self, row: &[Datum], evaluator: &dyn Evaluator) -> SqlResult<Vec<Vec<Datum>>> {
         if let Some(predicate) = &self.predicate
             && predicate.eval(row, evaluator)? != Datum::Bool(true)
@@ -296,7 +297,8 @@ impl IndexCodec {
         let computed = IndexExpressions::new(table, index);
         let types: Vec<PgType> = match &computed {
             Ok(computed) if computed.inverted => vec![PgType::Int2, PgType::Bytea],
-            // Use the current types: ALTER COLUMN TYPE may have changed them since the index was created.
+            // Take the key types from the compiled expressions. The types in the descriptor may predate an ALTER COLUMN
+            // TYPE.
             Ok(computed) => {
                 let keys = computed.keys.iter().zip(&computed.sort_types);
                 keys.map(|(key, sorted)| sorted.map_or(key.gives().key_type(), |_| PgType::Bytea)).collect()
@@ -349,8 +351,8 @@ impl IndexCodec {
         self.compiled()?.definition.as_ref()
     }
 
-    /// Whether an expression of the index calls a user-defined function. If such a function's results change, the index
-    /// has stale entries until REINDEX. So scans of it fetch and recheck each row.
+    /// Whether an expression of the index calls a user-defined function. Replacing that function can make the entries
+    /// stale, so a scan of such an index must fetch and recheck each row.
     pub fn calls_users(&self) -> bool {
         self.compiled().is_some_and(|computed| computed.expressions().any(Expression::calls_users))
     }
@@ -366,8 +368,9 @@ impl IndexCodec {
         self.compiled()?.keys.get(key)?.as_column()
     }
 
-    /// Returns the longest prefix of the index's columns that is contained in `columns`, as positions in the table. The
-    /// result is empty if the index might omit a row whose `columns` are all non-NULL, as a partial index can.
+    /// Returns the leading index columns that can serve an equality lookup on `columns`, as positions in the table. For
+    /// an index on (a, b, c) and the columns a and c, that is only a. Empty if the index might lack a matching row, as
+    /// a partial index can.
     pub fn leading_columns(&self, columns: &[usize]) -> Vec<usize> {
         let has_all_rows = self.definition().is_some_and(|own| {
             !own.inverted && !self.calls_users() && own.predicate.iter().all(|test| only_excludes_nulls(test, columns))
@@ -399,19 +402,19 @@ impl IndexCodec {
         }
     }
 
-    /// Returns the two values that make up an entry of an inverted (GIN-like) index: `key`, which says from which of
-    /// the indexed expressions the search term was extracted, and the term itself.
+    /// Returns the key values of an entry in an inverted (GIN-like) index: the number `key` of the indexed expression,
+    /// and a search `term` that was extracted from it.
     pub fn term(key: usize, term: &[u8]) -> Vec<Datum> {
         vec![Datum::Int2(key as i16), Datum::Bytea(Bytes::copy_from_slice(term))]
     }
 
-    /// Returns the number of characters to which texts in this index column are truncated, or `None` if they are stored
-    /// whole. `character` is never truncated, because a cut after a blank would change its order.
+    /// Returns the number of characters to which this index truncates the texts in `column`, or `None` if it stores
+    /// them whole. Values of type `character` are never truncated, because that could change their sort order.
     pub fn kept_characters(&self, column: KeyColumn) -> Option<usize> {
         (self.computed.is_some() && !self.descriptor.unique && !column.trims_blanks()).then_some(KEPT_CHARACTERS)
     }
 
-    /// Truncates a text to the length that the index stores. This preserves the order of values.
+    /// Truncates a text value to the number of characters that the index stores. Returns other values unchanged.
     fn shortened(&self, value: Datum, column: KeyColumn) -> Datum {
         match (&value, self.kept_characters(column)) {
             (Datum::Text(text), Some(kept)) if let Some((end, _)) = text.as_str().char_indices().nth(kept) => {
@@ -573,8 +576,8 @@ mod tests {
                 assert_eq!(index.values(&entry.key).unwrap(), values);
                 assert!(index.form().range().contains(&entry.key) && !table.rows().contains(&entry.key));
                 assert!(entry.key.starts_with(&index.form().key_of(&values[..1]).unwrap()));
-                // The key that is locked during a uniqueness check (the guard key) must lie within the index's range,
-                // and must not be a prefix of an index entry's key.
+                // A guard key, which is locked during a uniqueness check, must lie within the index's key range. No
+                // index entry may start with it.
                 let all = index.form().key_of(&values).unwrap();
                 let guard = index.guard(&all).unwrap();
                 assert!(index.form().range().contains(&guard) && guard > entry.key && !entry.key.starts_with(&guard));

@@ -70,8 +70,8 @@ impl KeyColumn {
     pub fn has_prefix(self) -> bool {
         !self.pg_type.is_known() && !self.is_legacy
     }
-    /// Returns the common prefix of all keys that start with `prefix` and are not NULL in this column. `prefix` holds
-    /// the encoded key columns before this one.
+    /// Appends this nullable column's not-NULL marker to `prefix`, the encoding of the preceding key columns. The
+    /// result is the prefix of the keys in which this column has a value.
     pub fn values_behind(self, prefix: &[u8]) -> Bytes {
         let mut out = BytesMut::from(prefix);
         out.put_u8(NOT_NULL);
@@ -279,7 +279,8 @@ fn decode_numeric(key: &mut &[u8], flip: u8) -> SqlResult<Decimal> {
     let mantissa = if negative { -mantissa } else { mantissa };
     let mut scale = len as i32 * 2 - exponent;
     let mut mantissa = mantissa;
-    // An odd number of digits was padded with a 0, which could exceed the maximum scale. Strip trailing zeros.
+    // Strip trailing zeros. The encoder pads an odd number of digits with a 0, which could push the scale above its
+    // maximum.
     while scale > 0 && mantissa % 10 == 0 {
         mantissa /= 10;
         scale -= 1;

@@ -18,7 +18,7 @@ pub fn shown_range(table: &TableDescriptor, form: &KeyForm, range: &KeyRange) ->
     format!("[{}, {end})", shown_key(table, form, &range.start))
 }
 
-/// Formats a region boundary inside a table as the values of a row key or of an index key.
+/// Formats the boundary key of a region for display, as the column values of the table's row key or index key.
 pub fn shown_border(table: &TableDescriptor, key: &[u8]) -> String {
     // An expression or inverted index may store sort keys or search terms, which cannot be shown as values.
     if let Some((_, _, id, values)) = split_prefix(key)

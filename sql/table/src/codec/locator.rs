@@ -21,13 +21,13 @@ use sha2::{Digest, Sha256};
 
 use super::TableCodec;
 
-/// The number of `ctid` values in each of the two `ctid` formats that embed the row's integer key. The module's
-/// documentation lists the formats.
+/// The number of distinct `ctid` values in one exact format, a format that embeds the row's integer key. There are two
+/// such formats; see the module's documentation.
 const FORM_SIZE: u64 = 1 << 46;
-/// How many bits of a `ctid` hold a hash of the row, when the other bits hold its integer primary key: 16 if the key is
-/// below 2^30, and 8 if it is below 2^38.
+/// The number of hash bits in a `ctid` that embeds the row's integer key: 16 for a key below 2^30, and 8 for a key
+/// below 2^38. The hash tells versions of the row apart.
 const VERSION_BITS: [u32; 2] = [16, 8];
-/// The upper bound of the `ctid` numbers that embed the row's key. Such a `ctid` identifies its row exactly.
+/// A `ctid` whose number is below this bound embeds the row's key, so no other row can share it.
 const EXACT: u64 = 2 * FORM_SIZE;
 /// The number of offsets per block in a `ctid`, which is a pair (block, offset). Offsets start at 1: PostgreSQL never
 /// uses offset 0, and clients use it as the boundary of `ctid` range scans.
@@ -37,7 +37,7 @@ const OFFSETS: u64 = u16::MAX as u64;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Locator(u64);
 
-/// The type of the table's key, if that is one integer.
+/// If the table's rows are keyed by a single integer column, returns that column's type.
 pub fn integer_key(table: &TableDescriptor) -> Option<PgType> {
     let [at] = table.key[..] else { return None };
     Some(table.columns[at].column_type.pg_type).filter(|pg_type| pg_type.is_integer())

@@ -85,8 +85,8 @@ pub fn push(column_id: u32, datum: &Datum, out: &mut BytesMut) {
             let mantissa = v.mantissa().to_be_bytes();
             let sign = if v.mantissa() < 0 { 0xff } else { 0 };
             let skip = mantissa.iter().take_while(|byte| **byte == sign).count();
-            // Drop the redundant leading sign bytes of the two's complement number. Keep one of them if the next byte's
-            // top bit would not show the sign.
+            // Shorten the two's complement mantissa by its leading 0x00 or 0xFF bytes. Keep the last of them if the
+            // sign would otherwise be lost.
             let skip = if skip > 0 && (skip == 16 || mantissa[skip] >> 7 != sign >> 7) { skip - 1 } else { skip };
             let mut packed = [0; 17];
             packed[0] = v.scale();
@@ -172,7 +172,7 @@ impl<'a> StoredValue<'a> {
     }
 }
 
-/// Reads a value's fields one after another.
+/// Reads the fields (column values) of a stored row one after another.
 pub struct Fields<'a> {
     rest: &'a [u8],
 }

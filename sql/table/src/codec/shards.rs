@@ -13,8 +13,8 @@ use proto::{KeyRange, keyspace::PREFIX_LEN};
 
 use super::key::{self, KeyColumn};
 
-/// The byte that marks hash shard 0 in a key; shard n has this byte plus n. It is greater than any first byte of an
-/// unsharded index key's values, so sharded and unsharded keys can be told apart.
+/// The shard byte of hash shard 0; shard n has this byte plus n. In an unsharded secondary index, the byte at this
+/// place is always smaller, so the two kinds of keys cannot be confused.
 const FIRST_SHARD: u8 = 0x10;
 
 /// The hash shards of an index. The default is an index without shards.

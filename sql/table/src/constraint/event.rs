@@ -25,7 +25,8 @@ pub struct Event {
 /// The work that a written row can cause: a constraint check, a referential action or a trigger call.
 #[derive(Clone, Debug)]
 pub enum EventKind {
-    /// A foreign key check: a written row must have a parent row, unless its foreign key values have changed again.
+    /// A foreign key check that a written row has a parent row. It is skipped if the row's foreign key has changed
+    /// since.
     Reference {
         /// The row's key. Empty for a row of a bulk load, which nothing can have changed.
         row_key: Bytes,
@@ -55,8 +56,8 @@ pub enum EventKind {
 pub struct TriggerEvent {
     /// The operation that fired the trigger (`TG_OP`).
     pub operation: Operation,
-    /// The trigger's index in the running statement's list of triggers. It is not valid for a deferred event, which
-    /// outlives that statement.
+    /// The trigger's position in the running statement's list of triggers. Meaningless for a deferred trigger, which
+    /// fires after that statement has ended.
     pub slot: u32,
     /// The trigger's `OLD` row, if the operation has one.
     pub old: Option<Vec<Value>>,
@@ -151,7 +152,8 @@ fn take_bytes(bytes: &mut &[u8]) -> Option<Bytes> {
     bytes.split_off(..length).map(Bytes::copy_from_slice)
 }
 
-/// Encodes datums with type tags, because their table may have been dropped by the time they are decoded.
+/// Encodes datums, each with a type tag. Decoding must not depend on their table's descriptor, because the table may be
+/// dropped in the meantime.
 fn put_datums(datums: &[Datum], out: &mut Vec<u8>) {
     out.put_u16(datums.len() as u16);
     for datum in datums {

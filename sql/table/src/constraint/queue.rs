@@ -28,8 +28,8 @@ use crate::{
 
 /// Maximum number of events in one batch.
 const BATCH_EVENTS: usize = 4096;
-/// The largest batch of constraint events that runs in queue order. In a larger batch, events are grouped by
-/// constraint, and referential actions run before checks.
+/// A batch of up to this many constraint events behaves as if they ran in queue order. A larger batch is reordered to
+/// save requests: its events are grouped by constraint, and referential actions run before checks.
 const ORDERED_EVENTS: usize = 32;
 
 /// A change of one row. Where there are two versions, the old one comes first.
@@ -41,8 +41,8 @@ pub enum RowChange<'a> {
     Update(&'a [Datum], &'a [Datum]),
     /// The row was deleted.
     Delete(&'a [Datum]),
-    /// An UPDATE moved the row to another partition, where it counts as an insert. Holds the old and the new row, both
-    /// in the column layout of this table.
+    /// An UPDATE moved the row out of this partition. Holds the old and the new row, both in this partition's column
+    /// order. The destination partition gets a separate `Insert`.
     Move(&'a [Datum], &'a [Datum]),
 }
 
@@ -52,7 +52,8 @@ pub enum Step {
     LockTables(Vec<(u32, Mode)>),
     /// The caller must fire the AFTER trigger of this event.
     Trigger(Event),
-    /// Run a foreign key's action, and add the events of that statement to the same queue.
+    /// The caller must run this SQL statement for a foreign key's action, and add the events that it causes to the same
+    /// queue.
     Action(Statement),
 }
 
@@ -125,8 +126,8 @@ impl ConstraintEnforcer<'_> {
         for (child, key) in written.referrers.iter().filter(|_| has_foreign_keys) {
             let Some((event, old)) = foreign::removal(table, *child, key, change).zip(old) else { continue };
             queue.push(&event)?;
-            // Make the write to this referenced row fail if a Raft leader change has lost its row lock. Another
-            // transaction could have added a referencing row meanwhile.
+            // Make the transaction fail if a Raft leader change loses its lock on this parent row. Without the lock,
+            // another transaction could add a referencing row unnoticed.
             if !self.reader.is_unpublished(table.storage_id) && !self.state.plant.has(Planted::UnguardedParent) {
                 self.reader.txn(table.storage_id).guard_rows([written.target.codec.key(old)?]);
             }
@@ -209,8 +210,9 @@ impl ConstraintEnforcer<'_> {
         }
     }
 
-    /// Takes the next batch of events from the queue, up to and including the next trigger call, and groups similar
-    /// ones. Events of deferred constraints are set aside. Returns the additional table locks that the batch needs.
+    /// Takes the next batch of events from the queue, and groups them by constraint. A batch ends with the next trigger
+    /// call. Events of deferred constraints are saved for COMMIT instead. Returns the table locks that the caller must
+    /// still take for the batch.
     fn next_batch(&self, queue: &mut EventQueue) -> SqlResult<Vec<(u32, Mode)>> {
         let (mut batch, mut trigger) = (Vec::new(), None);
         while batch.len() < BATCH_EVENTS
@@ -245,7 +247,7 @@ impl ConstraintEnforcer<'_> {
         Ok(queue.locks[known..].to_vec())
     }
 
-    /// Returns the locks on the other tables that an event reads or writes.
+    /// Returns the table locks that a foreign key event needs on the other side of the foreign key.
     fn table_locks(&self, event: &Event) -> Vec<(u32, Mode)> {
         match &event.kind {
             EventKind::Removal { child, .. } => {
@@ -259,8 +261,8 @@ impl ConstraintEnforcer<'_> {
         }
     }
 
-    /// Locks the parent rows of several queued foreign key checks in one round trip. If the queue is long, it also
-    /// includes checks that will only run after the next triggers.
+    /// Locks the parent rows for several queued foreign key checks in advance, in one round trip. In a long queue, it
+    /// also looks ahead to the checks that are queued behind trigger calls.
     async fn prefetch(&self, queue: &mut EventQueue) -> SqlResult<()> {
         let is_short = queue.groups.iter().map(Vec::len).sum::<usize>() <= ORDERED_EVENTS;
         let ahead = if is_short && queue.position > ORDERED_EVENTS { BATCH_EVENTS } else { 0 };

@@ -102,7 +102,8 @@ pub async fn each_violation<B>(
     Ok(None)
 }
 
-/// Whether an index has duplicates of one of `values`, or with `None` of any value. Takes no locks.
+/// Returns true if one of `values` occurs more than once in the index. If `values` is `None`, checks the whole index.
+/// Takes no locks.
 pub async fn has_duplicate(
     txn: &Txn,
     table: &Table,
@@ -117,7 +118,8 @@ pub async fn has_duplicate(
     Ok(several(txn, &keys).await?.is_some())
 }
 
-/// Finds the first of these values that has more than one entry, and returns its first two entries.
+/// Looks for a duplicate among the index entries for `values`, which are encoded key prefixes. Returns two entries that
+/// have the same value, if there are any.
 async fn several(txn: &Txn, values: &[Bytes]) -> SqlResult<Option<[IndexEntry; 2]>> {
     for some in values.chunks(LOOKS_AT_ONCE) {
         let mut open = Vec::from_iter(some.iter().map(|value| (KeyRange::new(value.clone(), prefix_end(value)), None)));
@@ -176,8 +178,8 @@ impl ConstraintEnforcer<'_> {
         Err(restless())
     }
 
-    /// Locks one key for each unique value. These guard keys are derived from the values and exist only to be locked.
-    /// No other transaction can then check the same values until this one ends.
+    /// Locks the guard keys of the unique values that are about to be checked. Another transaction that checks one of
+    /// these values then has to wait until this one ends.
     async fn meet(&self, txn: &Txn, guards: &[Bytes]) -> SqlResult<()> {
         if self.state.plant.has(Planted::UniqueCheckWithoutLock) {
             return Ok(());

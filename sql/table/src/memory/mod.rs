@@ -23,8 +23,8 @@ use queue::MemoryQueue;
 
 /// A transaction checks the process's memory use each time it has allocated this many more bytes.
 const STEP_BYTES: i64 = 4 << 20;
-/// The factor by which memory use may grow before the next check, relative to the last observed growth. A buffer that
-/// has just doubled can still fill its new half (1×), and then be copied at its next doubling (2×).
+/// Predicts the memory growth until the next check, as a multiple of the growth since the last one. After a buffer has
+/// doubled by n bytes, filling it touches those n bytes, and its next doubling copies 2n more.
 const UNSEEN_GROWTH: usize = 3;
 
 /// A statement counts as large, and may have to wait for memory, once it has grown by this many bytes.
@@ -82,10 +82,10 @@ pub struct Account {
 }
 
 impl Account {
-    /// Adds the transaction's net allocation, which is negative if it has freed more than it allocated.
+    /// Charges the transaction with `bytes` of allocated memory. A negative number means that memory was freed.
     pub fn add(&self, bytes: i64) {
-        // Clamp at 0, so that freeing memory which was allocated elsewhere does not offset later growth. If a
-        // concurrent update of the counter is lost, that only delays the next check.
+        // Clamp at 0, so that freeing memory which was never charged here cannot hide later growth. The update need not
+        // be atomic: a lost update only delays the next check.
         for growth in [&self.unchecked, &self.unrequested] {
             growth.store((growth.load(Relaxed) + bytes).max(0), Relaxed);
         }
@@ -103,8 +103,8 @@ impl Account {
         if grown < STEP_BYTES { 0 } else { grown as usize * UNSEEN_GROWTH }
     }
 
-    /// The memory check for code that cannot wait. Fails with 53200 if allocating `more` bytes would exceed the
-    /// process's limit. Checks only after `STEP_BYTES` of growth, counting `more`.
+    /// Fails with 53200 if allocating `more` bytes would exceed the process's memory limit. Never waits for memory. To
+    /// stay cheap, it measures the process only once per `STEP_BYTES` of growth.
     pub fn check(&self, more: usize) -> SqlResult<()> {
         if self.unchecked.load(Relaxed).saturating_add_unsigned(more as u64) < STEP_BYTES {
             return Ok(());

@@ -11,15 +11,15 @@ use std::{
     time::Duration,
 };
 
-/// The least growth of the process's memory use, in bytes, that counts as growth. Anything less is ignored as noise.
+/// An increase of the process's memory use by at most this many bytes is ignored as noise.
 const LEAST_GROWTH: usize = 4 << 20;
-/// How long the process's memory use must stop growing before the next waiting statement may allocate: (under high
-/// memory pressure, under critical pressure). While memory is short, statements allocate one at a time.
+/// While memory is short, statements take turns to allocate. The turn passes to the next statement once the process's
+/// memory use has not grown for this long. The first value is for high memory pressure, the second for critical.
 const LEVEL_FOR: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(12));
 /// A waiter that has not retried for this long is removed from the queue.
 const SILENT_FOR: Duration = Duration::from_secs(5);
-/// How long the statement whose turn it is to allocate waits at the memory limit for other large statements to end.
-/// After that it fails.
+/// How long a statement that has hit the process's memory limit waits for other large statements to end, before it
+/// fails.
 const AT_LIMIT_FOR: Duration = Duration::from_secs(10);
 
 /// How close the process's memory use, excluding caches, is to its limit.
@@ -40,12 +40,12 @@ struct GrowthTurn {
     /// The process's peak memory use, in bytes, since this statement got the right to allocate, and the time of that
     /// peak.
     peak: (usize, Duration),
-    /// When the statement was first refused memory at the limit.
+    /// When the statement first had to wait because the process had reached its memory limit.
     at_limit: Option<Duration>,
 }
 
-/// The queue of a process's large statements, identified by numbers that the caller assigns. All times come from one
-/// monotonic clock.
+/// The queue in which statements that use much memory wait for permission to allocate more. The caller identifies each
+/// statement by a number, and takes all times from one monotonic clock.
 pub(super) struct MemoryQueue {
     statements: BTreeSet<u64>,
     /// The waiting statements in arrival order, each with the time of its last request.
@@ -91,8 +91,8 @@ impl MemoryQueue {
         is_next
     }
 
-    /// Called when an admitted statement would exceed the process's limit. Returns true if it should wait for others to
-    /// end, false if it must fail.
+    /// Decides what a statement does if its next allocation would exceed the process's memory limit. Returns true if it
+    /// should wait for other statements to end, and false if it must fail.
     pub fn waits_at_limit(&mut self, statement: u64, now: Duration) -> bool {
         let Some(turn) = self.turn.as_mut().filter(|turn| turn.statement == statement) else { return false };
         self.statements.len() > 1 && now < *turn.at_limit.get_or_insert(now) + AT_LIMIT_FOR

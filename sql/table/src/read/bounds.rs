@@ -32,8 +32,10 @@ pub enum FittedValue {
     Nothing,
 }
 
-/// Returns the range of keys that start with `prefix` and whose next column lies between the bounds, or `None` if it is
-/// empty. Each bound's flag says whether it is inclusive. Any bound excludes NULLs.
+/// Returns the key range in which the leading columns equal `prefix`, and the next column lies between `lower` and
+/// `upper`. Returns `None` if that range is empty.
+///
+/// A bound's flag is true if it is inclusive. If either bound is given, the range excludes NULLs.
 pub fn range(
     prefix: &Bytes,
     lower: &Option<(FittedValue, bool)>,

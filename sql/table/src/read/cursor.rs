@@ -60,8 +60,8 @@ pub struct IndexCursor {
     batch_rows: usize,
     filters: Vec<KeyFilter>,
     merged: Shards,
-    /// The number of index entries to request per scan call if the cursor has filters. It grows independently of
-    /// `batch_rows`, because the filters may reject a whole response.
+    /// The number of index entries that a cursor with filters requests at a time. It grows with every fetch, whereas
+    /// `batch_rows` grows only if some entry passed the filters.
     filtered_page_rows: usize,
     /// The read-ahead request for the next part of the scan.
     ahead: Option<BoxFuture<'static, Result<Vec<SpanPage>, kv::Error>>>,
@@ -126,7 +126,8 @@ impl IndexCursor {
         if self.pages.is_empty() && self.ranges.is_empty() && self.keys.is_empty() { Step::End } else { Step::Pending }
     }
 
-    /// Drops the scan responses of finished ranges, and returns whether the first remaining one has an unread entry.
+    /// Returns true if the next index entry is already buffered. First discards the responses of ranges that were read
+    /// to their end.
     #[inline]
     fn has_entry(&mut self) -> bool {
         while let Some(page) = self.pages.front() {
@@ -144,8 +145,8 @@ impl IndexCursor {
         self.pages.front()?.rows.read(&mut self.offset)
     }
 
-    /// Puts new scan responses at the front of the buffer. Trailing key ranges for which no rows were returned yet go
-    /// back into `ranges`, so that a later request reads them together.
+    /// Puts newly received scan responses at the front of the buffer. The ranges at the end that the request did not
+    /// reach are put back into `ranges`, to be requested again.
     fn accept(&mut self, pages: impl DoubleEndedIterator<Item = SpanPage>) {
         self.offset = 0;
         for page in pages.rev() {
@@ -175,7 +176,7 @@ pub struct IndexRead<'a> {
 struct KeyBatch {
     keys: SmallVec<[Bytes; 4]>,
     owners: SmallVec<[usize; 4]>,
-    /// The shared buffer in which row keys are allocated.
+    /// The buffer from which the keys in `keys` are cut, to save one allocation per key.
     buffer: BytesMut,
 }
 
@@ -202,9 +203,11 @@ impl KeyBatch {
 }
 
 impl IndexRead<'_> {
-    /// Fetches more rows for the first cursor, which must have returned `Step::Pending`. Also fetches for as many other
-    /// cursors as fit into the same requests. The caller passes the average row width from call to call in `row_bytes`,
-    /// starting at 0. Fails with XX001 for an index entry without a row.
+    /// Fetches more rows for the first cursor, which must have returned `Step::Pending`. The same requests also fetch
+    /// rows for as many other cursors as fit.
+    ///
+    /// `row_bytes` is the average row size, which this function updates; pass 0 at first. Fails with XX001 for an index
+    /// entry without a row.
     pub async fn fill(self, cursors: &mut [IndexCursor], row_bytes: &mut usize) -> SqlResult<()> {
         let most_keys = GET_BYTES.checked_div(*row_bytes).map_or(FIRST_BATCH_ROWS, |keys| keys.clamp(1, MAX_KEYS));
         let mut batch = KeyBatch::default();
@@ -242,9 +245,8 @@ impl IndexRead<'_> {
                     (count, bytes) = (count + 1, bytes + key.len() + value.len());
                     cursors[owner].rows.push((key, value));
                 }
-                // An index entry without a row proves corruption only if this transaction has written nothing.
-                // Otherwise the transaction may have deleted a newer version of the row. Its snapshot then still shows
-                // the older version's index entry.
+                // The index entry has no row. That is corruption only if this transaction has written nothing: it may
+                // itself have deleted the row, while its snapshot still shows an older index entry for it.
                 (None, Some(index)) if self.txn.write_count() == 0 && !index.calls_users() => {
                     return Err(index.dangling());
                 }
@@ -304,8 +306,8 @@ impl IndexRead<'_> {
     }
 }
 
-/// Collects in `batch` the keys of the table rows to fetch next. Each cursor without a buffered row contributes the
-/// keys that its next index entries point to.
+/// Turns the cursors' buffered index entries into the keys of the table rows to fetch, and adds those keys to `batch`.
+/// Skips cursors that still have unread rows.
 fn take_entries(
     cursors: &mut [IndexCursor],
     index: &IndexCodec,

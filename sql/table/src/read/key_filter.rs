@@ -22,7 +22,8 @@ use crate::codec::key::{self, KeyColumn};
 pub struct KeyFilter {
     /// The encodings of the key columns that precede the filtered column.
     pub before: Vec<KeyColumn>,
-    /// The allowed ranges, ascending and disjoint. They are compared with the key's bytes from the filtered column on.
+    /// The ranges of allowed values, ascending and disjoint. Their bounds are key suffixes that start at the filtered
+    /// column.
     pub ranges: Vec<KeyRange>,
 }
 
@@ -45,9 +46,10 @@ impl KeyFilter {
         page.rows = page.rows.filter(|key| self.rejection(key).is_none());
     }
 
-    /// Returns `None` if the key passes the filter. Otherwise returns the part of the key before the filtered column,
-    /// and how many of the filter's ranges lie below the column's value. A corrupt key passes, so that decoding it
-    /// reports the error.
+    /// Returns `None` if the key passes the filter. A corrupt key passes too, so that decoding it reports the error.
+    ///
+    /// For a rejected key, returns the data needed to skip ahead: the key's bytes before the filtered column, and the
+    /// number of allowed ranges below its value.
     fn rejection<'k>(&self, key: &'k [u8]) -> Option<(&'k [u8], usize)> {
         let mut tail = key.get(PREFIX_LEN..)?;
         self.before.iter().try_for_each(|column| key::skip(&mut tail, *column)).ok()?;

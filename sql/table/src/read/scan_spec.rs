@@ -24,7 +24,7 @@ pub struct ScanSpec {
     /// All columns of the table.
     #[prost(message, repeated, tag = "3")]
     columns: Vec<SpecColumn>,
-    /// Positions of the key's columns.
+    /// The positions in `columns` of the primary key's columns, or of the hidden row id.
     #[prost(uint32, repeated, tag = "4")]
     key: Vec<u32>,
     /// Positions of the wanted columns, in the order of the output.
@@ -66,7 +66,7 @@ impl ScanSpec {
         self.wanted.iter().filter_map(|at| Some(self.columns.get(*at as usize)?.id))
     }
 
-    /// Encodes the spec for a scan of the table's columns at these positions.
+    /// Builds and serializes the `ScanSpec` for a scan of `table` that returns the columns at the positions `columns`.
     pub fn encode(table: &TableDescriptor, columns: &[usize]) -> Bytes {
         let column = |column: &ColumnDescriptor| SpecColumn {
             id: column.id,

@@ -13,8 +13,8 @@ use proto::KeyRange;
 
 use crate::codec::Shards;
 
-/// Reads the first rows of a range, up to `options.limit`, merged from all hash shards in value order. The returned
-/// keys include their shard byte. The returned range `rest`, where the next read resumes, does not.
+/// Reads up to `options.limit` entries from the start of `range`, merging all hash shards in value order. The keys in
+/// the result have their shard byte. Its `rest`, the range that remains to be read, has none.
 pub(super) async fn first_page(
     txn: &Txn,
     shards: Shards,

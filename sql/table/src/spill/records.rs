@@ -39,7 +39,7 @@ impl RecordCursor {
 struct Block {
     /// The indexes of the block's records.
     records: std::ops::Range<usize>,
-    /// The block's bytes. Empty if the block has been written to the file and is not cached in memory.
+    /// The records of this block, as bytes. Empty while the block is only in the temporary file.
     content: Vec<u8>,
     offset: u64,
     bytes: usize,
@@ -51,7 +51,7 @@ pub struct RecordStore {
     reservation: Reservation,
     is_on_disk: bool,
     blocks: Vec<Block>,
-    /// The block that is being filled: the bytes of its records, and their end offsets.
+    /// The last block of records, which is still being filled: the records' bytes, and their end offsets.
     tail: (Vec<u8>, Vec<u8>),
     len: usize,
     block_bytes: usize,
@@ -60,8 +60,8 @@ pub struct RecordStore {
     cached: Vec<usize>,
     /// The block that was read last.
     current: usize,
-    /// Whether a reader has gone back to an earlier block of the file. While reads are sequential, one cached block is
-    /// enough.
+    /// Whether a reader has ever moved backwards in the temporary file. If so, several blocks are cached instead of
+    /// one.
     is_random: bool,
 }
 

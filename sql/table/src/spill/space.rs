@@ -12,16 +12,16 @@ use catalog::error::{SqlError, SqlResult, SqlState};
 
 use super::driver::{FileDriver, TemporaryFile};
 
-/// The memory, in bytes, that each query operator may use without asking the shared pool. It lets every operator make
-/// progress, and spares short statements the shared counter. Reservations also grow in steps of this size.
+/// The memory, in bytes, that each query operator may use without reserving it from the shared pool. So an operator can
+/// always make progress, and a short statement never touches the pool. Reservations also grow in steps of this size.
 const FLOOR_BYTES: usize = 256 << 10;
-/// Caps the memory that an operator may use without asking the pool: at most the pool's size divided by this number.
-/// Without the cap, the tiny pools of tests would never make operators spill to disk.
+/// An operator's unreserved memory is also limited to the pool's size divided by this number. Otherwise operators would
+/// never spill to disk in tests, which use tiny pools.
 const FLOORS_IN_POOL: usize = 16;
 /// The default size of a SQL node's memory pool for queries, in bytes. It applies if no limit is configured.
 const DEFAULT_MEMORY_BYTES: usize = 512 << 20;
-/// Temporary files stop growing when their disk has fewer free bytes than this. The KV store shares that disk, and
-/// gives up its Raft leaderships when the free space falls to half of this amount.
+/// The free disk space, in bytes, that temporary files must leave. It protects the KV store on the same disk, which
+/// gives up its Raft leaderships if free space falls to half of this amount.
 const DISK_RESERVE_BYTES: u64 = 1 << 30;
 /// The disk's free space is checked each time a pool has written this many bytes to its files.
 const DISK_CHECK_BYTES: u64 = 16 << 20;
@@ -85,8 +85,8 @@ impl SpillSpace {
         self.0.memory_bytes
     }
 
-    /// Takes `bytes` from the pool, or returns false if they are not available. For an engine that divides its memory
-    /// among its operators itself (DataFusion), instead of using a `Reservation`.
+    /// Takes `bytes` from the pool, or returns false if they are not available. Meant for DataFusion, which tracks its
+    /// operators' memory itself and so needs no `Reservation`.
     pub fn try_grow(&self, bytes: usize) -> bool {
         let fits = self.0.reserved.fetch_add(bytes, Relaxed) + bytes <= self.0.memory_bytes;
         if !fits {
@@ -116,14 +116,13 @@ impl SpillSpace {
 pub struct Reservation {
     space: SpillSpace,
     floor: usize,
-    /// The bytes that this reservation has taken from the pool. They exclude the small allowance that it may use
-    /// without asking.
+    /// The bytes that this reservation has taken from the pool. Its holder may use `floor` more bytes than this.
     granted: usize,
 }
 
 impl Reservation {
-    /// Resizes the reservation to `bytes` in total. Shrinking always succeeds. Growing fails if the reservation would
-    /// get more than half of the memory that the others leave free. It then returns false, and the caller must spill to
+    /// Resizes the reservation to `bytes` in total. Shrinking always succeeds. A reservation can grow to at most half
+    /// of the pool memory that other reservations do not hold. Beyond that, returns false, and the caller must spill to
     /// disk.
     #[inline]
     pub fn try_resize(&mut self, bytes: usize) -> bool {

@@ -48,8 +48,8 @@ use crate::{
     read::scan_spec::ScanSpec,
 };
 
-/// The row count below which a table counts as small, so that any plan for it is fast. The planner normally ignores
-/// automatic statistics of small tables, so that auto-analyze does not change the order of their results.
+/// A table with fewer rows than this counts as small, and any plan for it is fast. The planner normally ignores
+/// automatically collected statistics of a small table, so that its plans and its row order stay stable.
 pub const LEAST_ROWS: u64 = 1000;
 /// A table that has at least doubled, and has grown by this many rows, is analysed as soon as a plan needs it.
 const URGENT_ROWS: u64 = 10_000;
@@ -65,19 +65,21 @@ const ENTRY_BYTES: usize = 1 << 10;
 const NAP: Duration = Duration::from_secs(60);
 /// A table is analysed again after this many row changes plus a tenth of its rows, as in PostgreSQL's autovacuum.
 const LEAST_CHANGES: u64 = 50;
-/// Bytes per scan request during ANALYZE. Sessions on the same thread wait while a response is processed.
+/// The size of one scan response during ANALYZE, in bytes. It is small, because processing a response blocks the other
+/// sessions on the same thread.
 const PAGE_BYTES: u64 = 256 << 10;
 
-/// The maximum average width, in bytes, of a column that ANALYZE asks the stores to preload into their columnar cache.
+/// The maximum average width of a narrow column, in bytes. After ANALYZE, the stores preload a table's narrow columns
+/// into their columnar cache.
 pub const NARROW_BYTES: u32 = 16;
 /// The minimum number of rows of a table for which ANALYZE asks the stores to preload their columnar cache. Smaller
 /// tables are scanned in milliseconds anyway.
 pub const BLOCKS_FROM_ROWS: u64 = 50_000;
 
-/// The minimum number of rows in one part of a parallel scan. It equals two blocks of the stores' columnar cache.
+/// The minimum number of rows in each of the parts into which a parallel scan splits a table.
 const PART_ROWS: u64 = 32_768;
-/// Maximum number of parts into which a table is cut for parallel scans. It is high enough that a scan of only a
-/// quarter of the table still has one part for each parallel task.
+/// The maximum number of parts into which a parallel scan splits a table. It exceeds the number of parallel tasks, so
+/// that a scan of only some of the table can still use all tasks.
 const PARTS: u64 = 16;
 
 /// The statistics of one table.
@@ -91,7 +93,7 @@ pub struct TableStatistics {
     pub drawn: usize,
     /// Ascending keys that cut the table into parts with the same number of rows, for parallel scans.
     pub borders: Vec<Bytes>,
-    /// The columns of the sample that the columnar engine has decoded, by their ids and types.
+    /// A cache of the sample's columns as Arrow arrays, for the columnar query engine. Keyed by column id and type.
     pub decoded: Mutex<HashMap<(u32, ColumnType), ArrayRef>>,
     /// The columns of the sample that the planner has decoded, by their ids and types.
     values: Mutex<HashMap<(u32, ColumnType), SampleColumn>>,
@@ -108,7 +110,7 @@ impl TableStatistics {
         TableStatistics { summary, sample, drawn, borders, decoded: Mutex::default(), values: Mutex::default() }
     }
 
-    /// Returns a value that changes whenever cached plans should be rebuilt.
+    /// Returns a fingerprint of these statistics. When it changes, cached plans should be rebuilt.
     pub fn version(&self) -> u64 {
         self.summary.analysed_us ^ self.summary.rows.rotate_left(32)
     }
@@ -157,8 +159,8 @@ pub type StatementStatistics = BTreeMap<u32, Arc<TableStatistics>>;
 struct CacheEntry {
     read_at: Instant,
     statistics: Option<Arc<TableStatistics>>,
-    /// This node's count of net inserted rows ([`Statistics::net_rows`]) when the cached row count was taken.
-    /// Subtracting it from the current count gives the table's growth since then.
+    /// The value of [`Statistics::net_rows`] (inserts minus deletes on this node) when the row count was cached. The
+    /// difference from its current value is the table's growth since then.
     net_rows: u64,
 }
 
@@ -226,8 +228,8 @@ fn narrow_columns(table: &Table, summary: &Summary) -> Vec<usize> {
     table.visible().filter(is_narrow).map(|(at, _)| at).collect()
 }
 
-/// Reads the next rows of a scan. If the scan belongs to a background `job`, the read runs as one batch of that job.
-/// The callback `units` then says how far it advances the job's progress.
+/// Reads the next rows of a scan. If `job` is given, the read is accounted to that background job, whose progress
+/// advances by the result of `units`.
 async fn next_page(
     scan: &mut kv::Scan,
     job: Option<&Job>,
@@ -267,7 +269,8 @@ impl Statistics {
         self.counters.get(Counter::Inserted, oid).wrapping_sub(self.counters.get(Counter::Deleted, oid))
     }
 
-    /// Like [`Statistics::of_table`], but only from the cache. The outer `None` means that a read is needed.
+    /// Returns a table's statistics like [`Statistics::of_table`], but only from the cache. Returns `None` on a cache
+    /// miss, and `Some(None)` if the table has no statistics.
     pub fn cached(&self, table: &Table) -> Option<Option<Arc<TableStatistics>>> {
         let (now, changes) = (self.clock.now(), self.counters.get(Counter::Unanalysed, pg::oids::oid_of(table.id)));
         let mut cache = self.cache.lock();

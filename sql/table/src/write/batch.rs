@@ -13,8 +13,8 @@ use super::{ConflictCheck, PendingKeys, RowWriter, Target, sequential_order, tar
 /// The number of written rows after which their keys are checked for duplicates. At that point the transaction may also
 /// flush its write buffer to the stores.
 const FLUSH_ROWS: usize = 1024;
-/// The number of written row bytes after which keys are checked and the write buffer may be flushed, as with
-/// `FLUSH_ROWS`. The buffer can overshoot its limit by this much, which is harmless.
+/// Like `FLUSH_ROWS`, but in bytes of written rows: after this many, their keys are checked for duplicates, and the
+/// transaction may flush its write buffer.
 const FLUSH_BYTES: usize = 4 << 20;
 
 /// How a batch of rows is written.
@@ -22,7 +22,7 @@ const FLUSH_BYTES: usize = 4 << 20;
 pub struct WriteOptions<'a> {
     /// How unique keys are checked.
     pub conflict_check: ConflictCheck<'a>,
-    /// The session's settings and time, for checks and index keys.
+    /// The session's settings and current time, with which CHECK constraints and index expressions are evaluated.
     pub settings: &'a FormatSettings,
     /// The bug that a test has injected into the SQL layer, if any, to check that the simulator finds it.
     pub plant: PlantedSlot,
@@ -38,8 +38,8 @@ impl Target {
         self.write_each(txn, rows.len(), options, insert).await
     }
 
-    /// Updates rows. One row may take a unique key that another row of the batch gives up. Returns an order in which
-    /// the updates could have run one by one without a duplicate key ([`sequential_order`]).
+    /// Updates a batch of rows. Uniqueness is checked for the batch as a whole, so `SET id = id + 1` succeeds. Returns
+    /// an order in which the updates could have run one by one without a duplicate key ([`sequential_order`]).
     pub async fn update(&self, txn: &Txn, changes: &[Change], options: WriteOptions<'_>) -> SqlResult<Vec<usize>> {
         if let ConflictCheck::Locked(locking) = options.conflict_check {
             let is_weak =

@@ -143,8 +143,8 @@ impl BulkWriter {
     }
 }
 
-/// Prefers a primary key violation to an index's error, because two rows with the same primary key also produce the
-/// same index entry.
+/// Chooses the error to report after loading a secondary index has failed with `of_index`. A duplicate index entry may
+/// be caused by a duplicate primary key, so in that case the primary key violation is reported instead.
 async fn primary_key_first(rows: &mut Loader, of_index: SqlError) -> SqlError {
     match of_index.sqlstate {
         SqlState::UNIQUE_VIOLATION => rows.finish().await.err().unwrap_or(of_index),

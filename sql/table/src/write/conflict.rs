@@ -22,15 +22,16 @@ pub struct Arbiters {
     key: bool,
     /// The ids of the unique secondary indexes on which conflicts are handled.
     indexes: Vec<u32>,
-    /// Whether ON CONFLICT also targets a deferrable constraint. If so, `indexes` holds only the indexes with lower ids
-    /// than that constraint's.
+    /// Whether ON CONFLICT also targets a deferrable constraint. That is an error once a row's check reaches the
+    /// constraint, so `indexes` then holds only the indexes that precede it in id order.
     has_deferrable: bool,
 }
 
 impl Arbiters {
-    /// Selects the arbiters of `table`: the unique constraints on which ON CONFLICT detects conflicts. If `names` is
-    /// `None`, all of them are arbiters. Otherwise `names` are constraints of the table `named`. If that is a
-    /// partitioned ancestor of `table`, the matching constraints of `table` are selected.
+    /// Selects the arbiters of `table`: the unique constraints on which ON CONFLICT detects conflicts.
+    ///
+    /// `names` lists them, and `None` selects all. The names belong to `named`, the table in the INSERT statement. If
+    /// `table` is a partition of `named`, its corresponding constraints are selected.
     pub fn new(named: &TableDescriptor, names: Option<&[String]>, table: &TableDescriptor) -> Self {
         let is_named = |name: &String| names.is_none_or(|names| names.contains(name));
         let columns = |table: &TableDescriptor, positions: &mut dyn Iterator<Item = usize>| {
@@ -68,8 +69,8 @@ impl Arbiters {
         }
     }
 
-    /// Returns the unique keys on which a row can conflict. A row has none in a partial index that excludes it, or if
-    /// it has a NULL and NULLs are distinct.
+    /// Returns the row's keys in the unique indexes that ON CONFLICT targets. Omits the indexes in which the row cannot
+    /// conflict: it fails a partial index's predicate, or has a NULL under NULLS DISTINCT.
     pub fn keys(&self, target: &Target, row: &[Datum], evaluator: &dyn Evaluator) -> SqlResult<Vec<Bytes>> {
         let has_key = self.key && !target.table.key.iter().any(|at| row[*at].is_null());
         let mut keys = Vec::from_iter(has_key.then(|| target.codec.key(row)).transpose()?);
@@ -79,8 +80,8 @@ impl Arbiters {
         Ok(keys)
     }
 
-    /// Fails with 55000 if a deferrable constraint is among the arbiters, which ON CONFLICT does not support. Called
-    /// for a row that has no conflict on the other arbiters.
+    /// Fails with 55000 if ON CONFLICT targets a deferrable constraint, which is not supported. Called only after a row
+    /// has passed the other targeted constraints without a conflict.
     pub fn check_immediate(&self) -> SqlResult<()> {
         let message = "ON CONFLICT does not support deferrable unique constraints/exclusion constraints as arbiters";
         if self.has_deferrable {
@@ -106,8 +107,8 @@ pub struct ConflictingRow {
 #[derive(Default)]
 pub struct ConflictCache {
     answers: BTreeMap<Bytes, LockedRow>,
-    /// How many times the transaction had flushed its write buffer to the stores ([`Txn::spill_count`]) when the cache
-    /// was filled. A later flush invalidates the cache, because lookups rely on that buffer for newer writes.
+    /// The transaction's number of write buffer flushes ([`Txn::spill_count`]) when the cache was filled. Another flush
+    /// invalidates the cache, because the transaction's later writes can then no longer be found in the buffer.
     spills: u64,
 }
 
@@ -187,9 +188,11 @@ impl ConflictSearch<'_> {
         Ok(are_reserved.then_some(None))
     }
 
-    /// Finds an existing row that has one of the unique `keys`, waiting for other writers if necessary. The row may
-    /// have changed meanwhile, so the caller must check that it still conflicts. `None` means that the keys are free
-    /// and now locked. At REPEATABLE READ and above, fails with 40001 for a row that is newer than the snapshot.
+    /// Finds an existing row that has one of the unique `keys`. Returns `None` if there is none; the keys are then
+    /// locked for the insert.
+    ///
+    /// This may wait for other writers, so the caller must check that the returned row still has the key. At REPEATABLE
+    /// READ and above, fails with 40001 if the row is newer than the snapshot.
     pub async fn find(&self, target: &Target, keys: &[Bytes]) -> SqlResult<Option<ConflictingRow>> {
         let (txn, is_direct) = (self.txn, self.is_direct(target, keys));
         let mut vanished = None;
@@ -238,8 +241,8 @@ impl ConflictSearch<'_> {
         Ok(ConflictingRow { key, value: row.value.unwrap_or_default(), is_own: row.own_change != OwnChange::None })
     }
 
-    /// Whether the statement is ON CONFLICT DO UPDATE, and the primary key is the only key that can conflict. One row
-    /// lock then serves both the insert and the update.
+    /// Returns true for ON CONFLICT DO UPDATE with a row that can conflict only on its primary key. Locking that key is
+    /// then enough, whether the row ends up inserted or updated.
     fn is_direct(&self, target: &Target, keys: &[Bytes]) -> bool {
         self.mode != RowLockMode::Probe && matches!(keys, [key] if target.index_of(key).is_none())
     }
@@ -253,7 +256,8 @@ impl ConflictSearch<'_> {
     }
 }
 
-/// Returns the row key for a unique key and its stored value: the key itself, or the row that an index entry points to.
+/// Returns the primary key of the row that holds the unique `key`. That is `key` itself, unless it belongs to a
+/// secondary index; then it is decoded from the index entry (`key`, `value`).
 fn row_key(target: &Target, key: &Bytes, value: &Bytes) -> SqlResult<Bytes> {
     target.index_of(key).map_or_else(|| Ok(key.clone()), |index| index.row_key(key, value))
 }

@@ -36,8 +36,8 @@ pub struct Loader {
     /// The last key pushed, or `None` once a key has arrived out of order.
     last_key: Option<Vec<u8>>,
     runs: Option<Runs>,
-    /// The request that is ingesting a chunk of keys. Only one runs at a time, so that each can detect duplicates of
-    /// all earlier keys.
+    /// The running request that ingests a chunk of keys into the stores. Requests run one at a time, so that the stores
+    /// can check each chunk for duplicates against all earlier chunks.
     loading: Option<BoxFuture<'static, Result<(), kv::Error>>>,
 }
 
@@ -50,8 +50,8 @@ fn refusal(target: &Target, error: kv::Error) -> SqlError {
 }
 
 impl Loader {
-    /// Creates a loader that ingests keys in chunks of `chunk_bytes`, and holds up to four times that in memory. If
-    /// `distinct` is true, a key that was already ingested counts as a duplicate too.
+    /// Creates a loader that ingests keys in chunks of `chunk_bytes`, and uses up to four times that much memory. With
+    /// `distinct`, duplicate keys are detected across all chunks, not only among keys that are sorted together.
     pub fn new(client: Client, target: Arc<Target>, space: SpillSpace, distinct: bool, chunk_bytes: usize) -> Self {
         let (chunk, last_key) = (SortedRunBuilder::default(), Some(Vec::new()));
         Loader { client, target, space, distinct, chunk_bytes, chunk, last_key, runs: None, loading: None }
@@ -72,9 +72,10 @@ impl Loader {
         self.chunk.bytes() >= self.chunk_bytes
     }
 
-    /// Flushes the buffered chunk of keys. If all keys so far were ascending, starts ingesting it. Otherwise writes it
-    /// to the temporary file as a sorted run. Fails with 23505 for a duplicate key, and with 53100 if the file cannot
-    /// grow.
+    /// Flushes the buffered chunk of keys. If all keys so far arrived in ascending order, the chunk is sent to the
+    /// stores. Otherwise it is sorted and written to a temporary file, to be merged later.
+    ///
+    /// Fails with 23505 for a duplicate key, and with 53100 if the temporary file cannot grow.
     pub async fn advance(&mut self) -> SqlResult<()> {
         let chunk = std::mem::take(&mut self.chunk);
         if self.last_key.is_some() {
@@ -86,8 +87,8 @@ impl Loader {
             none => none.insert(Runs::new(&self.space)?),
         };
         runs.add(run, self.chunk_bytes / PIECES)?;
-        // Merge and ingest the sorted runs now, because a merge of more runs would need more than `chunk_bytes` of
-        // memory. This also limits the size of the temporary file.
+        // Each sorted run adds to the memory that the final merge needs. Once that reaches `chunk_bytes`, merge and
+        // ingest the runs collected so far. This also limits the size of the temporary file.
         if runs.merge_bytes >= self.chunk_bytes { self.load_runs().await } else { Ok(()) }
     }
 
@@ -133,8 +134,8 @@ struct Piece {
 struct Runs {
     file: SpillFile,
     pieces: Vec<Piece>,
-    /// An upper bound, in bytes, for the data that the merge carries over from one output chunk to the next. Runs are
-    /// read in pieces, and this is the sum of each run's largest piece.
+    /// The memory, in bytes, that merging these runs may need besides its output. The merge holds at most one piece of
+    /// each run, so this is the sum of each run's largest piece.
     merge_bytes: usize,
 }
 
@@ -165,7 +166,7 @@ impl Runs {
 /// The state of an external merge sort's last phase, which yields the rows of all sorted runs in key order.
 struct Merge {
     file: SpillFile,
-    /// The pieces of the sorted runs that the merge has not read yet, sorted by descending first key.
+    /// The pieces of the sorted runs that the merge has not read yet. The one with the smallest first key is last.
     unread: Vec<Piece>,
     /// Rows that the merge has read but cannot output yet, because the unread part of some sorted run may have smaller
     /// keys.

@@ -50,7 +50,7 @@ impl Isolation {
         }
     }
 
-    /// Whether all statements of the transaction read the same snapshot.
+    /// Returns true for REPEATABLE READ and SERIALIZABLE, where all statements of a transaction read the same snapshot.
     pub fn keeps_snapshot(self) -> bool {
         matches!(self, Isolation::RepeatableRead | Isolation::Serializable)
     }
@@ -126,9 +126,9 @@ impl RowLocking {
         RowLock { mode, on_locked, absent: false, label: self.label.clone() }
     }
 
-    /// Locks the rows in `wanted` without waiting, and stops before the first row that another transaction has locked.
-    /// Later rows stay unlocked: holding them while waiting for an earlier row could cause a deadlock that locking row
-    /// by row would avoid.
+    /// Locks the rows in `wanted` in order, without waiting. Stops at the first row that another transaction has
+    /// locked, and returns the rows before it. Later rows stay unlocked, because holding them while waiting for that
+    /// row could cause a deadlock.
     pub async fn lock_free_prefix(
         &self,
         txn: &Txn,
@@ -153,9 +153,8 @@ impl RowLocking {
         }
     }
 
-    /// Locks and reads a row in one request, without waiting. Returns the row's value if the statement's snapshot sees
-    /// the locked version, or if the statement has no snapshot yet. Otherwise returns `None`, and does not keep the new
-    /// lock.
+    /// Tries to lock and read a row in one request, without waiting. Returns the row's value if it has not changed
+    /// since the statement's snapshot, or if no snapshot was taken yet. Otherwise returns `None`, and takes no lock.
     pub async fn lock_and_read(&self, txn: &Txn, key: &Bytes, mode: RowLockMode) -> SqlResult<Option<Bytes>> {
         if txn.has_spilled()
             || txn.holds_row(key, RowLockMode::KeyShare)
@@ -172,8 +171,10 @@ impl RowLocking {
         Ok(None)
     }
 
-    /// Compares a locked row with the snapshot of `txn`, and follows the row if its key has changed. Fails with 40001
-    /// for a changed row at REPEATABLE READ and above, and for a row that has moved to another partition.
+    /// Determines whether a locked row has been updated or deleted since the snapshot of `txn`. If an update has
+    /// changed the row's primary key, finds the row under its new key.
+    ///
+    /// Fails with 40001 if the row has changed at REPEATABLE READ or above, or has moved to another partition.
     pub async fn version(
         &self,
         txn: &Txn,
@@ -194,8 +195,8 @@ impl RowLocking {
         self.newer_version(txn, table, key, row, lock).await
     }
 
-    /// Returns the newest version of a locked row that another transaction has changed since the snapshot, following
-    /// the row if its key has changed. Fails in the same cases as [`Self::version`].
+    /// Returns the newest version of a locked row that another transaction has changed since the snapshot. If the row's
+    /// primary key was updated, finds the row under its new key. Fails in the same cases as [`Self::version`].
     pub async fn newer_version(
         &self,
         txn: &Txn,
@@ -216,8 +217,10 @@ impl RowLocking {
         })
     }
 
-    /// Locks rows and returns their latest versions. With `absent`, also locks keys that have no row. Fails with 55P03
-    /// after `lock_timeout`, and at REPEATABLE READ and above with 40001 if a row has changed since the snapshot.
+    /// Locks rows and returns their latest versions. If `absent` is true, also locks keys that have no row.
+    ///
+    /// Fails with 55P03 after `lock_timeout`. At REPEATABLE READ and above, fails with 40001 if a row has changed since
+    /// the snapshot.
     pub async fn lock(&self, txn: &Txn, keys: &[Bytes], mode: RowLockMode, absent: bool) -> SqlResult<Vec<LockedRow>> {
         let lock = RowLock { absent, ..self.request(mode, OnLocked::Wait) };
         let rows = txn.lock_rows(keys, &lock).await?;
@@ -225,9 +228,8 @@ impl RowLocking {
         Ok(rows)
     }
 
-    /// Like [`Self::lock`], but never waits. On a conflict, the inner `Err` has the key of the first row that another
-    /// transaction has locked, or has changed since a REPEATABLE READ snapshot. As in PostgreSQL, the caller can then
-    /// recheck that row before it waits or fails.
+    /// Like [`Self::lock`], but returns `Ok(Err(key))` for the first row on which `lock` would wait or fail with 40001.
+    /// The caller can then report constraint violations in the rows up to that key first, as PostgreSQL would.
     pub async fn try_lock(
         &self,
         txn: &Txn,
@@ -257,7 +259,8 @@ impl RowLocking {
         let mut rows =
             txn.lock_rows(keys, &self.request(mode, on_locked)).await.map_err(|error| lock_error(table, error))?;
         if mode == RowLockMode::KeyShare && self.isolation.keeps_snapshot() {
-            // FOR KEY SHARE lets others update the rows, so SERIALIZABLE must track them as reads.
+            // A FOR KEY SHARE lock does not stop others from updating the rows. So record them as read, for
+            // SERIALIZABLE's conflict check.
             txn.track_reads(keys)?;
             Box::pin(ignore_non_key_updates(txn, table, keys, &mut rows)).await?;
         }
@@ -278,8 +281,9 @@ impl RowLocking {
     }
 }
 
-/// Determines whether a locked row is unchanged, updated or deleted, like [`RowLocking::version`], but without a
-/// request to a store. Returns `None` if another transaction has changed the row since `snapshot`.
+/// Determines whether a locked row is unchanged, deleted or modified by this transaction, without a request to a store.
+/// Returns `None` if another transaction has changed the row since `snapshot`; [`RowLocking::version`] handles that
+/// case.
 pub fn known_version(snapshot: Timestamp, row: &LockedRow) -> Option<RowVersion> {
     match row {
         LockedRow { skipped: true, .. } => Some(RowVersion::Absent),
@@ -323,8 +327,8 @@ pub fn check_duplicate(txn: &Txn, key: &Bytes, found: &LockedRow) -> SqlResult<(
     }
 }
 
-/// Applies FOR KEY SHARE's rule that it does not conflict with updates of non-key columns. Where another transaction
-/// has made such an update, replaces the row in `rows` with the version in this transaction's snapshot.
+/// Hides concurrent updates of non-key columns, which do not conflict with FOR KEY SHARE. Each row in `rows` that has
+/// had only such updates is replaced by its version in this transaction's snapshot.
 async fn ignore_non_key_updates(
     txn: &Txn,
     table: &TableDescriptor,

@@ -16,12 +16,12 @@ const MAX_ENTRIES: usize = 200_000;
 pub struct PendingKeys {
     /// New unique keys that must not exist in the stores, in write order, each with the key of its row.
     new: Vec<(Bytes, Bytes)>,
-    /// The keys of index entries that must be locked, but need no duplicate check.
+    /// The keys of written index entries that only have to be locked, without a check for duplicates.
     locks: Vec<Bytes>,
     /// Whether the pending unique keys will be checked by reading them ([`ConflictCheck::Read`]), not by locking them.
     is_read: bool,
-    /// A transaction handle that does not see the pending unique keys in `new`, so that it can check whether they
-    /// existed before. Used only with `ConflictCheck::Read`.
+    /// A view of the transaction from before it wrote the keys in `new`. Reading such a key through it reveals a
+    /// duplicate. Used only with `ConflictCheck::Read`.
     before: Option<Txn>,
     /// The number of index entries written or removed, including those that need no check.
     pub(super) entries: usize,
@@ -39,22 +39,22 @@ impl PendingKeys {
         self.new.is_empty() && self.locks.is_empty()
     }
 
-    /// Whether so many index entries were written that the caller must verify the keys, and let the transaction spill
-    /// its write buffer.
+    /// Returns true if so many index entries were written that the caller must check the pending keys now, and let the
+    /// transaction flush its write buffer.
     pub fn is_full(&self) -> bool {
         self.entries >= MAX_ENTRIES
     }
 
-    /// Adds the unchecked unique keys of a later statement to this list. Both lists must use the checking mode
-    /// [`ConflictCheck::Locked`].
+    /// Appends the pending keys of a later statement, so that they are all checked together. Both lists must be meant
+    /// for [`ConflictCheck::Locked`].
     pub fn append(&mut self, later: PendingKeys) {
         self.new.extend(later.new);
         self.locks.extend(later.locks);
         self.entries += later.entries;
     }
 
-    /// Records a unique key just before it is written. A key that the transaction has written before needs no check in
-    /// the stores.
+    /// Queues a unique key for the duplicate check. Call it just before writing the key. A key that is already in the
+    /// transaction's write buffer is not queued, because the buffer tells whether it exists.
     pub(super) fn add_new(&mut self, txn: &Txn, key: &Bytes, row_key: &Bytes) {
         if self.is_read && self.before.is_none() {
             self.before = Some(txn.as_statement());
@@ -88,8 +88,8 @@ impl PendingKeys {
     }
 }
 
-/// Locks the new unique `keys`, and the keys in `others`, which need no duplicate check. Returns the position of the
-/// first of `keys` that already exists, even if the transaction's snapshot does not see it.
+/// Locks the new unique `keys`, and returns the position of the first one that already exists. Rows committed after the
+/// transaction's snapshot count too. The keys in `others` are only locked.
 async fn lock(
     target: &Target,
     txn: &Txn,

@@ -30,7 +30,7 @@ pub struct RowWriter<'a> {
     pub target: &'a Target,
     /// The transaction handle to write through. It sees all of the transaction's writes so far.
     pub txn: &'a Txn,
-    /// The table's keys that are still to be locked and checked.
+    /// The keys written to the table that have not been locked or checked for duplicates yet.
     pub pending: &'a mut PendingKeys,
     /// Computes the keys of indexes over expressions.
     pub evaluator: &'a dyn Evaluator,
@@ -38,10 +38,10 @@ pub struct RowWriter<'a> {
     pub plant: PlantedSlot,
 }
 
-/// The state between the two halves of a row update: the new keys, which are written after the old ones have been
-/// removed.
+/// The new version of an updated row, waiting to be written. An update first removes the row's old keys
+/// (`begin_update`), and then writes these new ones (`finish_update`).
 pub struct NewVersion {
-    /// The row's key.
+    /// The row's key after the update.
     pub key: Bytes,
     /// The encoded row that still has to be written under its new key. `None` if the update kept the key, and has
     /// already overwritten the row in place.
@@ -183,12 +183,11 @@ pub(super) fn duplicate_of(target: &Target, key: &Bytes, row: &[Datum]) -> SqlEr
     target.index_of(key).map_or_else(|| target.duplicate(row), |index| target.duplicate_in(index, key, row))
 }
 
-/// Orders `updates` so that a row takes a unique key only after the row that held it has given it up. Returns their
-/// positions in that order.
+/// Returns an order in which `updates` could have run one by one without a duplicate key, as positions in `updates`.
+/// For `SET id = id + 1`, the highest id comes first. Foreign key actions and checks process the rows in this order.
 ///
-/// This lets `SET id = id + 1` succeed, which PostgreSQL accepts only if its heap happens to be in such an order.
-/// Foreign keys see the rows in the returned order. Rows that take each other's keys in a cycle cannot be ordered; that
-/// fails with 23505 if a foreign key references their table.
+/// Only the rows of tables that a foreign key references are reordered. Fails with 23505 if such rows swap keys, so
+/// that no order exists.
 pub fn sequential_order(updates: &[(&Target, &NewVersion)]) -> SqlResult<Vec<usize>> {
     #[derive(Clone, Copy, PartialEq)]
     enum Visit {

@@ -77,8 +77,8 @@ impl Target {
         TARGETS.get(table, || Target::new(Arc::clone(table)))
     }
 
-    /// Creates the target for copying existing rows in a table rewrite. It checks only NOT NULL and the given `checks`,
-    /// because the rewrite cannot have broken any other constraint on a row.
+    /// Creates the target into which a table rewrite copies the existing rows. Of the row constraints, it checks only
+    /// NOT NULL and the given `checks`, because the rewrite cannot violate the others.
     pub fn for_rewrite(table: Table, checks: Vec<Check>) -> Self {
         tracing::trace!(write_path = "rewrite");
         Target { checks, partition: None, is_rewrite: true, ..Target::new(table) }
@@ -119,8 +119,8 @@ impl Target {
         self.partition.as_ref().map_or(Ok(true), |bound| bound.holds(row, evaluator))
     }
 
-    /// Returns the constraints that a row violates, in PostgreSQL's order. Each comes with an error if evaluating its
-    /// condition failed.
+    /// Returns the constraints that a row violates, in the order in which PostgreSQL checks them. A condition whose
+    /// evaluation fails counts as violated, and is returned with that error.
     pub fn violations<'a>(
         &'a self,
         row: &'a [Datum],

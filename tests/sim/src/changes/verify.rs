@@ -16,15 +16,16 @@ use crate::runtime::Owner;
 
 /// The maximum pause between two replica consistency checks: long enough for regions to hibernate in between.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
-/// The interval between polls for the replicas' hash trees during a consistency check.
+/// The interval at which a consistency check polls the replicas for the hashes of their data.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
-/// How long to poll for hash trees. Replicas that are down or lagging never deliver one.
+/// How long a consistency check polls the replicas for their hashes. A replica that is down or lagging may never
+/// answer.
 const LOOK_FOR: Duration = Duration::from_secs(1);
 
 /// The result of comparing the replicas of all regions.
 #[derive(Debug, Default)]
 pub struct Comparison {
-    /// The number of regions for which every replica answered.
+    /// The number of regions that were fully compared, because every replica delivered the hashes of its data.
     pub compared: usize,
     /// A description of each difference between replicas.
     pub found: Vec<String>,
@@ -64,13 +65,12 @@ impl RegionChanger {
         comparison
     }
 
-    /// Proposes a Raft log entry that makes each replica of a region hash its data. Then collects each store's hash
-    /// tree.
+    /// Proposes a Raft log entry that makes each replica of a region hash its data, and returns the hashes by store.
     async fn verify_one(&self, led: &LedRegion, id: u64) -> BTreeMap<StoreId, HashedReplica> {
         let (store, target): (StoreHandle, _) = (led.store.clone(), led.target());
         let marking = async move { drop(store.mark(&target, id).await) };
-        // Ignore the proposal's outcome: replicas may have applied the entry and hashed their state even after an
-        // error.
+        // Ignore the result of proposing the entry. Even after an error, the replicas may have applied it and hashed
+        // their data.
         let _ = select(pin!(marking), pin!(self.world.sleep(Owner::Harness, PATIENCE))).await;
         let end = self.world.now() + LOOK_FOR;
         let mut said = BTreeMap::new();

@@ -6,9 +6,9 @@
 //! - An element that was added before a clear began is in no read that began after the clear was acknowledged.
 //! - No read contains an element whose insert had not begun, or was refused.
 //!
-//! Each insert also writes its element to a journal table, in the same transaction. The journal is never cleared. If a
-//! read finds an element missing from the journal, its insert took effect after that read, and so also after any clear
-//! that preceded the read.
+//! Each insert also writes its element to a journal table, in the same transaction. The journal is never cleared, so it
+//! shows when an insert took effect. If a read does not find an element in the journal, the insert came after that
+//! read, and so after every clear that preceded the read.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -32,8 +32,8 @@ pub struct History {
     pub added: BTreeMap<u64, Span>,
     /// Elements that certainly were not added.
     pub refused: BTreeSet<u64>,
-    /// When each clear of the set was called and answered, and the element inserted in the same transaction, if any.
-    /// Clears that certainly failed are left out.
+    /// The operations that cleared the set, except those that certainly failed. Each has its time span and, if its
+    /// transaction also inserted an element, that element.
     pub cleared: Vec<(Span, Option<u64>)>,
     /// All reads of the set, with what they saw.
     pub looks: Vec<Observation>,
@@ -42,13 +42,14 @@ pub struct History {
 /// One read, from one snapshot, of the set and of the journal (a record of all inserts that is never cleared).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observation {
-    /// When the read was called and answered.
+    /// When the client sent the read, and when it got the answer.
     pub span: Span,
     /// The elements found in the set.
     pub seen: BTreeSet<u64>,
     /// The elements that this read found in the journal table, from `journal_from` on.
     pub journal: BTreeSet<u64>,
-    /// The smallest element that this read's scan of the journal table covered.
+    /// Where this read's scan of the journal table started. The read says nothing about journal entries below this
+    /// value.
     pub journal_from: u64,
 }
 
@@ -64,10 +65,11 @@ impl Observation {
     }
 }
 
-/// The time bounds within which an element must be present in the set, or absent from it.
+/// The times at which one element may appear in the set, must be in it, may disappear, and must be gone.
 struct ElementLifetime {
-    /// Whether the element was inserted in the same transaction that cleared the set. It then appears in the journal
-    /// table at the commit, but in the set's table only once every SQL node has loaded the new schema.
+    /// Whether one transaction both cleared the set and inserted this element. Clearing is a schema change, so reads
+    /// may miss the element until every SQL node has loaded the new schema, although the journal table shows it at
+    /// once.
     with_emptying: bool,
     /// The earliest time at which the element's insert may have taken effect.
     after: Duration,
@@ -203,11 +205,11 @@ mod tests {
         let gone = look(span(31, 32), &[], &[1], 0);
         with(std::slice::from_ref(&gone)).unwrap();
         with(&[look(span(12, 13), &[], &[], 0), gone.clone()]).unwrap();
-        // A read after the table was cleared finds no insert in the journal table. So the insert came after the
-        // clearing, and its element must survive.
+        // The read at time 20, after the clear, does not find element 1 in the journal of inserts. So the insert came
+        // after the clear, and the element must survive.
         with(&[look(span(20, 21), &[], &[], 0), gone.clone()]).unwrap_err();
         with(&[look(span(20, 21), &[], &[], 0), look(span(31, 32), &[1], &[1], 0)]).unwrap();
-        // This read starts at element 2 of the journal, so it does not show whether element 1 had been inserted.
+        // This read scans the journal of inserts only from element 2 on, so it says nothing about element 1.
         with(&[look(span(20, 21), &[], &[], 2), gone]).unwrap();
     }
 

@@ -10,8 +10,8 @@ use std::{collections::BTreeSet, time::Duration};
 pub struct Increment {
     /// When the increment was called.
     pub called: Duration,
-    /// The time of the answer and the returned value; `Some(Err)` if it certainly failed; `None` if the outcome is
-    /// unknown.
+    /// The increment's outcome. `Some(Ok)` holds the time of the answer and the counter's new value. `Some(Err)` means
+    /// that it certainly failed, and `None` that the outcome is unknown.
     pub answered: Option<Result<(Duration, u64), ()>>,
 }
 

@@ -135,8 +135,8 @@ impl RaftInvariantChecker {
         self.0.lock().stirred.insert(store, now);
     }
 
-    /// Checks a proposed membership change: a quorum of the new voters must be alive. A voter that has been inactive
-    /// for `silence` counts as dead, and the leader must know that by then.
+    /// Checks a proposed membership change: a quorum of the new voters must be alive. A voter counts as dead once its
+    /// store has been inactive for `silence`, which is long enough for the Raft leader to have noticed.
     pub fn proposes_voters(
         &self,
         (region, index, term): (RegionId, LogIndex, Term),

@@ -1,7 +1,7 @@
 //! The bugs that can be planted (deliberately injected), and the settings of a simulated cluster.
 
-/// A bug to inject on purpose, which the simulator must then find. Injection needs the Cargo feature `planted-bugs`.
-/// Without it, the `raftstore` variant has no effect, and the other variants do not exist.
+/// A bug to inject on purpose, which the simulator must then find. Bugs take effect only with the Cargo feature
+/// `planted-bugs`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Bug {
     /// No bug.

@@ -37,7 +37,8 @@ use crate::{
     transfer::Transfer,
 };
 
-/// A callback for when a node starts to serve. It receives the node, its incarnation, and a client on it.
+/// A callback that runs whenever a node starts to serve. It receives the node, the `Owner` under which to spawn tasks
+/// on that node, and a client.
 pub type BootHook<C> = Box<dyn Fn(NodeIndex, Owner, C) + Send + Sync>;
 
 /// The software that runs on the machines of a cluster.
@@ -46,7 +47,7 @@ pub trait SystemUnderTest: Send + Sync + Sized + 'static {
     type Incarnation: Clone + Send + Sync + 'static;
     /// The client through which workload sessions talk to the system under test.
     type Client: Clone + Send + 'static;
-    /// Starts a new incarnation from the contents of the machine's disk.
+    /// Boots the software on `machine` from the contents of its disk, and returns the running instance.
     fn boot(cluster: &Arc<Cluster<Self>>, machine: Machine) -> Self::Incarnation;
     /// Waits until the booted node accepts requests. Returns a client on it, or the reason why it never will.
     fn serve(
@@ -72,7 +73,7 @@ pub struct Cluster<S: SystemUnderTest> {
     settings: Settings,
     raft_checker: Arc<RaftInvariantChecker>,
     software: S,
-    /// The current incarnation of each node; `None` while it is down.
+    /// The running software instance of each node; `None` while the node is down.
     lives: Mutex<Vec<Option<Incarnation<S>>>>,
     hook: Mutex<Option<BootHook<S::Client>>>,
 }
@@ -150,7 +151,7 @@ impl<S: SystemUnderTest> Cluster<S> {
         drop(lives);
     }
 
-    /// Records that this incarnation of `node` now serves, and calls the boot hook.
+    /// Records that `node` has finished booting and serves requests. Then calls the callback set by `on_ready`.
     fn ready(&self, node: NodeIndex, owner: Owner, client: S::Client) {
         if let Some(life) = &mut self.lives.lock()[node] {
             life.client = Some(client.clone());
@@ -161,8 +162,8 @@ impl<S: SystemUnderTest> Cluster<S> {
         }
     }
 
-    /// Sends Raft messages over the simulated network. On arrival, `deliver` is called with the receiving node's
-    /// current incarnation, which may have restarted since the messages were sent.
+    /// Sends Raft messages over the simulated network. On arrival, `deliver` is called with the receiving node, even if
+    /// that node has restarted since the messages were sent.
     fn send_raft(
         self: &Arc<Self>,
         (from, to): (NodeIndex, NodeIndex),
@@ -179,8 +180,8 @@ impl<S: SystemUnderTest> Cluster<S> {
         });
     }
 
-    /// Transfers a Raft snapshot over the simulated network. When the transfer starts, `begin` is called with the
-    /// receiving node's current incarnation.
+    /// Transfers a Raft snapshot over the simulated network. `begin` runs on the receiving node when the transfer
+    /// starts.
     fn send_snapshot(
         self: &Arc<Self>,
         (from, to): (NodeIndex, NodeIndex),
@@ -194,8 +195,8 @@ impl<S: SystemUnderTest> Cluster<S> {
         });
     }
 
-    /// Makes an RPC from the node `from`, on behalf of its boot `owner`. `serve` runs on the callee when the request
-    /// arrives. The answer counts as lost after `limit`, because a paused callee would never break the connection.
+    /// Makes an RPC from node `from` to node `to`, where `serve` handles it. The call times out after `limit`, because
+    /// a paused callee would neither answer nor break the connection.
     async fn call<Answer, Serving>(
         self: &Arc<Self>,
         (from, owner): (NodeIndex, Owner),

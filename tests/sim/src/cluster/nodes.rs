@@ -47,11 +47,12 @@ pub const HASTY_GC: node::GcRules = node::GcRules {
 /// The timeout of a call that has no deadline of its own.
 const CALL_LIMIT: Duration = Duration::from_secs(3);
 
-/// A layer on top of a node's kv client, such as a SQL gateway. It starts and crashes with the node.
+/// A layer that a simulation runs on top of each node's kv client, such as SQL. It starts and crashes with the node.
 pub trait Application: Send + Sync + 'static {
-    /// The client through which workload sessions talk to this layer.
+    /// The client type that workload sessions use, such as a SQL client or a kv client.
     type Client: Clone + Send + 'static;
-    /// Returns the kv client's configuration for one boot. The caller fills in the seed and the planted bug.
+    /// Returns the kv client's configuration each time a node boots. The caller then sets the seed and any injected
+    /// bug.
     fn client_config(&self, _: &mut dyn rand::RngCore) -> kv::ClientConfig {
         kv::ClientConfig::default()
     }
@@ -63,7 +64,7 @@ pub trait Application: Send + Sync + 'static {
     fn move_in(&self, floor: StartedNode) -> BoxFuture<'static, Result<Self::Client, String>>;
 }
 
-/// A started node with its simulation context, as passed to an `Application`.
+/// A node that has just started, with its simulation context. The layer under test, such as SQL, is started on it.
 pub struct StartedNode {
     /// The node that has just started.
     pub node: Arc<Node>,
@@ -73,11 +74,11 @@ pub struct StartedNode {
     pub owner: Owner,
     /// The node's clock.
     pub clock: NodeClock,
-    /// The bug planted in this run.
+    /// The bug that this run injects on purpose, if any.
     pub bug: Bug,
 }
 
-/// An `Application` that adds no layer: sessions run `kv` transactions directly.
+/// Runs nothing on top of the nodes' kv clients: workload sessions use `kv` transactions directly.
 pub struct KvOnly;
 
 impl Application for KvOnly {
@@ -88,12 +89,12 @@ impl Application for KvOnly {
     }
 }
 
-/// The system under test for a cluster of complete nodes, each of which also runs an `Application`.
+/// A simulated cluster of complete nodes. Each node also runs the layer under test `T`, such as SQL.
 pub struct Nodes<T: Application> {
     application: T,
     /// The scheduling and GC rules of the cluster's PD.
     rules: node::Rules,
-    /// Checks that the membership changes which PD orders from the stores are safe.
+    /// Checks that PD never orders an unsafe Raft membership change.
     pd_checker: PdInvariantChecker,
 }
 
@@ -117,7 +118,7 @@ impl<T: Application> Nodes<T> {
         Self::cluster_with(world, nodes, settings, application, rules)
     }
 
-    /// Like `cluster`, with the given rules for PD.
+    /// Creates a cluster like `cluster` does, but with `rules` as PD's scheduling and GC settings.
     pub fn cluster_with(
         world: World,
         nodes: usize,
@@ -355,7 +356,7 @@ fn count_collected(world: &World, node: &Arc<Node>, owner: Owner) {
     });
 }
 
-/// Counts a kv request that crossed the network for the coverage report.
+/// Updates the coverage report's counters for one kv request that was sent over the network.
 fn count(world: &World, asked: &Asked, answered: &Answered) {
     match (asked, answered) {
         (Asked::Prewrite(_), Answered::Prewrite(p)) if p.one_pc_commit_ts != 0 => {

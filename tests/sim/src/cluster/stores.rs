@@ -1,4 +1,5 @@
-//! A cluster of bare stores with a few regions each. Sessions propose to them and read from them directly.
+//! A simulated cluster of Raft stores only, without PD or transactions. Workload sessions send their reads and writes
+//! directly to the stores.
 
 use std::{
     collections::BTreeMap,
@@ -76,7 +77,8 @@ fn regions(nodes: usize) -> Vec<Region> {
             id: RegionId(n),
             range: KeyRange::new(vec![n as u8], vec![n as u8 + 1]),
             epoch: Epoch { conf_ver: 1, version: 1 },
-            // Rotate the peers, so that each region initially prefers a different store.
+            // Rotate the list of peers to spread the initial leaders over the stores. A region's first peer campaigns
+            // first.
             peers: (0..nodes).map(|i| peer(n, (i + n as usize) % nodes)).collect(),
         })
         .collect()

@@ -28,7 +28,7 @@ pub struct NodeClock {
 }
 
 impl NodeClock {
-    /// Creates the clock for one incarnation of a node.
+    /// Creates the clock that a node uses from one boot until its next crash.
     pub fn new(world: World, owner: Owner, drift_ppm: i64, wall_offset_ms: Arc<AtomicI64>) -> NodeClock {
         NodeClock { world, owner, drift_ppm, wall_offset_ms }
     }

@@ -27,7 +27,7 @@ pub enum Owner {
     Node(NodeIndex, u64),
 }
 
-/// The event limit that stops a runaway run: a few hundred times what a seed needs.
+/// A simulation fails as a runaway after this many events. A normal run needs a few hundred times fewer.
 const EVENTS_MAX: u64 = 20_000_000;
 
 type EventCallback = Box<dyn FnOnce() + Send>;
@@ -143,7 +143,7 @@ impl World {
         n.up.then_some(Owner::Node(node, n.life))
     }
 
-    /// Marks a node as up, and returns its new incarnation.
+    /// Marks a node as up. Returns the `Owner` for its tasks and events, which is valid until the node's next crash.
     pub fn boot(&self, node: NodeIndex) -> Owner {
         let mut state = self.0.state.lock();
         let n = &mut state.nodes[node];
@@ -207,7 +207,8 @@ impl World {
         (state.trace.hash(), state.fired)
     }
 
-    /// Fires events until `done`, a failure, or `limit` of virtual time, which is a failure too.
+    /// Runs the simulation until `done` returns true. Fails if a failure is reported, or if virtual time exceeds
+    /// `limit`.
     pub fn run(&self, limit: Duration, done: impl Fn() -> bool) -> Result<(), String> {
         let mut rng = self.rng("tasks");
         loop {

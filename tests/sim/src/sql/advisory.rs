@@ -1,5 +1,5 @@
 //! The advisory lock workload, with sessions on all nodes. No session may get a lock while another holds a conflicting
-//! one. A holder counts until it unlocks, its session ends, or it is able to detect that it has lost the lock.
+//! one. A session counts as holding a lock until it unlocks, ends, or can see that it has lost the lock.
 //!
 //! The workload calls the session's `SessionAdvisoryLocks` directly instead of through the SQL functions.
 
@@ -28,8 +28,8 @@ use crate::{
 const NAMES: i64 = 2;
 /// The maximum time for which a lock is normally held: long enough for a leader change.
 const HELD_MAX: Duration = Duration::from_secs(3);
-/// An occasional, very long time for which a session holds its advisory lock. It exceeds the lock's lease, so a holder
-/// that is cut off from the cluster has to notice that it lost the lock.
+/// A very long time for holding an advisory lock, used for some of the locks. The lock's lease is shorter, so a session
+/// that is cut off from the cluster must notice that it has lost the lock.
 const HELD_LONG: Duration = Duration::from_secs(20);
 /// How long a session waits for a lock before it gives up.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -147,7 +147,8 @@ impl SessionActions for AdvisoryLocks {
         world.sleep(Owner::Harness, PATIENCE + HELD_LONG).await;
         let connection = client.connection()?;
         let locks = Arc::clone(connection.session().backend().advisory());
-        // Check that no advisory lock has leaked: even if its holder crashed, every lock must be available again.
+        // Check that no advisory lock has leaked. Every lock must be available again, even one that a crashed session
+        // held.
         for name in 0..NAMES {
             let (name, scope) = (Name::One(name), Scope::Session);
             locks.take(AdvisoryRequest { name, shared: false, scope, wait: true, label: Bytes::new() }).await?;

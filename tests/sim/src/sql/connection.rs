@@ -49,12 +49,12 @@ impl SqlClient {
         &self.world
     }
 
-    /// The gateway that this client connects to.
+    /// Returns the SQL layer (`Gateway`) of the node that this client connects to.
     pub fn gateway(&self) -> &Arc<Gateway> {
         &self.gateway
     }
 
-    /// The kv client of the gateway's node.
+    /// Returns the kv client of the node that this SQL client connects to.
     pub fn kv(&self) -> &kv::Client {
         &self.client
     }
@@ -116,7 +116,7 @@ impl Connection {
     pub async fn run(&mut self, sql: &'static str, params: &[i64]) -> Result<Answer, SqlError> {
         self.warned = false;
         let answer = self.execute(sql, params).await;
-        // Always send Sync. After an error outside a transaction block, it rolls back.
+        // Send Sync even after an error, because it is Sync that rolls back a failed implicit transaction.
         let synced = self.session.sync().await;
         let answer = answer?;
         synced.map(|()| answer)

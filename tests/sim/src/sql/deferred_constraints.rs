@@ -156,7 +156,7 @@ impl SessionActions for DeferredConstraintWorkload {
 
     async fn judge(&self, client: &mut SqlClient, world: &World) -> Result<Result<(), String>, SqlError> {
         look(client, world).await?;
-        // Check that no row lock has leaked: even if its holder crashed, every row must be lockable again.
+        // Check that no row lock has leaked. Every row must be lockable, even one that a crashed session had locked.
         for id in 0..ROWS {
             client.connection()?.run(LOCK, &[id]).await?;
         }

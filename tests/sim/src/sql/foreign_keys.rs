@@ -2,8 +2,8 @@
 //! parent.
 //!
 //! ```text
-//!   parent (id, v) ◄── kid (id, parent)       found by reading all kids
-//!                  ◄── heir (id, parent)      ON DELETE CASCADE, by an index
+//!   parent (id, v) ◄── kid (id, parent)       no index, so deleting a parent scans this table
+//!                  ◄── heir (id, parent)      ON DELETE CASCADE, with an index
 //!                  ◄── late (id, parent)      checked at COMMIT
 //! ```
 
@@ -80,8 +80,8 @@ enum Action {
 
 fn next(rng: &mut impl Rng) -> Action {
     let (parent, other) = (rng.random_range(0..PARENTS), rng.random_range(0..PARENTS));
-    // Half of the parent rows get mostly ON DELETE CASCADE children. Deleting such a parent then succeeds, and races
-    // with inserts of new children.
+    // For half of the parent rows, put most children into the table with ON DELETE CASCADE. Deleting such a parent
+    // usually succeeds, and so can race with the insert of a new child.
     let prefers_heirs = parent >= PARENTS / 2 && rng.random_bool(0.9);
     let table = &CHILD[if prefers_heirs { HEIR } else { rng.random_range(0..CHILD.len()) }];
     let child = rng.random_range(0..CHILDREN);
@@ -225,7 +225,8 @@ impl SessionActions for ForeignKeyWorkload {
 
     async fn judge(&self, client: &mut SqlClient, world: &World) -> Result<Result<(), String>, SqlError> {
         look(client, world).await?;
-        // Check that no row lock has leaked: even if its holder crashed, every parent row must be lockable again.
+        // Check that no row lock has leaked. Every parent row must be lockable, even one that a crashed session had
+        // locked.
         client.connection()?.lock_parents().await.map(Ok)
     }
 }

@@ -6,10 +6,11 @@
 //!                       ◄── item_v (shelf, v)    rebuilt in one transaction, in two, or CONCURRENTLY
 //! ```
 //!
-//! An index build waits for the transactions that use the table, but not for those of a node whose catalog lease has
-//! expired. They wrote with the old schema, and must not commit. To test this, some transactions stay open for longer
-//! than a lease, and nodes are paused or isolated for as long. With CONCURRENTLY, writers continue, and the build waits
-//! for those that began before the index existed.
+//! An index build waits for the transactions that use the table. It does not wait for those on a node whose catalog
+//! lease has expired; they used the old schema, and so must fail to commit. To test this, some transactions stay open
+//! for longer than a lease, and nodes are paused or isolated for as long.
+//!
+//! With CONCURRENTLY, writers continue, and the build waits only for those that began before the index existed.
 
 use std::{
     collections::BTreeSet,
@@ -33,10 +34,10 @@ use crate::{
 const ITEMS: i64 = 40;
 /// The maximum think time of an ordinary transaction.
 const THOUGHT_MAX: Duration = Duration::from_millis(1_200);
-/// How long a slow transaction stays open before its commit. That is longer than a catalog lease, and longer than
-/// `Fault::Absence` pauses a node.
+/// How long a slow transaction stays open before its commit. It outlasts a SQL catalog lease, and usually also the long
+/// pause of a node (`Fault::Absence`).
 const LONG_THOUGHT: std::ops::Range<Duration> = Duration::from_secs(12)..Duration::from_secs(20);
-/// The pause between two index builds. After `BUILD_MAX`, the next build starts even if the last has not finished.
+/// The pause after one index build ends. A build that is still running after `BUILD_MAX` no longer holds back the next.
 const BUILD_PAUSE: std::ops::Range<Duration> = Duration::from_secs(2)..Duration::from_secs(5);
 const BUILD_MAX: Duration = Duration::from_secs(6);
 /// All values of the column `item.v` are below this number.
@@ -60,7 +61,7 @@ const BY_INDEX: &str = "SELECT id, v FROM item WHERE shelf = 0 AND v >= $1 AND v
 /// node, so that such a transaction does not fail merely because its snapshot is too old.
 const RETENTION_MS: u64 = 60_000;
 
-/// Returns PD rules with a long GC retention and without scheduling.
+/// Returns PD's settings for this workload: GC keeps old versions for a long time, and region scheduling is disabled.
 pub fn long_memory() -> node::Rules {
     let mut rules =
         node::Rules { gc: node::GcRules { retention_ms: RETENTION_MS, ..HASTY_GC }, ..node::Rules::default() };
@@ -91,7 +92,7 @@ type Items = BTreeSet<Vec<i64>>;
 #[derive(Default)]
 pub struct IndexWorkload {
     last_value: AtomicI64,
-    /// The time at which the next index build is due. Builds mostly run one at a time, since each blocks all other
+    /// The time at which the next index build is due. Builds are spaced out, because each one blocks the other
     /// sessions.
     next_build: Mutex<Duration>,
 }

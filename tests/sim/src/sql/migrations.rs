@@ -1,12 +1,13 @@
-//! A table in use while migrations run: ADD COLUMN, ALTER COLUMN TYPE, a trigger with a backfill, GRANT and REVOKE, new partitions.
+//! The migration workload: sessions write to a table while others change its schema. The changes are ADD COLUMN, ALTER
+//! COLUMN TYPE, a trigger with a backfill, GRANT and REVOKE, and new partitions.
 //!
 //! ```text
 //!   ledger   inserts, updates and deletes    every acknowledged write survives every migration
 //!   parts    the same keys, partitioned      equal to the ledger in every snapshot
-//!   mirror   the same keys, by a trigger     equal to the ledger in every snapshot in which the switch is on
+//!   mirror   the same keys, by a trigger     equal to the ledger in every snapshot in which the trigger exists
 //! ```
 //!
-//! An acknowledged ADD COLUMN, GRANT or REVOKE must be in effect on every gateway at once.
+//! An acknowledged ADD COLUMN, GRANT or REVOKE must be in effect on every node at once.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,8 +25,8 @@ use crate::{runtime::World, workload::SessionEnvironment};
 const THINK_MAX: Duration = Duration::from_millis(200);
 /// The number of keys in one partition.
 const PARTITION_KEYS: i64 = 16;
-/// The role that the workload grants privileges to. It is a predefined one, because the first CREATE ROLE draws a
-/// random secret from the OS, which would break determinism.
+/// The role to which the workload grants privileges. It uses a predefined role because CREATE ROLE would fetch random
+/// bytes from the OS, which would make the simulation non-deterministic.
 const READER: &str = "pg_signal_backend";
 
 const CREATE: [&str; 7] = [
@@ -52,8 +53,8 @@ struct WorkloadState {
     /// For each row, the values that its amount may have (`None`: the row is absent). A write of unknown outcome leaves
     /// two possibilities, and that row is never written again.
     rows: BTreeMap<i64, Vec<Option<i64>>>,
-    /// The columns whose ADD COLUMN was acknowledged, so that every node must know them. Each is identified by its
-    /// default value.
+    /// The columns whose ADD COLUMN was acknowledged, and which every node must therefore know. The number 7 stands for
+    /// the column `c7`, whose default is 7.
     columns: BTreeSet<i64>,
     /// Whether the role [`READER`] may read the table `g<number>`, by table number. A table has no entry while that is
     /// uncertain.
@@ -250,7 +251,7 @@ impl SessionActions for Migrations {
             5..7 => self.read_as_role(connection, &seat.world).await,
             _ => self.write(connection, seat).await,
         };
-        // No key or tag is used twice, so even a constraint violation is a bug.
+        // The workload never reuses a value of a unique column, so even a constraint violation (class 23) is a bug.
         if let Some(error) = done.as_ref().err().filter(|error| matches!(&error.sqlstate.0[..2], "0A" | "23" | "XX")) {
             seat.world.fail(format!("{error}: {:?}", error.detail));
         }

@@ -54,22 +54,22 @@ use crate::{
     runtime::{NodeIndex, NodeSpawn},
 };
 
-/// Pause between two attempts of a gateway to start.
+/// The pause before retrying to start a node's SQL layer.
 const START_AGAIN: Duration = Duration::from_millis(200);
-/// A short timeout for KV operations, which a node uses in half of its boots. Faults can outlast it, so that commits
-/// end with an unknown outcome.
+/// A short timeout for kv operations, which a node gets with a probability of 50 % each time it boots. Faults can last
+/// longer than this, so some commits end with an unknown outcome.
 const IMPATIENT: Duration = Duration::from_millis(800);
 /// How long the KV client tries to learn the outcome of a commit that has exceeded the short timeout `IMPATIENT`.
 const IMPATIENT_GRACE: Duration = Duration::from_millis(300);
 
 /// The working memory for a node's sorts, joins and aggregates, in bytes. It is so small that a few hundred rows spill.
 const WORKING_MEMORY_BYTES: usize = 32 << 10;
-/// The range of table ids from which random region split keys are drawn: those that a run is likely to create.
+/// The table ids used in random region split keys. The range covers the tables that a run is likely to create.
 const TABLE_IDS: std::ops::Range<u32> = FIRST_USER_TABLE..FIRST_USER_TABLE + 24;
 /// The primary key values at which regions may be split.
 const ROWS: std::ops::Range<i64> = 0..64;
 
-/// Draws a split key: a row of some table whose key is a bigint.
+/// Draws a random region split key. It has the form of a row key in a table with a bigint primary key.
 fn border(rng: &mut ChaCha8Rng) -> Bytes {
     let mut key = BytesMut::from(&keyspace::index_prefix(SQL_KEYSPACE, rng.random_range(TABLE_IDS), 0)[..]);
     // Flip the sign bit, as `table::codec` does to order integers.
@@ -77,7 +77,7 @@ fn border(rng: &mut ChaCha8Rng) -> Bytes {
     key.freeze()
 }
 
-/// An `Application` that starts a SQL gateway at every boot of a node.
+/// Starts the SQL layer (a `Gateway`) on a simulated node each time that node boots. The variants select its settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gateways {
     /// At each boot, a node has a 50 % chance that its KV client uses a short timeout.

@@ -30,12 +30,12 @@ use crate::{
 
 /// The zone of each node.
 pub const ZONES: [&str; 6] = ["a", "a", "b", "b", "c", "c"];
-/// The number of tables whose placement policy changes. The helper table `intent` records each one's policy under the
-/// table's number, and the cluster's policy under the next number.
+/// The number of tables whose placement policy the workload changes. The tables are numbered from 0, and the next
+/// number, `CLUSTER`, stands for the cluster-wide policy.
 const TABLES: usize = 3;
 const CLUSTER: usize = TABLES;
-/// The time limit for all regions to follow their placement policies. It is long because PD leaves a region alone for a
-/// minute after a failed transfer, and SQL nodes resend policies that did not reach PD only once a minute.
+/// The time limit for all regions to satisfy their placement policies. It allows for two delays of a minute each: PD's
+/// backoff after a failed transfer, and the interval at which SQL nodes resend policies to PD.
 const CONVERGE: Duration = Duration::from_secs(150);
 
 /// A placement policy: the number of replicas, the allowed zones (empty means all), and the preferred zone of leaders.
@@ -51,8 +51,8 @@ const POLICIES: [Policy; 6] = [
     Policy(3, &["a", "b"], Some("b")),
     Policy(3, &["b", "c"], None),
 ];
-/// How many of the first [`POLICIES`] allow all zones. Only those are used as the cluster-wide policy, so that the
-/// system tables have enough stores for five replicas.
+/// Only this many entries at the start of [`POLICIES`] are used as the cluster-wide policy. The later ones exclude a
+/// zone, which would leave too few stores for the five replicas of the system tables.
 const CLUSTER_POLICIES: usize = 4;
 
 impl Policy {
@@ -79,14 +79,15 @@ impl Policy {
 /// The placement workload: replica placement policies change while sessions write.
 #[derive(Default)]
 pub struct Placement {
-    /// The rows whose insert was acknowledged, as (table number, row id). Only tables that are never truncated count.
+    /// The rows whose insert was acknowledged, as (table number, row id). Rows of the table that gets truncated are
+    /// omitted.
     acknowledged: Mutex<BTreeSet<(usize, i64)>>,
     /// A counter of the operations that sessions are running: each holds a clone of this `Arc`, so its reference count
     /// shows when all have ended.
     running: Arc<()>,
 }
 
-/// Returns the statements that set entry `policy` of `POLICIES` on `subject`: a table number, or the cluster.
+/// Returns the statements that apply `POLICIES[policy]` to `subject`, which is a table's number or `CLUSTER`.
 fn statements(subject: usize, policy: usize) -> Vec<String> {
     let alter = |(name, value): (&str, String)| match (subject, policy) {
         (CLUSTER, 0) => format!("ALTER SYSTEM RESET {name}"),
@@ -95,7 +96,7 @@ fn statements(subject: usize, policy: usize) -> Vec<String> {
         _ => format!("ALTER TABLE placed{subject} SET ({name} = '{value}')"),
     };
     let intent = format!("UPDATE intent SET policy = {policy} WHERE subject = {subject}");
-    // Clear the leader preference first and set it last, so that it never lies outside the constraints.
+    // Clear the leader preference first and set it last, so that it never names a zone that the policy excludes.
     let no_preference = alter(("leader_preference", String::new()));
     ["BEGIN".to_owned(), intent, no_preference].into_iter().chain(POLICIES[policy].parameters().map(alter)).collect()
 }
@@ -146,7 +147,7 @@ async fn misplaced(client: &mut SqlClient, cluster: Option<usize>) -> Result<Opt
     Ok(None)
 }
 
-/// Commits a cluster policy without publishing it to PD, like a gateway that crashes right after COMMIT.
+/// Commits a cluster-wide placement policy without sending it to PD, as if the SQL node had crashed right after COMMIT.
 async fn commit_unpublished(client: &mut SqlClient, policy: Policy) -> Result<(), SqlError> {
     let txn = client.kv().begin().await?;
     let catalog = store::load(&txn).await?;

@@ -30,10 +30,10 @@ use crate::{
 const PAUSE_MAX: Duration = Duration::from_millis(150);
 /// The maximum think time of an inserting transaction.
 const THINK_MAX: Duration = Duration::from_millis(400);
-/// How many of the latest rows a read of the workload's journal table covers. About as many are inserted during the
-/// longest isolation of a node (`Fault::Exile`).
+/// A read of the journal table (the record of all inserts) covers only this many of the latest elements. That is about
+/// the number inserted while one node is cut off by `Fault::Exile`.
 const JOURNAL_READ: u64 = 600;
-/// A generous time limit for deleting the obsolete table data that a crashed gateway's schema changes left behind.
+/// A generous time limit for cleaning up the data of dropped tables that a crashed SQL node left behind.
 const GARBAGE_GOES: Duration = Duration::from_secs(300);
 /// The pause between two checks whether the data of dropped tables has been deleted.
 const LOOK_PAUSE: Duration = Duration::from_secs(5);
@@ -67,7 +67,7 @@ enum ClearMethod {
     Truncate,
     /// A transaction with one TRUNCATE per table.
     TruncateEach,
-    /// A transaction that drops both tables and creates new ones with the same names.
+    /// A transaction that drops the workload's two tables and recreates them under the same names.
     MakeAnew,
     /// A transaction that truncates both tables and inserts one element.
     Refill,
@@ -106,8 +106,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Reads both tables, and the journal from `journal_from` on. With `near`, reads slightly stale data from the
-    /// nearest replica.
+    /// Reads the workload's two tables and its journal table in one snapshot. The journal is read from the element
+    /// `journal_from` on. With `near`, slightly stale data is read from the nearest replica.
     async fn look(&mut self, journal_from: u64, near: bool) -> Result<[BTreeSet<u64>; 3], SqlError> {
         self.query("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
         if near {
@@ -127,7 +127,8 @@ impl Connection {
         Ok(all)
     }
 
-    /// Locks both tables and reads the left one. After a pause (`think`), reads the right one, and the left one again.
+    /// Locks the tables `left_side` and `right_side`, and reads `left_side`. After the pause `think`, reads
+    /// `right_side` and then `left_side` again.
     async fn locked_look(&mut self, think: impl Future<Output = ()>) -> Result<[BTreeSet<u64>; 3], SqlError> {
         self.query("BEGIN").await?;
         let seen = async {
@@ -190,7 +191,7 @@ impl Schema {
 
     async fn add(&self, connection: &mut Connection, seat: &mut SessionEnvironment) {
         let (element, world) = (self.element(), &seat.world);
-        // Half of the transactions commit almost at once, and half think first.
+        // Half of the transactions commit almost at once, and the others pause for a while first.
         let think = if seat.rng.random_bool(0.5) { THINK_MAX } else { Duration::from_millis(1) };
         let think = world.sleep(seat.owner, seat.rng.random_range(Duration::ZERO..think));
         // Record the outcome as unknown first, because the session may crash at any point from here on.
@@ -254,8 +255,8 @@ impl Schema {
             notes.history.cleared.len() - 1
         };
         let cleared = connection.clear(way, element.unwrap_or_default() as i64).await;
-        // A warning means that some SQL node has not confirmed loading the schema change. The emptied tables may then
-        // become visible late on that node.
+        // A warning means that some SQL node has not confirmed loading the schema change. Reads on that node may then
+        // still see the old rows for a while.
         let late = connection.was_warned();
         let mut notes = self.0.lock();
         match cleared {
@@ -271,8 +272,9 @@ impl Schema {
             Err(error) => {
                 refused(world, &error, &format!("{way:?} with {element:?}"));
                 notes.history.refused.extend(element);
-                // The statement that clears the table failed. Other sessions hold indexes into this list, so its entry
-                // cannot be removed. Setting its start time to infinity makes the checker ignore it.
+                // The attempt to clear the tables failed. Its entry cannot be removed from `cleared`, because other
+                // sessions hold indexes into that list. Setting its start time to infinity makes the checker ignore it
+                // instead.
                 notes.history.cleared[at].0.called = Duration::MAX;
             }
         }
@@ -293,8 +295,8 @@ impl Schema {
     }
 }
 
-/// Waits until the obsolete table data left by crashed gateways is deleted. After the time limit, describes what is
-/// left.
+/// Waits until the data of dropped tables that crashed SQL nodes left behind has been deleted. If that takes too long,
+/// returns a description of what is left.
 async fn garbage_left(client: &kv::Client, world: &World) -> Result<Option<String>, String> {
     let give_up = world.now() + GARBAGE_GOES;
     loop {

@@ -151,7 +151,7 @@ impl SessionActions for Warehouse {
 
     async fn judge(&self, client: &mut SqlClient, _: &World) -> Result<Result<(), String>, SqlError> {
         let connection = client.connection()?;
-        // Check that no row lock has leaked: even if its holder crashed, every row must be lockable again.
+        // Check that no row lock has leaked. Every row must be lockable, even one that a crashed session had locked.
         connection.query("SELECT 1 FROM bin JOIN tally USING (label) FOR UPDATE").await?;
         Ok(connection.check_stock(INVARIANTS[0]).await?.and(connection.check_stock(INVARIANTS[1]).await?))
     }

@@ -36,14 +36,15 @@ const TABLES: u64 = 3;
 const LONG: u64 = 40;
 /// The number of operations in a transaction.
 const OPERATIONS: std::ops::RangeInclusive<usize> = 2..=4;
-/// The maximum pause between two operations, so that transactions overlap.
+/// The maximum pause between two operations of a transaction. The pauses make transactions overlap.
 const THOUGHT_MAX: Duration = Duration::from_millis(40);
 /// The maximum pause between two transactions of a session.
 const PAUSE_MAX: Duration = Duration::from_millis(60);
 /// In the mode without think time (`without_think_time`), all sessions start a burst of transactions at this interval, so that
 /// they overlap as much as possible.
 const BURST_EVERY: Duration = Duration::from_millis(400);
-/// The length of a burst. It is short because the checker keeps every operation.
+/// Without think time, sessions run transactions in bursts of this length. Bursts are short because the history keeps
+/// every operation in memory.
 const BURST: Duration = Duration::from_millis(40);
 /// How long a row lock is waited for.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -60,8 +61,8 @@ struct WorkloadState {
     stopped: bool,
     sessions: u64,
     next_value: u64,
-    /// For each of the lists in use: how often it has been replaced by a new list, and the number of appends tried on
-    /// the current one.
+    /// The state of each of the slots that hold the lists in use: (how often the slot's list has been replaced by a new
+    /// one, the number of appends attempted on its current list).
     lists: [(u64, u64); LISTS],
     transactions: Vec<Transaction>,
     /// The highest timestamp of the commits that were acknowledged.
@@ -91,8 +92,8 @@ impl Append {
         self.pick_at(rng.random_range(0..LISTS), for_append)
     }
 
-    /// Returns the id of the list that currently occupies slot `at`. With `for_append`, also returns a new unique value
-    /// to append, and otherwise 0.
+    /// Returns the id of the `at`th of the lists that are currently in use. The second result is a new unique value to
+    /// append if `for_append` is set, and otherwise 0.
     fn pick_at(&self, at: usize, for_append: bool) -> (u64, u64) {
         let mut notes = self.notes.lock();
         let list = notes.lists[at].0 * LISTS as u64 + at as u64;
@@ -205,7 +206,8 @@ impl Append {
                 }
                 true => self.read(&txn, list, false, &mut operations).await?,
             }
-            // Like an autocommit statement, use only the start timestamp as the lower bound of the commit timestamp.
+            // Commit like an autocommit statement, which does not ask PD for a new timestamp as the commit's lower
+            // bound.
             self.end(&txn, seat, begun, operations, CommitTsFloor::StartTs).await?;
         }
         Ok(())
@@ -223,7 +225,8 @@ impl Append {
         Ok(())
     }
 
-    /// Pauses between two transactions: for a random time, or in the `without_think_time` mode until the next burst begins.
+    /// Pauses between two transactions, normally for a random time. In the `without_think_time` mode, transactions run
+    /// in periodic bursts, so this pauses only between bursts.
     async fn rest(&self, seat: &mut SessionEnvironment) {
         let pause = match self.without_think_time {
             false => seat.rng.random_range(Duration::ZERO..PAUSE_MAX),

@@ -28,7 +28,7 @@ use crate::{
 pub const ACCOUNTS: u64 = 9;
 /// The initial balance of each account.
 pub const INITIAL: u64 = 100;
-/// The number of tables for accounts and records. With the default boundaries, each has its own region.
+/// The number of tables that hold the accounts and the transfer records. Initially, each table has its own region.
 pub const TABLES: u64 = 3;
 /// The number of counters, one in each table.
 pub const COUNTERS: u64 = TABLES;
@@ -64,17 +64,17 @@ pub type BankContents = (BTreeMap<u64, u64>, BTreeMap<u64, Transfer>, BTreeMap<u
 /// The bank's operations, implemented for each kind of client.
 #[async_trait]
 pub trait Accounts: Clone + Send + 'static {
-    /// Creates all accounts with a balance of [`INITIAL`], and sets the counters to 0. It may be repeated until the
-    /// first session starts.
+    /// Creates all accounts with a balance of [`INITIAL`], and sets the counters to 0. The call is safe to retry as
+    /// long as no workload session has started.
     async fn open(&mut self) -> Result<(), String>;
     /// Moves money and writes a record, in one transaction. Refused if the payer lacks the money.
     async fn transfer(&mut self, id: u64, transfer: Transfer) -> Outcome<()>;
     /// Reads all balances in one snapshot, starting with account `first`. It may await `pause` midway. Returns `None`
-    /// without an answer.
+    /// if the read fails.
     async fn balances(&mut self, first: u64, pause: Pause) -> Option<BTreeMap<u64, u64>>;
     /// Adds one to a counter, and returns its new value.
     async fn increment(&mut self, counter: u64) -> Outcome<u64>;
-    /// Reads all balances, records and counters in one snapshot.
+    /// Reads all account balances, transfer records and counters in one snapshot.
     async fn books(&mut self) -> Result<BankContents, String>;
     /// Draws a random key at which a region of the bank's data may be split; `None` to leave the regions unsplit.
     fn border(_: &mut ChaCha8Rng) -> Option<Bytes> {
@@ -97,7 +97,8 @@ pub struct Bank(Mutex<WorkloadState>);
 impl Bank {
     async fn transfer(&self, client: &mut impl Accounts, seat: &mut SessionEnvironment) {
         let from = seat.rng.random_range(0..ACCOUNTS);
-        // Half of the transfers stay within one table, so that they commit in one phase.
+        // Half of the transfers stay within one table, and so usually within one region, which exercises one-phase
+        // commit.
         let to = match seat.rng.random_bool(0.5) {
             true => (from + TABLES) % ACCOUNTS,
             false => (from + seat.rng.random_range(1..ACCOUNTS)) % ACCOUNTS,
@@ -126,7 +127,7 @@ impl Bank {
         };
     }
 
-    /// Reads every account, in a seeded order, with time passing in between.
+    /// Reads all balances in one snapshot, sometimes with a long pause midway, and checks their sum.
     async fn audit(&self, client: &mut impl Accounts, seat: &mut SessionEnvironment) {
         let first = seat.rng.random_range(0..ACCOUNTS);
         let slow = seat.rng.random_bool(SLOW_READERS);
@@ -161,7 +162,8 @@ impl Bank {
         }
     }
 
-    /// Checks the final state. `books` holds the balances, records and counters that were read after the time `asked`.
+    /// Checks the bank's final state, `books`, against the outcomes that clients saw. `asked` is the time at which the
+    /// read of `books` began.
     fn verdict(&self, ledger: &Ledger, books: &BankContents, asked: Duration) -> Result<(), String> {
         let (balances, records, counters) = books;
         ledger::check_snapshot(balances, ACCOUNTS, INITIAL)?;
@@ -317,7 +319,7 @@ pub(super) async fn balances(txn: &kv::Txn, first: u64, pause: Pause) -> Result<
     Ok(balances)
 }
 
-/// Balances, records and counters of one snapshot.
+/// Reads all account balances, transfer records and counters in one snapshot.
 pub(super) async fn read_all(client: &kv::Client) -> Result<BankContents, kv::Error> {
     let txn = client.begin().await?;
     let mut counters = BTreeMap::new();
@@ -341,7 +343,7 @@ pub(super) fn number(n: u64) -> Bytes {
 
 /// Decodes a balance; a missing value counts as 0.
 pub(super) fn balance(value: Option<Bytes>) -> u64 {
-    // Returning 0 hides no bug, because the checker also counts the accounts, and so notices a missing one.
+    // Treating a missing account as 0 hides no bug, because the checker also verifies the number of accounts.
     value.map_or(0, |v| u64::from_be_bytes(v.as_ref().try_into().expect("a balance has eight bytes")))
 }
 
@@ -362,14 +364,14 @@ pub(super) fn record_key(id: u64, from: u64) -> Bytes {
     key(from, 2, id)
 }
 
-/// Returns the key of a counter that has this `value`. Each increment deletes the old key and writes a new one, which
-/// gives GC deletes to collect.
+/// Returns the key under which a counter is stored while it has this `value`. Each increment deletes the old key and
+/// writes a new one, which exercises the garbage collection of deleted keys.
 pub(super) fn counter_key(counter: u64, value: u64) -> Bytes {
     key(counter, 3, value)
 }
 
-/// Returns a counter's value: the lowest value in the counter's key range. Normally only the newest key exists there.
-/// If a deleted key has wrongly reappeared, its lower value makes the checker fail.
+/// Reads a counter's value. Its key range should hold a single key. If a deleted key has wrongly reappeared, its older,
+/// lower value is returned, so that the checker fails.
 pub(super) async fn counted(txn: &kv::Txn, counter: u64) -> Result<Option<u64>, kv::Error> {
     let range = index_range(counter, 3);
     let mut scan = txn.scan(kv::ScanOptions { range, page_bytes: PAGE_BYTES, ..Default::default() });
@@ -381,8 +383,7 @@ pub(super) async fn counted(txn: &kv::Txn, counter: u64) -> Result<Option<u64>, 
     Ok(lowest)
 }
 
-/// Returns the key range of an index. `of` is the number of an account or counter, which selects the table, and `index`
-/// is the index's id in that table.
+/// Returns the key range of the index with the id `index`, in the table that holds account or counter number `of`.
 pub(super) fn index_range(of: u64, index: u32) -> KeyRange {
     keyspace::index_range(keyspace::SQL_KEYSPACE, keyspace::FIRST_USER_TABLE + (of % TABLES) as u32, index)
 }

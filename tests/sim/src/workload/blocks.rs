@@ -45,8 +45,8 @@ const ONLY_KEYS: Bytes = Bytes::from_static(b"keys");
 /// The scan specification that asks the store for whole rows, as keys and values.
 const WHOLE_ROWS: Bytes = Bytes::from_static(b"rows");
 
-/// The scan specification that requests a pushed-down aggregate: a remote store then returns one [`Total`] instead of
-/// the rows of each response. Local scans and single rows are not aggregated.
+/// The payload of a scan request that pushes an aggregate down to the stores. A remote store then replaces the rows of
+/// each response by one [`Total`], unless there is only one row.
 const TOTAL: Bytes = Bytes::from_static(b"total");
 
 /// A partial aggregate of rows. In a scan response it is encoded as a key-value pair with an empty key.
@@ -73,7 +73,7 @@ impl Total {
     }
 }
 
-/// A minimal store-side scan implementation, whose result chunks are lists of key-value pairs instead of Arrow batches.
+/// A minimal stand-in for the stores' columnar scan. It returns plain key-value pairs instead of Arrow batches.
 pub struct PairScan;
 
 struct Pairs(Bytes, Vec<KeyValue>);
@@ -176,8 +176,7 @@ async fn write(client: &kv::Client, seat: &mut SessionEnvironment) -> Result<&'s
     txn.commit(CommitOptions::default()).await.map(|_| "rows changed")
 }
 
-/// Makes a random replica of each region fill its columnar cache (column blocks), as it would before becoming the
-/// leader.
+/// Makes a random replica of each region fill its columnar cache in advance, as happens before a leader transfer.
 async fn warm_up(client: &kv::Client, seat: &mut SessionEnvironment) -> Result<&'static str, Error> {
     for route in client.regions(&KeyRange::new(key(0), key(KEYS))).await? {
         let store = route.region.peers[seat.rng.random_range(0..route.region.peers.len())].store;

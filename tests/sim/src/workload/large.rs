@@ -25,16 +25,16 @@ const SLOW_ONE_IN: u64 = 8;
 /// How long a slow transfer pauses.
 const SLOW: Duration = Duration::from_secs(4);
 
-/// An `Application` whose transactions have such tiny write buffers that they flush them to the stores at every
-/// opportunity (each call of `make_room`).
+/// Configures the simulated nodes with such tiny transaction write buffers that transactions flush their writes to the
+/// stores at every opportunity.
 pub struct SpillingApplication;
 
 impl Application for SpillingApplication {
     type Client = LargeClient;
 
     fn client_config(&self, _: &mut dyn rand::RngCore) -> kv::ClientConfig {
-        // With these tiny limits, a transaction flushes its write buffer to the stores before it commits: a single
-        // write in the background, and several writes synchronously.
+        // These tiny limits make a transaction flush its writes to the stores before it commits. One buffered write
+        // starts a background flush, and a few more force a synchronous one.
         kv::ClientConfig { spill_bytes: 250, flush_keys: 1, spill_rows: 0, ..kv::ClientConfig::default() }
     }
 

@@ -1,6 +1,6 @@
 //! Workloads: client sessions that try to provoke anomalies, and record what they saw.
 //!
-//! A session runs on a node, like a gateway's session. When the node crashes, the session ends in the middle of its
+//! Each session runs on a node, as a SQL session does. When the node crashes, the session ends in the middle of its
 //! operation: its locks stay behind, and the outcome of that operation is unknown.
 
 pub mod append;

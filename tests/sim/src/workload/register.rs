@@ -48,7 +48,7 @@ pub enum WriteOutcome {
 pub trait Registers: Clone + Send + 'static {
     /// Writes `value` to a register, and returns whether the write succeeded, failed or has an unknown outcome.
     async fn write(&mut self, register: usize, value: u64) -> WriteOutcome;
-    /// Reads a register: 0 if it was never written, `None` without an answer.
+    /// Returns a register's value, which is 0 if it was never written. Returns `None` if the read fails.
     async fn read(&mut self, register: usize, way: ReadMethod) -> Option<u64>;
     /// Draws a random key, near a register's key, at which to split a region. Returns `None` if regions are not to be
     /// split.
@@ -194,7 +194,7 @@ impl Registers for kv::Client {
     fn border(register: usize, rng: &mut ChaCha8Rng) -> Option<Bytes> {
         let key = register_key(register);
         let mut border = key[..keyspace::PREFIX_LEN].to_vec();
-        // End the split key with a single letter, which keeps it too short to start with a whole register key.
+        // End the split key with a single letter, so that it can never be a register's key followed by a suffix.
         border.push(rng.random_range(b'a'..=b'z'));
         Some(border.into())
     }
@@ -214,7 +214,7 @@ fn decode(value: &[u8]) -> u64 {
     value.try_into().map_or(u64::MAX, u64::from_be_bytes)
 }
 
-/// Returns the key of register `n`, in user table 100 + n. With the default boundaries, each has its own region.
+/// Returns the key of register `n`. Each register lies in its own table, and so initially in its own region.
 fn register_key(n: usize) -> Bytes {
     let mut key = keyspace::index_prefix(keyspace::SQL_KEYSPACE, keyspace::FIRST_USER_TABLE + n as u32, 1).to_vec();
     key.extend(b"register");

@@ -35,7 +35,8 @@ const THOUGHT_MAX: Duration = Duration::from_millis(500);
 /// How long a session waits for a row lock before it gives up.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// The row lock workload: withdrawals from pairs of accounts, which only row locks keep from overdrawing a pair.
+/// The row lock workload. Sessions withdraw from pairs of accounts, and rely on row locks alone to keep each pair's sum
+/// from becoming negative.
 #[derive(Default)]
 pub struct RowLockWorkload {
     stopped: AtomicBool,
@@ -45,7 +46,7 @@ pub struct RowLockWorkload {
 /// The expected total balance of a pair of accounts.
 #[derive(Clone, Copy, Debug, Default)]
 struct Account {
-    /// The sum of all changes that are known to have committed.
+    /// The sum of all deposits and withdrawals that are known to have committed.
     sum: i64,
     /// The sums of the withdrawals and of the deposits whose outcome is unknown.
     unknown: (i64, i64),
@@ -60,7 +61,7 @@ impl RowLockWorkload {
         account.unknown.1 += change.max(0);
     }
 
-    /// Records the outcome of a change that `begin` has recorded.
+    /// Records the outcome of a deposit or withdrawal. `begin` must have been called for it before its commit.
     fn end(&self, pair: u64, change: i64, result: &Result<(), Error>) {
         if let Err(Error::CommitUnknown(_)) = result {
             return;
@@ -85,8 +86,8 @@ enum Side {
     Right = 2,
 }
 
-/// Returns a row's key. The guard rows that withdrawals lock (table 0) and the two accounts of a pair are in separate
-/// tables, and so by default in separate regions.
+/// Returns the key of a pair's row in `table`. Table 0 holds the guard rows that withdrawals lock, and the other two
+/// tables hold one account each. So the three rows of a pair are initially in different regions.
 fn key(table: u32, pair: u64) -> Bytes {
     let mut key = keyspace::index_prefix(keyspace::SQL_KEYSPACE, keyspace::FIRST_USER_TABLE + table, 1).to_vec();
     key.extend(pair.to_be_bytes());
@@ -142,8 +143,8 @@ async fn take(
 async fn give(guard: &RowLockWorkload, client: &Client, seat: &mut SessionEnvironment, pair: u64) -> Result<(), Error> {
     let txn = client.begin().await?;
     let side = if seat.rng.random() { Side::Left } else { Side::Right };
-    // A deposit does not need the row lock that guards this pair of accounts. Some deposits take it in KEY SHARE mode
-    // anyway, which blocks withdrawals but not other deposits.
+    // Withdrawals exclude each other by locking the pair's guard row. A deposit does not need that lock, but some take
+    // it in KEY SHARE mode anyway, which blocks withdrawals but not other deposits.
     if seat.rng.random_bool(0.3) {
         locked(&txn, key(0, pair), RowLockMode::KeyShare).await?;
     }
@@ -231,8 +232,8 @@ impl Workload<Client> for RowLockWorkload {
                     return Ok(Err(format!("pair {pair} has {sum}, should have {known}, give or take {unknown:?}")));
                 }
             }
-            // Check that no row lock has leaked: even if its holder crashed, the row that guards each pair of accounts
-            // must be lockable again.
+            // Check that no row lock has leaked. Each pair's guard row must be lockable, even one that a crashed
+            // session had locked.
             let txn = client.begin().await.map_err(|error| error.to_string())?;
             for pair in 0..PAIRS {
                 locked(&txn, key(0, pair), RowLockMode::Update).await.map_err(|error| error.to_string())?;

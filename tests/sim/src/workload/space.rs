@@ -27,7 +27,7 @@ use crate::{
 
 const NAME: &str = "registers";
 
-/// An `Application` whose sessions use the public KV service.
+/// Makes the workload's sessions use the public KV service of their simulated node.
 #[derive(Default)]
 pub struct PublicKvApplication(SwapHistory);
 

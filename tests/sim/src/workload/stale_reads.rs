@@ -120,7 +120,8 @@ async fn look(txn: &kv::Txn, way: ReadMethod) -> Result<BTreeMap<u64, u64>, kv::
 impl StaleReadWorkload {
     async fn transfer(&self, client: &mut kv::Client, seat: &mut SessionEnvironment) {
         let from = seat.rng.random_range(0..ACCOUNTS);
-        // Half of the transfers stay within one table, so that they commit in one phase.
+        // Half of the transfers stay within one table, and so usually within one region, which exercises one-phase
+        // commit.
         let to = match seat.rng.random_bool(0.5) {
             true => (from + TABLES) % ACCOUNTS,
             false => (from + seat.rng.random_range(1..ACCOUNTS)) % ACCOUNTS,

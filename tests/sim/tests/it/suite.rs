@@ -1,4 +1,5 @@
-//! Runs seeds of every workload until together they have covered every fault. `./dev sim --suites` runs many more.
+//! Runs each workload in the simulator with one seed after another, until all required faults and events have occurred.
+//! `./dev sim --suites` runs many more seeds.
 
 use sim::{
     cluster::Settings,
@@ -414,8 +415,8 @@ fn the_past_is_the_same_on_every_replica() {
 
 #[test]
 fn money_stays_while_regions_split_and_move() {
-    // With five nodes and twice the time, a seed costs five times as much. So run fewer, and do not require every
-    // fault.
+    // This workload has five nodes and runs twice as long, so each seed costs five times as much. It therefore runs
+    // fewer seeds, and need not cover every fault.
     let wanted = [
         "crashes",
         "elections",

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::diff::answer::Answer;
 
-/// How a difference between the two servers shows itself. Shrinking a program must preserve it.
+/// The kind of mismatch between PostgreSQL and FlareDB. A shrunk test program must still show the same kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Symptom {
     /// A statement returns or changes different rows.
@@ -65,8 +65,8 @@ fn is_in(group: &[&str], state: &str) -> bool {
 /// equivalent if the statement could raise either one first. `None` means that the statement waits for a lock.
 pub fn answers_agree(theirs: Option<&Answer>, ours: Option<&Answer>) -> bool {
     let (Some(Answer::Refused(a, _)), Some(Answer::Refused(b, _))) = (theirs, ours) else { return theirs == ours };
-    // PostgreSQL's 55006 (the table has an open cursor) may correspond to a different error on FlareDB. FlareDB checks
-    // for open cursors only after the DDL has read the table's rows, which may fail first.
+    // If PostgreSQL reports an open cursor on the table (55006), FlareDB may report another error instead. Its DDL
+    // reads the table's rows before it checks for open cursors, and that read may fail first.
     let both_in = |group: &[&str]| (a == "0A000" || a == "55006" || is_in(group, a)) && is_in(group, b);
     a == b || missing_feature(ours).is_some() || both_in(&ROW_ERRORS[..]) || both_in(&STATEMENT_ERRORS[..])
 }
@@ -75,7 +75,7 @@ fn agree(theirs: &Event, ours: &Event) -> bool {
     theirs.step == ours.step && answers_agree(theirs.answer.as_ref(), ours.answer.as_ref())
 }
 
-/// The number of events on which two runs agree from their start.
+/// Returns the number of leading events that are equivalent in the two runs.
 pub fn common_prefix(theirs: &Trace, ours: &Trace) -> usize {
     theirs.events.iter().zip(&ours.events).take_while(|(a, b)| agree(a, b)).count()
 }
@@ -108,8 +108,8 @@ impl Comparison {
         let (Some(theirs), Some(ours)) = (self.postgres.events.get(at), self.flaredb.events.get(at)) else {
             return Verdict::Equal;
         };
-        // If the two servers' events are for different steps, then a step that waited for a lock has finished on one
-        // server only.
+        // Find the step at which the runs diverge. If the two events belong to different steps, a step that was waiting
+        // for a lock has finished on only one of the servers.
         let step = if self.waiters(at).contains(&ours.step) { ours.step } else { theirs.step };
         let outcomes = [theirs, ours].map(|event| match event.answer.as_ref().filter(|_| event.step == step) {
             None => WAIT,
@@ -137,7 +137,8 @@ impl Comparison {
         Verdict::Different(symptom, step)
     }
 
-    /// Returns whether the first differing answers have the same values in each column, only in different rows.
+    /// Returns whether the two servers' mismatching results differ only in which row holds which value. Each column
+    /// then has the same values on both servers.
     pub fn differs_by_permutation(&self) -> bool {
         let Verdict::Different(Symptom::Rows | Symptom::Contents, step) = self.verdict() else { return false };
         let [theirs, ours] = [&self.postgres, &self.flaredb].map(|trace| {
@@ -149,7 +150,8 @@ impl Comparison {
         theirs == ours
     }
 
-    /// Returns the steps that are still waiting after the first `events` events.
+    /// Returns the steps that are waiting for a lock at one point of PostgreSQL's run. `events` is the number of events
+    /// before that point.
     fn waiters(&self, events: usize) -> Vec<usize> {
         let mut waiters = Vec::new();
         for event in &self.postgres.events[..events] {
@@ -206,8 +208,8 @@ impl Comparison {
                 .any(|fact| matches!(fact, Fact::Detaches(name) if !own.contains(&&Fact::Uses(name.clone()))))
     }
 
-    /// Returns whether one session reindexes a table that a concurrent session does not write. It compares the
-    /// statement at `step` with the open transactions of the other sessions, in both directions.
+    /// Returns whether one session runs REINDEX on a table that a concurrent session does not write. One of the two is
+    /// the statement at `step`, and the other is any open transaction of another session.
     fn is_reader_beside_reindex(&self, step: usize) -> bool {
         let (own, others) = (self.flaredb.steps[step].tree.facts(), self.facts_of_open_blocks(step));
         [(&own, &others), (&others, &own)].into_iter().any(|(rebuilder, reader)| {
@@ -215,7 +217,7 @@ impl Comparison {
         })
     }
 
-    /// Returns the recorded effects (`Fact`s) of the transactions that other sessions have open at a step.
+    /// Returns what the other sessions' open transactions have done before `step`, such as which tables they wrote.
     fn facts_of_open_blocks(&self, step: usize) -> Vec<&Fact> {
         let steps = &self.flaredb.steps;
         let is_open = |at: &usize| {
@@ -276,8 +278,8 @@ pub const LOCK_CONFLICTS: [&str; 3] = [WAIT, "55P03", "40P01"];
 /// The maximum number of characters that a script shows of one answer.
 const ANSWER_WIDTH_MAX: usize = 400;
 
-/// Describes the outcome of a step in `trace` for a report. Result rows that the `other` server's run has too are
-/// omitted.
+/// Describes the outcome of a step on one server (`trace`), for a report. Rows that both servers returned are only
+/// counted, not listed.
 fn describe(trace: &Trace, other: &Trace, step: usize) -> String {
     let answer = match (trace.answer(step), other.answer(step)) {
         (Some(Answer::Rows(header, rows)), _) if rows.is_empty() => header.join(", "),

@@ -14,7 +14,7 @@ pub enum Fact {
     Uses(String),
     /// The statement creates a trigger, default, policy or rule on this table, which runs when the table is written.
     AttachesTo(TableId),
-    /// The statement reads this table, other than as the target of a write.
+    /// The statement reads this table. Scanning the target of an UPDATE or DELETE does not count.
     Reads(TableId),
     /// The statement writes to this table.
     Writes(TableId),
@@ -36,7 +36,8 @@ pub enum Fact {
     FirstRowOnly,
     /// This part of the statement is a function body in PL/pgSQL.
     PlPgSql,
-    /// The statement changes what a name or literal means in later statements, without changing the search path.
+    /// The statement changes the meaning of names or literals in later statements, for example by setting the time zone
+    /// or by creating an object that shadows another. A change of the search path does not count.
     ChangesResolution,
     /// The statement calls a function that returns 1, 2, 3, … on successive calls, so its result depends on the row
     /// order.

@@ -14,8 +14,8 @@ type Rule = fn(&Statement, TableId) -> bool;
 
 const RULES: &[(&str, Rule)] = &[("function_plan_cache", function_plan_cache)];
 
-/// Returns the known failures, among those in `listed`, that explain the difference between the two runs. Each comes
-/// with the position of the statement that causes it.
+/// Returns the known failures that explain the mismatch between the two servers, each with the position of the
+/// statement that causes it. Only failures named in `listed` are considered.
 ///
 /// Internal errors, corruption and 0A000 errors never count as known failures.
 pub fn causes(comparison: &Comparison, listed: &[String]) -> Vec<(&'static str, usize)> {
@@ -41,8 +41,8 @@ struct Statement<'a> {
     comparison: &'a Comparison,
     position: usize,
     steps: &'a [Step],
-    /// Notes on what the statement does, such as which tables it writes. They include the notes of the functions, views
-    /// and prepared statements that it uses.
+    /// The statement's effects, such as which tables it writes. They include the effects of the functions, views and
+    /// prepared statements that it uses.
     facts: Vec<&'a Fact>,
 }
 
@@ -57,20 +57,20 @@ impl<'a> Statement<'a> {
         self.facts.iter().filter(|fact| matches!(fact, Fact::Writes(id) if *id == table)).count()
     }
 
-    /// Returns what the table's triggers, defaults, policies and rules do, as the generator's `Fact`s.
+    /// Returns the effects of the table's triggers, defaults, policies and rules, such as which tables they write.
     fn attachments(&self, table: TableId) -> Vec<&'a Fact> {
         expand(self.steps, facts_of_steps_with(self.steps, &Fact::AttachesTo(table)))
     }
 
-    /// Returns everything that the statement does, as the generator's `Fact`s. That includes the effects of the
-    /// triggers, defaults, policies and rules of the tables that it writes.
+    /// Returns all effects of the statement. That includes the effects of the triggers, defaults, policies and rules of
+    /// the tables that it writes.
     fn with_attachments(&self) -> Vec<&'a Fact> {
         let written = (0..TABLES_MAX).filter(|table| self.writes(*table) > 0);
         written.flat_map(|table| self.attachments(table)).chain(self.facts.iter().copied()).collect()
     }
 
-    /// If this statement is the first to end differently on the two servers, returns PostgreSQL's outcome and
-    /// FlareDB's.
+    /// Returns this statement's outcomes on PostgreSQL and on FlareDB (each a SQLSTATE, success or a lock wait), if
+    /// they are the first mismatch between the two runs.
     fn outcomes(&self) -> Option<(String, String)> {
         match self.comparison.verdict() {
             Verdict::Different(Symptom::Outcome(theirs, ours), at) if at == self.position => Some((theirs, ours)),
@@ -83,8 +83,8 @@ fn facts_of_steps_with<'a>(steps: &'a [Step], fact: &Fact) -> Vec<&'a Fact> {
     steps.iter().map(|step| step.tree.facts()).filter(|facts| facts.contains(&fact)).flatten().collect()
 }
 
-/// For each function, view or prepared statement that `facts` name as used, adds the facts of its definition,
-/// recursively.
+/// Completes a list of a statement's effects (`facts`). For each function, view or prepared statement that is used,
+/// adds the effects of its body, recursively.
 fn expand<'a>(steps: &'a [Step], mut facts: Vec<&'a Fact>) -> Vec<&'a Fact> {
     let mut next = 0;
     while let Some(&fact) = facts.get(next) {

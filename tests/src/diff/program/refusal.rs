@@ -17,8 +17,8 @@ pub fn missing_feature(answer: Option<&Answer>) -> Option<&'static str> {
     MISSING_FEATURES.iter().copied().find(|feature| state == "0A000" && message.contains(*feature))
 }
 
-/// Returns `program` with each statement that FlareDB refused as a missing feature replaced by `SELECT 1 / 0`.
-/// PostgreSQL then fails at the same steps, so that the rest of the runs can be compared.
+/// Returns a copy of `program` in which `SELECT 1 / 0` replaces each statement that FlareDB refused as a missing
+/// feature. PostgreSQL then fails at the same steps, so the rest of the two runs can still be compared.
 pub fn with_refusals(program: &[Step], flaredb: &Trace) -> Vec<Step> {
     const FAILURE: &str = "SELECT 1 / 0";
     let replace = |(at, step): (usize, &Step)| match missing_feature(flaredb.answer(at)) {

@@ -1,4 +1,4 @@
-//! Distributes seeds among workers, and summarises their results.
+//! Runs many generated test programs on parallel workers, and summarises the results.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -35,7 +35,7 @@ pub struct Options {
     /// Whether to also print the programs whose differences are tolerated: known failures, and outcomes that SQL leaves
     /// unspecified.
     pub shows_known: bool,
-    /// The value of the setting `flaredb.columnar` in all sessions. With `auto`, each program's seed chooses the value.
+    /// The value of the setting `flaredb.columnar` in all sessions. If it is `auto`, some programs use `force` instead.
     pub columnar: &'static str,
 }
 
@@ -48,10 +48,10 @@ pub struct Summary {
     pub equal: usize,
     /// The number of statements for which both servers gave the same answer.
     pub statements: usize,
-    /// The number of compared statements that failed on FlareDB with an error that matches PostgreSQL's or is
-    /// tolerated.
+    /// The number of statements that failed on FlareDB without counting as a mismatch, usually because PostgreSQL
+    /// raised the same error.
     pub errors: usize,
-    /// The number of statements that waited for a lock, and on which both servers agreed.
+    /// The number of statements that waited for a lock on both servers.
     pub waits: usize,
     /// An SQL script for each difference between the two servers that is not listed as a known failure.
     pub failures: Vec<String>,
@@ -245,8 +245,8 @@ fn command(seed: u64, columnar: &str) -> String {
     format!("./dev compat diff --programs 1 --seed {seed} --columnar {columnar}")
 }
 
-/// Runs the test programs in `text`, one per paragraph, and returns those on which the servers differ. That includes
-/// known failures: recognising them needs the generator's notes (`Fact`s), which a text does not have.
+/// Runs the test programs in `text`, one per paragraph, and returns those on which the servers differ. Known failures
+/// are returned too, because they can be recognised only in generated programs.
 pub async fn replay_programs(text: &str, checks_integrity: bool) -> Result<Vec<String>> {
     let postgres = start_postgres().await?;
     let mut tester = Tester::new(&postgres, 0).await?;

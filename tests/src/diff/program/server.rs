@@ -22,8 +22,8 @@ use crate::{
 const PATIENCE: Duration = Duration::from_secs(60);
 /// How to poll for a lock wait that is expected: the interval, and how many consecutive polls must show the wait.
 const EAGER_POLL: (Duration, usize) = (Duration::from_millis(8), 2);
-/// How to poll for a lock wait that is unexpected, because PostgreSQL did not wait at this step: the interval, and how
-/// many polls must show the wait. Together they last longer than FlareDB needs to detect a deadlock.
+/// How to confirm a lock wait at a step where PostgreSQL did not wait: (polling interval, number of polls that must
+/// show the wait). The polls take long enough in total for FlareDB to detect a deadlock first.
 const LAZY_POLL: (Duration, usize) = (Duration::from_millis(150), 3);
 
 /// Creates the roles that programs use. Run once per server.
@@ -36,7 +36,7 @@ pub const INSPECTOR: char = 'z';
 pub struct Event {
     /// The step's position in [`Trace::steps`].
     pub step: usize,
-    /// The step's answer, or `None` if it begins to wait.
+    /// The step's answer, or `None` if the step has begun to wait for a lock.
     pub answer: Option<Answer>,
 }
 
@@ -236,20 +236,21 @@ impl Scheduler<'_> {
 
     /// Changes the physical order of the tables' rows before `step`, as `variant` specifies.
     ///
-    /// The step's own session does this, unless it is in a transaction during which another session runs. Then the
-    /// separate `INSPECTOR` session does it, because the table locks taken for sorting would block that session.
+    /// Normally the step's own session sorts the rows. But if another session runs before its transaction ends, the
+    /// sort's table locks would block that other session. The extra `INSPECTOR` session then does the sorting.
     async fn sort_rows(&self, step: usize, variant: Variant) {
         let steps = &self.trace.steps;
         let boundary = steps[step..].iter().find(|later| later.ends_block() || later.session != steps[step].session);
         let is_alone = boundary.is_some_and(|later| later.session == steps[step].session);
         let in_session = is_alone || block_of(steps, step).is_none();
         let session = if in_session { self.session(step) } else { &self.server.sessions[&INSPECTOR] };
-        // Ignore the result: the call fails in an aborted transaction, where the row order does not matter.
+        // Ignore the result. Sorting fails in an aborted transaction, but the row order does not matter there.
         session.query(&format!("SELECT tester.sort_rows('{}')", variant.sort_key)).await;
     }
 
-    /// Collects answers until every running step waits for a lock. If `new_step` is `None`, the sessions are
-    /// deadlocked, so this waits for at least one step to end.
+    /// Collects answers until every step that is still running waits for a lock. `new_step` is the step that was just
+    /// started. It is `None` if no step could start because of a deadlock; this then waits for at least one step to
+    /// end.
     async fn settle(&mut self, new_step: Option<usize>) -> Result<Vec<Event>> {
         let (mut events, mut sightings, watch) = (Vec::new(), 0, Stopwatch::start());
         while !self.running.is_empty() {
@@ -276,7 +277,8 @@ impl Scheduler<'_> {
         Ok(events)
     }
 
-    /// Returns whether all running steps were waiting for locks at this point of the run on PostgreSQL.
+    /// Returns whether the running steps are expected to wait for locks, because they did so at the same point of the
+    /// earlier run on PostgreSQL.
     fn expects_waits(&self, new_step: Option<usize>) -> bool {
         let Some(reference) = self.reference.filter(|_| self.server.dialect == Dialect::FlareDb) else { return true };
         let from_here = || reference.events.iter().skip_while(|event| Some(event.step) != new_step);

@@ -1,5 +1,5 @@
-//! A minimal wire protocol client. tokio-postgres does not suffice: it hides command tags, and loses its connection
-//! when COPY FROM fails before the data.
+//! A minimal wire protocol client. tokio-postgres does not suffice: it hides command tags, and it loses its connection
+//! if COPY FROM fails before any data is sent.
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use bytes::BytesMut;
@@ -44,11 +44,11 @@ impl Session {
         Ok(Session { pid: connection.pid, connection: Mutex::new(connection) })
     }
 
-    /// Drops settings, temporary tables, prepared statements and advisory locks. Returns whether the session is like a new one.
+    /// Resets the session with DISCARD ALL. Returns whether it now behaves like a new session, and so can be reused.
     pub async fn discard(&self) -> bool {
         self.connection.lock().await.prepared.clear();
-        // A session that has a temporary schema is not like a new one, because DISCARD keeps that schema. In a new
-        // session, the first temporary table changes the search path.
+        // DISCARD keeps the session's temporary schema. Such a session cannot be reused, because in a new session the
+        // first temporary table creates that schema and so changes the search path.
         matches!(self.query("DISCARD ALL").await, Answer::Rows(..))
             && matches!(self.query("SELECT 1 WHERE pg_my_temp_schema() <> 0").await, Answer::Rows(_, rows) if rows.is_empty())
     }

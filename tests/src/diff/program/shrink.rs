@@ -41,10 +41,11 @@ impl<'a> Shrinker<'a> {
         Ok(again.verdict() == self.comparison.verdict())
     }
 
-    /// Shrinks the test program until every remaining step, and every noted effect of a step (`Fact`), is needed to
-    /// reproduce the mismatch between the servers. That is enough to recognise a known failure.
+    /// Shrinks the test program until each remaining step is needed to reproduce the mismatch between the servers.
+    /// Parts of a step that have an effect, such as writing a table, are removed too if they are not needed. The result
+    /// is small enough to recognise a known failure.
     ///
-    /// `suspects` are the positions of the steps that probably cause it. A good guess saves most attempts.
+    /// `suspects` are the positions of the steps that probably cause the mismatch. A good guess saves most attempts.
     pub async fn isolate(&mut self, suspects: &[usize]) -> Result<()> {
         let Verdict::Different(_, last) = self.comparison.verdict() else { return Ok(()) };
         self.remove(|at| at > last).await?;
@@ -112,9 +113,9 @@ impl<'a> Shrinker<'a> {
         Ok(is_smaller)
     }
 
-    /// Tries to simplify each statement, and returns whether any got smaller. `removes_facts` selects the
-    /// simplifications to try: those that remove a `Fact` (a noted effect, such as writing a table), or those that do
-    /// not.
+    /// Tries to simplify each statement, and returns whether any got smaller. With `removes_facts`, it tries only
+    /// simplifications that remove an effect, such as a write to a table. Otherwise it tries only those that keep all
+    /// effects.
     async fn cut_statements(&mut self, removes_facts: bool) -> Result<bool> {
         let mut progress = false;
         for at in (0..self.program.len()).rev() {
@@ -123,7 +124,7 @@ impl<'a> Shrinker<'a> {
                 let tree = &self.program[at].tree;
                 let smaller = tree.cut(cut);
                 let is_wanted = (smaller.facts().len() < tree.facts().len()) == removes_facts;
-                // All executions of a prepared statement must keep the same text.
+                // Apply the cut to all steps with the same SQL text, so that they still share one prepared statement.
                 let mut candidate = self.program.clone();
                 for step in candidate.iter_mut().filter(|step| step.tree.sql(0) == tree.sql(0)) {
                     step.tree = smaller.clone();
@@ -147,8 +148,8 @@ impl<'a> Shrinker<'a> {
         }
         let comparison = self.tester.compare(&candidate, reference, self.comparison.corruption.is_some()).await?;
         let is_kept = match (self.comparison.verdict(), comparison.verdict()) {
-            // While shrinking, accept that the symptom changes from a wrong query result to wrong table contents: an
-            // earlier wrong write may have caused that result.
+            // Keep the smaller program even if it shows wrong table contents instead of a wrong answer. The wrong
+            // answer may have been the consequence of an earlier wrong write.
             (Verdict::Different(Symptom::Rows | Symptom::Outcome(..), _), Verdict::Different(Symptom::Contents, _)) => {
                 true
             }

@@ -31,7 +31,7 @@ pub struct Tester {
 }
 
 impl Tester {
-    /// Creates the worker's database. FlareDB starts with the first run.
+    /// Creates a tester with its own PostgreSQL database. Its FlareDB process is started when the first program runs.
     pub async fn new(postgres: &Postgres, worker: usize) -> Result<Tester> {
         let database = format!("program{worker}");
         postgres.connect().await?.batch_execute(&format!("CREATE DATABASE {database}")).await?;
@@ -46,7 +46,8 @@ impl Tester {
         Ok(trace)
     }
 
-    /// Runs a program on FlareDB, for comparison with `postgres`: its run on PostgreSQL, from [`Tester::reference`].
+    /// Runs a program on FlareDB, and returns that run together with `postgres`, the program's earlier run on
+    /// PostgreSQL (see [`Tester::reference`]).
     pub async fn compare(
         &mut self,
         program: &[Step],
@@ -92,7 +93,8 @@ impl Tester {
         Ok(verdict)
     }
 
-    /// Returns whether PostgreSQL's own answer at the point of divergence changes with the plan or the row order.
+    /// Returns whether the mismatch can be explained by row order. That is the case if PostgreSQL, with another plan or
+    /// row order, first deviates from its own run at the same point as FlareDB did.
     pub async fn depends_on_order(&mut self, program: &[Step], comparison: &Comparison) -> Result<bool> {
         let Comparison { postgres, flaredb, .. } = comparison;
         let program = with_refusals(program, flaredb);

@@ -36,7 +36,8 @@ async fn console_with(address: &str, stores_up: usize) -> Client {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_console_stops_and_starts_nodes() {
-    // The demo needs ports at fixed distances, so it gets a loopback address that no other test uses.
+    // The demo uses several ports at fixed offsets from the first. To keep them free, give it its own loopback IP
+    // address.
     let ([_, a, b, c], port, dir) = (std::process::id().to_be_bytes(), Port::reserve(), tempfile::tempdir().unwrap());
     let at = |offset: u16| format!("127.{}.{b}.{c}:{}", a | 128, port.number() + offset);
     let mut command = Command::new(binary());

@@ -53,8 +53,8 @@ macro_rules! table {
 }
 
 const APPEND: Table = table!("workload_append");
-/// The table of the `glance` workload, a variant of `append` with single autocommit reads. Each workload has its own
-/// table, so that both can run at once.
+/// The table of the `glance` workload, a variant of `append`. It is separate from the table of `append`, so that both
+/// workloads can run at once.
 const GLANCE: Table = table!("workload_glance");
 
 struct Lists {

@@ -16,9 +16,9 @@ const JOIN_NEW_ORDERS: &str = "LEFT JOIN (SELECT no_w_id, no_d_id, count(*) AS n
     max(no_o_id) AS last_new FROM tpcc_new_order GROUP BY 1, 2) n ON no_w_id = d_w_id AND no_d_id = d_id";
 
 struct Condition {
-    /// The condition's number in the specification, and its description.
+    /// The consistency condition's number in the TPC-C specification, and a short description.
     name: &'static str,
-    /// The columns that identify a violating row.
+    /// The key columns by which the report identifies a row that violates the condition.
     key: &'static str,
     /// The FROM and WHERE clauses that select the violating rows.
     violations: String,
@@ -79,8 +79,8 @@ fn first_conditions() -> [Condition; 7] {
     ]
 }
 
-/// Returns TPC-C's consistency conditions 8 to 12. Condition 11 as specified holds only until the first Delivery
-/// transaction, so it is adjusted here for the delivered orders.
+/// Returns TPC-C's consistency conditions 8 to 12. As specified, condition 11 holds only until the first Delivery
+/// transaction, so this version also counts the deliveries made since the load.
 fn last_conditions(size: Size) -> [Condition; 5] {
     [
         condition(
@@ -122,7 +122,8 @@ fn last_conditions(size: Size) -> [Condition; 5] {
     ]
 }
 
-/// Returns an extra condition on row counts, because empty tables would satisfy all twelve conditions.
+/// Returns an extra check of the tables' row counts. TPC-C's own consistency conditions would also hold for empty
+/// tables.
 fn cardinalities(size: Size) -> Condition {
     let [warehouses, items, customers, districts] =
         [size.warehouses, size.items, size.customers, DISTRICTS].map(i64::from);
@@ -139,7 +140,7 @@ fn cardinalities(size: Size) -> Condition {
     condition("cardinalities: tables of a fixed size have the rows that were loaded", "name", violations)
 }
 
-/// Prints a line for each condition. Fails if one is violated.
+/// Checks TPC-C's consistency conditions in one snapshot, and prints a line for each. Fails if any is violated.
 pub(super) async fn check(session: &Session) -> anyhow::Result<()> {
     session.batch("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
     let size = Size::read(session).await?;

@@ -7,7 +7,7 @@ use tokio_postgres::types::{FromSql, IsNull, ToSql, Type, accepts, to_sql_checke
 
 /// The base of the digits in the binary `numeric` format.
 const BASE: u64 = 10_000;
-/// One cent, in units of the first base-10,000 digit after the decimal point (0.01 = 100 / 10,000).
+/// The value of 0.01 as the first fractional digit of a `numeric`, whose digits are in base 10,000.
 const CENT: u64 = BASE / 100;
 /// How many base-10,000 digits before the decimal point are needed to hold any `u64` of cents.
 const WHOLE_DIGITS: u32 = 5;
@@ -77,7 +77,7 @@ mod tests {
 
     #[test]
     fn what_is_no_amount_is_refused() {
-        // The inputs are: truncated, negative, NaN, 0.0001, and 10,000 to the power of 100.
+        // These binary `numeric` values must be rejected: a truncated one, a negative one, NaN, 0.0001, and 10,000^100.
         for bad in
             ["00010000", "00010000400000020001", "00000000c0000000", "0001ffff000000040001", "00010064000000000001"]
         {

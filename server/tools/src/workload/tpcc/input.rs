@@ -63,7 +63,7 @@ pub(super) struct NewOrder {
     pub(super) district: i32,
     pub(super) customer: i32,
     pub(super) lines: Vec<OrderLine>,
-    /// Whether the last line names an item that does not exist, which rolls the transaction back.
+    /// Whether the order's last line names a nonexistent item, which makes the New-Order transaction roll back.
     pub(super) has_unused_item: bool,
 }
 

@@ -40,7 +40,7 @@ const DISTRICTS: i32 = 10;
 const ITEMS: i32 = 100_000;
 /// The number of customers per district in the specification (clause 4.3.3.1).
 const CUSTOMERS: i32 = 3_000;
-/// The upper limit of `--warehouses`, about a terabyte. One session loads each table, so more would take days.
+/// The upper limit of `--warehouses`. That is about a terabyte of data; loading more would take days.
 const WAREHOUSES_MAX: i64 = 10_000;
 
 #[derive(Debug, Subcommand)]
@@ -49,7 +49,7 @@ pub(super) enum TpccCommand {
     Init(InitOptions),
     /// Runs the five transactions on the tables of `init`, and reports tpmC and latencies.
     Run(RunOptions),
-    /// Checks the consistency conditions of clause 3.3.2 in one snapshot, also while a run goes on.
+    /// Checks TPC-C's consistency conditions (clause 3.3.2) in one snapshot. This also works during a run.
     Check(Servers),
 }
 

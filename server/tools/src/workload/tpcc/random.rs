@@ -31,7 +31,7 @@ pub(super) const ITEM_ID: Skew = Skew { a: 8_191, c: 2_903 };
 pub(super) struct Random(pub(super) ChaCha8Rng);
 
 impl Random {
-    /// Creates the generator number `stream` of a seed. Different streams of one seed are independent.
+    /// Creates a random generator from `seed`. Generators with the same seed but different `stream`s are independent.
     pub(super) fn new(seed: u64, stream: u64) -> Random {
         let mut generator = ChaCha8Rng::seed_from_u64(seed);
         generator.set_stream(stream);
@@ -47,7 +47,7 @@ impl Random {
         self.0.random_ratio(percent, 100)
     }
 
-    /// The non-uniform random number of clause 2.1.6.
+    /// Returns a non-uniform random number in `range`: the function NURand of TPC-C clause 2.1.6.
     pub(super) fn nurand(&mut self, skew: Skew, range: RangeInclusive<i32>) -> i32 {
         let (low, high) = (*range.start(), *range.end());
         ((self.uniform(0..=skew.a) | self.uniform(range)) + skew.c) % (high - low + 1) + low
@@ -86,7 +86,7 @@ impl Random {
     }
 }
 
-/// The last name of a number from 0 to 999: a syllable for each digit (clause 4.3.2.3).
+/// Builds a customer's last name from a number in 0 to 999, with one syllable per digit (TPC-C clause 4.3.2.3).
 pub(super) fn last_name(number: i32) -> String {
     [100, 10, 1].map(|place| SYLLABLES[(number / place % 10) as usize]).concat()
 }
@@ -106,8 +106,8 @@ mod tests {
         let mut random = Random::new(1, 0);
         let mut counts = [0; 1_000];
         (0..20_000).for_each(|_| counts[random.nurand(LAST_NAME, 0..=999) as usize] += 1);
-        // NURand ORs two random numbers, so each of the eight low bits is set with probability 3/4. The value 255
-        // therefore has a probability of about 0.75^8 / 4.
+        // NURand ORs two random numbers, so each of the eight low bits is set with probability 3/4. The higher bits are
+        // all zero a quarter of the time. So 255 has a probability of about 0.75^8 / 4, and 256 is very rare.
         assert!((400..630).contains(&counts[255 + LAST_NAME.c as usize]), "{counts:?}");
         assert!(counts[256 + LAST_NAME.c as usize] < 5, "{counts:?}");
     }

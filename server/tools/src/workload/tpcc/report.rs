@@ -7,8 +7,8 @@ use serde_json::{Map, Value, json};
 use super::{input::Kind, transactions::Completion};
 use crate::output::{Output, Table};
 
-/// Latencies are bucketed by this many leading bits. A percentile is then at most 1.6 % too low, and histograms stay
-/// small.
+/// The histogram rounds each latency down to this many significant bits. That keeps it small, and makes a percentile at
+/// most 1.6 % too low.
 const SIGNIFICANT_BITS: u32 = 7;
 const COLUMNS: [&str; 7] = ["name", "count", "mean_ms", "p50_ms", "p90_ms", "p99_ms", "max_ms"];
 

@@ -9,8 +9,8 @@ pub(super) struct Table {
     pub(super) rows: for<'a> fn(Population<'a>) -> Rows<'a>,
 }
 
-/// The table definitions. Money totals have 16 digits instead of the specification's 12, which would overflow within
-/// hours without think times.
+/// The definitions of the TPC-C tables. Money totals have 16 digits instead of the specification's 12, because a run at
+/// full speed would overflow 12 digits within hours.
 pub(super) const TABLES: [Table; 9] = [
     Table {
         name: "tpcc_item",
@@ -101,8 +101,8 @@ pub(super) const FOREIGN_KEYS: [&str; 10] = [
 /// regions.
 const BORDERS_OF_A_STATEMENT: usize = 100;
 
-/// Returns statements that split each table and index whose key begins with the warehouse into one region per
-/// warehouse.
+/// Returns the statements that split the TPC-C tables and indexes into one region per warehouse. Only those whose key
+/// starts with the warehouse id are split.
 pub(super) fn splits(warehouses: i32) -> Vec<String> {
     let borders: Vec<_> = (2..=warehouses).map(|warehouse| format!("({warehouse})")).collect();
     let tables =

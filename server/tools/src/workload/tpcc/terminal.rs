@@ -34,7 +34,7 @@ enum AttemptEnd {
     Complete(Completion),
     /// The attempt certainly committed nothing, so the transaction can be retried.
     Retry,
-    /// The answer to COMMIT was lost. A retry could enter the transaction twice.
+    /// The answer to COMMIT was lost. The transaction is not retried, because it might then commit twice.
     Unknown,
 }
 

@@ -29,7 +29,7 @@ use crate::{
 
 /// The maximum number of expression nodes pushed down to the stores. They are sent with every request of the scan.
 const MOST_NODES: usize = 256;
-/// The maximum depth of an expression. prost decodes at most 100 levels of nested messages.
+/// The maximum depth of a pushed-down expression. It stays well below the 100 nested messages that prost can decode.
 const MOST_LEVELS: usize = 64;
 
 /// The binary operators. They are encoded by their index in this array, so new ones must be appended.

@@ -25,8 +25,8 @@ use super::{
 };
 use crate::scan::exec::RegionScan;
 
-/// The maximum number of groups or rows that an aggregate or top-N sort may yield to be pushed down to the stores. It
-/// is a quarter of the rows that a store scans in one batch; with more, the responses would barely shrink.
+/// An aggregate or top-N sort is pushed down to the stores only if it yields at most this many groups or rows. With
+/// more, a store's response would not be much smaller than the batch of rows that it scanned.
 const MOST_ROWS: usize = 4096;
 
 type Expr = Arc<dyn PhysicalExpr>;
@@ -80,8 +80,8 @@ impl<'a> Chain<'a> {
         Some(Chain { scan, conditions: Vec::new(), columns: columns.collect() })
     }
 
-    /// Rewrites `expr`, which reads the output of the filters and projections, to read the scan's columns directly.
-    /// Returns `None` if it is volatile.
+    /// Rewrites `expr` to read the scan's columns directly, by inlining the projections between the scan and `expr`.
+    /// Returns `None` if `expr` is volatile.
     fn inlined(&self, expr: &Expr) -> Option<Expr> {
         let inlined = Arc::clone(expr).transform_up(|expr| match expr.downcast_ref::<Column>() {
             Some(column) => Ok(Transformed::yes(Arc::clone(&self.columns[column.index()]))),
@@ -129,8 +129,7 @@ fn top(sort: &SortExec) -> Option<Arc<dyn ExecutionPlan>> {
     Some(Arc::new(chain.scan.with_fragment(chain.fragment(spec, encoder)?, chain.scan.properties())))
 }
 
-/// Pushes a partial aggregate down: returns a scan that aggregates on the stores, and replaces the aggregate and all
-/// nodes below it.
+/// Pushes a partial aggregate down to the stores. Returns the scan that replaces the aggregate's whole subtree.
 fn partial_aggregate(aggregate: &AggregateExec) -> Option<Arc<dyn ExecutionPlan>> {
     let is_plain = *aggregate.mode() == AggregateMode::Partial
         && !aggregate.group_expr().has_grouping_set()

@@ -98,7 +98,7 @@ impl Grouping {
         Some(Grouping { keys, calls, states: Arc::new(Schema::new(fields).with_metadata(mark)) })
     }
 
-    /// Returns the columns of each aggregate call in a batch of partial aggregate states.
+    /// Splits a batch of partial aggregate states by aggregate call: yields the columns that hold each call's state.
     fn states_of<'a>(&self, page: &'a RecordBatch) -> impl Iterator<Item = &'a [ArrayRef]> {
         self.calls.iter().scan(self.keys.len(), |at, call| {
             *at += call.width;
@@ -212,9 +212,8 @@ pub fn has_states(page: &RecordBatch) -> bool {
     page.schema_ref().metadata().contains_key(STATES)
 }
 
-/// Converts the stores' responses to a scan with a pushed-down aggregate into batches of partial aggregate states. A
-/// store may have aggregated its rows itself, and those states are merged. If it sent plain rows, they are filtered and
-/// aggregated here.
+/// Combines the stores' responses (`pages`) into batches of partial aggregate states. A response holds either states,
+/// which are merged, or plain rows, which are filtered and aggregated here.
 pub fn aggregated(
     fragment: Arc<Fragment>,
     pages: impl Stream<Item = Result<RecordBatch>> + Send + Unpin,

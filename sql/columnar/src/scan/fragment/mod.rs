@@ -10,7 +10,8 @@
 //! A store may always return the page's plain rows instead. The gateway's own store does that, and so does a store on
 //! which the fragment fails. The gateway then runs the operators itself, so errors never need to cross the network.
 //!
-//! A fragment has only expressions that Arrow computes natively (`expr`). Interpreted ones stay on the gateway.
+//! Only vectorised expressions can be pushed down (see `expr`). Those that are evaluated row by row stay on the
+//! gateway.
 
 mod expr;
 mod extract;

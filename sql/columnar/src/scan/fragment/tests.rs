@@ -46,7 +46,7 @@ fn by_k(function: &str, encoder: &mut Encoder) -> FragmentSpec {
     FragmentSpec { grouping: Some(grouping), ..FragmentSpec::default() }
 }
 
-/// Returns the batch that a remote store would send for a page of `rows`.
+/// Returns the batch that a remote store sends after running the pushed-down operators `fragment` on `rows`.
 fn sent(rows: &[Row], fragment: &Bytes) -> RecordBatch {
     from_ipc(&RowScan::default().encode(&(Arc::new(page(rows)) as ScanChunk), fragment).unwrap()).unwrap()
 }

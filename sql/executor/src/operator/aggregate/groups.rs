@@ -1,8 +1,8 @@
-//! The state of a set of numbered groups: the first row and the accumulators of each.
+//! The aggregation state of a set of groups: each group's first row and its accumulators.
 //!
-//! Aggregate inputs that cannot be accumulated at once go into one sort per aggregate call, ordered by group number and
-//! then by the call's sort keys. This serves DISTINCT, ORDER BY and WITHIN GROUP, and also growing aggregates such as
-//! `array_agg` once memory has run out.
+//! An aggregate call with DISTINCT, ORDER BY or WITHIN GROUP first buffers its inputs in a sorter, ordered by group and
+//! then by the call's sort keys. Aggregates with a growing state, such as `array_agg`, do the same once memory runs
+//! out.
 
 use catalog::error::{SqlError, SqlResult};
 use pg::{
@@ -123,7 +123,8 @@ impl Groups {
         self.first_rows.extend(execution.values(&row.columns).cloned());
         for ((_, call), input) in node.calls.iter().zip(&row.inputs) {
             let function = call.function(execution.runtime)?;
-            // Count one input's size, because `min` and `max` keep one input value.
+            // Add the size of one input value to the memory estimate, because aggregates such as `min` keep a copy of
+            // one.
             self.heap_bytes += function.values(input, &execution.state.registers).map_or(0, heap_bytes_of);
             self.slots.push(Slot { accumulator: function.start(), waiting: 0 });
         }

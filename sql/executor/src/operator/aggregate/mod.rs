@@ -23,8 +23,8 @@ pub(super) struct AggregateState {
     group: Groups,
     key: Vec<u8>,
     last_key: Option<Vec<u8>>,
-    /// Whether the first row of the next group has already been read from the input. That row is saved in `group`,
-    /// because returning the previous group has overwritten the current row.
+    /// For sorted input: whether another group follows. Its first row has then already been read, and is parked in
+    /// `group` while the previous group is output.
     has_next_group: bool,
     is_started: bool,
     /// The hash tables whose groups are not all returned yet, each with the index of its grouping set. The next one to

@@ -1,5 +1,5 @@
-//! The consumers of a written row's values: triggers, transition tables, policies, check options and RETURNING. Also
-//! writes to views.
+//! Passes each written row to triggers, transition tables, row-level security policies, WITH CHECK OPTION and
+//! RETURNING. Also performs writes to views.
 
 use catalog::{
     TableDescriptor,
@@ -34,7 +34,7 @@ fn values_at(table: &TableDescriptor, row: &[Datum], positions: impl Iterator<It
     Ok(values)
 }
 
-/// Returns a row's values in the column order of the table that the statement names.
+/// Returns a row's values in the column order of the statement's target table. A partition may have another order.
 pub(super) fn named_values(table: &ResultTable, row: &[Datum]) -> SqlResult<Vec<Value>> {
     values_at(table.table(), row, table.positions.iter().copied())
 }
@@ -87,9 +87,10 @@ impl<'a> ModifyTableCall<'a, '_> {
         Ok(true)
     }
 
-    /// Adds a written row to the transition tables, and queues its AFTER triggers and constraint checks. `moves` is
-    /// true for the delete and the insert by which an UPDATE puts a row into another partition. In that case the caller
-    /// must queue the old row's constraint checks.
+    /// Adds a written row to the transition tables, and queues its AFTER triggers and constraint checks.
+    ///
+    /// `moves` marks the delete and the insert that make up a cross-partition UPDATE. For such a delete, the caller
+    /// must queue the constraint checks itself.
     pub(super) fn queue_events(
         &mut self,
         table: &ResultTable,
@@ -143,7 +144,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         Ok(())
     }
 
-    /// Loads a written row into the registers (value slots) that a clause, such as RETURNING or a policy, reads.
+    /// Loads a written row into `registers` (value slots), so that a clause such as RETURNING can read its columns.
     pub(super) fn assign_row(&mut self, registers: &RowRegisters, row: Row<'_>, xmax: bool) -> SqlResult<()> {
         for (register, column) in registers {
             let value = match (*column, row) {
@@ -162,8 +163,8 @@ impl<'a> ModifyTableCall<'a, '_> {
         Ok(())
     }
 
-    /// Returns a row's `ctid`, which is a hash of its key and encoded value. For DELETE it hashes the bytes as stored,
-    /// because encoding the row again could give other bytes after the table's columns have changed.
+    /// Returns a row's `ctid`, which is a hash of its key and encoded value. DELETE hashes the stored bytes, because
+    /// re-encoding a row that was written before an ALTER TABLE could give a different `ctid`.
     fn ctid(&self, table: &ResultTable, row: &[Datum]) -> SqlResult<Value> {
         let codec = &table.target.codec;
         let value = match (&self.node.old_row, self.node.kind) {
@@ -212,8 +213,8 @@ impl<'a> ModifyTableCall<'a, '_> {
         Ok(())
     }
 
-    /// Returns the "Failing row contains" detail of an error, with the columns of the relation that the statement
-    /// names.
+    /// Returns the "Failing row contains" detail of an error. It lists the columns of the statement's target relation,
+    /// even if the row is in a partition or child table.
     fn failing_row(&self, row: Row<'_>) -> SqlResult<String> {
         let values = match row {
             Row::View(values) => values,

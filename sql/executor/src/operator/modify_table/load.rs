@@ -1,7 +1,7 @@
-//! A plain INSERT of many rows becomes a bulk load, where the session allows one for its table.
+//! Turns a plain INSERT of many rows into a bulk load, if the session allows one for the table.
 //!
-//! The first rows are buffered until that is decided, because a bulk load cannot start on a table that the transaction
-//! has already written.
+//! The first rows are buffered in memory until it is clear whether a bulk load will be used. Writing them normally
+//! would rule it out, because a load cannot start on a table that the transaction has already written.
 
 use catalog::{error::SqlResult, types::Datum};
 use planner::plan::{ModifyTable, NodeKind, ResultTable};
@@ -28,7 +28,8 @@ impl Load {
     }
 }
 
-/// Returns whether an INSERT may become a bulk load: it may have many rows, and nothing reads them before it ends.
+/// Returns whether an INSERT is eligible for a bulk load. Its source must not be a short VALUES list, and nothing (such
+/// as RETURNING or a trigger) may read the new rows before the statement ends.
 pub(super) fn is_possible(node: &ModifyTable) -> bool {
     let source = if let NodeKind::Project(project) = &*node.input.kind { &project.input } else { &node.input };
     is_plain_insert(node)
@@ -86,7 +87,8 @@ impl ModifyTableCall<'_, '_> {
         writer.map_or(Ok(()), |writer| self.execution.backend.end_load(*writer))
     }
 
-    /// Ends the load after an error. Flushes the buffered rows first, because one of them may raise an earlier error.
+    /// Ends the bulk load after a row has failed. The buffered rows are flushed first: they precede the failed row, so
+    /// an error in one of them must be reported instead.
     pub(super) fn abandon_load(&mut self) -> SqlResult<()> {
         self.flush_load()?;
         self.state.load = None;

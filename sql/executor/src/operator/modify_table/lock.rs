@@ -26,13 +26,13 @@ pub(super) struct RowLocks {
     pub ahead: VecDeque<LockState>,
     /// The maximum number of rows in the next batched lock request: twice the number in the previous batch.
     window: Option<usize>,
-    /// The transaction that made the last lock request, and how often it had flushed its write buffer to the stores by
-    /// then ([`Txn::spill_count`]). After another flush, the results of that request may be out of date.
+    /// The transaction of the last batched lock request, with its number of write buffer flushes ([`Txn::spill_count`])
+    /// at that time. A later flush makes the request's results stale.
     asked: Option<(Txn, u64)>,
     /// The keys of rows that were locked for a write but not written.
     pub unwritten: Vec<Bytes>,
-    /// In optimistic mode, where rows are not locked: the keys of the first rows processed, and of the latest one. If
-    /// the statement fails, they are checked for concurrent writes, which may have caused the error.
+    /// The keys of rows that were processed without a lock (optimistic mode): the first `BATCH_ROWS` and the latest
+    /// one. If the statement fails, these rows are checked for a concurrent write that may have caused the error.
     pub unlocked: Vec<Bytes>,
 }
 
@@ -41,7 +41,7 @@ pub(super) struct RowLocks {
 pub(super) enum LockState {
     #[default]
     None,
-    /// The row was locked by a batched request. It has not yet been checked for changes since the snapshot.
+    /// A batched request has locked the row. The row still has to be checked for changes since the snapshot.
     Granted(RowLockMode, LockedRow),
     /// The row is locked, and the current input row has been updated to its newest version.
     Current(RowLockMode),
@@ -57,13 +57,14 @@ impl RowLocks {
     }
 }
 
-/// Returns the lock mode for an update whose new values are not known yet, judging by the assigned columns.
+/// Returns the lock mode for an update whose new values are not known yet: the stronger mode if SET assigns a key
+/// column.
 pub(super) fn mode_by_columns(table: &ResultTable) -> RowLockMode {
     if table.assigns_key { RowLockMode::KeyWrite } else { RowLockMode::NoKeyWrite }
 }
 
-/// Decides whether the scan below an UPDATE or DELETE should lock its row while reading it. That saves a round trip if
-/// the statement is certain to lock the row that a primary key lookup finds.
+/// Decides whether the scan below an UPDATE or DELETE may lock its row in the request that reads it, which saves a
+/// round trip. The scan must have no filter, so that only a row to be written gets locked.
 pub(super) fn locking_read(node: &ModifyTable, plan: &Plan) -> LockingRead {
     let mode = match node.kind {
         WriteKind::Update => RowLockMode::NoKeyWrite,
@@ -83,7 +84,8 @@ pub(super) fn locking_read(node: &ModifyTable, plan: &Plan) -> LockingRead {
 }
 
 impl ModifyTableCall<'_, '_> {
-    /// Loads the next input row. First reads ahead and locks a batch of rows, if no function could observe that.
+    /// Loads the next input row. Rows are read ahead and locked in batches, unless a function could notice the early
+    /// locks.
     pub(super) fn next_row(&mut self) -> SqlResult<bool> {
         let node = self.node;
         if self.state.locks.has_spilled_since() {
@@ -121,8 +123,8 @@ impl ModifyTableCall<'_, '_> {
             && (node.input.is_repeatable || !effects.is_volatile || !interleaves())
     }
 
-    /// Returns whether the stores must be asked if this statement has already changed a row. That is needed when the
-    /// statement can reach a row twice, and its earlier writes have been flushed from the transaction's local buffer.
+    /// Returns whether a request to the stores is needed to find out if this statement has already changed a row. It is
+    /// needed if the statement can reach a row twice, and the transaction has flushed writes from its local buffer.
     fn needs_store(&self, txn: &Txn) -> bool {
         let may_repeat = matches!(self.node.old_row, OldRow::Stored { may_repeat: true, .. });
         (may_repeat || self.node.effects.is_observed || !self.state.is_only_write) && txn.has_spilled()
@@ -207,8 +209,8 @@ impl ModifyTableCall<'_, '_> {
         })
     }
 
-    /// Remembers a row that an optimistic transaction processes without locking it; conflicts are detected at commit.
-    /// Call it before evaluating any expression on the row.
+    /// In optimistic mode, records that this row is processed without a lock. Call it before evaluating any expression
+    /// on the row: if the expression fails, the row is checked for a concurrent write that may explain the error.
     pub(super) fn note_unlocked(&mut self, key: &Bytes) {
         if self.state.is_optimistic {
             self.state.locks.unlocked.truncate(BATCH_ROWS);
@@ -216,8 +218,8 @@ impl ModifyTableCall<'_, '_> {
         }
     }
 
-    /// Locks the current row, waiting if necessary. May be called again for a stronger mode, or after triggers that may
-    /// have changed the row.
+    /// Locks the current row, waiting if necessary, and returns whether the row has changed since it was read. It may
+    /// be called again for the same row, to take a stronger lock or to detect changes made by triggers.
     pub(super) fn lock(&mut self, table: &ResultTable, key: &Bytes, mode: RowLockMode) -> SqlResult<RowVersion> {
         if is_dead(key) {
             return Err(concurrent_change());
@@ -282,8 +284,8 @@ impl ModifyTableCall<'_, '_> {
     /// Returns whether the transaction already holds a sufficient lock on the row, and the row is unchanged since the
     /// snapshot.
     ///
-    /// A write normally needs a write lock, on which another transaction's ON CONFLICT DO NOTHING waits. The weaker
-    /// lock of SELECT FOR UPDATE suffices only if the transaction commits right after this statement.
+    /// The lock of SELECT FOR UPDATE is sufficient only if the transaction commits right after this statement.
+    /// Otherwise a write lock is needed, because only that makes another transaction's ON CONFLICT DO NOTHING wait.
     fn is_locked_unchanged(&self, txn: &Txn, key: &Bytes, mode: RowLockMode) -> bool {
         let needed = match (self.execution.state.writes.commit_follows, mode) {
             (true, RowLockMode::NoKeyWrite) => RowLockMode::NoKeyUpdate,

@@ -31,8 +31,9 @@ use crate::{
     trigger,
 };
 
-/// If a function can observe the writes, this many first rows are locked and checked one by one, as in PostgreSQL.
-/// Later rows are batched, so the function may run for some extra rows before a duplicate key fails the statement.
+/// The number of initial rows that are locked and checked for duplicates one by one, if a function can see the
+/// statement's writes. Later rows are batched. So, unlike in PostgreSQL, the function may run for a few more rows
+/// before a duplicate key fails the statement.
 const UNBATCHED_ROWS: u64 = 16;
 
 #[derive(Default)]
@@ -42,7 +43,7 @@ pub(super) struct ModifyTableState {
     row_number: u64,
     /// Whether this is the only writing node of the statement.
     is_only_write: bool,
-    /// Whether rows are written without locks, so that the commit detects conflicts and duplicates.
+    /// Whether rows are written without locking them. Conflicts and duplicate keys are then detected at commit.
     is_optimistic: bool,
     /// The tables locked for this node, by OID, each with its counts of inserted, updated and deleted rows.
     tables: BTreeMap<u32, (Arc<ResultTable>, [usize; 3])>,
@@ -122,14 +123,15 @@ fn assigns_key(node: &ModifyTable) -> SqlResult<bool> {
     relation.tables().next().map_or(Ok(false), |table| Ok(relation.member(pg::oids::oid_of(table.id))?.assigns_key))
 }
 
-/// Returns whether the statement's input and subqueries take no row locks. The write may skip its own locks (optimistic
-/// execution) only then: for a locked row, the commit would miss a change made between the snapshot and the lock.
+/// Returns whether the statement's input and subqueries take no row locks. Only then may rows be written
+/// optimistically, without locks. The commit's conflict check trusts a locked row, so it would miss a change made just
+/// before the lock.
 fn takes_no_locks(node: &ModifyTable, plan: &Plan) -> bool {
     let subqueries = plan.subplans.iter().map(|subplan| &subplan.root).chain(plan.ctes.iter().map(|cte| &cte.root));
     subqueries.chain([&node.input]).all(|root| root.is_repeatable)
 }
 
-/// Returns whether `node` is an INSERT whose rows nothing reads or changes before the statement ends.
+/// Returns whether `node` is an INSERT without ON CONFLICT or triggers, whose new rows no function can see.
 fn is_plain_insert(node: &ModifyTable) -> bool {
     node.kind == WriteKind::Insert
         && node.on_conflict.is_none()
@@ -191,16 +193,17 @@ impl ModifyTableCall<'_, '_> {
         self.execution.verify_keys(at_commit)
     }
 
-    /// Does the work that was postponed for earlier rows: writes their new unique keys and checks them for duplicates.
-    /// PostgreSQL would have done that by now.
+    /// Does the postponed work for the rows written so far: writes their new unique keys, and checks them for
+    /// duplicates.
     fn settle(&mut self) -> SqlResult<()> {
         self.finish_updates()?;
         self.verify_keys(false)
     }
 
-    /// Chooses the error to report after a row has failed with `error`. The postponed checks of earlier rows run first,
-    /// and an error from them takes precedence. A write conflict on a row that was read without a lock takes precedence
-    /// over both.
+    /// Chooses the error to report after a row has failed with `error`. In order of precedence:
+    /// 1. a write conflict on a row that was read without a lock;
+    /// 2. an error from the postponed checks of earlier rows;
+    /// 3. `error` itself.
     #[cold]
     fn earliest_error(&mut self, mut error: SqlError) -> SqlError {
         // Conflicts, lack of resources, cancellations and internal errors are not caused by a particular row.
@@ -222,9 +225,9 @@ impl ModifyTableCall<'_, '_> {
             error = earlier;
         }
         match self.execution.verify_keys(false) {
-            // The deferred uniqueness check of an earlier row has failed, so report that error instead. The exception
-            // is a 40001 after a duplicate key `error`: the duplicate aborted the transaction, and the 40001 only
-            // follows from that.
+            // The postponed uniqueness check of an earlier row has failed, so its error is reported instead of `error`.
+            // But keep `error` if it is a duplicate key and the check failed with 40001, which is then only a side
+            // effect of the aborted transaction.
             Err(earlier)
                 if earlier.sqlstate != SqlState::SERIALIZATION_FAILURE
                     || error.sqlstate != SqlState::UNIQUE_VIOLATION =>
@@ -260,8 +263,8 @@ impl ModifyTableCall<'_, '_> {
         Ok(table)
     }
 
-    /// Counts a written row, for the table's statistics and for the batch of pending uniqueness checks. If a function
-    /// can observe the writes, the first `UNBATCHED_ROWS` rows are checked at once instead of in a batch.
+    /// Counts a written row in the table's statistics, and in the batch of pending uniqueness checks. If a function can
+    /// see the writes, the checks for the first `UNBATCHED_ROWS` rows run immediately.
     fn count(&mut self, table: &ResultTable, operation: Operation, bytes: usize) -> SqlResult<()> {
         if let Some((_, [inserted, updated, deleted])) = self.state.tables.get_mut(&table.oid) {
             *match operation {

@@ -34,7 +34,8 @@ use super::{
 use crate::operator::row_buffer::{recheck, row_address};
 
 /// The memory limit, in bytes, for updated rows whose new unique keys are not written yet ([`UnfinishedUpdates`]). In
-/// `SET id = id + 1`, a row takes a key that a later row frees. That succeeds only if both rows fit in this buffer.
+/// `SET id = id + 1`, one row needs the key that a later row gives up. That works only if both rows are buffered
+/// together.
 const MAX_UNFINISHED_BYTES: usize = 16 << 20;
 
 /// Updated rows whose new unique keys are not written yet. Postponing that lets a row take a key that a later row
@@ -129,8 +130,8 @@ impl<'a> ModifyTableCall<'a, '_> {
         self.write_unmatched()
     }
 
-    /// Handles a row that was already modified during this statement: skips it, or fails for MERGE. Fails with 27000 if
-    /// a function or trigger modified it.
+    /// Handles a row that this statement reaches after it was already modified. If the statement itself modified it,
+    /// UPDATE and DELETE skip the row and MERGE fails with 21000. If a function or trigger did, fails with 27000.
     pub(super) fn self_modified(&self, change: OwnChange) -> SqlResult<()> {
         let verb = match (change, self.node.kind) {
             (OwnChange::ThisStatement, WriteKind::Merge) => {
@@ -222,15 +223,15 @@ impl<'a> ModifyTableCall<'a, '_> {
             row[at] = Datum::Int8(self.execution.backend.next_row_id()?);
         }
         self.check_policy(policy, &table, &row)?;
-        // A bulk writer checks its rows itself.
+        // During a bulk load, the bulk writer checks the row's constraints.
         if self.state.load.as_ref().is_none_or(|load| !load.has_begun()) {
             self.check_row(&table, &row)?;
         }
         Ok(Some((table, row)))
     }
 
-    /// Checks NOT NULL and CHECK constraints. The error shows the row with the columns of the table the statement
-    /// names.
+    /// Checks NOT NULL and CHECK constraints. The error lists the row in the column order of the statement's target
+    /// table, which may differ from a partition's.
     fn check_row(&self, table: &ResultTable, row: &[Datum]) -> SqlResult<()> {
         table.target.check_row(row, self.execution.runtime).map_err(|error| {
             if error.detail != Some(failing_row(table.table(), row)) {
@@ -283,7 +284,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         Ok(Outcome::Written)
     }
 
-    /// Locks the current row. Returns `None` if it is unchanged since it was read.
+    /// Locks the current row. Returns `Outcome::Stale` if the row has changed since it was read, and otherwise `None`.
     fn stale(&mut self, table: &ResultTable, key: &Bytes, mode: RowLockMode) -> SqlResult<Option<Outcome>> {
         Ok(Some(self.lock(table, key, mode)?)
             .filter(|version| !matches!(version, RowVersion::Unchanged))
@@ -337,7 +338,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         self.queue_events(table, Operation::Update, [Some(&change.old), Some(&change.row)], false)
     }
 
-    /// Writes the new unique keys of the updated rows for which that step was postponed ([`UnfinishedUpdates`]).
+    /// Completes the updates in [`UnfinishedUpdates`] by writing their new unique keys.
     pub(super) fn finish_updates(&mut self) -> SqlResult<()> {
         if self.state.unfinished.is_empty() {
             return Ok(());
@@ -351,8 +352,8 @@ impl<'a> ModifyTableCall<'a, '_> {
             .try_for_each(|(table, change, new)| self.finish_update(&table, &change, new))
     }
 
-    /// An update whose row leaves its partition is a delete and an insert, with their row triggers (PostgreSQL manual,
-    /// 39.1).
+    /// Moves an updated row to another partition. This runs as a delete and an insert, and fires the row triggers of
+    /// both (PostgreSQL manual, 39.1).
     fn move_row(&mut self, table: &ResultTable, change: &Change) -> SqlResult<Outcome> {
         if self.node.on_conflict.is_some() {
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "invalid ON UPDATE specification")

@@ -1,4 +1,4 @@
-//! INSERT … ON CONFLICT. Each row is checked against the table including the effects of the statement's earlier rows.
+//! INSERT … ON CONFLICT. A row may conflict with an existing row, or with one that the same statement wrote earlier.
 
 use std::sync::Arc;
 
@@ -32,12 +32,12 @@ impl<'a> ModifyTableCall<'a, '_> {
         }
     }
 
-    /// Looks up conflicts for all read-ahead rows in one request. A row whose keys a trigger changes is looked up
-    /// again.
+    /// Looks up the conflicts of all buffered input rows in one request. If a trigger later changes a row's keys, that
+    /// row is looked up again.
     pub(super) fn prefetch_conflicts(&mut self) -> SqlResult<()> {
         let count = self.state.rows.len();
         self.state.locks.ahead.resize_with(count, LockState::default);
-        // Stop at the first error. It is raised when that row itself is processed.
+        // Stop at the first row whose keys cannot be computed. Its error is raised later, when the row is inserted.
         let rows = Vec::from_iter((0..count).map_while(|at| self.expected_keys(at).ok()));
         let Some(search) = rows.first().map(|(table, _)| self.search(table)) else { return Ok(()) };
         let is_alike = |other: ConflictSearch<'_>| std::ptr::eq(other.txn, search.txn) && other.mode == search.mode;
@@ -60,8 +60,8 @@ impl<'a> ModifyTableCall<'a, '_> {
         Ok((table, keys))
     }
 
-    /// Inserts a checked row, or applies the ON CONFLICT action to the conflicting row. Returns whether a row was
-    /// written.
+    /// Inserts `row`, which has passed its constraint checks. On a conflict, performs the ON CONFLICT action instead.
+    /// Returns whether a row was written.
     pub(super) fn upsert(&mut self, table: &Arc<ResultTable>, row: Vec<Datum>, clause: &OnConflict) -> SqlResult<bool> {
         let keys = table.arbiters.keys(&table.target, &row, self.execution.runtime)?;
         let Some((ConflictingRow { key, is_own, .. }, old)) = self.find_conflict(table, &keys)? else {

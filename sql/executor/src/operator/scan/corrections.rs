@@ -1,5 +1,5 @@
-//! Merges extra rows into a scan, in index order. These are rows that the transaction's snapshot must still see, but
-//! that storage no longer returns under their key ([`table::dead_rows`]).
+//! Merges into a scan, in index order, old row versions that the snapshot must see but that a storage read no longer
+//! returns. For example, another transaction deleted the row, and this one then reused its key ([`table::dead_rows`]).
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -26,19 +26,19 @@ pub(super) struct OrderedRow {
 pub(super) struct CorrectionMerge {
     corrections: RowCorrections,
     target: Arc<Target>,
-    /// The rows to merge into the scan, sorted by index key. The snapshot must see them, but storage no longer returns
-    /// them.
+    /// The old row versions to merge into the scan, sorted by index key. The snapshot must see them, but a storage read
+    /// misses them, for example because this transaction has reused their keys.
     extra: Vec<OrderedRow>,
-    /// The key ranges that the scan has not finished, in scan order. Each comes with the rows to be merged into it that
-    /// are not in `ready` yet. For an enum column the scan order is that of the labels, not of the key bytes.
+    /// The key ranges that the scan has not finished, in scan order. Each has the rows of `extra` that fall into it and
+    /// have not been moved to `ready` yet.
     spans: VecDeque<(KeyRange, VecDeque<OrderedRow>)>,
     /// The merged rows whose position is settled, in output order. No later row of the cursor can sort before them.
     ready: VecDeque<OrderedRow>,
 }
 
 impl CorrectionMerge {
-    /// Loads the rows that the snapshot must see but storage no longer returns (see `table::dead_rows`), to merge them
-    /// into the scan. Returns `None` if the scan's results need no correction.
+    /// Loads the old row versions that the snapshot must see but a storage read misses, for example because this
+    /// transaction has reused their keys (see `table::dead_rows`). Returns `None` if the scan needs no correction.
     pub(super) fn new(node: &Scan, execution: &Execution) -> SqlResult<Option<Box<Self>>> {
         if !execution.state.reader.needs_corrections() {
             return Ok(None);
@@ -63,8 +63,8 @@ impl CorrectionMerge {
         })))
     }
 
-    /// Prepares for a rescan: selects those rows to merge in that lie within the scan's key ranges. A bitmap scan gets
-    /// all of them, because its filter rechecks all conditions.
+    /// Prepares for a rescan: assigns the rows of `extra` to the scan's key ranges, and leaves out the rest. A bitmap
+    /// scan gets all rows of `extra`, because its filter rechecks every condition.
     pub(super) fn rescan(&mut self, node: &Scan, execution: &mut Execution) -> SqlResult<()> {
         let mut ranges = match &node.access {
             Access::Index(scan) => match scan.spans(execution).map_err(|error| execution.whole_error(error))? {
@@ -108,8 +108,8 @@ impl CorrectionMerge {
         Ok(())
     }
 
-    /// Called when the index cursor has ended: queues all rows that are still to be merged in. Returns whether any rows
-    /// are left to output.
+    /// Queues the remaining rows of `extra` for output, once the index cursor has ended. Returns whether any rows are
+    /// left to output.
     pub(super) fn finish(&mut self) -> bool {
         self.ready.extend(self.spans.drain(..).flat_map(|(_, rows)| rows));
         !self.ready.is_empty()

@@ -1,7 +1,7 @@
 //! Combines several indexes into one ascending set of distinct row keys (PostgreSQL's BitmapAnd and BitmapOr).
 //!
-//! The scan's filter rechecks every row, so an intersection may skip its large inputs. A union sorts its keys, on disk
-//! if they do not fit in memory.
+//! An intersection may ignore an index that matches many rows, because the scan's filter rechecks every row anyway. A
+//! union sorts its keys, on disk if they do not fit in memory.
 
 use std::collections::BTreeSet;
 
@@ -19,8 +19,8 @@ use crate::{
     sorter::Sorter,
 };
 
-/// The key count limits with which an index intersection looks for a selective input, in successive rounds. Each round
-/// reads every input up to the limit, and the search ends at the first input that has fewer keys.
+/// An index intersection starts from an input that matches few rows. To find one, it reads each input up to the first
+/// of these key counts, then up to the second, and so on, until an input ends early.
 const INTERSECTION_LIMITS: [usize; 3] = [FIRST_BATCH_ROWS - 1, 4_000, 100_000];
 /// Fetching a row costs about as much as reading this many index entries.
 const ENTRIES_PER_ROW: usize = 8;
@@ -86,8 +86,8 @@ fn count_scans(node: &Scan, spans: &KeySpans, counted: &mut Vec<Option<u32>>, ex
     }
 }
 
-/// Passes a superset of the row keys to `sink`, in any order and possibly repeated. Returns `false` if the sink
-/// stopped.
+/// Passes to `sink` the key of every row in `spans`, in any order, possibly with duplicates and extra keys. Returns
+/// `false` if `sink` asked to stop.
 fn visit(node: NodeRef<Scan>, spans: &KeySpans, execution: &mut Execution, sink: KeySink<'_>) -> SqlResult<bool> {
     match spans {
         KeySpans::Index(None, Spans::Keys(keys)) => all(keys, |key| sink(key)),
@@ -135,8 +135,9 @@ fn visit_index(
     }
 }
 
-/// Finds the storage keys of the rows with the given `ctid`s, and passes them to `sink`. A `ctid` is a hash, so one
-/// that this statement has not produced itself needs a full table scan. The second such scan caches all rows' `ctid`s.
+/// Passes to `sink` the storage keys of the rows with the given `ctid`s. A `ctid` is a hash, so it takes a full table
+/// scan to find one that this statement did not compute. A second such scan caches every row's `ctid`, so no third is
+/// needed.
 fn visit_locators(
     node: NodeRef<Scan>,
     locators: &[Locator],
@@ -180,9 +181,8 @@ fn visit_locators(
     Ok(true)
 }
 
-/// Intersects the index searches `parts`: starts from one that finds few rows, and narrows it by the others that are
-/// cheap to read. The result may be a superset of the true intersection. Returns `None` if every search finds many
-/// rows.
+/// Intersects the index searches `parts`. It starts with a search that finds few rows, and skips any other search that
+/// is too costly to read, so the result may have extra keys. Returns `None` if every search finds many rows.
 fn intersect(
     node: NodeRef<Scan>,
     parts: &[KeySpans],

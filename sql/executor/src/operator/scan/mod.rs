@@ -1,7 +1,7 @@
 //! Scans of stored tables: sequential, by an index, index-only, and by a set of row keys.
 //!
-//! A lookup join announces its upcoming inner scans through `prefetch`, and they are queued. The first one that needs
-//! data fetches it for the queued ones too.
+//! A lookup join calls `prefetch` to queue the inner scans for a batch of outer rows. The first of these scans that
+//! needs data then fetches it for the whole queue.
 
 mod corrections;
 mod key_set;
@@ -42,9 +42,10 @@ struct PrefetchHint {
 pub(super) struct ScanState {
     cursor: IndexCursor,
     announcements: VecDeque<PrefetchHint>,
-    /// The cursor of each announced rescan, in the same order as `announcements`.
+    /// The cursors of the future rescans that `prefetch` has queued, one for each entry of `announcements`.
     queue: VecDeque<IndexCursor>,
-    /// Whether a rescan has consulted the prefetch queue. The next `prefetch` call then clears it for a new batch.
+    /// Whether a rescan has searched the prefetch queue since the last `prefetch` call. If so, the next call begins a
+    /// new batch, and first clears the queue.
     is_queue_used: bool,
     outer: Vec<u8>,
     /// For a scan that combines several indexes (a bitmap scan): the collected row keys that have not been fetched yet.
@@ -152,8 +153,8 @@ impl Operator for ScanState {
 }
 
 impl ScanState {
-    /// Loads the next row that passes the filter, for a scan that must merge in deleted rows which its snapshot still
-    /// sees (`corrections`). Returns `false` if the merge needs more rows from the index first.
+    /// Loads the next row that passes the filter, for a scan that merges old row versions (`corrections`) into the
+    /// index's rows. Returns `false` if more rows must first be read from the index.
     #[cold]
     fn next_merged(&mut self, node: &Scan, execution: &mut Execution) -> SqlResult<bool> {
         let (Some(merge), Some(output)) = (&mut self.corrections, &mut self.output) else { return Ok(false) };
@@ -248,8 +249,8 @@ fn cursor_of(spans: Spans, rows: usize) -> IndexCursor {
     }
 }
 
-/// Returns the number of rows for the first request. With a filter it adds spare rows, which cost less than a second
-/// request.
+/// Returns how many rows a scan fetches in its first storage request. If a filter may reject some, it fetches a few
+/// more than are wanted, which is cheaper than a second request.
 fn first_batch_rows(node: &Scan, demand: Demand) -> usize {
     const SPARE_ROWS: u64 = 3;
     let rows = match demand.rows() {

@@ -11,15 +11,15 @@ use table::codec::{
 
 use crate::{execution::Execution, hash_table::KeySet};
 
-/// The interval, in rows, at which a scan tunes its decoding. The first time, it switches to decoding the filter's
-/// columns first, and the others only for matching rows. Each time, it learns enum labels from the row. The number is
-/// prime so that periodic data does not bias that sample.
+/// The interval, in rows, at which a scan tunes its decoder. After the first interval, columns that the filter does not
+/// read are decoded only for matching rows. After every interval, the current row's enum labels are cached. The number
+/// is prime so that periodic data does not always yield the same labels.
 const LONG_SCAN_ROWS: u64 = 61;
 
 pub(super) struct Output {
     /// Decodes the columns that are loaded before the filter is tested.
     early: RowDecoder,
-    /// Decodes the remaining columns, only for rows that pass the filter.
+    /// Decodes the columns that the filter does not read. It runs only for rows that pass the filter.
     late: Option<Box<RowDecoder>>,
     /// For an index-only scan: the decoder of the index's columns, and a buffer for the current row's key.
     entry: Option<(KeyDecoder, BytesMut)>,

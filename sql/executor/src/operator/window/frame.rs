@@ -18,7 +18,7 @@ pub(super) struct Frame {
     /// The number of the current row's peer group, from 0.
     pub group: i64,
     pub first_peer: usize,
-    /// The end of the peer group as last found. Like the frame edges in `positions`, it only moves forward, so the next
+    /// The position at which the last search found the end of the peer group. That end only moves forward, so the next
     /// search starts here.
     peers_end: usize,
     positions: [usize; 2],
@@ -55,11 +55,10 @@ impl Frame {
         Ok([start..excluded.start, kept, excluded.end..end].map(|part| inside(part.start)..inside(part.end)))
     }
 
-    /// Returns the position of the window frame's row at offset `skipped`, or of its last row if `skipped` is `None`.
+    /// Returns the position of the frame's row number `skipped` (from 0), or of its last row if `skipped` is `None`.
     ///
-    /// Under EXCLUDE TIES it may return `None` although the frame has such a row. That happens when the offset falls on
-    /// the current row's peers while the current row is outside the frame, as in PostgreSQL 15
-    /// (`WinGetFuncArgInFrame`).
+    /// This reproduces a quirk of PostgreSQL 15 (`WinGetFuncArgInFrame`). Under EXCLUDE TIES the current row is counted
+    /// in place of its peers, even if it is outside the frame. Selecting it then gives `None`.
     pub fn select(&mut self, skipped: Option<usize>, rows: &mut PartitionReader) -> SqlResult<Option<usize>> {
         let mut parts = self.rows(rows)?;
         if rows.node.frame.frame().exclusion() == FrameExclusion::Ties && parts[0].end < parts[2].start {

@@ -81,8 +81,8 @@ struct CallState {
     /// The previous row's frame and aggregate result. The result is reused if the next frame is the same.
     last: Option<(FrameRows, Value)>,
     input: AggregateInput,
-    /// For `ntile`: the number of buckets, and the position of the row from which it was read (the first with a
-    /// non-NULL argument).
+    /// For `ntile`: the number of buckets, and the position of the first row whose argument was not NULL. The argument
+    /// is not evaluated again in this partition.
     buckets: Option<(usize, usize)>,
 }
 

@@ -15,7 +15,7 @@ use crate::{
 
 #[derive(Clone, Copy, Default, PartialEq)]
 enum InputPosition {
-    /// The input's current row is the newest row of the current partition.
+    /// The last row read from the input belongs to the current partition.
     #[default]
     Inside,
     /// The input is at the first row of the next partition.
@@ -27,7 +27,8 @@ enum InputPosition {
 pub(super) struct Partition {
     pub input: Input,
     input_position: InputPosition,
-    /// The partition's rows, each prefixed with its peer group number. `None` if only the newest row is ever needed.
+    /// The partition's rows, each prefixed with its peer group number. `None` if the window functions never look at any
+    /// row but the last one read.
     store: Option<RecordStore>,
     length: usize,
     /// The peer group of the newest row.
@@ -42,7 +43,7 @@ pub(super) struct Partition {
 }
 
 impl Partition {
-    /// Resets the partition for a new run. Rows are stored only if `space` is given.
+    /// Restarts the window's input from its first row. Rows are buffered only if a memory pool (`space`) is given.
     pub fn rescan(&mut self, demand: Demand, space: Option<&SpillSpace>) {
         *self =
             Partition { input: std::mem::take(&mut self.input), store: space.map(RecordStore::new), ..Self::default() };

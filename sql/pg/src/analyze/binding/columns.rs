@@ -1,4 +1,4 @@
-//! Rewrites the column and field references in a stored definition to use the names of the new catalog.
+//! Updates the column and field names in a stored definition, such as a view, after a schema change has renamed them.
 
 use std::collections::BTreeSet;
 
@@ -46,8 +46,8 @@ impl<'a> Rewriter<'a> {
         others.any(|used| self.new_column_names(used.oid).contains(&name))
     }
 
-    /// Returns the qualifier and the column name that refer to `column` after a rename. `name` holds the qualifier and
-    /// the column name that the stored text has used so far.
+    /// Returns the new table qualifier and column name for a column reference after a rename. `name` is how the stored
+    /// SQL text spelled the reference before the rename.
     fn new_names(&self, column: &ColumnUse, name: &ColumnName) -> (String, String) {
         let follows = column.is_target || !self.aliased_items.contains(&column.names[0].qualifier);
         let is_table_name = |old: &rupg_catalog::Relation| follows && name.is_table_name && old.name == name.qualifier;
@@ -57,9 +57,10 @@ impl<'a> Rewriter<'a> {
         (table.map_or(&name.qualifier, |new| &new.name).clone(), renamed.unwrap_or(name.column.as_str()).to_owned())
     }
 
-    /// Resolves the name in the tokens `first` to `last` to a column of the target table of an INSERT, UPDATE or
-    /// DELETE. The analysed tree cannot be used for this, because it replaces a view by its base table and omits the ON
-    /// CONFLICT target.
+    /// Resolves the name in tokens `first` to `last` as a column of `table`, the target of an INSERT, UPDATE or DELETE.
+    ///
+    /// The analysed tree cannot answer this: there a view is replaced by its base table, and the ON CONFLICT target is
+    /// missing.
     fn target_column(&self, table: &RangeVar, first: usize, last: usize) -> Option<ColumnUse> {
         let (old, column) = (self.old.relation(relation_oid(self.runtime, table)?)?, self.source.word(last).to_owned());
         let alias = table.alias.as_ref().and_then(|alias| alias.aliasname.as_deref());
@@ -103,8 +104,8 @@ impl<'a> Rewriter<'a> {
         self.column(&column, first, last)
     }
 
-    /// A column may have several names, one for each enclosing join. Returns the name that matches the reference at
-    /// token `first`. If several match, the outermost join wins.
+    /// Returns the name of `column` that the SQL text uses at token `first`. A column can have several names, because
+    /// each enclosing join may give it an alias. If several match, the outermost join's name is returned.
     fn name_in_text<'c>(&self, column: &'c ColumnUse, first: usize) -> &'c ColumnName {
         let (source, last) = (&self.source, self.source.name_end(first));
         let fits = |name: &&ColumnName| {
@@ -164,9 +165,10 @@ impl<'a> Rewriter<'a> {
         Some(())
     }
 
-    /// Rewrites the references to a renamed field of a composite type, such as the `f` in `(row).f`. The parse tree has
-    /// no source location for a field, so the tokens are searched for `.f` after `)`, `]`, a parameter or an assigned
-    /// column.
+    /// Rewrites the references to a renamed field of a composite type, such as the `f` in `(row).f`.
+    ///
+    /// The parse tree has no source location for a field. So the tokens are searched for the forms `(…).f`, `[…].f`,
+    /// `parameter.f` and `SET column.f`.
     pub(super) fn field(&mut self, origin: Origin, sites: &NameLocations) -> Option<()> {
         let new = quoted(self.new_column_name(origin)?);
         let (source, old) = (&self.source, self.old.relation(origin.0)?.column(origin.1)?.name.clone());

@@ -1,4 +1,5 @@
-//! Binds the stored expressions of tables and domains, and inspects their parse trees.
+//! Inspects and rewrites the expressions that tables and domains store as SQL text, such as defaults and CHECK
+//! conditions. Rewriting ("binding") makes them independent of session settings.
 
 use std::{borrow::Cow, collections::BTreeSet};
 
@@ -31,7 +32,7 @@ pub enum TextKind {
     Expression,
     /// A DEFAULT, GENERATED or USING expression, with an assignment cast to the type with this oid and modifier.
     Assignment(u32, i32),
-    /// A domain's CHECK condition. The oid is the type of its VALUE.
+    /// A domain's CHECK condition. Holds the oid of the type that the keyword VALUE has in it.
     DomainCheck(u32),
     /// The text after PARTITION BY.
     PartitionKey,
@@ -49,8 +50,9 @@ impl TextKind {
         }
     }
 
-    /// Wraps `text` in a complete statement and parses it. Returns that statement and its expressions. An index or
-    /// partition key that is a plain column is returned as a column reference.
+    /// Parses the stored SQL fragment `text` by adding a prefix that makes it a complete statement. Returns that
+    /// statement and the expressions in the fragment. An index or partition key that is a plain column is returned as a
+    /// column reference.
     fn parse(self, text: &str) -> Result<(String, Vec<Node>)> {
         let statement = format!("{}{text}", self.prefix());
         let key = |key: &Node| {
@@ -105,8 +107,9 @@ pub fn has_subquery(expression: &str) -> bool {
     NameLocations::of(&TextKind::Expression.parse(expression).unwrap_or_default().1).has_subquery
 }
 
-/// Returns true if a stored expression uses a sequence, the catalog, or session state beyond the user, the time and the
-/// format settings.
+/// Returns true if a stored expression can be evaluated only in a session, because it calls a function such as
+/// `nextval`, `current_schema` or `pg_backend_pid`. Reading the current user, the time or a format setting does not
+/// count.
 pub fn needs_session(expression: &str) -> bool {
     const SEQUENCES: [&str; 4] = ["nextval", "currval", "setval", "lastval"];
     const FACTS: [&str; 5] =
@@ -131,7 +134,8 @@ pub fn rename_column(expression: &str, old: &str, new: &str) -> Result<String> {
 }
 
 impl AnalyzerCatalog {
-    /// Returns this catalog extended with the alias schemas (`pg_object_<id>`, which name an object by id) in `text`.
+    /// Returns this catalog plus the synthetic schemas `pg_object_<id>` that `text` mentions. Stored SQL uses such a
+    /// schema to refer to an object by its id.
     pub(crate) fn with_aliases(&self, text: &str) -> Result<Cow<'_, AnalyzerCatalog>> {
         let mut names = Cow::Borrowed(self);
         if !aliases::ids(text).is_empty() {
@@ -177,11 +181,11 @@ impl AnalyzerCatalog {
         Ok(Rewrite { text: bound.split_off(kind.prefix().len()), references, trees })
     }
 
-    /// Rewrites the names and constants of a stored expression so that they depend on no session setting. The
-    /// expression belongs to the table with the id `table`, or to a domain.
+    /// Rewrites a stored expression so that its names and constants depend on no session setting. `table` is the id of
+    /// the expression's table, or `None` for an expression of a domain.
     ///
-    /// Names are looked up in `self` under the session settings `facts`, and replaced by the objects' names in the
-    /// catalog `new`. Fails with any analysis error, or with 0A000 if no rewritten text has the same meaning.
+    /// Each name is resolved in this catalog under the settings `facts`, and then written as that object's name in the
+    /// catalog `new`. Fails if analysis fails, or with 0A000 if the rewrite would change the expression's meaning.
     pub fn bind_text(
         &self,
         table: Option<u32>,
@@ -194,8 +198,8 @@ impl AnalyzerCatalog {
             let again = new.rewrite_text(table, (kind, &bound), &SessionSnapshot::without_path(), new).ok()?;
             (again.references.fingerprint == rewrite.references.fingerprint).then_some(again.text)
         };
-        // Fallback: deparse the analysed tree. It is used if editing the text has changed the expression's meaning,
-        // which happens with `(row).*` and with same-named fields of two composite types.
+        // As a fallback, deparse the analysed tree. This is needed if rewriting the names in the SQL text has changed
+        // the expression's meaning, as can happen with `(row).*` or with same-named fields of two composite types.
         let deparsed = || {
             let stored = node::write(rewrite.trees.first()?).ok()?;
             let names = new.with_aliases(&rewrite.text).ok()?.deparsing_aliases(None).ok()?;
@@ -207,10 +211,10 @@ impl AnalyzerCatalog {
         })
     }
 
-    /// Adds explicit casts to the quoted literals of a stored expression, so that they keep their types when a column's
-    /// type changes to `to`.
+    /// Prepares a stored expression for changing a column's type to `to`. Adds an explicit cast to each quoted literal,
+    /// such as `'1'::int4`, so that the literal keeps its current type.
     ///
-    /// String literals are left alone if `to` is also a string type.
+    /// No cast is added if both the literal's type and `to` are `text` or `varchar`.
     pub fn with_literal_types(&self, table: u32, (kind, text): (TextKind, &str), to: u32) -> Result<String> {
         let references =
             self.rewrite_text(Some(table), (kind, text), &SessionSnapshot::without_path(), self)?.references;

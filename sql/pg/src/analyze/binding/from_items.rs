@@ -22,12 +22,13 @@ fn column_names(item: &RangeItem) -> impl Iterator<Item = String> {
 }
 
 impl Rewriter<'_> {
-    /// Rewrites the aliases of all tables, functions and joins in FROM.
+    /// Updates the aliases of all tables, functions and joins in FROM, so that the stored query keeps its meaning after
+    /// a schema change.
     pub(super) fn range_items(&mut self, sites: &NameLocations) {
         let joins = std::mem::take(&mut self.references.joins);
         let functions = std::mem::take(&mut self.references.range_functions);
-        // Treat every word of the stored text as a taken name, so that a newly added table column with such a name gets
-        // an alias. Otherwise that column could shadow a name in the query or become part of a NATURAL JOIN.
+        // A newly added table column could shadow a name in the stored query, or become part of a NATURAL JOIN. So
+        // collect every word of the query: a new column whose name is among them gets an alias.
         let tokens = (0..self.source.count()).map(|at| self.source.word(at).to_owned());
         let mut taken = BTreeSet::from_iter(tokens.chain(joins.iter().flat_map(column_names)));
         sites.from_tables.iter().for_each(|table| _ = self.table_item(table, &mut taken));
@@ -53,7 +54,8 @@ impl Rewriter<'_> {
         self.alias(last, &RangeItem { name, aliases, slots }, needs_name, taken)
     }
 
-    /// Rewrites the alias of a function in FROM. `call` holds the location and the oid of the item's first function.
+    /// Updates the alias of a function in FROM after a schema change. `call` holds the function's source location and
+    /// oid. For ROWS FROM (…), it describes the first function in the list.
     fn function_item(&mut self, call: (usize, u32), item: &RangeItem, taken: &mut BTreeSet<String>) -> Option<()> {
         let (source, first) = (&self.source, self.source.at(call.0)?);
         let is_list = source.is(first.checked_sub(3)?, "rows") && source.is(first - 1, "(");
@@ -63,8 +65,10 @@ impl Rewriter<'_> {
         self.alias(last, item, needs_name, taken)
     }
 
-    /// Rewrites the alias of a join. A join has no source location, so this searches the tokens for its alias. `found`
-    /// holds the tokens of the joins that were already matched.
+    /// Updates the column alias list of a join, as in `(a JOIN b …) AS j (x, y)`, after a schema change.
+    ///
+    /// The parse tree has no source location for a join, so the tokens are searched for the alias. `found` holds the
+    /// closing parentheses of the joins that were already handled.
     fn join_item(&mut self, join: &RangeItem, found: &mut BTreeSet<usize>) -> Option<()> {
         let (source, aliases) = (&self.source, join.aliases.as_ref().filter(|aliases| !aliases.is_empty())?);
         let last = (0..source.count()).find(|last| {
@@ -98,8 +102,8 @@ impl Rewriter<'_> {
         Some(())
     }
 
-    /// Returns the shortest column alias list, as in `t (a, b)`, under which the stored text keeps its meaning after a
-    /// schema change. Columns added to the table get names that are not in `taken`.
+    /// Returns the shortest column alias list, such as the `(a, b)` of `t (a, b)`, that preserves a stored query's
+    /// meaning after a schema change. A newly added column gets a name that is not in `taken`.
     fn column_aliases(&self, item: &RangeItem, taken: &mut BTreeSet<String>) -> Vec<String> {
         let (mut names, mut needed) = (Vec::new(), 0);
         let (mut listed, keeps_names) = (item.aliases.iter().flatten(), self.mode == RenameMode::Aliases);

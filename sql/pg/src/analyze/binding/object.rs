@@ -28,14 +28,15 @@ use crate::{
 /// path.
 #[derive(Clone, Debug)]
 pub struct BoundObject {
-    /// The object, with dependencies on everything that its statements reference.
+    /// The object's kind, name and dependencies. The dependencies include everything that `statements` refer to.
     pub object: Object,
     /// The statements that recreate the object, with qualified names: its CREATE, later changes, and comments.
     pub statements: Vec<String>,
     /// The objects that the statements reference. A table column is numbered by its 1-based position among visible
     /// columns.
     pub references: BTreeSet<Address>,
-    /// A summary of what the statements mean, independent of names, to verify that a rewrite has not changed it.
+    /// A name-independent summary of the statements' meaning. It is compared before and after a rewrite, to verify that
+    /// the meaning is unchanged.
     pub fingerprint: Fingerprint,
 }
 
@@ -46,8 +47,7 @@ pub fn standard_body(statement: &str) -> Option<&str> {
     Some(source.slice(first, source.count() - 1))
 }
 
-/// Rewrites each `TABLE t` to `SELECT * FROM t`. This gives the query's columns a place in the text (the `*`), where
-/// they can later be spelled out.
+/// Rewrites each `TABLE t` to `SELECT * FROM t`, so that the `*` can later be expanded to an explicit column list.
 fn without_table_commands(text: &str) -> Result<String> {
     let mut source = Source::new(text)?;
     for table in NameLocations::of([&parse_tree(text)?]).from_tables {
@@ -61,8 +61,8 @@ fn without_table_commands(text: &str) -> Result<String> {
 }
 
 impl AnalyzerCatalog {
-    /// Returns the oids of a view and of all relations that it reads. Each is paired with the oid of the view whose
-    /// owner needs the privileges on it, or with `None` if the current user needs them.
+    /// Returns the oids of a view and of all relations that it reads, for privilege checks. Each oid is paired with
+    /// `Some(view)` if the relation is accessed as that view's owner, or with `None` if as the current user.
     pub fn relations_of_view(&self, schema: &str, name: &str) -> Result<Vec<(u32, Option<u32>)>> {
         let (statement, facts) =
             (parse_tree(&format!("TABLE {}", qualified(schema, name)))?, SessionSnapshot::default());
@@ -72,9 +72,10 @@ impl AnalyzerCatalog {
 
     /// Rewrites the statements that define object `id`, so that their names and constants depend on no session setting.
     ///
-    /// Names are looked up in `self`, under the session settings given with each statement. They are replaced by the
-    /// objects' names in the catalog `new`, which must contain object `id`. That object's own name is updated too, so
-    /// the statements that renamed it are dropped.
+    /// Each name is resolved in this catalog, under the settings that come with its statement. It is then written as
+    /// that object's name in the catalog `new`, which must contain object `id`.
+    ///
+    /// The CREATE statement gets the object's current name, so RENAME statements are left out of the result.
     pub fn bind_object(
         &self,
         id: u32,
@@ -125,8 +126,7 @@ struct Binder<'a> {
 }
 
 impl Binder<'_> {
-    /// If the object is a range type, returns the oid of its multirange type. Callers treat range types specially,
-    /// because renaming one renames neither its multirange type nor its constructor functions.
+    /// If the object is a range type, returns the oid of its multirange type.
     fn multirange(&self) -> Option<u32> {
         let own = self.new.catalog().types().filter(|row| object_of(row.oid) == Some(self.id));
         own.filter(|row| matches!(row.range, Some(RangePart::Multirange(_)))).map(|row| row.oid).next()
@@ -136,9 +136,9 @@ impl Binder<'_> {
         matches!(self.object.kind, ObjectKind::Trigger | ObjectKind::Rule)
     }
 
-    /// Returns true if this statement can be left out of the object's stored definition. A COMMENT can, because it is
-    /// regenerated from the catalog. So can a RENAME or SET SCHEMA, if the CREATE statement is given the new name
-    /// instead.
+    /// Returns true if this statement can be left out of the object's stored definition. COMMENT statements are
+    /// regenerated from the catalog. RENAME and SET SCHEMA are unnecessary if the new name can be written into the
+    /// CREATE statement.
     fn is_implied(&self) -> bool {
         let parts = [ObjectType::OBJECT_COLUMN, ObjectType::OBJECT_ATTRIBUTE];
         let renames = match &self.tree {
@@ -179,16 +179,16 @@ impl Binder<'_> {
         rewriter.finish(&NameLocations::of([&self.tree]))
     }
 
-    /// Returns the object's qualified name. For ALTER FUNCTION the name includes the argument types, because overloads
-    /// may be added later.
+    /// Returns the object's schema-qualified name. In ALTER FUNCTION the argument types are appended, so that the name
+    /// stays unambiguous if the function is overloaded later.
     fn own_name(&self) -> String {
         let function = self.new.oid_of_object(self.id).filter(|_| matches!(self.tree, Node::AlterFunctionStmt(_)));
         let signature = function.and_then(|oid| self.new.name_at(Address::new(PG_PROC, oid), &[]));
         signature.unwrap_or_else(|| qualified(&self.object.schema, &self.object.name))
     }
 
-    /// Replaces the object's own name in the statement with `name`. The parse tree has no location for that name, so it
-    /// is found after a keyword such as VIEW or TYPE.
+    /// Replaces the name of the object being created or altered, such as the `v` in `CREATE VIEW v`, with `name`. The
+    /// parse tree has no location for it, so it is found by the preceding keyword.
     fn subject(&self, rewriter: &mut Rewriter<'_>, name: &str) -> Option<()> {
         const KINDS: [&str; 8] = ["view", "table", "type", "domain", "function", "procedure", "routine", "aggregate"];
         let source = &mut rewriter.source;
@@ -214,8 +214,8 @@ impl Binder<'_> {
         Some(())
     }
 
-    /// Replaces the function name at token `first` with its schema-qualified name. This suffices for a function that is
-    /// looked up by exact argument types, because a later overload cannot take its place.
+    /// Schema-qualifies the function name at token `first`. Use this only where the function is looked up by its exact
+    /// argument types: elsewhere, an overload created later could be chosen instead.
     fn exact_function(&self, source: &mut Source<'_>, first: usize, function: u32) -> Option<()> {
         let (catalog, last) = (self.new.catalog(), source.name_end(first));
         let function = catalog.function(function)?;
@@ -261,8 +261,9 @@ impl Binder<'_> {
         }
     }
 
-    /// Returns the old catalog with a temporary copy of this rule or function added, and the copy's oid. The copy is
-    /// needed because the rupg library can analyse a rule or a function body only from a catalog entry.
+    /// Adds a temporary copy of this rule or function to the catalog from before the schema change. Returns the
+    /// resulting catalog and the copy's oid. The rupg library can analyse a rule or a function body only if it is in
+    /// the catalog.
     fn with_copy(&self, runtime: &Runtime<'_>) -> Result<(Cow<'_, Catalog>, u32)> {
         let mut catalog = Cow::Borrowed(&**self.old.catalog());
         let (text, mut path) = (self.text.to_owned(), Env::search_path(runtime));
@@ -326,8 +327,8 @@ impl Binder<'_> {
         Ok(collector.finish())
     }
 
-    /// Returns the standalone expressions of a DDL statement, such as a trigger's WHEN condition or a parameter's
-    /// default. Also returns the text of a FROM clause under which their column references can be analysed.
+    /// Returns the expressions of a DDL statement that are outside any query, such as a trigger's WHEN condition or a
+    /// parameter's default. Also returns a FROM clause that provides the columns they refer to, such as OLD and NEW.
     fn expressions(&self, runtime: &Runtime<'_>) -> Option<(Vec<Node>, String)> {
         let catalog = self.old.catalog();
         Some(match &self.tree {

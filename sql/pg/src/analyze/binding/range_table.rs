@@ -7,10 +7,10 @@ use rupg_catalog::Catalog;
 /// A column of a table, a view or a composite type: `pg_class.oid` and `attnum`. The oid is 0 for a computed column.
 pub(super) type Origin = (u32, i16);
 
-/// A position in the column list of a FROM item.
+/// An entry in the column list of a FROM item: a column, or a marker for where a table's columns end.
 pub(super) enum Slot {
     Column(String, Origin),
-    /// The position after the last column of the relation with this oid. ADD COLUMN puts new columns here.
+    /// Marks the end of the columns of the relation with this oid. ADD COLUMN inserts new columns at this point.
     End(u32),
 }
 
@@ -40,8 +40,8 @@ pub(super) fn relation_of_type(catalog: &Catalog, row_type: u32) -> Option<&rupg
     catalog.relation(catalog.type_by_oid(row_type)?.relation)
 }
 
-/// Returns the catalog relation and `attnum` behind column `number` of a FROM item. For a function, the relation is its
-/// composite result type.
+/// Returns the relation oid and `attnum` of column `number` of a FROM item. For a function in FROM, they identify an
+/// attribute of the function's composite result type.
 pub(super) fn origin(catalog: &Catalog, relation: &Relation, number: i16) -> Origin {
     let of_function = || {
         let (calls, index) = (&relation.function.as_ref()?.calls, usize::try_from(number - 1).ok()?);
@@ -52,8 +52,8 @@ pub(super) fn origin(catalog: &Catalog, relation: &Relation, number: i16) -> Ori
     of_function().unwrap_or((relation.oid, number))
 }
 
-/// Returns the name of column `number` within its own FROM item, ignoring the aliases of enclosing joins. The column
-/// name is empty for a whole-row reference or a system column.
+/// Returns the qualified name of column `number` of a FROM item, such as `t.a`. Aliases of enclosing joins are ignored.
+/// The column part is empty for a whole-row reference or a system column.
 pub(super) fn own_name(relation: &Relation, number: i16) -> ColumnName {
     let index = usize::try_from(number - 1).unwrap_or(usize::MAX);
     let alias = relation.alias.as_ref().and_then(|aliases| aliases.get(index));
@@ -78,7 +78,8 @@ pub(super) fn joins(query: &Query) -> Vec<&Join> {
     found
 }
 
-/// Appends the names that joins give to a column or to a merged column, from the innermost join outwards.
+/// Appends to `names` the other names by which the column `expr` can be referenced through joins, innermost join first.
+/// An example is `j.a` in `(t JOIN u …) AS j`.
 pub(super) fn add_join_names(query: &Query, expr: &Expr, names: &mut Vec<ColumnName>) {
     let is_same = |value: &Expr| match &expr.kind {
         ExprKind::Var(var) => value.kind == ExprKind::Var(Var { levels_up: 0, ..*var }),
@@ -107,7 +108,7 @@ pub(super) fn relation_slots(catalog: &Catalog, relation: &Relation) -> Vec<Slot
     slots
 }
 
-/// Returns the column slots of a join: the merged columns first, then the other columns of each side.
+/// Returns the column list of a join: the USING columns first, then the other columns of each side.
 pub(super) fn join_slots(catalog: &Catalog, query: &Query, join: &Join) -> Vec<Slot> {
     let mut names = join.columns.iter().map(|(name, _)| name.clone());
     let mut slots = Vec::from_iter(names.by_ref().take(join.using.len()).map(|name| Slot::Column(name, (0, 0))));

@@ -1,4 +1,4 @@
-//! Collects the objects and constants that the analyser resolves a definition's names and literals to.
+//! Analyses a stored definition, and collects the objects that its names refer to and the values of its literals.
 
 use std::{
     cell::RefCell,
@@ -84,8 +84,8 @@ pub(super) struct References {
     /// The fields of composite values that the statement reads or assigns, such as the `f` in `(row).f`.
     pub fields: BTreeSet<Origin>,
     pub joins: Vec<RangeItem>,
-    /// The FROM items that are functions, each with the source location and the oid of its function (the first one, for
-    /// ROWS FROM).
+    /// The function calls in FROM, as `((source location, function oid), FROM item)`. For ROWS FROM (…), the location
+    /// and the oid are those of the first function.
     pub range_functions: Vec<((usize, u32), RangeItem)>,
     /// The number of each parameter, by its location.
     pub parameters: BTreeMap<usize, usize>,
@@ -99,8 +99,8 @@ pub(super) struct References {
     pub fingerprint: Fingerprint,
 }
 
-/// Collects the objects and literals that a statement references. It also serves as the analyser's `Env`, so that it
-/// sees each literal being parsed.
+/// Collects the objects and literals that a statement references. To observe each literal as it is parsed, the
+/// collector also acts as the analyser's environment (`Env`).
 pub(super) struct Collector<'a> {
     runtime: &'a Runtime<'a>,
     catalog: &'a Catalog,
@@ -242,7 +242,8 @@ impl<'a> Collector<'a> {
             });
         }
         ctes.iter().for_each(|cte| self.query(&cte.query, &levels));
-        // Skip the defaults and old values that the analyser adds to the target list of a write.
+        // For an INSERT or UPDATE, the analyser adds targets for the columns that the statement does not assign. Skip
+        // those, because they are not in the SQL text.
         let exprs = query.exprs().into_iter().enumerate();
         let written = exprs.filter(|(at, expr)| *at >= query.targets.len() || is_written(expr));
         written.for_each(|(_, expr)| self.expression(expr, &levels));
@@ -339,14 +340,15 @@ impl<'a> Collector<'a> {
         let Some((query, relation)) = found else {
             return self.feature(Feature::Column { levels_up, relation: var.relation, number });
         };
-        // Skip column numbers beyond the table's own columns. In RETURNING, such numbers refer to the other tables of
-        // the statement.
+        // Skip a column number that the table does not have. In RETURNING, the analyser uses such numbers for columns
+        // of the other tables in the statement, such as those of UPDATE … FROM.
         if number > 0 && catalog.relation(relation.oid).is_some_and(|table| table.column(number).is_none()) {
             return;
         }
         let origin = range_table::origin(catalog, relation, number);
-        // A function in FROM may have columns beyond those of its result type, such as that of WITH ORDINALITY. Number
-        // these -1, -2, …, because their real positions shift when the result type gains an attribute.
+        // A function in FROM may have extra columns that are not attributes of its result type, such as the WITH
+        // ORDINALITY column. Number them -1, -2, …, so that their numbers stay the same when the type gains an
+        // attribute.
         let is_computed = |number: &i16| range_table::origin(catalog, relation, *number).0 == 0;
         let position = match &relation.function {
             Some(_) if origin.0 == 0 => -(1..=number).filter(is_computed).map(|_| 1_i16).sum::<i16>(),
@@ -368,8 +370,8 @@ impl<'a> Collector<'a> {
     }
 }
 
-/// Returns the query that produces the rows of a data-modifying statement. The analyser may have wrapped it in an outer
-/// query for generated columns and checks; this function looks through that wrapper.
+/// Returns the query that produces the rows of a data-modifying statement. If the analyser has wrapped it in an outer
+/// query that computes generated columns and checks, returns the inner query.
 fn without_checks<'q>(query: &'q Query, write: &Write) -> &'q Query {
     match &query.relations[..] {
         [rows] if rows.oid == 0 && rows.name == write.name => rows.subquery.as_deref().unwrap_or(query),

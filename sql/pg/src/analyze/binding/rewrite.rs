@@ -44,13 +44,13 @@ pub(super) fn type_oid(runtime: &Runtime<'_>, name: TypeName) -> Option<u32> {
 pub enum RenameMode {
     /// Each reference to the relation or column is rewritten to use the new name.
     References,
-    /// The relation gets table and column aliases equal to its old names, so that the query's references need not
-    /// change.
+    /// The old names are kept as aliases, as in `FROM new_name AS old_name (old_column)`, so the rest of the query
+    /// stays unchanged.
     Aliases,
 }
 
-/// Updates the composite values nested in `value` after ALTER TYPE, from the catalog `old` to the catalog `new`:
-/// removes dropped attributes, and adds new ones as NULL.
+/// Adapts the composite values inside `value` to an ALTER TYPE: removes dropped attributes, and adds new ones as NULL.
+/// `old` and `new` are the catalogs before and after the change.
 fn follow_attributes(of: u32, value: &mut Value, old: &Catalog, new: &Catalog) {
     let Some(row) = old.type_by_oid(of) else { return };
     match (&row.domain, value) {
@@ -75,14 +75,14 @@ fn follow_attributes(of: u32, value: &mut Value, old: &Catalog, new: &Catalog) {
     }
 }
 
-/// Rewrites the names and constants of one stored SQL text, so that it depends on no session setting.
+/// Rewrites one stored SQL text, so that its names and constants mean the same under all session settings.
 pub(super) struct Rewriter<'a> {
     pub source: Source<'a>,
     pub references: References,
-    /// The context in which the text's names are looked up: the search path, and the catalog from before any rename.
+    /// Resolves the names in the SQL text, using the search path and the catalog from before the schema change.
     pub runtime: &'a Runtime<'a>,
     pub old: &'a Catalog,
-    /// The catalog after any rename. The rewritten text uses the names that objects have in this catalog.
+    /// The catalog after the schema change, if there is one. The rewritten text uses the object names in this catalog.
     pub new: &'a AnalyzerCatalog,
     /// True if the text is an expression over a single table, such as a CHECK condition, so that its columns need no
     /// qualifier.
@@ -94,8 +94,8 @@ pub(super) struct Rewriter<'a> {
     /// an alias to keep that name.
     pub lost_names: BTreeSet<String>,
     pub mode: RenameMode,
-    /// The names of the FROM items that keep their old table and column names through aliases, so that references to
-    /// them are not rewritten.
+    /// The FROM items that were given their old table and column names as aliases. References to these items need no
+    /// rewriting after a rename.
     pub aliased_items: BTreeSet<String>,
 }
 
@@ -121,8 +121,8 @@ impl<'a> Rewriter<'a> {
         }
     }
 
-    /// Applies all rewrites and returns the new text. As a side effect, the types of the new catalog stay registered
-    /// with the rupg library on this thread.
+    /// Applies all rewrites, and returns the new SQL text and the objects that it references. As a side effect, the
+    /// types of the catalog `self.new` stay registered with the rupg library on this thread.
     pub(super) fn finish(mut self, sites: &NameLocations) -> Result<(String, References)> {
         sites.relations.iter().for_each(|name| _ = self.relation(name));
         sites.types.iter().for_each(|name| _ = self.type_name(name));
@@ -141,8 +141,8 @@ impl<'a> Rewriter<'a> {
         Ok((self.source.finish(), self.references))
     }
 
-    /// Replaces the dotted name at token `first` with the SQL text `written`. `name` is the new name without its
-    /// qualifier. If it differs from the old one, the old one is recorded in `lost_names`.
+    /// Replaces the dotted name that starts at token `first` with the SQL text `written`. `name` is the unqualified new
+    /// name. If the unqualified name changes, its old spelling is added to `lost_names`.
     pub(super) fn rename(&mut self, first: usize, name: &str, written: &str) -> Option<()> {
         let last = self.source.name_end(first);
         if self.source.word(last) != name {
@@ -181,8 +181,8 @@ impl<'a> Rewriter<'a> {
         Some(())
     }
 
-    /// Rewrites the function name at token `first`. A user-defined function is qualified with the synthetic schema
-    /// `pg_object_<id>`, so that no other overload can ever be chosen.
+    /// Rewrites the function name at token `first`. A user-defined function `f` becomes `pg_object_<id>.f`. That
+    /// synthetic schema contains only this function, so no other overload can ever be chosen.
     pub(super) fn function(&mut self, first: usize, function: u32) -> Option<()> {
         let Some(id) = object_of(function) else {
             let row = builtin::proc_by_oid(function).filter(|row| row.namespace == INFORMATION_SCHEMA)?;
@@ -194,8 +194,8 @@ impl<'a> Rewriter<'a> {
 
     /// Rewrites the function name of the call at `location` to refer to the function that the analyser chose.
     ///
-    /// The analyser merges equal expressions, so its tree may have no call at that location. The function is then taken
-    /// from another call with the same text, or else with the same name.
+    /// The analysed tree may lack this call, because the analyser merges equal expressions. In that case this uses the
+    /// function chosen for another call with the same text, or else with the same name.
     fn call(&mut self, location: i32) -> Option<()> {
         let (source, first) = (&self.source, self.source.at(location)?);
         let last = source.name_end(first);
@@ -208,8 +208,8 @@ impl<'a> Rewriter<'a> {
         if let Some((_, function)) = own.or_else(equal).or(calls.first()) {
             return self.function(first, *function);
         }
-        // The analysed tree has no such call. So it is a function-style cast, or a function in the index expression of
-        // ON CONFLICT.
+        // The analysed tree has no call of a function with this name. So the text is either a cast written like a call,
+        // such as `int4(x)`, or a function in the index expression of ON CONFLICT.
         let names = Vec::from_iter((first..=last).step_by(2).map(|at| Some(Node::String(source.word(at).into()))));
         let candidates = Vec::from_iter(builtin::procs_named(source.word(last)).map(|row| row.oid));
         self.type_name(&TypeName { names, typemod: -1, location, ..TypeName::default() }).or_else(|| {
@@ -218,10 +218,10 @@ impl<'a> Rewriter<'a> {
         })
     }
 
-    /// Makes each use of a user-defined operator refer to it by object id, so that a later overload cannot be chosen.
+    /// Ties each use of a user-defined operator to its object id, so that an overload created later cannot be chosen.
     ///
-    /// `OPERATOR(schema.name)` gets the synthetic schema `pg_object_<id>`. A bare operator gets a comment with that
-    /// schema's name instead, because the `OPERATOR` form would change its precedence.
+    /// `OPERATOR(schema.name)` becomes `OPERATOR(pg_object_<id>.name)`. A bare operator is instead followed by the SQL
+    /// comment `/*pg_object_<id>*/`, because the `OPERATOR` form would change its precedence.
     fn operators(&mut self, sites: &NameLocations) {
         let source = &mut self.source;
         let uses =
@@ -251,9 +251,9 @@ impl<'a> Rewriter<'a> {
         Some(())
     }
 
-    /// Rewrites `x::text` to `x::text::varchar::text` in the SQL text. The analyser would drop the plain cast, which
-    /// decides whether a `citext` comparison ignores case. [`mark_casts`](crate::extensions::base_type::mark_casts)
-    /// does the same for a parse tree.
+    /// Rewrites `x::text` to `x::text::varchar::text` in the SQL text, so that the analyser does not drop the cast. The
+    /// cast matters, because it makes a comparison with `citext` case-sensitive.
+    /// [`mark_casts`](crate::extensions::base_type::mark_casts) does the same for a parse tree.
     fn text_cast(&mut self, to: &TypeName, constant: Option<i32>) -> Option<()> {
         let source = &mut self.source;
         let name = source.at(to.location).filter(|at| source.is(*at, "text") && to.arrayBounds.is_empty())?;
@@ -266,7 +266,7 @@ impl<'a> Rewriter<'a> {
         let (facts, mut texts) = (SessionSnapshot::without_path(), BTreeMap::<usize, BTreeSet<String>>::new());
         let runtime = Runtime::naming(&facts, self.new);
         for literal in &self.references.literals {
-            // Skip literals that do not occur in this text. The analyser also reports those of the views that the query
+            // Skip literals that are not in this SQL text. The list also has literals from the views that the query
             // reads.
             let is_own = |at: &usize| self.source.is_string(*at) && self.source.word(*at) == literal.text;
             let Some(at) = self.source.at(literal.location).filter(is_own) else { continue };
@@ -282,8 +282,8 @@ impl<'a> Rewriter<'a> {
                 self.source.append(at, &format!(" {}", aliases::marker(id)));
             }
         }
-        // BETWEEN may read one literal as two different date/time types, which gives it two canonical texts. Store the
-        // longer one, which includes the time of day and the zone.
+        // BETWEEN may parse one literal twice, for example as a date and as a timestamp, which gives two normalised
+        // spellings. Store the longer spelling, because it includes the time of day and the zone.
         for (at, text) in texts.iter().filter_map(|(at, all)| Some((*at, all.iter().max_by_key(|text| text.len())?))) {
             if text != self.source.word(at) {
                 self.source.replace(at, at, &format!("'{}'", text.replace('\'', "''")));
@@ -292,8 +292,8 @@ impl<'a> Rewriter<'a> {
         Ok(())
     }
 
-    /// Adds an alias that preserves an output column's name when the function, type or column it was named after is
-    /// renamed.
+    /// Adds an alias to a select-list item whose output name would change because of a rename. For example, if the
+    /// function `f` is renamed to `g`, then `f(x)` becomes `g(x) AS f`.
     fn result_name(&mut self, location: i32, expression: &Node) -> Option<()> {
         let name = self.lost_names.get(&figure_colname(Some(expression)))?;
         let last = self.source.expression_end(self.source.at(location)?, expression)?;

@@ -5,8 +5,8 @@
 //!   └─ the owner of t ──────────────┘ └─ the user ────┘
 //! ```
 //!
-//! The rupg library attributes all these privileges to the user. So the inner statement is analysed separately, and the
-//! remaining privileges are assigned to the owner.
+//! The rupg library requires all these privileges of the user. To correct that, the statement that fired the rule is
+//! analysed on its own. Its privileges stay with the user, and all others are required of the table's owner.
 
 use std::collections::BTreeSet;
 
@@ -25,8 +25,8 @@ struct WriteParts<'a> {
     /// The privilege that the statement needs, as a bit: 1 for INSERT, 4 for UPDATE, 8 for DELETE.
     privilege: u32,
     from: &'a [Option<Node>],
-    /// True for an UPDATE or DELETE without WHERE. If such a statement fires a rule whose action reads neither OLD nor
-    /// NEW, the rupg library does not embed the statement in the rewritten action.
+    /// True for an UPDATE or DELETE without WHERE. The rupg library leaves such a statement out when it applies a rule
+    /// whose action reads neither OLD nor NEW.
     is_unconditional: bool,
 }
 
@@ -45,15 +45,15 @@ impl<'a> WriteParts<'a> {
     }
 }
 
-/// Returns the INSERT, UPDATE or DELETE that fired a rule, if the rule's rewritten `action` contains it as its first
-/// FROM item.
+/// Returns the INSERT, UPDATE or DELETE that fired a rule, if the rewriter has embedded that statement as the first
+/// FROM item of the rule's `action`.
 fn firing_statement(action: &Node) -> Option<&Node> {
     let Some(Node::RangeSubselect(rows)) = WriteParts::of(action)?.from.first()? else { return None };
     rows.subquery.as_ref().filter(|inner| WriteParts::of(inner).is_some())
 }
 
-/// Returns the required privileges in `all` that are not in `inner`, and marks which role must have them. `owner` is
-/// the oid of the relation whose owner is that role, or 0 for the current user.
+/// Returns the privilege requirements in `all` that are not in `inner`, and assigns them to the owner of the relation
+/// whose oid is `owner`. If `owner` is 0, they stay with the current user.
 fn difference(mut all: Vec<PermInfo>, inner: &[PermInfo], owner: u32) -> Vec<PermInfo> {
     for perm in inner {
         if let Some(at) = all.iter().position(|own| own == perm) {
@@ -65,8 +65,10 @@ fn difference(mut all: Vec<PermInfo>, inner: &[PermInfo], owner: u32) -> Vec<Per
 }
 
 impl BoundRules<'_> {
-    /// Decides which role needs each privilege of `query`. `original` is the user's statement, `product` is one of the
-    /// statements that rule rewriting produced from it, and `query` is the analysed form of `product`.
+    /// Decides for each privilege that `query` requires whether the user or the owner of a rule's table must have it.
+    ///
+    /// `query` is the analysed form of `product`, one of the statements that rules produced from the user's statement
+    /// `original`.
     pub(crate) fn assign_privileges(
         &self,
         original: &Node,
@@ -81,8 +83,8 @@ impl BoundRules<'_> {
         let chain = Vec::from_iter(std::iter::successors(Some(&product.stmt), |outer| firing_statement(outer)));
         let mut rule_relations = Vec::from_iter(chain.iter().map(|statement| self.rule_relation(statement)));
         let (mut outer, mut perms) = (std::mem::take(&mut query.perms), Vec::new());
-        // The statement also evaluates the WHERE conditions of its table's INSTEAD rules. Those are checked against the
-        // table's owner.
+        // The statement also evaluates the WHERE conditions of its table's INSTEAD rules. The privileges for those
+        // conditions are required of the table's owner, not of the user.
         if let Some(rule) = self.rules_of(&product.stmt).into_iter().find(|rule| rule.instead && rule.qualified) {
             let inner = self.privileges_of(&product.stmt, &parameters)?;
             perms = difference(outer, &inner, rule.relation);
@@ -110,8 +112,8 @@ impl BoundRules<'_> {
         Ok(Authorship::Rules { rule_relations, offset: self.offset, conditions })
     }
 
-    /// Returns the oid of the table or view on which the rule that produced `statement` is defined. Returns 0 for the
-    /// user's own statement.
+    /// If `statement` is a rule's action, returns the oid of that rule's table or view. Returns 0 for the user's own
+    /// statement.
     fn rule_relation(&self, statement: &Node) -> u32 {
         let location = WriteParts::of(statement).and_then(|write| usize::try_from(write.table.location).ok());
         self.relations.range(..=location.unwrap_or(0)).next_back().map_or(0, |(_, relation)| *relation)
@@ -125,8 +127,10 @@ impl BoundRules<'_> {
         self.names.catalog().rules().filter(|rule| Some((rule.relation, rule.event)) == fired).collect()
     }
 
-    /// Returns the privileges needed by `statement`, an INSERT, UPDATE or DELETE that has fired a rule. It is analysed
-    /// as a subquery in FROM, which is how the rule's action embeds it to supply NEW and OLD.
+    /// Returns the privileges needed by `statement`, an INSERT, UPDATE or DELETE that has fired a rule.
+    ///
+    /// The statement is analysed as a subquery in FROM, because that is the form it has inside the rewritten rule
+    /// action.
     fn privileges_of(&self, statement: &Node, parameters: &Params) -> Result<Vec<PermInfo>> {
         let rows = RangeSubselect { lateral: false, subquery: Some(statement.clone()), alias: None };
         let select = SelectStmt { fromClause: vec![Some(Node::RangeSubselect(Box::new(rows)))], ..Default::default() };
@@ -134,8 +138,9 @@ impl BoundRules<'_> {
         Ok(self.analyse(|runtime| rupg_analyze::analyze(&select, runtime, parameters))?.perms)
     }
 
-    /// Returns the privileges needed by rule actions that the rupg library may leave out of its rewritten statements,
-    /// so that they are still checked. These actions are UPDATEs or DELETEs without WHERE that fire further rules.
+    /// Returns the privileges needed by rule actions that are an UPDATE or DELETE without WHERE and that fire further
+    /// rules. The rupg library may omit such an action from the rewritten statements, but its privileges must still be
+    /// checked.
     fn of_omitted_actions(&self, original: &Node) -> Result<Vec<PermInfo>> {
         let (mut next, mut seen, mut perms) = (self.rules_of(original), BTreeSet::new(), Vec::new());
         while let Some(rule) = next.pop() {

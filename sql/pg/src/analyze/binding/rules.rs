@@ -1,8 +1,8 @@
 //! Ensures that a rule's actions call the same functions and operators as when the rule was created. The rupg library
 //! merges the actions into the client's statement, and analyses both under the session's search path.
 //!
-//! A stored rule refers to each of its user-defined functions and operators by object id. If a name in the rule
-//! resolves to any other object, that object is hidden and the analysis is retried.
+//! A stored rule records the object ids of its user-defined functions and operators. If a name in the rule resolves to
+//! a different object, such as a newer overload, the analysis is repeated with that object hidden from name lookup.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,15 +18,15 @@ use crate::{
     parse::parsed::not_yet, runtime::Runtime,
 };
 
-/// The lowest offset by which the source locations of rules are shifted. The shift tells a rule's nodes apart from
-/// those of the user's statement, of views and of policies, whose locations are lower.
+/// The minimum offset that is added to the source locations in rules. Locations in the user's statement, in views and
+/// in policies are lower, so a node's location shows whether the node comes from a rule.
 const MIN_OFFSET: usize = 1 << 16;
 
 /// Applies the rewrite rules (CREATE RULE) to one statement, and analyses the statements that result.
 pub(crate) struct BoundRules<'a> {
     statement: &'a str,
-    /// The analyser catalog, with the rules' source locations shifted to start at `offset`. A node's location then
-    /// tells whether it comes from the user's statement or from a rule.
+    /// A copy of the analyser's catalog in which all source locations in rules are at least `offset`. This
+    /// distinguishes the nodes of a rule from those of the user's statement.
     pub(super) names: AnalyzerCatalog,
     pub(super) offset: usize,
     pub(super) facts: SessionSnapshot,
@@ -52,8 +52,8 @@ impl<'a> BoundRules<'a> {
         Ok(BoundRules { statement, names, offset, relations, facts: facts.clone().with_markers(&texts), texts })
     }
 
-    /// Returns the source locations of all expressions with a COLLATE clause in the rules. The collation is encoded in
-    /// the upper bits of each location.
+    /// Returns one number for each COLLATE clause in the rules: the source location of the clause's operand, with the
+    /// collation encoded in the upper bits.
     pub(crate) fn collation_marks(&self) -> Vec<usize> {
         let ends = self.relations.keys().skip(1).map(|start| start - self.offset).chain([self.texts.len()]);
         let marks = self.relations.keys().zip(ends).flat_map(|(start, end)| {
@@ -67,8 +67,9 @@ impl<'a> BoundRules<'a> {
         rupg_analyze::query_rewrite(statement, &Runtime::naming(&self.facts, &self.names))
     }
 
-    /// Analyses one of the statements returned by `rewrite`. If a name in a rule resolves to a function or operator
-    /// that the rule did not use at creation, hides that object and tries again.
+    /// Analyses one of the statements that result from applying the rules. If a name in a rule resolves to a function
+    /// or operator that the rule did not use at creation, repeats the analysis with that object hidden from name
+    /// lookup.
     pub(crate) fn analyse(&self, analyse: impl Fn(&Runtime<'_>) -> Result<Query>) -> Result<Query> {
         let (mut names, mut hidden) = (self.names.clone(), BTreeSet::new());
         loop {
@@ -87,8 +88,8 @@ impl<'a> BoundRules<'a> {
         }
     }
 
-    /// Returns the object ids of the functions and operators that a rule's action resolves to in `query`, although no
-    /// rule used them when it was created. An example is an overload that was added later.
+    /// Finds the names in rule actions that `query` resolved to the wrong function or operator, such as an overload
+    /// created after the rule. Returns the object ids of those functions and operators.
     fn strangers(&self, query: &Query) -> Result<BTreeSet<u32>> {
         let runtime = Runtime::naming(&self.facts, &self.names);
         let mut collector = Collector::new(&runtime, self.names.catalog());
@@ -105,12 +106,12 @@ impl<'a> BoundRules<'a> {
     }
 
     /// Returns the ids of the functions and operators whose names occur in the rules but not in the user's statement.
-    /// If analysis has failed, one of these may be a later overload that caused the error.
+    /// These are the suspects when analysis fails, because one may be an overload created after the rule.
     fn namesakes(&self) -> BTreeSet<u32> {
         let (catalog, [rules, statement]) =
             (self.names.catalog(), [&*self.texts, self.statement].map(str::to_lowercase));
-        // Count the operators listed below as used by the user's statement even if its text lacks them, because
-        // keywords such as IN and LIKE imply them.
+        // A statement can use a comparison or LIKE operator without spelling it, through keywords such as IN and LIKE.
+        // So always treat these operators as used by the statement.
         let is_said = |name: &str| statement.contains(name) || "<= >= <> !~~* !~".contains(name);
         let functions = catalog.functions().map(|row| (row.oid, &row.name));
         let all = functions.chain(catalog.operators().map(|row| (row.oid, &row.name)));

@@ -13,8 +13,8 @@ pub(super) struct NameLocations {
     pub relations: Vec<RangeVar>,
     /// The subset of `relations` that appears in a FROM clause.
     pub from_tables: Vec<RangeVar>,
-    /// The target table of the enclosing INSERT, UPDATE or DELETE, by the location of each column reference. References
-    /// inside subqueries are not included.
+    /// Maps the location of each column reference in an INSERT, UPDATE or DELETE to that statement's target table.
+    /// References inside subqueries are not included.
     pub write_targets: BTreeMap<i32, RangeVar>,
     /// The target table and the location of each `ON CONFLICT ON CONSTRAINT name` clause.
     pub arbiters: Vec<(RangeVar, i32)>,
@@ -50,8 +50,8 @@ impl NameLocations {
         nodes.into_iter().filter_map(Option::take).for_each(|mut node| self.node(&mut node));
     }
 
-    /// Records the names in a parse node and its descendants. The parts already handled are removed from the tree, so
-    /// that the generic descent through [`children`] does not visit them again.
+    /// Records where a parse node and its descendants name objects or columns. Handled parts are removed from the tree,
+    /// so that the recursion through [`children`] does not visit them again.
     fn node(&mut self, node: &mut Node) {
         let (outer, mut rest) = (self.queries.len(), Vec::new());
         let target = match &*node {

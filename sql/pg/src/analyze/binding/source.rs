@@ -29,7 +29,7 @@ pub(super) fn first_target(statement: &Node) -> Option<&Node> {
 struct Token {
     bytes: Range<usize>,
     kind: u16,
-    /// The normalized identifier, the content of a string, a lower-case keyword, or the punctuation.
+    /// The token's text. Identifiers are normalized, keywords are in lower case, and strings have no quotes.
     word: String,
 }
 

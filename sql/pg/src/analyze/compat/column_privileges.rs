@@ -1,5 +1,5 @@
-//! Corrects the rupg library's column privileges: it requires INSERT on all columns if the column list is omitted, and
-//! does not require SELECT on the columns of EXCLUDED.
+//! Corrects two faults in the rupg library's column privileges. For an INSERT without a column list, rupg requires the
+//! INSERT privilege on all columns. It also fails to require SELECT on the columns read from EXCLUDED.
 
 use std::collections::BTreeSet;
 
@@ -26,11 +26,11 @@ fn writes(query: &Query) -> impl Iterator<Item = (&Query, &Write)> {
     all.filter_map(|query| Some((query, query.write.as_ref()?)))
 }
 
-/// For an INSERT that would otherwise be denied, stops requiring the INSERT privilege on trailing columns that the
-/// statement gives no value for.
+/// Drops the INSERT privilege requirement for trailing columns that an INSERT gives no value for, such as `b` when
+/// `VALUES (1)` is inserted into `t (a, b)`.
 ///
-/// Does nothing if the parse tree `source` has the keyword DEFAULT, because an explicit DEFAULT does need the
-/// privilege.
+/// Does nothing if the user has all the privileges anyway. Also does nothing if the parse tree `source` has the keyword
+/// DEFAULT, because an explicit DEFAULT does need the privilege.
 pub(crate) fn omit_defaults(query: &mut Query, source: Option<&Node>, names: &AnalyzerCatalog, runtime: &Runtime<'_>) {
     if query.perms.iter().all(|perm| perm.inserted.len() < 2)
         || runtime.authority().is_none_or(|authority| privileges::check(query, names, &*authority).is_ok())

@@ -25,7 +25,8 @@ use crate::{
     runtime::Runtime,
 };
 
-/// The names of the WITH queries in the placeholder query that stands in for an EXPLAIN.
+/// An EXPLAIN in PL/pgSQL is replaced by a placeholder SELECT. This constant and the next name its two WITH queries:
+/// one holds the EXPLAIN's text, and the other the explained query.
 const STATEMENT: &str = "text of EXPLAIN";
 const PROBE: &str = "query of EXPLAIN";
 
@@ -53,14 +54,16 @@ pub(crate) fn marker(text: &str, has_variables: bool) -> Option<String> {
     ))
 }
 
-/// Returns the EXPLAIN text that a placeholder query made by `marker` carries, or `None` for any other query.
+/// If `query` is the placeholder SELECT that replaced an EXPLAIN in PL/pgSQL, returns the text of that EXPLAIN.
 pub(crate) fn statement(query: &Query) -> Option<&str> {
     query.ctes.first().filter(|cte| cte.name == STATEMENT)?.query.targets.first()?.expr.as_const()?.as_str()
 }
 
-/// Returns the EXPLAIN text with its variables, or its USING parameters, replaced by constants.
+/// Returns the text of an EXPLAIN in PL/pgSQL, with the values of the variables or USING arguments written in as
+/// constants.
 ///
-/// Fails with 0A000 if it reads a transition table, because the session runs the EXPLAIN outside the trigger.
+/// Fails with 0A000 if the explained query reads a trigger's transition table, because the session runs the EXPLAIN
+/// outside the trigger.
 pub(crate) fn with_arguments(
     text: &str,
     (query, parameters): (&Query, &[Value]),
@@ -86,13 +89,15 @@ pub(crate) fn with_arguments(
     substitute(text, query, &arguments, runtime)
 }
 
-/// Returns a query that produces EXPLAIN's output `rows`, in the output column of the placeholder query `marker`.
+/// Builds a query that returns `rows`, the output lines of an EXPLAIN. `marker` is the placeholder SELECT that replaced
+/// the EXPLAIN in PL/pgSQL, and supplies the output column's name and type.
 pub(crate) fn result(marker: &Query, rows: &[String]) -> Query {
     let target = |column: &Target| {
         let rows = Array::one(rows.iter().map(|row| Some(Value::Text(row.clone()))).collect());
         let rows = Expr::new(ExprKind::Const(Value::Array(Box::new(rows))), oid::TEXT_ARRAY);
         let call = Func { retset: true, ..overrides::plain_call(overrides::UNNEST, vec![rows]) };
-        // No cast is needed, because `json` and `xml` values are represented as text.
+        // The column has the type `json` or `xml` for those EXPLAIN formats. The text rows need no cast, because values
+        // of both types are held as text.
         Target { expr: Expr::new(ExprKind::Func(call), column.expr.ty), ..column.clone() }
     };
     Query { targets: marker.targets.iter().map(target).collect(), ..Query::default() }

@@ -1,5 +1,5 @@
-//! The workarounds for differences between the rupg library and PostgreSQL 15 that need a session. The others are in
-//! [`crate::compat`].
+//! Workarounds for differences between the rupg library and PostgreSQL 15. Those in this module need a session; those
+//! that do not are in [`crate::compat`].
 
 pub(crate) mod column_privileges;
 pub(crate) mod dynamic_prepared;

@@ -25,12 +25,15 @@ use crate::{
     },
 };
 
-/// The column alias that tags the SQL-string expression of a PL/pgSQL EXECUTE, so that it can be recognised at run
-/// time. One number is appended to the alias for each USING argument: the oid of its row type, or 0.
+/// A column alias that FlareDB appends to the command string of a PL/pgSQL EXECUTE, to recognise that expression at run
+/// time: `EXECUTE sql AS "text of EXECUTE"`.
+///
+/// The alias ends with one number per USING argument: the argument's type oid if it is a composite variable, or else 0.
 const DYNAMIC_STATEMENT: &str = "text of EXECUTE";
-/// The column alias that marks the SQL text expression of an EXECUTE in FOR or OPEN, which opens a cursor.
+/// A column alias that FlareDB appends to the command string of `FOR … IN EXECUTE` or `OPEN … FOR EXECUTE`, to
+/// recognise at run time that the command opens a cursor.
 const DYNAMIC_CURSOR: &str = "cursor of EXECUTE";
-/// The column alias that marks an expression in the USING clause of a PL/pgSQL EXECUTE.
+/// A column alias that FlareDB appends to each USING argument of a PL/pgSQL EXECUTE, to recognise it at run time.
 pub(crate) const DYNAMIC_PARAMETER: &str = "parameter of EXECUTE";
 /// The size of [`PLAIN_BODIES`] at which it is emptied.
 const MAX_PLAIN_BODIES: usize = 4096;
@@ -46,7 +49,7 @@ thread_local! {
 /// An SQL statement or expression within a PL/pgSQL body.
 struct Fragment {
     tokens: Range<usize>,
-    /// The source text, with PL/pgSQL's INTO clause blanked out.
+    /// The fragment's SQL text. A PL/pgSQL INTO clause is blanked out.
     text: String,
     /// The byte range of the INTO clause in the body; empty if there is none.
     into: Range<usize>,
@@ -116,7 +119,8 @@ fn precedes_query(tokens: &Tokens<'_>, at: usize) -> bool {
     tokens.is(at, &BEFORE_STATEMENT) || tokens.is(at, &["query", "in", "for"])
 }
 
-/// Parses the column alias that marks an EXECUTE. Returns whether it opens a cursor, and the known parameter types.
+/// Decodes the column alias that FlareDB appends to the command string of a PL/pgSQL EXECUTE. Returns whether the
+/// EXECUTE opens a cursor, and the type oid of each USING argument (0 if unknown). Returns `None` for any other name.
 pub(crate) fn dynamic_column(name: &str) -> Option<(bool, Vec<u32>)> {
     let types = name.strip_prefix(DYNAMIC_STATEMENT).or_else(|| name.strip_prefix(DYNAMIC_CURSOR))?;
     Some((name.starts_with(DYNAMIC_CURSOR), types.split(' ').filter_map(|oid| oid.parse().ok()).collect()))
@@ -192,8 +196,8 @@ fn expanded_records(tokens: &Tokens<'_>) -> Vec<String> {
     declarations.map(|at| tokens.name(at)).filter(is_expanded).collect()
 }
 
-/// Returns the fields of the `record` variable `name`, if it is only ever assigned row variables such as NEW and OLD.
-/// Returns `None` if it is assigned from a query, in which case PostgreSQL cannot expand `name.*` either.
+/// Infers the fields of the PL/pgSQL `record` variable `name` from assignments such as `name := NEW`. Returns `None` if
+/// the variable is also set in another way, such as by SELECT INTO, or from rows with different fields.
 fn record_columns(name: &str, tokens: &Tokens<'_>, scope: &Scope<'_>) -> Option<Columns> {
     let mut sources = Vec::new();
     for at in (1..tokens.all.len()).filter(|at| tokens.word(at + 1) != "." && tokens.name(*at) == name) {
@@ -208,7 +212,8 @@ fn record_columns(name: &str, tokens: &Tokens<'_>, scope: &Scope<'_>) -> Option<
     sources.pop().filter(|last| sources.iter().all(|other| other == last))
 }
 
-/// Appends the column alias `name` to an expression, so that its query can be recognised at execution.
+/// Appends `AS "name"` to a PL/pgSQL expression. The interpreter runs the expression as a SELECT, so FlareDB can
+/// recognise it at run time by the name of its output column.
 pub(crate) fn name_expression(tokens: &Tokens<'_>, expression: Range<usize>, name: &str, edits: &mut Edits) {
     let alias = format!(" AS \"{name}\" ");
     if rupg_sql::parse_plpgsql_expr(&format!("{}{alias}", &tokens.text[tokens.span(expression.clone())])).is_ok() {
@@ -216,8 +221,8 @@ pub(crate) fn name_expression(tokens: &Tokens<'_>, expression: Range<usize>, nam
     }
 }
 
-/// Tags the SQL-string and USING expressions of each PL/pgSQL EXECUTE with special column aliases. FlareDB recognises
-/// these at run time, and can then rewrite the dynamic SQL before the rupg library parses it.
+/// Appends special column aliases (`AS "…"`) to the command string and the USING arguments of each PL/pgSQL EXECUTE.
+/// They let FlareDB recognise these values at run time, and rewrite the command before the rupg library parses it.
 fn mark_dynamic_statements(tokens: &Tokens<'_>, scope: &Scope<'_>, edits: &mut Edits) {
     for at in (1..tokens.all.len()).filter(|at| tokens.is(*at, &["execute"]) && precedes_query(tokens, at - 1)) {
         let mut name = if tokens.is(at - 1, &["in", "for"]) { DYNAMIC_CURSOR } else { DYNAMIC_STATEMENT }.to_owned();

@@ -26,8 +26,8 @@ use crate::{compat::source::scope::strings, parse::tokens::Tokens};
 /// environment, two for the session, and then one for the catalog generation.
 #[derive(Default)]
 pub(crate) struct PlanningDetector {
-    /// The number of callbacks in which the PL/pgSQL interpreter has asked for the session, counted since its last
-    /// callback for the analyser's environment. Two or more suggest that it is building a plan.
+    /// How often the PL/pgSQL interpreter has asked FlareDB for the session since it last asked for the analyser's
+    /// environment. A count of two or more suggests that the interpreter is building a plan.
     session_requests: Cell<Option<u32>>,
     has_planned: Cell<bool>,
 }
@@ -47,15 +47,16 @@ impl PlanningDetector {
 
     /// Returns whether the PL/pgSQL interpreter may have built a plan since the last call, and resets the detector.
     ///
-    /// Calls `note_generation` first, because for EXECUTE the interpreter omits that last callback of planning.
+    /// Planning normally ends with a callback that reaches `note_generation`. For EXECUTE the interpreter omits that
+    /// callback, so this method calls `note_generation` itself.
     pub(crate) fn take(&self) -> bool {
         self.note_generation();
         self.has_planned.take()
     }
 }
 
-/// Returns true if the PL/pgSQL interpreter's constant folding may have removed something from the query that FlareDB's
-/// planner needs.
+/// Returns true if the query has row locks, grouping, a security barrier or a subquery in FROM. The PL/pgSQL
+/// interpreter's constant folding can lose parts of these, so FlareDB needs the query's source text.
 pub(crate) fn needs_source(query: &Query) -> bool {
     let mut needs = false;
     visit(query, &mut |query| {
@@ -93,8 +94,8 @@ struct StatementPlace {
 }
 
 impl Source {
-    /// Parses the running statement, whose text is quoted in the PL/pgSQL `call_stack`. `folded` is the same query
-    /// after the interpreter's constant folding.
+    /// Extracts the text of the running statement from `call_stack`, a PL/pgSQL error context, and parses it. `folded`
+    /// is the interpreter's analysed and constant-folded form of that statement.
     pub(crate) fn new(call_stack: &str, folded: &Query) -> Option<Self> {
         let (head, quoted) = call_stack.split_once('"')?;
         let kind = head.trim_end().rsplit(' ').next()?;
@@ -122,9 +123,10 @@ impl Source {
         Some(Source { tree, is_assigned: kind == "assignment", standalone })
     }
 
-    /// Returns how many rows a PL/pgSQL SELECT INTO must fetch: two if it may be STRICT (to detect a second row),
-    /// otherwise one. The statement text from the call stack lacks STRICT, so the keyword is looked up in the
-    /// function's `body`.
+    /// Returns how many rows a PL/pgSQL SELECT INTO must fetch: one, or two if STRICT must detect a second row. In case
+    /// of doubt, returns two.
+    ///
+    /// The statement's text has no INTO clause, so STRICT is looked up in the function's `body`.
     pub(crate) fn row_limit(&self, body: &str) -> Option<u64> {
         let place = self.standalone.as_ref().filter(|_| matches!(self.tree, Node::SelectStmt(_)))?;
         let (tokens, own) = (Tokens::new(body), Tokens::new(&place.text));
@@ -140,8 +142,8 @@ impl Source {
             let mut words = statement.iter().map(|at| tokens.word(*at));
             (0..own.all.len()).all(|at| words.any(|word| word == own.word(at)))
         };
-        // Find the statement in the function body that is most like the running one. There may be no exact match,
-        // because FlareDB may have rewritten the body before it was compiled.
+        // Find the running statement in the function body by best match on its line number and tokens. There may be no
+        // exact match, because FlareDB may have rewritten the body before it was compiled.
         let rank = |statement: &[usize]| {
             (is_on_line(statement), has_tokens(statement), statement.iter().any(|at| tokens.is(*at, &["strict"])))
         };
@@ -183,10 +185,11 @@ impl Variables for BoundVariables {
     }
 }
 
-/// Analyses a PL/pgSQL statement again from its original `source`. The variables are taken from `folded`, the
-/// interpreter's constant-folded version of the query.
+/// Analyses a PL/pgSQL statement again from its `source`, to undo the interpreter's constant folding. The parameter
+/// numbers and types of the variables are copied from `folded`, the folded query.
 ///
-/// Returns `None` if the two versions have different result types. Fails with 42703 if folding has dropped a variable.
+/// Returns `None` if the two queries have different result types. Fails with 42703 if a variable no longer occurs in
+/// `folded`.
 pub(crate) fn analyse_again(source: &Source, folded: &Query, env: &dyn Env) -> Result<Option<Query>> {
     let (names, mut variables) = (source.names(), BTreeMap::new());
     visit(folded, &mut |query| {
@@ -211,8 +214,9 @@ pub(crate) fn analyse_again(source: &Source, folded: &Query, env: &dyn Env) -> R
     Ok(is_same.then_some(query))
 }
 
-/// Returns true if the PL/pgSQL interpreter's constant folding has replaced a needed column with NULL. This is detected
-/// for a window's sort or partition key, and for a WITH query whose references have kept different columns.
+/// Returns true if the PL/pgSQL interpreter's constant folding has wrongly replaced a column with NULL. Two signs are
+/// checked: a window's sort or partition key is NULL, or two references to one WITH query have NULL in different
+/// columns.
 pub(crate) fn is_damaged(folded: &Query) -> bool {
     let (mut is_damaged, mut with_queries) = (false, BTreeMap::new());
     let is_removed = |target: &Target| target.expr.as_const().is_some_and(|value| value.is_null());

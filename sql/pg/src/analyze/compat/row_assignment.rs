@@ -15,12 +15,12 @@ use crate::{
     runtime::Runtime,
 };
 
-/// The prefix of the column alias that tags an expression assigned to a composite PL/pgSQL variable. The oid of the
-/// variable's type follows the prefix.
+/// FlareDB appends a column alias to an expression that PL/pgSQL assigns to a composite variable, to recognise the
+/// value at run time. The alias is this prefix followed by the oid of the variable's type.
 const COLUMN_PREFIX: &str = "assignment to row type ";
 
-/// Finds the assignments to composite variables in a PL/pgSQL body. Tags each assigned expression with a column alias
-/// that names the variable's type, so that the value can be converted to that type at run time.
+/// Rewrites each PL/pgSQL assignment to a composite variable as `v := expr AS "<alias>"`. The alias contains the oid of
+/// the variable's type, so that FlareDB can convert the value to that type at run time.
 pub(crate) fn mark(tokens: &Tokens<'_>, scope: &Scope<'_>, edits: &mut Edits) {
     let row_type = |at: usize| scope.type_of(&tokens.name(at)).filter(|of| types::is_complex(*of));
     for at in (1..tokens.all.len()).filter(|at| tokens.is(at + 1, &[":=", "="]) && tokens.is(at - 1, &BEFORE_STATEMENT))
@@ -32,7 +32,8 @@ pub(crate) fn mark(tokens: &Tokens<'_>, scope: &Scope<'_>, edits: &mut Edits) {
     }
 }
 
-/// Converts the value of a column marked by [`mark`] to its row type. Fails with 22P02 for an invalid row literal.
+/// If the column's alias shows that `value` is being assigned to a composite PL/pgSQL variable (see [`mark`]), converts
+/// the value to that variable's type. Fails with 22P02 for an invalid row literal.
 pub(crate) fn convert(column: &Target, value: &mut Value, runtime: &Runtime<'_>) -> Result<()> {
     let target = column.name.strip_prefix(COLUMN_PREFIX).and_then(|oid| oid.parse::<u32>().ok());
     if let Some(of) = target.filter(|_| !matches!(value, Value::Null | Value::Record(_))) {

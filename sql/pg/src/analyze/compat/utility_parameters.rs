@@ -1,8 +1,8 @@
-//! Lets a CREATE TABLE AS inside a function read the function's variables and parameters. The rupg library hands
-//! FlareDB only the statement's text, without their values.
+//! Lets a CREATE TABLE AS inside a function read the function's variables and parameters. The rupg library passes only
+//! the statement's text to FlareDB, so FlareDB writes the values into that text as constants.
 //!
-//! So the values are inlined into that text. In PL/pgSQL, a probe query is inserted before the statement. It is
-//! analysed but never run, and reveals which names are variables.
+//! To learn which names in the text are PL/pgSQL variables, a probe is inserted before the statement: a SELECT over the
+//! same query, which is analysed but never run.
 //!
 //! ```text
 //!   CREATE TABLE t AS SELECT n    →    WITH "…" AS (SELECT n) SELECT WHERE …; CREATE TABLE t AS SELECT n
@@ -29,7 +29,8 @@ use crate::{
     runtime::Runtime,
 };
 
-/// The name of the WITH query that identifies a probe: a query analysed only to find which names are variables.
+/// The name of the WITH query by which FlareDB recognises a probe. A probe is a SELECT inserted before a CREATE TABLE
+/// AS in PL/pgSQL, to find out which names in that statement are variables.
 const PROBE: &str = "query of CREATE TABLE AS";
 
 /// The value and type of a function's variable or parameter, to be inlined into SQL text as a constant.
@@ -49,8 +50,8 @@ impl Argument {
         Argument { oid: expr.ty, type_mod: expr.typmod, value: value.clone() }
     }
 
-    /// Formats the value as an SQL constant. The default output formats are lossless, and parse the same under all
-    /// settings.
+    /// Formats the value as an SQL constant, such as `(CAST('1' AS integer))`. Uses the default settings (UTC, ISO
+    /// dates), so that the text is exact and means the same in every session.
     fn constant(&self, runtime: &Runtime<'_>) -> Result<String> {
         let text = runtime.shared_names()?.output(self.oid, &self.value, &SessionSnapshot::without_path())?;
         let literal = text.map_or_else(|| "NULL".to_owned(), |text| format!("'{}'", text.replace('\'', "''")));
@@ -70,10 +71,10 @@ pub(crate) fn query_of(text: &str) -> Option<Node> {
     create.query.filter(|query| is_table && matches!(query, Node::SelectStmt(_)))
 }
 
-/// Returns the probe for a CREATE TABLE AS: a query that is analysed only to find which names are PL/pgSQL variables.
+/// Builds the probe for a CREATE TABLE AS in PL/pgSQL. A probe is a SELECT that wraps the statement's query. It is only
+/// analysed, to find out which names in that query are variables.
 ///
-/// The probe is written on one line if possible. It reads the variable FOUND, so that `probe_count` can preserve that
-/// variable's value.
+/// The probe is a single line if possible. It also reads FOUND, so that `probe_count` can leave FOUND unchanged.
 pub(crate) fn probe(statement: &str) -> Option<String> {
     let (Node::SelectStmt(select), tokens) = (query_of(statement)?, Tokens::new(statement)) else { return None };
     let (start, count) = (tokens.until(0, &["as"]) + 1, tokens.until(0, &[]));
@@ -90,8 +91,8 @@ pub(crate) fn probe(statement: &str) -> Option<String> {
     parse(&text).is_ok().then_some(text)
 }
 
-/// Inserts a probe query, which reveals the variables in use, before each CREATE TABLE AS of a PL/pgSQL body. Returns
-/// `None` if there is no such statement.
+/// Inserts a probe before each CREATE TABLE AS in a PL/pgSQL body. A probe is a SELECT that reveals which variables the
+/// statement uses. Returns `None` if the body has no CREATE TABLE AS.
 pub(crate) fn with_probes(body: &str) -> Option<String> {
     let (tokens, mut edits) = (Tokens::new(body), Edits::default());
     for at in (1..tokens.all.len()).filter(|at| tokens.is(*at, &["create"]) && tokens.is(at - 1, &BEFORE_STATEMENT)) {
@@ -103,8 +104,8 @@ pub(crate) fn with_probes(body: &str) -> Option<String> {
     edits.apply(body)
 }
 
-/// Returns the row count to report for a probe, a query inserted only to find which names are PL/pgSQL variables. The
-/// count is 1 if FOUND is true and else 0, so that the probe does not change FOUND. Returns `None` for any other query.
+/// If `query` is a probe (a SELECT that FlareDB inserted before a CREATE TABLE AS), returns the row count to report for
+/// it. PL/pgSQL sets FOUND from that count. To leave FOUND unchanged, the count is 1 if FOUND is true and 0 otherwise.
 pub(crate) fn probe_count(query: &Query, parameters: &[Value]) -> Option<u64> {
     let filter = query.filter.as_ref().filter(|_| query.ctes.iter().any(|cte| cte.name == PROBE))?;
     let found = filter.find(0, &mut |expr, _| value_of(expr, parameters));
@@ -116,7 +117,8 @@ fn value_of<'v>(expr: &Expr, parameters: &'v [Value]) -> Option<&'v Value> {
     parameters.get(number.checked_sub(1)?)
 }
 
-/// Returns the location and the parts of a name that may refer to an argument.
+/// If `node` could refer to a function's variable or parameter, returns its location and its name split at the dots,
+/// such as `["new", "id"]` or `["$1"]`.
 pub(crate) fn reference(node: &Node) -> Option<(i32, Vec<String>)> {
     match node {
         Node::ParamRef(it) => Some((it.location, vec![format!("${}", it.number)])),
@@ -127,8 +129,8 @@ pub(crate) fn reference(node: &Node) -> Option<(i32, Vec<String>)> {
     }
 }
 
-/// Returns the values of the PL/pgSQL variables that the parse tree `source` refers to, by name. `query` is its
-/// analysed form, in which each variable has become a parameter, and `parameters` holds their values.
+/// Returns the name and value of each PL/pgSQL variable that a statement uses. `source` is the statement's parse tree.
+/// `query` is its analysed tree, in which the variables have become parameters with the values `parameters`.
 pub(crate) fn resolve(mut source: Node, query: &Query, parameters: &[Value]) -> Arguments {
     let (mut names, mut found) = (BTreeMap::<i32, Vec<String>>::new(), Arguments::new());
     each_node(&mut source, &mut |node| names.extend(reference(node)));
@@ -144,8 +146,8 @@ pub(crate) fn resolve(mut source: Node, query: &Query, parameters: &[Value]) -> 
     found
 }
 
-/// Returns `text` with its argument references replaced by constants. `query` is the parse tree of `text`. Output
-/// columns keep their names.
+/// Returns the SQL `text` with each reference to a function's variable or parameter replaced by its value from
+/// `arguments`. `query` is the parse tree of `text`. Aliases are added so that output columns keep their names.
 pub(crate) fn substitute(text: &str, mut query: Node, arguments: &Arguments, runtime: &Runtime<'_>) -> Result<String> {
     let (tokens, mut edits) = (Tokens::new(text), Edits::default());
     let (mut references, mut targets, mut output_names) = (Vec::<(i32, Vec<String>)>::new(), Vec::new(), Vec::new());
@@ -161,7 +163,8 @@ pub(crate) fn substitute(text: &str, mut query: Node, arguments: &Arguments, run
         let (Some(at), Some(argument), Some(last)) = (tokens.at(location), arguments.get(&name), name.last()) else {
             continue;
         };
-        // In `row.field`, the variable may be the whole row. In that case replace only `row`, and keep `.field`.
+        // For a name like `r.f`, `argument` may hold the whole row `r` rather than the field. In that case replace only
+        // `r` with the constant, and keep `.f`.
         let fields = rupg_analyze::row_type_fields(runtime, argument.oid).unwrap_or_default();
         let selects = name.len() > 1 && (last == "*" || fields.iter().any(|field| field.0 == *last));
         let length = 2 * (name.len() - usize::from(selects)) - 1;

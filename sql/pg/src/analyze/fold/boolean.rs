@@ -15,7 +15,7 @@ fn constant(value: bool) -> Expr {
     Expr::new(ExprKind::Const(Value::Bool(value)), BOOL)
 }
 
-/// The operands of an AND or OR; any other expression is its only operand.
+/// Returns the operands of `expr` if it is an `op` (AND or OR) node. Otherwise returns `expr` as a one-element list.
 fn operands_of(op: BoolOp, expr: Expr) -> Vec<Expr> {
     match expr.kind {
         ExprKind::Bool(own, operands) if own == op => operands,
@@ -42,8 +42,8 @@ pub(super) fn connect(op: BoolOp, operands: Vec<Expr>) -> Expr {
     }
 }
 
-/// Returns the negator of `operator`, such as `<>` for `=`. `function` is the function that the expression actually
-/// calls. Returns `None` if FlareDB has its own implementation of either operator.
+/// Returns the negator of `operator`, such as `<>` for `=`. Returns `None` if FlareDB replaces the function behind
+/// either operator with its own version. `function` is the oid that the expression calls for `operator`.
 fn negator(operator: &OperatorRow, function: u32) -> Option<&'static OperatorRow> {
     builtin::operator_by_oid(operator.negator)
         .filter(|row| operator.code == function && row.code != 0 && !overrides::is_replaced(row.code))
@@ -92,8 +92,8 @@ pub(super) fn without_comparison(call: &mut Func) -> Option<Expr> {
     Some(if known.as_const()?.as_bool()? == (call.oid == EQUAL) { take(other) } else { negate(take(other)) })
 }
 
-/// Turns `ROW(a, b) IS NULL` into a test of each field. Not done if a field is itself a row, because that field's test
-/// would then examine its subfields.
+/// Turns `ROW(a, b) IS NULL` into `a IS NULL AND b IS NULL`, and likewise for IS NOT NULL. Returns `None` if a field is
+/// itself a row, because `a IS NULL` would then wrongly test the fields of `a`.
 pub(super) fn test_fields(row: &mut Expr, wants_null: bool) -> Option<Expr> {
     let ExprKind::Row(fields, _) = &mut row.kind else { return None };
     let test = |field: Expr| match field.as_const() {

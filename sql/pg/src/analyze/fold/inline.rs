@@ -38,11 +38,12 @@ fn candidate<'r>(call: &Func, runtime: &'r Runtime<'_>) -> Option<&'r Function> 
     })
 }
 
-/// Returns a function's only statement if it is a query that reads no system table, locks no rows, and may be cached in
-/// a plan.
+/// Returns the analysed body of an SQL function if it is simple enough to inline: a single query that reads no system
+/// table, locks no rows, and has no time-dependent literal such as `'today'`.
 fn only_query(function: &Function, arguments: &[Expr], runtime: &Runtime<'_>) -> Option<Query> {
     let types = Vec::from_iter(arguments.iter().map(|argument| argument.ty));
-    // Do not inline a polymorphic function that has parameter defaults, because these get their types only at the call.
+    // Do not inline a polymorphic function that has parameter defaults, because the defaults get their types only when
+    // the function runs.
     let has_open_default = function.nargdefaults > 0 && function.argtypes.iter().any(|of| is_polymorphic(*of));
     let (declared, _) = c_collation::of_routine(function.argtypes.len(), &types);
     if declared.len() != function.argtypes.len() || has_open_default || !runtime.call_scope().tables.is_empty() {
@@ -170,7 +171,7 @@ impl ConstantFolder<'_> {
 }
 
 /// Inlines a set-returning SQL function in FROM: returns its body as a LATERAL subquery, or `None` if it cannot be
-/// inlined. The subquery may read tables that the statement has not locked yet.
+/// inlined. This does not lock the tables that the body reads.
 pub fn inline_set_function(relation: &Relation, runtime: &Runtime<'_>) -> Result<Option<Query>> {
     let calls = relation.function.as_ref().filter(|from| !from.ordinality).map(|from| &from.calls[..]);
     let Some([(Expr { kind: ExprKind::Func(call), .. }, _)]) = calls else { return Ok(None) };
@@ -191,8 +192,9 @@ pub fn inline_set_function(relation: &Relation, runtime: &Runtime<'_>) -> Result
     Ok(Some(query))
 }
 
-/// Returns true if `query` can replace the function call `relation` in FROM. It must have the same column types, no
-/// WITH clause, and no inlinable SQL function in FROM, which could recurse.
+/// Returns true if the function body `query` can replace the call `relation` in FROM. The body must have the call's
+/// column types and no WITH clause. To rule out endless inlining, it must not itself have an inlinable function in
+/// FROM.
 fn can_stand_for(query: &Query, relation: &Relation, runtime: &Runtime<'_>) -> bool {
     let columns = Vec::from_iter(query.targets.iter().filter(|target| !target.junk).map(|target| &target.expr));
     let mut fits = columns.len() == relation.columns.len()

@@ -225,7 +225,8 @@ impl<'a> ConstantFolder<'a> {
         })
     }
 
-    /// Returns true if the node is IMMUTABLE, its operands are constants, and a session is available if it needs one.
+    /// Returns true if the node can be evaluated at plan time: it is IMMUTABLE and all its operands are constants. A
+    /// node that needs a session, such as a call of a user-defined function, qualifies only if there is a session.
     fn is_computable(&self, expr: &Expr) -> bool {
         expr.children().into_iter().all(|operand| operand.as_const().is_some())
             && node_volatility(expr) == Volatility::Immutable

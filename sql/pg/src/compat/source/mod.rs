@@ -1,7 +1,7 @@
-//! Applies the workarounds for the rupg library that edit SQL source text, in one walk over the parse tree that tracks
-//! the visible names.
+//! Edits SQL text before analysis, to work around differences between the rupg library and PostgreSQL. All edits are
+//! collected in one walk over the parse tree, which tracks the names that are in scope.
 //!
-//! The edited text has the same meaning in PostgreSQL as the original, and needs no further workaround.
+//! The edited text has the same meaning in PostgreSQL as the original, and needs no further edits.
 
 pub(crate) mod scope;
 
@@ -59,13 +59,13 @@ fn queries(statement: &mut Node) -> Vec<&mut Node> {
     }
 }
 
-/// Returns true if the statement's text may have to be edited for the rupg library, because it has one of these:
+/// Returns true if the statement's text may need editing to work around the rupg library, because it has one of these:
 ///
 /// - a function in FROM;
 /// - `row.*` or a function call in VALUES;
 /// - DEFAULT in ON CONFLICT DO UPDATE.
 ///
-/// References to row variables are not considered here.
+/// In a function body, `variable.*` may need editing too; the caller must check that.
 pub(crate) fn has_candidates(statement: &mut Node) -> bool {
     let mut found = false;
     for query in queries(statement) {
@@ -83,7 +83,8 @@ pub(crate) fn has_candidates(statement: &mut Node) -> bool {
     found
 }
 
-/// Returns the edits of `text` that work around the rupg library's differences, for a statement parsed from that text.
+/// Returns the edits to the SQL `text` that make the rupg library analyse it as PostgreSQL would. `statement` is the
+/// parse tree of one statement in `text`.
 pub(crate) fn edits(text: &str, mut statement: Node, mut scope: Scope<'_>) -> Edits {
     if let Node::RuleStmt(rule) = &statement
         && let Some(table) = &rule.relation
@@ -107,7 +108,8 @@ pub(crate) fn edits(text: &str, mut statement: Node, mut scope: Scope<'_>) -> Ed
     walk.edits
 }
 
-/// Returns the text edits for all statements of `text`. Syntax errors are left to the code that runs the text.
+/// Returns the edits that make the rupg library analyse all statements in `text` as PostgreSQL would. Syntax errors are
+/// ignored here, and reported when the text runs.
 pub(crate) fn script_edits(text: &str, scope: &Scope<'_>) -> Edits {
     let mut all = newer_keywords::quotes(text);
     text_casts::mark(text, scope.env, &mut all);
@@ -123,7 +125,8 @@ pub(crate) fn script_edits(text: &str, scope: &Scope<'_>) -> Edits {
     all
 }
 
-/// Returns the string body of an SQL function with the workarounds applied, or `None` if it needs none.
+/// Returns the body (`prosrc`) of an SQL function, edited to work around the rupg library's differences from
+/// PostgreSQL. Returns `None` if no edit is needed.
 pub(crate) fn sql_body(function: &Function, env: &dyn Env) -> Option<String> {
     let mut scope = Scope::new(env, &function.argtypes);
     let is_input = |at: &usize| !matches!(function.argmodes.get(*at), Some(b'o' | b't'));
@@ -208,8 +211,8 @@ impl Walk<'_> {
         self.children(&mut item);
         self.scope.items.extend(hidden);
         self.scope.items.truncate(before);
-        // For a function call, put the rewritten node into scope rather than the original, because the call's result
-        // type depends on its rewritten arguments.
+        // The walk above may have edited a function call's arguments, and the call's result type depends on them. So
+        // put the edited call into scope, not the original.
         self.scope.items.push(if is_call && !has_subquery { item } else { visible });
     }
 

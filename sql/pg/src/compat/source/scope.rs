@@ -8,7 +8,8 @@ use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_sql::nodes::{Alias, CommonTableExpr, List, Node, RangeFunction, RangeVar, ResTarget, SelectStmt, WithClause};
 use rupg_types::oid;
 
-/// Column names in order. `None` stands for any number of unknown columns.
+/// The column names of a FROM item or a row, in order. A `None` entry is a gap: any number of columns whose names
+/// cannot be determined before analysis.
 pub(crate) type Columns = Vec<Option<String>>;
 
 /// A row-valued name that does not come from FROM: a function argument, a record variable, or NEW or OLD.
@@ -36,7 +37,7 @@ pub(crate) struct Scope<'a> {
     pub queries: Vec<CommonTableExpr>,
 }
 
-/// The shape of the result of a function in FROM.
+/// Tells whether a function in FROM returns a scalar value or a row, and gives its column names.
 #[derive(PartialEq)]
 enum Shape {
     /// The function returns a scalar value. Holds the name of its OUT parameter, if it has one.
@@ -258,8 +259,8 @@ impl<'a> Scope<'a> {
         columns.chain(function.ordinality.then(|| Some("ordinality".to_owned()))).collect()
     }
 
-    /// Returns whether a function call in FROM yields a scalar or a row, and its column names. If all overloads with
-    /// that name have the same result shape, that shape is used. Otherwise the call is analysed to find the overload.
+    /// Determines whether a function call in FROM returns a scalar or a row, and its column names. If all overloads of
+    /// the function agree on this, no analysis is needed. Otherwise the call is analysed to find the right overload.
     fn shape(&self, (call, definitions): (&Node, &List)) -> Shape {
         if !definitions.is_empty() {
             let name = |column: &Option<Node>| match column {

@@ -23,8 +23,8 @@ thread_local! {
     static LAST: RefCell<Option<(Arc<Catalog>, Arc<Catalog>)>> = const { RefCell::new(None) };
 }
 
-/// Returns the catalog from which the PL/pgSQL interpreter compiles functions. In its function bodies, string literals
-/// that are assigned to an extension's type, such as `hstore`, have an explicit cast.
+/// Returns the catalog to give to the PL/pgSQL interpreter. Its function bodies are rewritten so that a string literal
+/// assigned to an extension type has an explicit cast, as in `h := ''::hstore`.
 pub(crate) fn for_interpreter(catalog: &Arc<Catalog>) -> Arc<Catalog> {
     if installed(catalog).all(|base| base.is_text) {
         return Arc::clone(catalog);
@@ -64,8 +64,10 @@ fn typed_body(function: &Function, catalog: &Catalog) -> String {
     body
 }
 
-/// If a string `literal` at the end of a PL/pgSQL statement is assigned or returned as an extension's type, returns an
-/// expression that gives it that type. `before` holds the body's words up to the literal.
+/// Returns a typed replacement for the string `literal` that ends a PL/pgSQL statement, such as `''::hstore` for `''`.
+/// Returns `None` unless the statement assigns or returns the literal as an extension type.
+///
+/// `before` holds the words of the function body up to the literal.
 fn typed(literal: &str, before: &[&str], returns: u32, catalog: &Catalog) -> Option<String> {
     let cast = |of: u32| {
         let row = catalog.type_by_oid(of).filter(|_| is_distinct(of))?;

@@ -1,9 +1,11 @@
 //! The catalog rows that present an extension-defined type to the analyser.
 //!
-//! Each such type is stored as a domain over `text`, which gives it a name, an array type and dependencies. For a
-//! text-like type such as `citext`, that is all. Any other type gets a second `pg_type` row that hides the domain's.
-//! That row declares an enum, so that the analyser allows sorting. It is also in the string category, so that the
-//! analyser allows casts, which the `lower` pass checks later.
+//! Each such type is stored as a domain over `text`, which gives it a name, an array type and dependencies. A text-like
+//! type such as `citext` needs nothing more.
+//!
+//! Any other type gets a second `pg_type` row, which the analyser finds before the domain's. That row declares an enum,
+//! so that the analyser allows sorting. Its category is "string", so that the analyser allows casts; the module `lower`
+//! later rejects those that do not exist.
 //!
 //! This module relies on details of `rupg-pgcatalog`, whose version is pinned. The scripts in `tests/psql` cover each
 //! detail.
@@ -23,8 +25,8 @@ use crate::{
     parse::parsed::{not_yet, parse},
 };
 
-/// The offset from an extension type's oid to some unused oids reserved for the same object. These are given to the
-/// type's operators and to its auxiliary `pg_type` rows.
+/// The oids for an extension type's operators and auxiliary `pg_type` rows start at the type's own oid plus this
+/// offset. That is still within the range of oids reserved for the type.
 const SPARE_OIDS: u32 = 900;
 /// The oid of `enum_in`, which is declared as the input function of extension types. It is STABLE, not IMMUTABLE, so
 /// the rupg library does not constant-fold casts to these types.
@@ -32,8 +34,8 @@ const ENUM_IN: u32 = 3506;
 /// `pg_proc.oid` of `enum_out`.
 const ENUM_OUT: u32 = 3507;
 
-/// If `node` is the `CREATE TYPE name` of a base type, returns the type and the CREATE DOMAIN that the rupg library
-/// runs instead.
+/// Recognises the `CREATE TYPE name` of an extension's base type. Returns the type's definition, and a CREATE DOMAIN
+/// over `text` to run in its place, because the rupg library cannot create base types.
 pub(crate) fn declared(node: &Node) -> Option<(&'static BaseType, Node)> {
     let Node::DefineStmt(define) = node else { return None };
     let [Some(Node::String(name))] = define.defnames.as_slice() else { return None };
@@ -62,8 +64,8 @@ pub(crate) fn install(base: &'static BaseType, catalog: &Catalog) -> Result<()> 
     Ok(())
 }
 
-/// Adds the entries that emulate the catalog's extension-defined types, such as their operators, to the rupg library's
-/// list of types `all`. May also replace the types that are registered with rupg on this thread.
+/// Adds to `all`, a type list for the rupg library, the extra entries that extension-defined types need, such as their
+/// operators. As a side effect, it may replace the types registered with rupg on this thread.
 pub(crate) fn complete(all: &mut Vec<SessionType>, catalog: &Catalog) {
     if installed(catalog).next().is_none() {
         return;
@@ -81,12 +83,12 @@ pub(crate) fn complete(all: &mut Vec<SessionType>, catalog: &Catalog) {
     for known in all {
         let SessionType::Domain(domain) = known else { continue };
         for (_, stored) in &mut domain.checks {
-            // On error, store an empty expression text, which fails when the constraint is evaluated. This should not
-            // happen, because `check` rejects such a domain at creation.
+            // Preparing the constraint should not fail, because CREATE DOMAIN has already tried it (see `check`). If it
+            // does, store an empty expression, so that evaluating the constraint raises an error.
             *stored = prepared(stored, catalog).unwrap_or_default();
         }
-        // Give the domain that emulates `citext` an always-true constraint. Without one, PL/pgSQL would constant-fold
-        // comparisons of its values before FlareDB can make them case-insensitive.
+        // `citext` is emulated as a domain over `text`. Give that domain an always-true constraint. Otherwise PL/pgSQL
+        // would constant-fold `citext` comparisons as `text`, before FlareDB can make them case-insensitive.
         if exactly(domain.rows.oid).is_some_and(|base| base.is_text) {
             let always = node::write(&Expr::constant(Value::Bool(true), oid::BOOL, -1, None));
             domain.checks.push((String::new(), always.unwrap_or_default()));
@@ -100,11 +102,11 @@ fn prepared(stored: &str, catalog: &Catalog) -> Result<String> {
     node::write(&expr)
 }
 
-/// Returns a type entry with the oid of `row`, the domain that emulates an extension's type, so that the analyser does
-/// not see the domain.
+/// An extension's type is stored as the domain `row`, but must not look like a domain to the analyser. Returns a second
+/// type entry with the same oid, which hides the domain.
 ///
-/// The rupg library has no kind of entry for this purpose. So it is declared as the array type of a dummy domain, which
-/// makes rupg copy its `pg_type` row from the template that [`install`] added.
+/// The rupg library has no direct way to declare such an entry. It is therefore declared as the array type of a dummy
+/// domain: rupg then copies its `pg_type` row from the template that [`install`] added.
 fn hiding(row: &Type) -> SessionType {
     let rows = NewDomainRows {
         oid: row.oid + SPARE_OIDS + 2,
@@ -119,8 +121,10 @@ fn hiding(row: &Type) -> SessionType {
     SessionType::Domain(SessionDomain { rows, not_null: false, checks: Vec::new() })
 }
 
-/// Returns the comparison and pattern-matching operators of an extension-defined type. A text-like type such as
-/// `citext` reuses the oids of the `text` operators, because row comparisons need a built-in operator family.
+/// Returns the comparison and pattern-matching operators of an extension-defined type.
+///
+/// For a text-like type such as `citext`, they have the oids of the `text` operators. The reason is that row
+/// comparisons such as `(a, b) < (c, d)` work only with operators of a built-in operator family.
 fn comparisons(row: &Type, base: &BaseType) -> impl Iterator<Item = SessionType> {
     let like = if base.is_text { oid::TEXT } else { oid::ANYENUM };
     let all = builtin::operators().iter().filter(move |known| known.left == like && known.right == like);
@@ -142,9 +146,11 @@ fn comparisons(row: &Type, base: &BaseType) -> impl Iterator<Item = SessionType>
     })
 }
 
-/// Returns a fake `typmodin` function, so that the analyser accepts a type modifier such as that of `vector(3)`. It
-/// parses the modifier like that of `bit(n)`. Its oid is 0, because the rupg library records 0 as the `typmodin` of
-/// every user-defined type.
+/// Returns a fake `typmodin` function, so that the analyser accepts the modifier in `vector(3)`. The modifier is parsed
+/// like the length in `bit(3)`.
+///
+/// The function has the oid 0, because that is the `typmodin` that the rupg library looks up for every user-defined
+/// type.
 fn modifier_input() -> SessionType {
     SessionType::Function(builtin::SessionFunction {
         oid: 0,
@@ -186,7 +192,7 @@ pub(crate) fn check_modifier(oid: u32, type_mod: i32) -> Result<()> {
 }
 
 /// Fails with 0A000 if a new range type, partition key or domain check uses an extension-defined type in an unsupported
-/// way. The rupg library would compare the values as plain text there, instead of by their sort keys.
+/// way. In these places, the rupg library would wrongly compare the type's values as plain text.
 pub(crate) fn check(statement: &Node, catalog: &Catalog) -> Result<()> {
     if installed(catalog).next().is_none() {
         return Ok(());
@@ -214,8 +220,8 @@ pub(crate) fn check(statement: &Node, catalog: &Catalog) -> Result<()> {
     }
 }
 
-/// Returns the value that `pg_type` shows in `column` for an extension-defined type, or `None` if the value of the
-/// domain that emulates the type is correct.
+/// Returns what to show in the `pg_type` column `column` for an extension-defined type. The type is stored as a domain,
+/// so columns such as `typtype` must be overridden. Returns `None` if the stored value is already right.
 pub(crate) fn shown(oid: u32, column: &str, catalog: &Catalog) -> Option<Value> {
     let base = exactly(oid)?;
     let function = |suffix: &str| {
@@ -235,8 +241,9 @@ pub(crate) fn shown(oid: u32, column: &str, catalog: &Catalog) -> Option<Value> 
     }
 }
 
-/// If `error` arises only because the rupg library sees an extension-defined type as an enum, returns a 0A000 error to
-/// report instead.
+/// Extension types such as `hstore` are presented to the rupg library as enums, which causes misleading errors such as
+/// "invalid input value for enum". If `error` is one of those, returns a "not supported" error (0A000) to report
+/// instead.
 pub(crate) fn refusal(error: &Error) -> Option<Error> {
     let is_about = |begin: &str| {
         let name = error.message().strip_prefix(begin)?.split([':', ' ']).next()?;

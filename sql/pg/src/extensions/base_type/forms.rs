@@ -13,8 +13,8 @@ use crate::parse::row_text::{fields, split_row};
 /// Transforms one value of an extension-defined type, given as its output text. `None` leaves the value unchanged.
 pub(super) type Change<'a> = &'a dyn Fn(&BaseType, &str) -> Result<Option<Value>>;
 
-/// Applies `change` to each value of an extension-defined type nested in `value`. `field` maps the type of each row
-/// field to the type that it has after the change.
+/// Applies `change` to each value of an extension-defined type inside `value`, including array elements and row fields.
+/// A row also records its fields' types, and each of those is replaced with `field(type)`.
 pub(super) fn change_each(of: u32, value: &mut Value, change: Change<'_>, field: fn(u32) -> u32) -> Result<()> {
     match value {
         Value::Text(text) => {

@@ -93,8 +93,8 @@ fn key(expr: Expr) -> Expr {
     Function::Key.call(vec![expr], gives)
 }
 
-/// Returns the sort key expression for `expr`, to be computed in addition to `expr` itself. Fails with 0A000 if `expr`
-/// is volatile, because it would be evaluated twice.
+/// Builds an expression that computes the sort key of `expr`, for a query that also computes `expr` itself. `expr` is
+/// thus evaluated twice, so this fails with 0A000 if it is volatile.
 fn key_beside(expr: &Expr) -> Result<Expr> {
     let volatile = expr.find(0, &mut |expr, _| match &expr.kind {
         ExprKind::Func(call) => builtin::proc_by_oid(call.oid).filter(|row| row.volatile == b'v'),
@@ -153,8 +153,8 @@ impl Pass<'_> {
                 (Function::Replace, &mut call.args)
             }
             ExprKind::Func(call) => {
-                // Make a regex operator a plain function call, because its function is about to be replaced. If it
-                // stayed an operator, negating it in the rupg library would bring back a built-in function.
+                // Turn a regex operator into a plain function call before replacing its function. Otherwise the rupg
+                // library could simplify `NOT (a ~ b)` to `a !~ b`, which would call the built-in function again.
                 if MATCHES.contains(&operator_name(call.oid)) {
                     call.form = FuncForm::Call;
                 }
@@ -225,8 +225,8 @@ impl Pass<'_> {
             if !items(query).any(|item| item.target == at) {
                 continue;
             }
-            // Look through implicit casts. A UNION, INTERSECT or EXCEPT may have added one to this output column, but
-            // the query still sorts by the value before the cast.
+            // Ignore implicit casts, such as those that a UNION adds to its branches' output columns. The query sorts
+            // by the value before the cast.
             let sorted = query.targets[at].expr.strip_implicit();
             if !self.needs_key(sorted) {
                 continue;

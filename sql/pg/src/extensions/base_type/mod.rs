@@ -39,7 +39,8 @@ pub(crate) use retype::{expression as retype_expression, mark_casts};
 /// A cast between an extension-defined type and the type with this oid. The function is never called with NULL.
 type Cast = (u32, fn(&Value) -> Result<Value>);
 
-/// The definition of a data type that an extension adds. Its functions take and return values as their output text.
+/// The definition of a data type that an extension adds. Values are held in their text form, so the callbacks below
+/// take and return strings.
 pub(crate) struct BaseType {
     /// The type's name (`pg_type.typname`).
     pub name: &'static str,
@@ -63,7 +64,7 @@ pub(crate) struct BaseType {
     pub casts_to: &'static [Cast],
 }
 
-/// The validation of a type modifier, which is a single positive number.
+/// The checks for an extension type's modifier, such as the 3 in `vector(3)`. A modifier is a single positive number.
 pub(crate) struct Modifier {
     /// Returns an error if the type modifier is too large.
     pub check: fn(i32) -> Result<()>,
@@ -118,16 +119,16 @@ pub(crate) fn has_text(catalog: &Catalog) -> bool {
     installed(catalog).any(|known| known.is_text)
 }
 
-/// Gives an analysed query the `citext` types that PostgreSQL would choose. `declared` holds the client's parameter
-/// types.
+/// Corrects an analysed query in which the rupg library chose the type `text` where PostgreSQL would choose `citext`.
+/// `declared` holds the parameter types given by the client.
 pub(crate) fn retype(query: &mut Query, catalog: &Catalog, declared: Option<&[u32]>) {
     if has_text(catalog) {
         retype::query(query, declared);
     }
 }
 
-/// Replaces the casts, comparisons and sorts of extension types with function calls, after `retype`. Fails with 42846
-/// for a cast that does not exist, and with 0A000 for an unsupported use.
+/// Replaces the casts, comparisons and sorts of extension types with function calls. Must run after `retype`. Fails
+/// with 42846 for a cast that does not exist, and with 0A000 for an unsupported use.
 pub(crate) fn lower(query: &mut Query, catalog: &Catalog) -> Result<()> {
     if installed(catalog).next().is_some() { lower::query(query, catalog) } else { Ok(()) }
 }
@@ -151,7 +152,7 @@ pub(crate) fn keyed(expr: &Expr) -> Option<&Expr> {
     }
 }
 
-/// Calls `change` for each direct child of an expression that is not a subquery.
+/// Calls `change` for each direct child of `expr`. Subqueries are skipped.
 fn each_child(expr: &mut Expr, change: &mut dyn FnMut(&mut Expr)) {
     let mut is_child = false;
     expr.each_mut(0, &mut |expr, _| {
@@ -182,8 +183,8 @@ fn operator_name(function: u32) -> &'static str {
     builtin::operators().iter().find(|row| row.code == function).map_or("", |row| row.name)
 }
 
-/// If `function` implements a built-in comparison or pattern-matching operator, returns that operator's name. These are
-/// the operators of which extension types have their own versions.
+/// If `function` implements a built-in comparison or pattern-matching operator, returns that operator's name. Extension
+/// types such as `citext` have their own versions of exactly these operators.
 pub(crate) fn own_operator(function: u32) -> Option<&'static str> {
     Some(operator_name(function))
         .filter(|name| [&COMPARISONS[..], &LIKES, &MATCHES].iter().any(|all| all.contains(name)))

@@ -21,7 +21,8 @@ use crate::parse::{
     walk::{clauses_mut, visit_mut},
 };
 
-/// The type modifier that marks a temporary cast from `citext` to `text`, which the parent expression may remove.
+/// A special `typmod` that marks a cast from `citext` to `text` as provisional. The parent expression removes such a
+/// cast if it can accept `citext` directly.
 const MARKED: i32 = -2;
 
 /// Rewrites each `x::text` to `x::text::varchar::text`. The analyser drops a plain cast from `text` to `text`, but such
@@ -40,14 +41,16 @@ pub(crate) fn mark_casts(node: &mut Node) {
     }
 }
 
-/// Changes `text` back to `citext` in a query wherever PostgreSQL would have chosen `citext`. `declared` holds the
-/// parameter types given by the client. If it is `None`, all parameters count as explicitly typed.
+/// Corrects the expressions of a query that the analyser typed as `text` but PostgreSQL would type as `citext`.
+///
+/// `declared` holds the parameter types given by the client. If it is `None`, all parameters count as explicitly typed.
 pub(super) fn query(query: &mut Query, declared: Option<&[u32]>) {
     Pass { declared, ..Pass::default() }.query(query);
     visit_mut(query, &mut |query| query.exprs_mut().into_iter().for_each(remove_marks));
 }
 
-/// Restores the `citext` types in an expression outside of a query.
+/// Corrects the parts of a standalone expression that the analyser typed as `text` but PostgreSQL would type as
+/// `citext`.
 pub(crate) fn expression(expr: &mut Expr) {
     Pass::default().expr(expr);
     remove_marks(expr);
@@ -101,8 +104,8 @@ pub(super) fn convert(expr: &mut Expr, citext: u32) {
     }
 }
 
-/// Changes the type of a `text` expression to `citext`, and wraps it in a temporary cast back to `text`. The parent
-/// expression removes that cast if it can accept `citext`.
+/// Changes the type of a `text` expression to `citext`. The parent expression still expects `text`, so a provisional
+/// cast to `text` is added. The parent removes that cast later if it can accept `citext`.
 fn mark(expr: &mut Expr, citext: u32) {
     let (ty, location) = (expr.ty, expr.location);
     if is_plain(ty) {
@@ -113,8 +116,8 @@ fn mark(expr: &mut Expr, citext: u32) {
     }
 }
 
-/// If `expr` is a temporary cast from `citext` to `text` (see `mark`), removes the cast and returns the oid of
-/// `citext`.
+/// If `expr` is a provisional cast from `citext` to `text` that `mark` has added, removes the cast and returns the oid
+/// of `citext`.
 fn unmark(expr: &mut Expr) -> Option<u32> {
     *expr = hidden(expr).filter(|_| expr.typmod == MARKED)?.clone();
     text_type(expr.ty)
@@ -134,7 +137,7 @@ struct Pass<'a> {
     /// The column types of the subquery in `x IN (SELECT …)`, ANY or ALL. Set while the comparison with `x` is being
     /// visited.
     tested: Vec<u32>,
-    /// The oid of `citext`, if the operand of the innermost CASE was retyped to it.
+    /// The oid of `citext` while visiting a `CASE x WHEN …` whose `x` has been changed from `text` to `citext`.
     operand: Option<u32>,
 }
 
@@ -177,8 +180,8 @@ impl Pass<'_> {
         query.write.iter_mut().flat_map(clauses_mut).for_each(|part| self.query(part));
     }
 
-    /// Restores `citext` in UNION, INTERSECT or EXCEPT. A column becomes `citext` if some branch has that type and no
-    /// branch has an explicitly typed `text`.
+    /// Changes the output columns of a UNION, INTERSECT or EXCEPT from `text` to `citext` where PostgreSQL would. That
+    /// is where some branch yields `citext`, and no branch yields an explicitly typed `text`.
     fn set_operation(&mut self, query: &mut Query) {
         let Some(op) = &mut query.set_op else { return };
         for (at, (plain, _)) in op.columns.clone().into_iter().enumerate().filter(|(_, (of, _))| is_plain(*of)) {
@@ -199,9 +202,11 @@ impl Pass<'_> {
         each_operation(op, &mut |op| self.inner_operation(op, &query.relations));
     }
 
-    /// Gives a column of a nested UNION, INTERSECT or EXCEPT the type `citext` if all its typed branches have that
-    /// type. If the enclosing operation yields `text`, the `lower` pass can then detect this unsupported mix and reject
-    /// it.
+    /// Changes a column of a nested UNION, INTERSECT or EXCEPT to `citext` if all its branches yield `citext` or
+    /// untyped literals.
+    ///
+    /// FlareDB does not support a `citext` set operation inside a `text` one. Recording the inner type lets the module
+    /// `lower` detect and reject that case.
     fn inner_operation(&self, op: &mut SetOp, relations: &[Relation]) {
         let mut members = Vec::new();
         for part in [&op.left, &op.right] {
@@ -216,7 +221,7 @@ impl Pass<'_> {
         }
     }
 
-    /// Returns true for an untyped literal or parameter, which has the type `text` only because that is the default.
+    /// Returns true for a literal or parameter without an explicit type, to which the analyser gave `text` by default.
     fn is_untyped(&self, expr: &Expr) -> bool {
         let is_open = |number: usize, said: &[u32]| said.get(number - 1).is_none_or(|of| matches!(*of, 0 | UNKNOWN));
         match expr.kind {
@@ -226,7 +231,8 @@ impl Pass<'_> {
         }
     }
 
-    /// Converts all expressions to `citext` if at least one has that type and the rest are `citext` or untyped.
+    /// Converts `exprs` to `citext` if at least one is `citext` and the others are `citext` or untyped literals or
+    /// parameters. Returns the oid of `citext` in that case.
     fn unify(&self, exprs: Vec<&mut Expr>) -> Option<u32> {
         let citext = text_type(exprs.iter().find_map(|expr| hidden(expr))?.ty)?;
         exprs.iter().all(|expr| hidden(expr).is_some() || self.is_untyped(expr)).then_some(())?;
@@ -234,8 +240,9 @@ impl Pass<'_> {
         Some(citext)
     }
 
-    /// Converts an operator's operands to `citext` with `unify`, if the analyser may have chosen `text` by mistake.
-    /// That is possible only if an operand was changed to `citext` by this pass, or is a domain over `citext`.
+    /// Converts an operator's operands from `text` to `citext`, if the analyser may have chosen the `text` operator by
+    /// mistake. That happens only if an operand is a domain over `citext`, or has itself just been corrected to
+    /// `citext`.
     fn unify_operands(&self, exprs: Vec<&mut Expr>) -> Option<u32> {
         let is_domain = |inner: &Expr| exactly(element(inner.ty).unwrap_or(inner.ty)).is_none();
         exprs.iter().any(|expr| expr.typmod == MARKED || hidden(expr).is_some_and(is_domain)).then_some(())?;
@@ -275,8 +282,8 @@ impl Pass<'_> {
         self.unify(results)
     }
 
-    /// Changes one expression node from `text` back to `citext` if PostgreSQL would choose that type. Its children must
-    /// have been processed. Returns the oid of `citext` if the node's result has that type.
+    /// Changes the type of one expression node from `text` to `citext` if PostgreSQL would choose `citext`. The node's
+    /// children must already be corrected. Returns the oid of `citext` if the node's result has that type.
     fn node(&self, expr: &mut Expr) -> Option<u32> {
         match &mut expr.kind {
             ExprKind::Var(var) => {
@@ -293,8 +300,8 @@ impl Pass<'_> {
                 None
             }
             ExprKind::Coalesce(args) | ExprKind::MinMax { args, .. } => self.unify(args.iter_mut().collect()),
-            // Handle only an explicit `ARRAY[…]` here. The array that the analyser builds for an IN list has no source
-            // location, and gets its type together with the left operand of IN.
+            // Handle only an `ARRAY[…]` that the user wrote. The array that the analyser builds for an IN list has no
+            // source location; `list` handles it, because its type also depends on the left operand of IN.
             ExprKind::Array { element, elements, .. } if expr.location.is_some() => {
                 self.unify(elements.iter_mut().collect()).inspect(|citext| *element = *citext)
             }
@@ -319,8 +326,8 @@ impl Pass<'_> {
         }
     }
 
-    /// Converts the operands of `x IN (…)` to `citext` if PostgreSQL would compare them as such. Returns the oid of
-    /// `citext` in that case.
+    /// Converts the operands of `x IN (…)` from `text` to `citext` if PostgreSQL would compare them as `citext`.
+    /// Returns the oid of `citext` in that case.
     fn list(&self, args: &mut [Expr]) -> Option<u32> {
         let [left, list @ Expr { location: None, .. }] = args else { return None };
         match &mut list.kind {

@@ -21,13 +21,14 @@ use crate::{
 /// [`FUNCTIONS`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Function {
-    /// Replaces each nested value of an extension's type with its sort key.
+    /// Converts a value of an extension type to its sort key, also inside arrays and rows.
     Key,
     /// A cast from or to an extension's type. The second argument is the type modifier.
     Cast,
-    /// Replaces each nested value of an extension's type with JSON, if the type has a cast to `json`.
+    /// Converts a value of an extension type to JSON, also inside arrays and rows, if the type has a cast to `json`.
     Json,
-    /// Lower-cases non-ASCII letters, whose case the rupg library's regular expressions do not handle.
+    /// Lower-cases non-ASCII letters before a case-insensitive match, because the rupg library's regular expressions
+    /// ignore case only for ASCII.
     FoldWide,
     /// NULLIF, comparing its arguments by their sort keys.
     NullIf,
@@ -39,7 +40,8 @@ pub(super) enum Function {
     Replace,
 }
 
-/// The symbol and implementation of each function. Extension scripts may also refer to the symbols.
+/// The symbol (`pg_proc.prosrc`) and implementation of each helper function for extension types. An extension's script
+/// may declare SQL functions with these symbols too.
 pub(in crate::extensions) const FUNCTIONS: [(&str, Body); 12] = [
     ("sort_key", |call, arguments| key(call, arguments, 0)),
     ("type_cast", cast),
@@ -107,7 +109,7 @@ fn order(call: &Call<'_>, arguments: &[Value], (left, right): (usize, usize)) ->
     rupg_func::compare(of, &key(call, arguments, left)?, of, &key(call, arguments, right)?)
 }
 
-/// Returns the cast from `from` to `to` that either type declares.
+/// Returns the cast from the type `from` to the type `to`, if either is an extension type that defines this cast.
 pub(super) fn declared_cast(from: u32, to: u32) -> Option<&'static Cast> {
     let among = |casts: &'static [Cast], other| casts.iter().find(|(of, _)| *of == rupg_func::base_type(other));
     below(to).and_then(|(_, base)| among(base.casts_from, from)).or_else(|| among(below(from)?.1.casts_to, to))
@@ -122,8 +124,8 @@ fn cast(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     }
 }
 
-/// Returns the result type of [`Function::Json`] for an argument of the type `of`. That is `json` for an extension type
-/// with a cast to `json`, `json[]` for an array of one, and otherwise `of` itself.
+/// Returns the type that a value of type `of` has after [`Function::Json`]. An extension type with a cast to `json`
+/// becomes `json`, and an array of it `json[]`. Other types are unchanged.
 pub(super) fn json_type(of: u32) -> u32 {
     let cast = within(of).and_then(|(base, _)| declared_cast(base, oid::JSON));
     cast.map_or(of, |_| if element(of).is_some() { oid::JSON_ARRAY } else { oid::JSON })

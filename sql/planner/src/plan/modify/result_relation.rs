@@ -72,7 +72,8 @@ pub struct ResultTable {
     pub oid: u32,
     /// The table's codecs and constraints.
     pub target: Arc<Target>,
-    /// For each visible column of the table that the statement names, its position in this table.
+    /// For each visible column of the statement's target table, its position in this table. A partition or child table
+    /// may order its columns differently.
     pub positions: Vec<usize>,
     /// The generated columns, with their positions.
     pub generated: Vec<(usize, Expression)>,
@@ -118,8 +119,8 @@ impl ResultRelation {
         Ok(prepared.get_or_init(|| new))
     }
 
-    /// Prepares `table`, which is the target table or one of its partitions or children, for writing. The catalog
-    /// `names` must contain the triggers of this version of the table.
+    /// Prepares `table` for writing. It is the statement's target table, or one of its partitions or children. Its
+    /// triggers are looked up in `names`, which must describe the same version of the table.
     pub fn prepare(&self, table: &Table, names: &Arc<AnalyzerCatalog>) -> SqlResult<ResultTable> {
         let (named, oid) = (self.table.as_ref().unwrap_or(table), pg::oids::oid_of(table.id));
         let positions =

@@ -27,8 +27,8 @@ use table::{
 use super::key_type::{KeyType, Placement};
 use crate::predicate::PatternKind;
 
-/// The maximum number of key ranges that IN lists on several columns may multiply to. Conditions on further columns are
-/// left to the scan's filter.
+/// The maximum number of value combinations from IN lists on several index columns. Each combination is one key range.
+/// A list that would exceed the limit, and all later conditions, are tested only by the scan's filter.
 const MAX_COMBINATIONS: usize = 10_000;
 /// The initial capacity of a key buffer in bytes, enough for most keys.
 const KEY_CAPACITY: usize = 48;
@@ -50,7 +50,7 @@ pub struct IndexBounds {
     pub range: Vec<KeyBound>,
     /// Whether the first column after `equal` is an enum that is scanned with one span per label.
     pub is_by_label: bool,
-    /// Whether `equal` fixes all columns of a unique key.
+    /// Whether `equal` gives values for all columns of a unique key, so that the scan consists of point lookups.
     pub is_whole_key: bool,
     /// The conditions that the bounds were derived from. They are not evaluated at run time.
     pub conditions: Vec<Expr>,
@@ -76,17 +76,17 @@ pub enum KeyBound {
     /// A comparison of the column with a value of a different date/time type. The value is converted by
     /// [`pg::operators::datetime_bound`]. If that overflows, the bound is ignored.
     Datetime(Strategy, Scalar),
-    /// An inclusive bound at the least restrictive of the values, such as `column >= least(x, y)`. Keyset pagination
-    /// conditions produce it.
+    /// An inclusive bound at the least restrictive of several values. For example, the keyset pagination condition `a >
+    /// x OR (a = y AND …)` gives `a >= least(x, y)`.
     CompareAny(Strategy, Vec<Scalar>),
-    /// The column begins with the fixed prefix of a pattern.
+    /// The column starts with the literal prefix of this pattern, such as `abc` for `LIKE 'abc%'`.
     Prefix(PatternKind, Scalar),
     /// Any non-NULL value.
     NotNull,
 }
 
-/// The disjoint keys or key ranges to read from one index, in the order of the indexed values. For enum labels and hash
-/// shards that is not byte order. A range on a hash-sharded index becomes one span per shard.
+/// The disjoint keys or key ranges to read from one index. They are listed in the order of the indexed values, which
+/// for enums and hash-sharded indexes differs from byte order. A hash-sharded index needs each range once per shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Spans {
     /// Complete keys, for point lookups.
@@ -95,8 +95,8 @@ pub enum Spans {
     Ranges(Vec<KeyRange>),
 }
 
-/// The start or end of a key range of an index scan. It lies just before or just after all keys that begin with the
-/// values of the equality conditions, followed by `suffix`.
+/// The start or end of one key range of an index scan. Its key is the encoded values of the equality conditions,
+/// followed by `suffix`. `is_inclusive` says whether the keys that begin with those bytes are inside the range.
 struct SpanBoundary {
     is_start: bool,
     is_inclusive: bool,
@@ -209,8 +209,8 @@ fn label_keys(column: &KeyType) -> SqlResult<Vec<(usize, BytesMut)>> {
     Ok(keys)
 }
 
-/// Returns the start and end of one key range for each label of the enum column `columns[0]` that can satisfy `bounds`.
-/// If `bounds` is empty, there is also a range for NULL.
+/// Returns one key range, as its start and end, for each enum label that can satisfy `bounds`. The enum column is
+/// `columns[0]`. If `bounds` is empty, there is also a range for NULL.
 fn label_cuts(
     bounds: &[KeyBound],
     columns: &[KeyType],
@@ -225,8 +225,8 @@ fn label_cuts(
             values.iter().map(|value| value.eval(environment)).collect::<pg::Result<_>>()?;
         let Some(border) = column.label_position(&values[0]) else { return Ok(Vec::new()) };
         labels.retain(|(position, _)| *position == border || strategy.accepts(position.cmp(&border)));
-        // In a row comparison such as `(e, x) > ('b', 5)` on an enum column, the later columns matter only for rows
-        // with the label `'b'`. So narrow only that label's key range by the whole comparison.
+        // In `(e, x) > ('b', 5)`, where `e` is an enum, `x` matters only for rows with the label `'b'`. So apply the
+        // full row comparison only to that label's key range.
         if let Some((_, cuts)) = labels.iter_mut().find(|(position, _)| *position == border) {
             compare(*strategy, values, columns, cuts)?;
         }
@@ -280,7 +280,7 @@ fn concatenate(first: &[u8], second: &[u8]) -> BytesMut {
 fn range_of(prefix: BytesMut, cuts: &[SpanBoundary]) -> Option<KeyRange> {
     let place = |cut: &SpanBoundary| {
         let mut key = concatenate(&prefix, &cut.suffix);
-        // No stored key is longer than this, so further bytes make no difference.
+        // No stored key is longer than `MAX_KEY_BYTES`, so any further bytes of a bound cannot change the result.
         key.truncate(MAX_KEY_BYTES + 1);
         if cut.is_start == cut.is_inclusive { key.freeze() } else { prefix_end(&key) }
     };
@@ -327,7 +327,8 @@ impl IndexBounds {
         })
     }
 
-    /// Like `spans`, but a range on the first column is not split into one range per hash shard.
+    /// Computes the key ranges or single keys to read. Unlike `spans`, it returns a range on a hash-sharded index only
+    /// once, not once per shard.
     pub(super) fn unspread_spans(&self, environment: &mut dyn Environment) -> SqlResult<Spans> {
         let mut keys = match self.equal.first() {
             Some(values) => values.keys(&self.prefix, &self.columns[0], environment)?,

@@ -1,5 +1,5 @@
-//! Row sets defined by several indexes, an inverted index or `ctid`. A set may contain more rows than satisfy its
-//! conditions.
+//! The row sets of a bitmap scan, built from several indexes, an inverted index or `ctid` lookups. A set may include
+//! rows that do not match, which the scan's filter then removes.
 //!
 //! ```text
 //!   doc @> '{"a": 1, "b": 2}' OR id = 7      Or ┬ And ┬ entries of .a=1
@@ -28,7 +28,8 @@ use super::bounds::{IndexBounds, KeyBound, Spans};
 /// The maximum number of inverted index terms that an AND search reads. Further terms seldom exclude more rows.
 const MAX_TERMS: usize = 16;
 
-/// A set of rows, defined by expressions that are evaluated at run time.
+/// The rows that a bitmap scan fetches, as an AND/OR tree of index searches. The search values are evaluated at run
+/// time.
 #[derive(Clone, Debug)]
 pub enum KeySet {
     /// The rows within the spans of one index.

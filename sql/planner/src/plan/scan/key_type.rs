@@ -1,4 +1,4 @@
-//! Encodes a search value as a key of one index column, and says how exactly that key represents it.
+//! Encodes a search value as a key of one index column, and reports whether it had to be rounded or truncated.
 
 use bytes::{Bytes, BytesMut};
 use catalog::{
@@ -20,14 +20,14 @@ pub struct KeyType {
     /// The OID that identifies the family of types whose values can be searched for in this column; see
     /// [`operators::order_class`]. For case-insensitive text it is the OID of `text`.
     pub class: u32,
-    /// Set if the keys hold only this many leading characters of a text.
+    /// If the index truncates long texts: the number of leading characters that it keeps.
     pub kept_characters: Option<usize>,
     /// Whether equal but distinguishable values share one key: −0 and 0, or 1.0 and 1.00 without a fixed scale.
     is_canonical: bool,
     /// For a type that is stored in PostgreSQL's binary format (an opaque type): whether its keys sort like its values.
     is_ordered: bool,
-    /// For an enum: the OIDs and names of its labels, in enum order. Keys hold the names, so a scan reads label by
-    /// label.
+    /// For an enum: the OIDs and names of its labels, in enum order. Index keys hold the names, which sort differently,
+    /// so a scan in enum order reads one key range per label.
     pub labels: Option<&'static [(u32, String)]>,
 }
 
@@ -38,7 +38,7 @@ pub(super) enum Placement {
     Exact,
     /// The key represents this value and others too, because the index keeps only a prefix of long texts.
     Shared,
-    /// The column cannot hold the value exactly, so the key was written for the next smaller value that it can hold.
+    /// The value was rounded down to fit the column's type, so it lies above the key.
     Above,
     /// The value is less than any that the column can hold. No key is written.
     BelowAll,
@@ -109,7 +109,7 @@ impl KeyType {
     }
 
     /// Appends the index key encoding of `value` to `out`. The value must be non-NULL, and of the type family
-    /// [`KeyType::class`]. Returns whether the key represents the value exactly, or how it deviates.
+    /// [`KeyType::class`]. Returns whether the value was encoded exactly, or had to be rounded or truncated.
     pub(super) fn encode(&self, value: Value, out: &mut BytesMut) -> SqlResult<Placement> {
         let Some((value, mut placement)) = self.fit(value) else { return Ok(Placement::BelowAll) };
         let datum = match value {

@@ -24,7 +24,8 @@ pub struct Pruning {
     pub branches: Vec<usize>,
 }
 
-/// A condition on a partition key. Keys are positions in [`PartitionBounds::keys`].
+/// A condition on one column of a partition key. The `usize` in a variant is that column's position in
+/// [`PartitionBounds::keys`].
 #[derive(Clone, Debug)]
 pub enum PruningStep {
     /// The partition key satisfies `key = value`, `key < value` or another comparison, as given by the strategy.
@@ -40,7 +41,8 @@ pub enum PruningStep {
     Or(Vec<Vec<PruningStep>>),
 }
 
-/// Gives the value of an expression, or `None` where that is not known yet.
+/// A callback that evaluates an expression. It returns `None` if the value is not known yet, as for a parameter during
+/// planning.
 type ExprEvaluator<'a> = dyn FnMut(&Scalar) -> pg::Result<Option<Value>> + 'a;
 
 impl PruningStep {

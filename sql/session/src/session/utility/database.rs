@@ -69,8 +69,8 @@ impl Session {
             return Err(denied(format!("permission denied to copy database \"{}\"", template.name)));
         }
         self.change_schema(SchemaStatement::Database(statement), true).await?;
-        // Other sessions must leave the template only if it has tables or sequences. Tools often stay connected to the
-        // empty `template1` while they create databases.
+        // Require that no other session uses the template only if it has tables or sequences to copy. Tools often stay
+        // connected to the empty `template1` while they create databases.
         let known = self.catalog.of(template.id);
         if known.tables().next().is_some() || known.sequences().next().is_some() {
             let in_use = |error: SqlError| match error.sqlstate {

@@ -58,8 +58,8 @@ fn dispatch(parsed: &pg::ParsedStatement, sql: &str, database: &str) -> SqlResul
             return Ok(ClassifiedStatement::Command(Command::CreateAs(create.into())));
         }
         Some(Utility::Ddl(ddl)) => {
-            // Apply a query's limits on operator chains, because a table's expressions (such as defaults) are later
-            // parsed by the same code as queries.
+            // Limit the length of operator chains (`a + b + …`) as for a query. The table's expressions, such as
+            // defaults, are later parsed by the same code as queries.
             operator_chains::check_text(sql, 1)?;
             shared(WithText { statement: *ddl, sql: sql.to_owned() })
         }
@@ -141,8 +141,8 @@ impl Session {
         })
     }
 
-    /// Runs DETACH PARTITION CONCURRENTLY as two transactions, waiting for the parent's users in between. Fails with
-    /// 25001 in a transaction block.
+    /// Runs DETACH PARTITION CONCURRENTLY in two transactions. In between, waits for the transactions that use the
+    /// parent table. Fails with 25001 in a transaction block.
     async fn detach_concurrently(
         &mut self,
         change: SchemaStatement<'_>,

@@ -68,8 +68,8 @@ fn tables(statement: &Maintenance, catalog: &CatalogSnapshot) -> Vec<(Table, boo
 }
 
 impl Session {
-    /// Runs the statement on one table. Skips a table that has another owner, was dropped, or (with SKIP_LOCKED) is
-    /// locked.
+    /// Runs VACUUM, ANALYZE or CLUSTER on one table. Skips the table if the user may not maintain it, if it was
+    /// dropped, or if it is locked and the statement says SKIP_LOCKED.
     async fn maintain(&mut self, statement: &Maintenance, table: &Table, is_named: bool) -> SqlResult<()> {
         let (catalog, verb, name) = (self.snapshot(), statement.tag.to_lowercase(), &table.name);
         if let Err(error) = catalog.check_owner(&Securable::table(table)) {

@@ -76,8 +76,8 @@ impl Session {
         }
     }
 
-    /// Replaces a view's rows for REFRESH CONCURRENTLY. As in PostgreSQL, duplicate rows without NULLs fail with 21000,
-    /// not 23505.
+    /// Replaces a materialized view's rows for REFRESH CONCURRENTLY. As in PostgreSQL, two identical rows without NULLs
+    /// fail with 21000 rather than as a unique violation.
     fn replace_rows(&mut self, view: &RelationName, query: &str) -> SqlResult<()> {
         self.first_value(&format!("DELETE FROM {view}"))?;
         let violation = match self.first_value(&format!("INSERT INTO {view} {query}")) {
@@ -123,8 +123,8 @@ impl Session {
         }
         let query = snapshot.query_of(table.id);
         let query = query.ok_or_else(|| SqlError::internal(format!("{shown} has lost its query")))?;
-        // The materialized view's query is stored as a hidden view. Select from that view, with the marker that lets
-        // the analyser look up a hidden object by its id.
+        // The materialized view's query is stored as a hidden view, so select from that. The marker is an SQL comment
+        // that tells the analyser the hidden view's id.
         let query =
             format!("TABLE {} {}", aliases::marker(query.id), RelationName::qualified(&query.schema, &query.name));
         let change = Change::Open { name, anew: !concurrently };

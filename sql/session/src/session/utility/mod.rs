@@ -37,8 +37,8 @@ use crate::statement::{
 pub trait UtilityStatement: fmt::Debug + Send + Sync {
     /// Runs the statement. `single` means that it is alone in its message and outside of a transaction.
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>>;
-    /// Returns whether the statement consists of several steps in one transaction. If so, and outside of a transaction
-    /// block, the whole statement is retried after a conflict.
+    /// Returns whether the statement runs several steps in one transaction. Outside of a transaction block, such a
+    /// statement is retried from its start after a conflict.
     fn has_steps(&self) -> bool {
         false
     }
@@ -48,15 +48,15 @@ pub trait UtilityStatement: fmt::Debug + Send + Sync {
     }
 }
 
-/// A parsed statement: a utility statement that runs itself, or a command to plan.
+/// A parsed statement: either a utility statement with its own `run` method, or a command that needs planning.
 #[derive(Clone, Debug)]
 pub(super) enum ClassifiedStatement {
     Utility(Arc<dyn UtilityStatement>),
     Command(Command),
 }
 
-/// Parses a statement, given its text with and without leading blanks and comments. Returns `None` for another kind of
-/// statement.
+/// A parser for one kind of utility statement; returns `None` for other kinds. Its arguments are the statement's full
+/// text, and the same text without leading blanks and comments.
 type Reader = fn(&str, &str) -> SqlResult<Option<Arc<dyn UtilityStatement>>>;
 
 /// The parsers of utility statements, each with the first keywords that it handles.
@@ -112,8 +112,8 @@ impl UtilityStatement for SplitStatement {
 impl UtilityStatement for pg::RoleStatement {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
-            // Validate the new default, except for the setting `role`. That is checked at login, because its validity
-            // depends on who logs in.
+            // Validate the value of ALTER ROLE or ALTER DATABASE … SET. The setting `role` is only checked at login,
+            // because its validity depends on who logs in.
             if let Self::Set { assignment: Assignment { name: Some(name), value: Some(value) }, .. } = self
                 && name != ROLE
             {

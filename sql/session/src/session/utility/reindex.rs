@@ -83,8 +83,8 @@ fn named_table<'a>(catalog: &'a CatalogSnapshot, name: &pg::TableName, is_index:
     catalog.check_owner(&found).map(|()| table)
 }
 
-/// Returns the id of the index `name` of `table` if `member` is that table. If `member` is one of its partitions,
-/// returns the ids of the partition's indexes with the same definition.
+/// Returns the ids of the indexes of `member` that correspond to the index `name` of `table`. `member` is `table`
+/// itself or one of its partitions, whose indexes are matched by their definition.
 fn indexes_like(table: &TableDescriptor, name: &str, member: &TableDescriptor) -> Vec<u32> {
     let plain = table.indexes.iter().find(|index| index.name == name);
     let on_expressions = table.expression_indexes.iter().find(|index| index.name == name);

@@ -62,8 +62,8 @@ pub async fn play(
     None
 }
 
-/// Passes `runs` random statement sequences to `wrong`, with a fixed seed. If `wrong` reports a fault, returns its
-/// description for the shrunk sequence.
+/// Generates `runs` random statement sequences from a fixed seed, and tests each by calling `wrong`. If that reports a
+/// fault, shrinks the sequence and returns the fault's description as the error.
 pub fn search(
     runs: u32,
     statement: impl Strategy<Value = SessionStatement>,

@@ -82,8 +82,9 @@ impl KeyAction<'_> {
 }
 
 impl ConstraintEnforcer<'_> {
-    /// Runs the referential action (such as CASCADE) for a group of deleted or updated parent keys
-    /// ([`EventKind::Removal`]). If the action must run as SQL, queues its statements instead.
+    /// Runs a foreign key's action, such as CASCADE, for a group of deleted or updated parent keys
+    /// ([`EventKind::Removal`]). Changes the referencing rows directly if possible. Otherwise, for example if triggers
+    /// must fire, queues SQL statements that do it.
     pub(in crate::constraint) async fn run_action(
         &self,
         queue: &mut EventQueue,
@@ -97,15 +98,15 @@ impl ConstraintEnforcer<'_> {
         let own = KeyAction { child, key, action: *action, on_delete: new.is_empty() };
         let catalog = &self.state.catalog;
         let (root, declared) = catalog.declared_key(child, key);
-        // Run the action on the partitioned table if an update may move rows between partitions, or if that table's
-        // statement triggers must fire.
+        // If `child` is a partition, the action may have to run on its partitioned table instead. That is so for an
+        // update, which may move rows between partitions, and if that table's statement triggers must fire.
         let is_on_root = root.id != child.id && (!own.deletes() || self.fires_on_delete(root)?);
         if !is_on_root && !self.needs_statement(own)? {
             return self.change_children(queue, own, &events, settings).await;
         }
         if self.state.locking.isolation == Isolation::RepeatableRead {
-            // The action's SQL statement reads the transaction's snapshot and would miss newer referencing rows. So
-            // lock the current referencing rows first, which fails with 40001 if any is newer.
+            // At REPEATABLE READ, the action's SQL statement would miss referencing rows committed after the snapshot.
+            // So first lock the latest referencing rows, which fails with 40001 if there is such a row.
             let mut children = self.children_of_removed(child, key, &events)?;
             while children.next_locked(&self.state.locking, own.lock_mode()).await?.is_some() {}
         }

@@ -28,8 +28,8 @@ impl ConstraintEnforcer<'_> {
     ) -> SqlResult<()> {
         let Some(parent) = self.state.catalog.by_id(key.parent) else { return Ok(()) };
         let types = types_of(parent, &key.referenced);
-        // Look up equal foreign key values only once: `wanted` holds the distinct ones. Each entry of `rows` has the
-        // position of its values in `wanted`, or `None` if no parent row can have them.
+        // Look up each distinct parent key only once. `wanted` lists those keys. `rows` pairs each child row with the
+        // position of its key in `wanted`, or with `None` if no parent can have that key.
         let (mut wanted, mut positions, mut rows) = (Vec::new(), BTreeMap::new(), Vec::with_capacity(events.len()));
         for event in events {
             if let EventKind::Reference { row_key, values } = &event.kind
@@ -55,8 +55,9 @@ impl ConstraintEnforcer<'_> {
             .map_or(Ok(()), |values| Err(orphan(child, parent, key, &values)))
     }
 
-    /// Rechecks referencing rows for which no parent row was found. Returns the foreign key values of the first row
-    /// that is still unchanged. A row that has been updated since then gets a check of its own later.
+    /// Given child rows whose parent is missing, returns the foreign key values of one that still violates the
+    /// constraint. Rows that were deleted or given other values in the meantime are skipped; an update queues its own
+    /// check.
     async fn remaining(
         &self,
         child: &Table,
@@ -74,15 +75,15 @@ impl ConstraintEnforcer<'_> {
                 Some(row) if name_of(&at(&row, &key.columns), &types) == name_of(values, &types) => {
                     return Ok(Some(values.clone()));
                 }
-                // The row has other foreign key values now. Below, the original row is searched for by its values. Skip
-                // that search if the table has no primary key. Also skip it for a NOT VALID constraint, where it could
-                // find an older orphaned row instead.
+                // The row under this key has other foreign key values now. The original row may have moved to another
+                // key, so it is normally searched for below. It cannot have moved if the table has no primary key. With
+                // a NOT VALID constraint, the search could find an older orphaned row instead.
                 Some(_) if !key.validated || child.primary_key.is_none() => {}
                 _ => vanished.push(values.clone()),
             }
         }
-        // The referencing row may have been missed because its primary key changed, so search by its foreign key
-        // values.
+        // These rows are no longer under their old keys. An update may have changed their primary keys, so search for
+        // them by their foreign key values.
         let mut children = self.children(child, key, &vanished)?;
         while let Some(found) = children.next().await? {
             if let Some(first) = found.first() {

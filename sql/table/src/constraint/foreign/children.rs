@@ -26,12 +26,13 @@ use crate::{
 const SPANS_AT_ONCE: usize = 1024;
 /// Maximum number of referencing rows that are fetched or locked in one batch.
 const ROWS_AT_ONCE: usize = 1024;
-/// The size of the first batch. It is smaller, because one referencing row is enough to fail a statement.
+/// The number of referencing rows in a scan's first batch. It is small, because a check often needs to find only one.
 const FIRST_ROWS: usize = 64;
 
-/// Chooses the index for finding referencing rows: the one whose leading columns cover most of the foreign key's
-/// columns. Returns its position in [`Target::indexes`] (`None` for the primary key) and the covered columns. Only
-/// indexes that are fully built in the descriptor `readable` qualify.
+/// Chooses the index in which to search for referencing rows: the one that starts with the most columns of the foreign
+/// key. Only indexes that are fully built according to `readable` qualify.
+///
+/// Returns the index's position in [`Target::indexes`] (`None` for the primary key), and those leading columns.
 fn best_index(
     target: &Target,
     readable: &TableDescriptor,
@@ -53,8 +54,8 @@ fn best_index(
     best
 }
 
-/// A scan for the child rows that reference a set of parent keys. It returns each row as a [`Change`], with an empty
-/// `old` field.
+/// A scan for the child rows that reference a set of parent keys. Each row is returned as a [`Change`], of which only
+/// `old_key` and `row` are set.
 pub(super) struct ChildScan<'a> {
     pub target: Arc<Target>,
     /// The transaction handle that the scan reads through. It has a fresh snapshot, and sees the transaction's own
@@ -62,12 +63,12 @@ pub(super) struct ChildScan<'a> {
     pub view: Txn,
     key: &'a ForeignKeyDescriptor,
     types: Vec<PgType>,
-    /// The referenced keys to search for, encoded by [`name_of`].
+    /// The foreign key values to search for, each encoded to bytes by [`name_of`].
     names: BTreeSet<Bytes>,
     /// The scanned index's position in [`Target::indexes`], or `None` for the primary key.
     index: Option<usize>,
-    /// Whether every index entry in the scanned ranges belongs to a referencing row. Even if true, a long text can
-    /// match falsely, because the index stores only its prefix.
+    /// Whether the scanned index starts with all columns of the foreign key, so that the scan returns only referencing
+    /// rows. The exception is long texts, which an index may truncate.
     is_exact: bool,
     is_unpublished: bool,
     spans: VecDeque<KeyRange>,
@@ -77,8 +78,8 @@ pub(super) struct ChildScan<'a> {
 }
 
 impl ChildScan<'_> {
-    /// Returns the keys of the next rows that may be children, or `None` at the end. Also returns the rows' stored
-    /// values, unless the scan reads a secondary index.
+    /// Returns the next batch of candidate child rows as (row keys, row values), or `None` at the end of the scan. The
+    /// list of values is empty if the scan reads a secondary index.
     async fn next_candidates(&mut self) -> SqlResult<Option<(Vec<Bytes>, Vec<Option<Bytes>>)>> {
         while self.pairs.is_empty() {
             if self.spans.is_empty() {
@@ -171,8 +172,8 @@ impl ChildScan<'_> {
 }
 
 impl ConstraintEnforcer<'_> {
-    /// Starts a scan for the rows that reference the deleted or updated parent keys in these
-    /// [`crate::constraint::EventKind::Removal`] events.
+    /// Starts a scan for the rows of `child` that reference a deleted or updated parent key. The keys come from the
+    /// [`crate::constraint::EventKind::Removal`] `events`.
     pub(super) fn children_of_removed<'k>(
         &self,
         child: &Table,

@@ -47,7 +47,8 @@ impl ConstraintEnforcer<'_> {
         self.state.catalog.by_id(key.parent).ok_or_else(|| SqlError::internal("a foreign key without a parent"))
     }
 
-    /// Converts a parent's key values to the types of the child's columns. Returns `None` if no child can have them.
+    /// Converts a parent's key values to the types of the child's foreign key columns. Returns `None` if a value does
+    /// not fit its new type, so that no child row can match.
     fn of_children(
         &self,
         child: &Table,
@@ -58,8 +59,8 @@ impl ConstraintEnforcer<'_> {
     }
 }
 
-/// Whether a check of this foreign key must be queued for a written row. For a deferrable foreign key, every insert
-/// queues one, even with NULLs, because a pending check must block DDL on the table.
+/// Returns true if a written row needs a check of this foreign key. With a deferrable foreign key, every inserted row
+/// gets a check, even if its key is NULL. The pending check is what blocks DDL on the table.
 pub(super) fn needs_check(key: &ForeignKeyDescriptor, old: Option<&[Datum]>, new: &[Datum]) -> bool {
     match old {
         None if key.is_deferrable() => true,
@@ -68,8 +69,8 @@ pub(super) fn needs_check(key: &ForeignKeyDescriptor, old: Option<&[Datum]>, new
     }
 }
 
-/// Whether a row with these foreign key values must have a parent row. A NULL in any column exempts the row. Under
-/// MATCH FULL only an all-NULL key does, so a partly NULL key always fails its check.
+/// Returns true if a row with these foreign key values must have a parent row. Normally a NULL in any column exempts
+/// the row. Under MATCH FULL, all columns must be NULL for that.
 fn needs_parent<'a>(key: &ForeignKeyDescriptor, values: impl IntoIterator<Item = &'a Datum>) -> bool {
     let nulls = values.into_iter().filter(|value| value.is_null()).count();
     nulls == 0 || (key.match_full && nulls < key.columns.len())
@@ -80,7 +81,8 @@ pub fn child_values(key: &ForeignKeyDescriptor, row: &[Datum]) -> Option<Vec<Dat
     Some(at(row, &key.columns)).filter(|values| needs_parent(key, values))
 }
 
-/// Converts a child's values to the types of the parent's columns. Returns `None` if no parent can have them.
+/// Converts a child's foreign key values to the types of the parent's columns. Returns `None` if a value is NULL or
+/// does not fit its new type, so that no parent row can match.
 pub fn parent_values(
     (child, parent): (&Table, &Table),
     key: &ForeignKeyDescriptor,
@@ -92,8 +94,8 @@ pub fn parent_values(
     converted(values, &types_of(child, &key.columns), &types_of(parent, &key.referenced))
 }
 
-/// Returns the event that checks a foreign key of the table `child`, after `change` has deleted or updated a referenced
-/// key of `table`. Returns `None` if the change removes no referenced key.
+/// If `change` deletes or updates a key of `table` that the foreign key `key` references, returns the event that checks
+/// or changes the referencing rows in the table `child`.
 pub(super) fn removal(table: &Table, child: u32, key: &ForeignKeyDescriptor, change: RowChange<'_>) -> Option<Event> {
     let (old, new) = match change {
         RowChange::Insert(_) => return None,
@@ -142,11 +144,12 @@ fn name_of(values: &[Datum], types: &[PgType]) -> Bytes {
     name.freeze()
 }
 
-/// Converts values to other types. Returns `None` if a value has no equal in its target type.
+/// Converts `values` from the types `from` to the types `to`. Returns `None` if a value cannot be represented exactly,
+/// such as 1.5 as an integer.
 fn converted(values: &[Datum], from: &[PgType], to: &[PgType]) -> SqlResult<Option<Vec<Datum>>> {
     let one = |(value, (from, to)): (&Datum, (&PgType, &PgType))| {
-        // Comparisons of type `character` ignore trailing blanks. So a value whose trailing blanks are significant
-        // would, once converted to `character`, wrongly match the value without them.
+        // The type `character` ignores trailing blanks. Converted to it, the text `'a '` would wrongly match `'a'`, so
+        // treat such a text as not convertible.
         let is_padded =
             || from != to && to.below_domains() == PgType::Bpchar && text::without_padding(value, *from).ends_with(' ');
         match exactly(value, *from, to.plain(), &DEFAULT_SETTINGS) {
@@ -159,7 +162,8 @@ fn converted(values: &[Datum], from: &[PgType], to: &[PgType]) -> SqlResult<Opti
     values.iter().zip(from.iter().zip(to)).map(one).collect()
 }
 
-/// Converts a value for a column of type `to`. It goes through the value's text form, so that no cast rounds it.
+/// Converts a value to the column type `to`. Unlike a cast, it fails rather than round 1.5 to an integer, because it
+/// converts through the value's text form.
 fn exactly(value: &Datum, from: PgType, to: ColumnType, settings: &FormatSettings) -> SqlResult<Datum> {
     if value.is_null() || (from == to.pg_type && from != PgType::Bpchar) {
         return to.fit(value.clone());

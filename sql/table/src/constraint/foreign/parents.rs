@@ -23,7 +23,7 @@ pub struct ParentLookup {
     form: KeyForm,
     /// The referenced unique index, or `None` for the primary key.
     index: Option<IndexCodec>,
-    /// For each column of the parent's key (`form`), the position of that column in the foreign key.
+    /// For each column of the referenced index, in index order: its position in the foreign key's column list.
     order: Vec<usize>,
 }
 
@@ -84,8 +84,8 @@ pub async fn orphans<'t>(
 }
 
 impl ConstraintEnforcer<'_> {
-    /// Returns for each key whether it has no parent row. Locks the parents that exist, so that they keep their keys
-    /// until this transaction ends.
+    /// Returns, for each foreign key value in `keys`, whether its parent row is missing. Locks the parent rows that
+    /// exist, so that they cannot be deleted or get another key until this transaction ends.
     pub(super) async fn missing(&self, key: &ForeignKeyDescriptor, keys: &[Vec<Datum>]) -> SqlResult<Vec<bool>> {
         let holders = self.state.catalog.holders(key)?;
         if let [(only, key)] = &holders[..] {
@@ -103,7 +103,8 @@ impl ConstraintEnforcer<'_> {
         Ok(missing)
     }
 
-    /// Like `missing`, for one unpartitioned table or one partition.
+    /// Returns, for each of `keys`, whether `parent` has no such row, and locks the rows that exist. `parent` is an
+    /// unpartitioned table or a single partition.
     async fn missing_in(
         &self,
         parent: &Table,
@@ -143,7 +144,8 @@ impl ConstraintEnforcer<'_> {
         Ok(missing)
     }
 
-    /// Returns for each key whether the parent table has it, at a fresh snapshot with this transaction's writes.
+    /// Returns, for each of `keys`, whether `parent` has such a row. Reads the latest committed data and this
+    /// transaction's own writes, and takes no locks.
     pub(super) async fn present(
         &self,
         parent: &Table,
@@ -161,9 +163,9 @@ impl ConstraintEnforcer<'_> {
         self.state.locking.isolation.keeps_snapshot()
     }
 
-    /// Locks the parent rows of these queued foreign key checks ([`EventKind::Reference`]) in one batch, so that the
-    /// checks need no further request. Covers only parents that are referenced by primary key, and skips rows that
-    /// other transactions have locked.
+    /// Locks the parent rows of these queued foreign key checks ([`EventKind::Reference`]) in one batch, to save the
+    /// checks a request each. Handles only foreign keys that reference a primary key. Skips rows that other
+    /// transactions have locked.
     pub(in crate::constraint) async fn prefetch_parents(&self, events: &[&Event]) -> SqlResult<()> {
         if self.one_snapshot() || self.state.plant.has(Planted::SkipParentLock) {
             return Ok(());
@@ -189,15 +191,14 @@ impl ConstraintEnforcer<'_> {
         Ok(())
     }
 
-    /// Returns whether the parent row `key` is missing, if that is known without asking the store, and otherwise
-    /// `None`. It is known if the transaction has written the row, or holds only a share lock on it (which proves that
-    /// it exists).
+    /// Returns whether the parent row `key` is missing, or `None` if only the store can tell. The answer is known
+    /// locally if this transaction has written the row, or if its share lock proves that the row exists.
     fn is_known_missing(&self, txn: &Txn, key: &Bytes) -> Option<bool> {
         let is_shared = || txn.holds_row(key, RowLockMode::KeyShare) && !txn.holds_row(key, RowLockMode::NoKeyUpdate);
         txn.own(key).map(|value| value.is_none()).or_else(|| (!self.one_snapshot() && is_shared()).then_some(false))
     }
 
-    /// Like [`Self::lock_rows`], but sends no request for a key of which it is already known whether its row exists.
+    /// Like [`Self::lock_rows`], but skips the request for each key that `is_known_missing` can answer locally.
     async fn lock_by_key(&self, txn: &Txn, keys: &[Bytes]) -> SqlResult<Vec<bool>> {
         let known = Vec::from_iter(keys.iter().map(|key| self.is_known_missing(txn, key)));
         let asked =
@@ -206,8 +207,8 @@ impl ConstraintEnforcer<'_> {
         Ok(known.into_iter().map(|known| known.or_else(|| answers.next()).unwrap_or(true)).collect())
     }
 
-    /// Locks rows by key, and returns for each whether it is missing. Waits for another transaction's lock only if the
-    /// row exists.
+    /// Locks the parent rows with these primary keys, and returns for each key whether its row is missing. A row that
+    /// another transaction has inserted but not committed counts as missing, and is not waited for.
     async fn lock_rows(&self, txn: &Txn, keys: &[Bytes]) -> SqlResult<Vec<bool>> {
         let mut rows = txn.lock_rows(keys, &self.key_share(OnLocked::Skip)).await?;
         let busy: Vec<usize> = (0..keys.len()).filter(|place| rows[*place].skipped).collect();

@@ -41,8 +41,8 @@ impl Generator {
         )
     }
 
-    /// Generates the clauses that select the rows of an UPDATE or DELETE; `keyword` is FROM or USING. Also returns the
-    /// alias prefix of the row whose columns SET may read.
+    /// Generates the join and WHERE clauses of an UPDATE or DELETE; `keyword` is FROM or USING. Also returns the table
+    /// alias (`x.` or `j.`) whose columns the SET list may read.
     fn target_rows(&self, keyword: &str, input: Option<&str>) -> (Tree, &'static str) {
         let (other, column) = (self.relation(), self.pick(&["id", "id", "ref"]));
         let with = input.unwrap_or_default();

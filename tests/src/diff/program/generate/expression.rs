@@ -3,7 +3,8 @@
 use super::{Fact, Feature, Generator, Tree};
 
 impl Generator {
-    /// Returns the names of the columns that generated statements may write. They depend on the program's features.
+    /// Returns the names of the columns that generated statements may write. Some exist only in programs that test time
+    /// zones, JSON or domains.
     pub(super) fn columns(&self) -> Vec<&'static str> {
         let optional = [(Feature::TimeZones, "at"), (Feature::Json, "doc"), (Feature::Domains, "pair")];
         let optional = optional.into_iter().filter(|(feature, _)| self.has(*feature)).map(|(_, name)| name);
@@ -100,7 +101,7 @@ impl Generator {
         )
     }
 
-    /// Generates a condition on `row`, which may contain a subquery over other rows.
+    /// Generates a condition, which may contain a subquery. `row` is the prefix of its column names, such as `x.`.
     pub(super) fn condition(&self, row: &str) -> Tree {
         let (column, other) = (self.pick(&["id", "ref", "n"]), self.source(&self.relation()));
         let condition = choose!(self;
@@ -119,8 +120,8 @@ impl Generator {
         condition.or("true")
     }
 
-    /// Generates a call of a volatile function, which must be evaluated once per row. Use it only where SQL defines the
-    /// number of calls.
+    /// Generates a call of a volatile function. Use it only where SQL defines how often the call is evaluated, because
+    /// the two servers could otherwise differ legitimately.
     pub(super) fn volatile_call(&self, argument: Tree) -> Tree {
         let call = choose!(self;
             6 => sql!("note({})", argument),

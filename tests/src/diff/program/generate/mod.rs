@@ -123,7 +123,7 @@ struct Relation {
     kind: RelationKind,
     /// The columns that have a unique constraint which is not deferrable.
     keys: Vec<&'static str>,
-    /// Whether the relation has a deferrable unique constraint, with which ON CONFLICT needs a conflict target.
+    /// Whether the relation has a deferrable unique constraint. If so, ON CONFLICT needs an explicit conflict target.
     has_deferrable_key: bool,
 }
 
@@ -147,8 +147,8 @@ struct Generator {
     steps: Vec<Step>,
 }
 
-/// Generates the program for `seed`. `columnar` is the value of `flaredb.columnar` in its sessions; with `auto` the
-/// seed decides.
+/// Generates the test program for `seed`. Its sessions set `flaredb.columnar` to `columnar`, except that some seeds
+/// replace `auto` by `force`.
 pub fn generate(seed: u64, columnar: &'static str) -> Vec<Step> {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let drawn = FEATURES.into_iter().filter(|(_, percent)| random.random_ratio(*percent, 100));
@@ -225,8 +225,8 @@ impl Generator {
         tree
     }
 
-    /// Picks a random relation whose kind passes `filter`, preferring the `focus` table. So that there always is one,
-    /// `filter` must accept ordinary and partitioned tables.
+    /// Picks a random relation whose kind passes `filter`, preferring the `focus` table. `filter` must accept ordinary
+    /// and partitioned tables, so that there is always a match.
     fn relation_where(&self, filter: impl Fn(RelationKind) -> bool) -> Relation {
         let weight = |relation: &Relation| {
             let weight = if relation.kind == RelationKind::Partition { 1 } else { 4 };

@@ -15,8 +15,9 @@ impl Generator {
         )
     }
 
-    /// Adds the definitions of immutable functions and of types to the program. Calls of these functions need an
-    /// implicit cast, so that an overload created later can be a better match.
+    /// Adds the definitions of immutable functions and of types to the program. The functions are called with arguments
+    /// that need an implicit cast. That lets the program later create an exactly matching overload, which takes over
+    /// the calls.
     pub(super) fn pure_functions(&mut self) {
         let has_functions = self.has(Feature::PureFunctions);
         if has_functions {

@@ -2,7 +2,8 @@
 
 use super::{Fact, Feature, Generator, Relation, RelationKind, TABLES_MAX, TableId, Tree};
 
-/// The row count of a large table. With padding it exceeds 1 MiB and 1,000 rows, above which FlareDB plans differently.
+/// The number of rows in a large table. FlareDB plans differently above 1,000 rows and 1 MiB, and these 1 kB rows
+/// exceed both.
 const LARGE_ROWS: u32 = 1_100;
 
 /// Adds one object to the schema.
@@ -71,8 +72,8 @@ impl Generator {
         sql!("{} {}{}{}", column, type_name, default, self.maybe(if column == "n" { 8 } else { 0 }, || " NOT NULL"))
     }
 
-    /// Generates a CHECK constraint that the initial rows satisfy. If it depends on the current role, it always passes
-    /// for the superuser, who runs the final integrity check.
+    /// Generates a CHECK constraint that the initial rows satisfy. A constraint that tests `current_user` always
+    /// accepts the superuser, so that the final integrity check passes.
     pub(super) fn check(&self) -> Tree {
         let condition = choose!(self;
             3 => sql!("n BETWEEN 0 AND {}", self.between(5, 12)),
@@ -229,7 +230,8 @@ impl Generator {
     }
 
     pub(super) fn create_policy(&self, table: &Relation) -> Tree {
-        // A policy reads only an earlier table, because a cycle of policies is an error.
+        // A row security policy may query only the first table, `t0`, and that table's own policies query none.
+        // Policies that refer to each other in a cycle would be an error.
         let condition = || {
             choose!(self;
             3 => self.predicate(""),

@@ -1,5 +1,5 @@
-//! Generates the main part of a test program, which follows its schema. It consists of episodes: in each, either one
-//! session works alone, or the transactions of several sessions interleave.
+//! Generates the main part of a test program, which runs after the schema has been created. It consists of episodes. In
+//! each, either one session works alone, or the transactions of several sessions interleave.
 
 use std::collections::VecDeque;
 
@@ -172,8 +172,8 @@ impl Generator {
         sql!("FETCH {} FROM {}", direction, cursor).with(Fact::Uses(cursor.to_owned()))
     }
 
-    /// A statement that uses the sequence. Sequences do not roll back, so they are never used in statements that may
-    /// fail after an unspecified number of rows.
+    /// Generates a statement that uses the sequence. None of these statements can fail halfway. Sequences do not roll
+    /// back, so such a failure could leave the two servers with different values.
     fn sequence_statement(&self) -> Tree {
         choose!(self;
             3 => sql!("SELECT nextval('seq')"),
