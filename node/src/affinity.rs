@@ -16,6 +16,10 @@ const WINDOW: Duration = Duration::from_secs(3);
 /// The maximum length of a window for counting a region's requests. A window that still has too few requests by then is
 /// discarded.
 const LONGEST_WINDOW: Duration = Duration::from_secs(12);
+/// The maximum length of a counting window if several gateways use the region. The window then needs this many seconds
+/// × `least_per_s` requests: in a smaller sample any gateway may have a majority by chance, and the region's leader
+/// would move back and forth.
+const CONTESTED_WINDOW: Duration = Duration::from_secs(45);
 /// The time after which a busy region's main SQL gateway can be chosen early, without waiting for a full `WINDOW`. This
 /// applies only if the region has no main gateway yet, and a single gateway has sent all its requests. That gateway
 /// must have sent at least [`EARLY_SECONDS`] × `least_per_s` requests.
@@ -126,8 +130,12 @@ impl AffinityCounter {
         let is_evident = elapsed >= EARLY_WINDOW
             && matches!(self.window.gateways[..], [(_, count)] if count >= least_per_s * EARLY_SECONDS)
             && self.current(now).is_none();
-        let has_enough = self.window.requests >= least_per_s * WINDOW.as_secs();
-        if elapsed > LONGEST_WINDOW {
+        // Timestamp requests are exempt: their minimum rate already gives a large sample.
+        let is_contested = self.window.gateways.len() > 1 && matches!(self.majority, Majority::TwoThirds);
+        let (sampled, longest) =
+            if is_contested { (CONTESTED_WINDOW, CONTESTED_WINDOW) } else { (WINDOW, LONGEST_WINDOW) };
+        let has_enough = self.window.requests >= least_per_s * sampled.as_secs();
+        if elapsed > longest {
             self.window = Window::default();
             return false;
         }
@@ -184,14 +192,25 @@ mod tests {
             tally.count(at(5), &Request { gateway: StoreId(2), count: 1, commit: None }, 10),
             "a slow region takes longer"
         );
-        assert!(!window(&mut tally, 6, &[10, 90]), "the same gateway is no news");
+        assert!(!window(&mut tally, 6, &[100, 900]), "the same gateway is no news");
         assert!(!window(&mut tally, 9, &[5, 0]));
         assert!(!tally.count(at(22), &Request { gateway: StoreId(1), count: 25, commit: None }, 10));
         assert_eq!(gateway(&mut tally, 68), Some(2), "a trickle changes nothing");
         assert_eq!(gateway(&mut tally, 69), None);
-        assert!(window(&mut tally, 70, &[40, 60]));
+        assert!(window(&mut tally, 70, &[400, 600]));
         assert_eq!(gateway(&mut tally, 73), Some(0));
         assert_eq!(tally.affinity(at(73), Term(7)), None, "another leadership begins anew");
+    }
+
+    #[test]
+    fn a_chance_majority_in_a_small_sample_decides_nothing() {
+        let mut tally = AffinityCounter::default();
+        // Two gateways take turns in sending most of the requests.
+        for second in (0..21).step_by(3) {
+            assert!(!window(&mut tally, second, if second % 2 == 0 { &[50, 10] } else { &[10, 50] }));
+        }
+        assert!(tally.count(at(21), &Request { gateway: StoreId(2), count: 30, commit: None }, 10));
+        assert_eq!(tally.affinity(at(21), Term(1)).unwrap().gateway_store, 0, "neither is the main user");
     }
 
     #[test]

@@ -251,8 +251,8 @@ impl<'a> SchedulingView<'a> {
     /// Returns the store that should lead the region, to save network messages.
     ///
     /// That is the store on the node whose SQL gateway uses the region most. Without such a gateway, the region's
-    /// recent multi-region transactions decide: if one store leads the primary keys of two thirds of them, that store
-    /// is chosen.
+    /// recent multi-region transactions decide: if one store leads the primary keys of five sixths of them, that store
+    /// is chosen. The sample has only a dozen transactions, so a smaller majority would often arise by chance.
     pub fn home(&self, view: &RegionView) -> Option<StoreId> {
         let affinity = view.affinity.as_ref()?;
         if affinity.gateway_store != 0 {
@@ -261,7 +261,7 @@ impl<'a> SchedulingView<'a> {
         let leader = |key: &bytes::Bytes| Some(self.cluster.region_of(key)?.leader?.store);
         let leaders = Vec::from_iter(affinity.primaries.iter().filter_map(leader));
         let leads_most =
-            |store: &&StoreId| leaders.iter().filter(|other| other == store).count() * 3 >= leaders.len() * 2;
+            |store: &&StoreId| leaders.iter().filter(|other| other == store).count() * 6 >= leaders.len() * 5;
         leaders.iter().find(leads_most).copied()
     }
     /// Returns whether the `colocate-leader` scheduler wants the region's leader on a particular store, near its
