@@ -177,8 +177,9 @@ mod tests {
     /// gateway 2 sends `counts[1]`, and so on. Returns whether the region's main gateway has changed.
     fn window(tally: &mut AffinityCounter, from: u64, counts: &[u64]) -> bool {
         let request = |gateway, count| Request { gateway: StoreId(gateway), count, commit: None };
-        (1..).zip(counts).for_each(|(gateway, count)| assert!(!tally.count(at(from), &request(gateway, *count), 10)));
-        tally.count(at(from + 3), &request(1, 0), 10)
+        let senders = Vec::from_iter((1..).zip(counts).filter(|(_, count)| **count > 0));
+        senders.iter().for_each(|(gateway, count)| assert!(!tally.count(at(from), &request(*gateway, **count), 10)));
+        tally.count(at(from + 3), &request(senders[0].0, 0), 10)
     }
 
     #[test]
