@@ -99,6 +99,8 @@ struct Target {
     candidates: Vec<StoreId>,
     /// The store that answered last, or that a leader hint has named.
     leader: Option<StoreId>,
+    /// The leader of region 1 according to this node's replica, and when the replica learned of it.
+    elected: Option<(StoreId, Instant)>,
     /// The round-robin position in `candidates`.
     turn: usize,
 }
@@ -150,7 +152,8 @@ impl PdClient {
         self.inner.drivers.spawn.spawn(Box::pin(async move {
             while leadership.changed().await.is_ok() {
                 let Some(inner) = inner.upgrade() else { return };
-                leadership.mark_unchanged();
+                let leader = leadership.borrow_and_update().leader;
+                inner.target.lock().elected = leader.map(|leader| (leader.store, inner.drivers.clock.now()));
                 inner.moved.notify_waiters();
             }
         }));
@@ -170,11 +173,19 @@ impl PdClient {
         old != target.candidates
     }
 
-    /// Returns the store to try next as PD: the last known one, or else the next peer of region 1.
+    /// Returns the store to try next as PD: the last known one, else a leader of region 1 that was just elected, else
+    /// the next peer of region 1.
     fn pick(&self) -> Option<StoreId> {
         let mut target = self.inner.target.lock();
         if target.leader.is_some() {
             return target.leader;
+        }
+        // A new leader refuses requests until it has loaded PD's state. Keep asking it, because the next peer may be
+        // the hung process that it has replaced.
+        if let Some((store, at)) = target.elected
+            && self.inner.drivers.clock.now().since(at) < ATTEMPT
+        {
+            return Some(store);
         }
         target.turn = target.turn.wrapping_add(1);
         let count = target.candidates.len().max(1);
