@@ -265,13 +265,15 @@ impl SessionActions for Migrations {
     async fn judge(&self, client: &mut SqlClient, world: &World) -> Result<Result<(), String>, SqlError> {
         let connection = client.connection()?;
         self.compare(connection, world).await?;
+        // Copy the expected rows before reading. A write that is still in flight may commit after the read's snapshot.
+        let expected = self.0.lock().rows.clone();
         let by_tag = "SELECT id, amount::bigint FROM ledger WHERE tag >= 0 AND tag < 1000000";
         let [_, rows, mut indexed] =
             connection.read_together([LOCK_LEDGER, "SELECT id, amount::bigint FROM ledger ORDER BY 1", by_tag]).await?;
         indexed.sort();
-        let (found, notes) = (BTreeMap::from_iter(rows.iter().map(|row| (row[0], row[1]))), self.0.lock());
-        world.count("operations judged", notes.rows.len() as u64);
-        Ok(match notes.rows.iter().find(|(id, may_be)| !may_be.contains(&found.get(id).copied())) {
+        let found = BTreeMap::from_iter(rows.iter().map(|row| (row[0], row[1])));
+        world.count("operations judged", expected.len() as u64);
+        Ok(match expected.iter().find(|(id, may_be)| !may_be.contains(&found.get(id).copied())) {
             Some((id, may_be)) => Err(format!("row {id} has {:?}, and not one of {may_be:?}", found.get(id))),
             None if indexed != rows => Err(format!("the index has {indexed:?}, the table {rows:?}")),
             None => Ok(()),
