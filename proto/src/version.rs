@@ -28,13 +28,30 @@ pub enum Feature {
     SystemSettings,
     /// Privileges on namespaces of the public KV service. They are stored with the SQL roles in the catalog.
     NamespaceGrants,
+    /// Collations of databases, columns and indexes, and index keys that hold collation sort keys.
+    Collations,
+    /// Exclusion constraints, and the index entries that find overlapping ranges.
+    ExclusionConstraints,
+    /// Approximate nearest-neighbour indexes that the stores search.
+    VectorIndexes,
+    /// Columns whose type is the row type of a table.
+    RowTypeColumns,
+    /// Casts, statistics objects, text search configurations and large objects.
+    ExtendedObjects,
 }
 
 impl Feature {
     /// The first cluster version that has the feature.
     pub fn since(self) -> u32 {
         match self {
-            Feature::HashShardedIndexes | Feature::SystemSettings | Feature::NamespaceGrants => 2,
+            Feature::HashShardedIndexes
+            | Feature::SystemSettings
+            | Feature::NamespaceGrants
+            | Feature::Collations
+            | Feature::ExclusionConstraints
+            | Feature::VectorIndexes
+            | Feature::RowTypeColumns
+            | Feature::ExtendedObjects => 2,
         }
     }
 
@@ -44,6 +61,11 @@ impl Feature {
             Feature::HashShardedIndexes => "a hash-sharded index",
             Feature::SystemSettings => "ALTER SYSTEM for this setting",
             Feature::NamespaceGrants => "a grant on a KV namespace",
+            Feature::Collations => "a collation",
+            Feature::ExclusionConstraints => "an exclusion constraint",
+            Feature::VectorIndexes => "a vector index",
+            Feature::RowTypeColumns => "a column of a row type",
+            Feature::ExtendedObjects => "this kind of object",
         }
     }
 }
