@@ -126,6 +126,10 @@ impl Backend<'_> {
             false => self.message(CopyOutResponse::new(i8::from(format.binary), format.columns, each)),
         }
     }
+    /// Appends FunctionCallResponse. `value` holds the result's length, or -1 for NULL, and its bytes.
+    pub fn function_result(&mut self, value: &[u8]) {
+        self.in_place(b'V', |b| b.put_slice(value));
+    }
     /// Appends CopyData for COPY TO STDOUT.
     pub fn copy_data(&mut self, data: &[u8]) {
         self.in_place(MESSAGE_TYPE_BYTE_COPY_DATA, |b| b.put_slice(data));

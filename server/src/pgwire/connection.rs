@@ -80,7 +80,6 @@ impl From<MalformedMessage> for MessageError {
         MessageError::Statement(match error {
             MalformedMessage::Body(_) => SqlError::new(SqlState::PROTOCOL_VIOLATION, error.to_string()),
             MalformedMessage::NotUtf8(_) => SqlError::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, error.to_string()),
-            MalformedMessage::FunctionCall => SqlError::unsupported(error),
         })
     }
 }
@@ -125,6 +124,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         // Check for pg_terminate_backend here, because a blocking read does not notice it.
         self.session.cancel_token().check_terminated()?;
         let (kind, is_extended) = (frame.kind(), frame.is_extended());
+        if kind == b'F' && !self.skipping {
+            return Box::pin(self.function_call(frame)).await;
+        }
         if self.skipping && !matches!(kind, b'S' | b'X') {
             return Ok(());
         }
@@ -144,7 +146,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
             Err(end) => return Err(end),
             Ok(()) => {}
         }
-        if matches!(kind, b'Q' | b'S' | b'F') {
+        if matches!(kind, b'Q' | b'S') {
             self.ready();
         }
         Ok(self.wire.relieve().await?)
@@ -248,6 +250,32 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
             // The only other message type that passes validation is a password, which is not expected here.
             _ => return Err(WireError::from(BadFrame::UnknownType(b'p')).into()),
         }
+        Ok(())
+    }
+
+    /// Handles a FunctionCall message, which ends with ReadyForQuery like a Query. An error ends the connection.
+    async fn function_call(&mut self, frame: Frame) -> Result<(), MessageError> {
+        let done = AssertUnwindSafe(pin!(self.call(frame))).catch_unwind().await;
+        match done.unwrap_or_else(|panic| Err(recover(&mut self.session, &*panic).into())) {
+            Err(MessageError::Statement(error)) => {
+                self.session.fail_message(false);
+                self.session.await_lock_release().await;
+                self.statement_failed(false, error)?;
+            }
+            other => other?,
+        }
+        self.ready();
+        Ok(self.wire.relieve().await?)
+    }
+
+    async fn call(&mut self, frame: Frame) -> Result<(), MessageError> {
+        let super::guard::FunctionCall { function, formats: codes, arguments, result_format } =
+            frame.function_call()?;
+        let (formats, result_format) = (formats(&codes)?, Format::from_code(result_format)?);
+        let value =
+            self.session.function_call(session::FunctionCall { function, formats, arguments, result_format }).await?;
+        self.notices();
+        self.wire.say().function_result(&value);
         Ok(())
     }
 

@@ -22,11 +22,11 @@
 //! | Describe or Close of neither a statement nor a portal | passes it on | 08P01 |
 //! | an SSLRequest that is longer than it may be | reads the rest as the next packet | [`BadStartup`], FATAL |
 //! | a startup packet without its final zero | accepts it | [`BadStartup`], FATAL |
-//! | a function call (`F`) | does not know it | 0A000 |
+//! | a function call (`F`) | does not know it | decodes it in [`Frame::function_call`] |
 
 use std::{ffi::CStr, ops::RangeInclusive};
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use pgwire::messages::{
     DecodeContext, PgWireFrontendMessage, ProtocolVersion,
     cancel::CancelRequest,
@@ -65,6 +65,19 @@ pub const NEWEST: ProtocolVersion = ProtocolVersion::PROTOCOL3_2;
 #[derive(Debug, PartialEq)]
 pub struct Frame(BytesMut);
 
+/// The fields of a FunctionCall message.
+#[derive(Debug, PartialEq)]
+pub struct FunctionCall {
+    /// The oid of the function.
+    pub function: u32,
+    /// The format codes of the arguments.
+    pub formats: Vec<i16>,
+    /// The arguments; `None` is NULL.
+    pub arguments: Vec<Option<Bytes>>,
+    /// The format code of the result.
+    pub result_format: i16,
+}
+
 /// An invalid message header (type or length), after which no further message can be read. It is FATAL.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub enum BadFrame {
@@ -88,9 +101,6 @@ pub enum MalformedMessage {
     /// A string in the message is not valid UTF-8. The value shows the offending bytes.
     #[error("invalid byte sequence for encoding \"UTF8\": {0}")]
     NotUtf8(String),
-    /// A FunctionCall message (`F`), which FlareDB does not support.
-    #[error("a function call by oid (message F)")]
-    FunctionCall,
 }
 
 /// An invalid startup packet. It is FATAL.
@@ -129,6 +139,18 @@ impl Frame {
             return Err(BadFrame::TooLong(frame));
         }
         Ok((buffer.len() >= frame).then(|| Frame(buffer.split_to(frame))))
+    }
+
+    /// Validates and decodes a FunctionCall message.
+    pub fn function_call(self) -> Result<FunctionCall, MalformedMessage> {
+        let bytes = self.0.freeze();
+        let mut body = Body(&bytes[HEADER_BYTES..]);
+        let function = u32::from_be_bytes(body.take(4)?.try_into().expect("four bytes"));
+        let formats = (0..body.int16()?).map(|_| body.int16().map(|code| code as i16)).collect::<Result<_, _>>()?;
+        let arguments = (0..body.int16()?).map(|_| body.value().map(|value| value.map(|value| bytes.slice_ref(value))));
+        let arguments = arguments.collect::<Result<_, _>>()?;
+        let result_format = body.int16()? as i16;
+        body.end().map(|()| FunctionCall { function, formats, arguments, result_format })
     }
 
     /// The message's type byte.
@@ -233,7 +255,7 @@ impl From<MalformedMessage> for BadStartup {
     fn from(error: MalformedMessage) -> Self {
         match error {
             MalformedMessage::NotUtf8(_) => BadStartup::Text(error.to_string()),
-            MalformedMessage::Body(_) | MalformedMessage::FunctionCall => BadStartup::Layout,
+            MalformedMessage::Body(_) => BadStartup::Layout,
         }
     }
 }
@@ -257,7 +279,6 @@ fn check(kind: u8, mut body: Body<'_>) -> Result<(), MalformedMessage> {
             body.string()?;
             body.take(4)?;
         }
-        b'F' => return Err(MalformedMessage::FunctionCall),
         // CopyData and password messages may hold any bytes.
         b'd' | b'p' => return Ok(()),
         // Flush, Sync, CopyDone and Terminate have no body.
@@ -291,17 +312,21 @@ impl<'a> Body<'a> {
         let count = self.int16()?;
         self.take(count * size).map(drop)
     }
+    /// Reads a parameter: its length, or -1 for NULL, and its bytes.
+    fn value(&mut self) -> Result<Option<&'a [u8]>, MalformedMessage> {
+        let length = i32::from_be_bytes(self.take(4)?.try_into().expect("four bytes"));
+        match usize::try_from(length) {
+            Ok(n) => self.take(n).map(Some),
+            Err(_) if length == -1 => Ok(None),
+            Err(_) => Err(MalformedMessage::Body("a parameter of negative length")),
+        }
+    }
     fn bind(&mut self) -> Result<(), MalformedMessage> {
         self.string()?;
         self.string()?;
         self.list(2)?;
         for _ in 0..self.int16()? {
-            let length = i32::from_be_bytes(self.take(4)?.try_into().expect("four bytes"));
-            match usize::try_from(length) {
-                Ok(n) => drop(self.take(n)?),
-                Err(_) if length == -1 => {}
-                Err(_) => return Err(MalformedMessage::Body("a parameter of negative length")),
-            }
+            self.value()?;
         }
         self.list(2)
     }

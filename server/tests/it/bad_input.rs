@@ -87,7 +87,7 @@ async fn bodies_that_make_no_sense_are_errors_of_their_message() {
     assert_eq!((kinds(&answer).as_str(), answer[0].sqlstate().as_str()), ("EZ", "08P01"), "skipped up to Sync");
     session.send(&frame(b'F', b"\0\0\0\x01\0\0\0\0\0\0")).await;
     let answer = session.until_ready().await;
-    assert_eq!((kinds(&answer).as_str(), answer[0].sqlstate().as_str()), ("EZ", "0A000"));
+    assert_eq!((kinds(&answer).as_str(), answer[0].sqlstate().as_str()), ("EZ", "42883"));
     assert_eq!(session.rows("SELECT 2").await, [[Some("2".to_owned())]]);
 }
 

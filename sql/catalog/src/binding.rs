@@ -60,6 +60,9 @@ impl ObjectDescriptor {
     /// path. False for an extension's objects, whose names are always resolved in the extension's schema.
     pub fn is_bindable(&self) -> bool {
         use ObjectKind::{Condition, Function, Operator, Query, Rule, Trigger, Type, View};
+        if self.kind.has_generated_definition() {
+            return true;
+        }
         self.extension.is_none()
             && matches!(self.kind, View | Query | Condition | Type | Function | Operator | Trigger | Rule)
     }

@@ -72,6 +72,7 @@ impl CatalogChanges {
             (Feature::HashShardedIndexes, self.put.iter().any(is_sharded)),
             (Feature::SystemSettings, roles.is_some_and(|roles| !roles.system_settings.is_empty())),
             (Feature::NamespaceGrants, roles.is_some_and(|roles| !roles.namespace_grants.is_empty())),
+            (Feature::ExtendedObjects, self.put_objects.iter().any(|object| object.kind.has_generated_definition())),
         ];
         uses.into_iter().filter_map(|(feature, is_used)| is_used.then_some(feature)).collect()
     }

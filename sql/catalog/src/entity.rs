@@ -157,8 +157,21 @@ impl CatalogSnapshot {
             Entity::Object(object) if matches!(object.kind, ObjectKind::Trigger | ObjectKind::Rule) => {
                 analyzer_catalog::about(object.id, self)?.relation_of(object.id).and_then(|oid| self.securable(oid))
             }
+            Entity::Object(object) if object.kind == ObjectKind::Cast => {
+                Some(self.holder_of_cast(object.id, &*analyzer_catalog::about(object.id, self)?)?)
+            }
             Entity::Object(object) => Securable::object(object),
             part => part.table().map(|table| Securable::table(table)),
+        })
+    }
+
+    /// Returns the source type or the target type of a cast, whichever the user owns. Fails with 42501 if neither.
+    pub fn holder_of_cast(&self, id: u32, names: &pg::AnalyzerCatalog) -> SqlResult<Securable> {
+        let types = names.cast_row(id).into_iter().flat_map(|([_, source, target, _], _)| [source, target]);
+        types.filter_map(|oid| self.securable(oid)).find(|found| self.check_owner(found).is_ok()).ok_or_else(|| {
+            let schemas = Vec::from_iter(self.searched().schemas().map(str::to_owned));
+            let (source, target) = names.cast_type_names(id, &schemas).unwrap_or_default();
+            crate::access::denied(format!("must be owner of type {source} or type {target}"))
         })
     }
 

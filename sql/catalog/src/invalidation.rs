@@ -28,6 +28,9 @@ impl CatalogSnapshot {
     /// catalog. `used` holds the oids of the relations and functions that the statement uses.
     pub fn invalidates(&self, earlier: &CatalogSnapshot, used: &BTreeSet<u32>) -> bool {
         let differ = |kind| !self.of_kind(kind).eq(earlier.of_kind(kind));
+        if differ(ObjectKind::Cast) || crate::analyzer_catalog::TEXT_SEARCH.into_iter().any(differ) {
+            return true;
+        }
         !self.searched().has_same_path(earlier.searched())
             || [ObjectKind::Schema, ObjectKind::Operator].into_iter().any(differ)
             || used.iter().any(|oid| self.has_changed(earlier, *oid))

@@ -43,6 +43,7 @@ pub mod expression;
 pub mod fence;
 pub mod ids;
 mod invalidation;
+pub mod large_object;
 pub mod lease;
 pub mod links;
 pub mod name;

@@ -105,6 +105,7 @@ impl ObjectDescriptor {
             // partitions.
             ObjectKind::Trigger if self.rule_of.is_some() => self.rule_of == Some(table),
             ObjectKind::Trigger | ObjectKind::Note => self.tables.contains(&table),
+            ObjectKind::Statistics => self.tables.first() == Some(&table),
             ObjectKind::Rule | ObjectKind::Query | ObjectKind::Condition => self.rule_of == Some(table),
             _ => false,
         }
@@ -161,10 +162,19 @@ const KINDS: [ObjectKind; 13] = [
     ObjectKind::Condition,
 ];
 
+/// The kinds that need cluster version 2, each with the number that records store.
+const EXTENDED_KINDS: [(ObjectKind, u32); 4] = [
+    (ObjectKind::Cast, 60),
+    (ObjectKind::Statistics, 61),
+    (ObjectKind::TextSearchConfiguration, 62),
+    (ObjectKind::TextSearchDictionary, 63),
+];
+
 /// Encodes a descriptor for storage.
 pub fn encode(object: &ObjectDescriptor) -> Bytes {
     let object = object.clone();
-    versioned(&ObjectRecord {
+    let extended = EXTENDED_KINDS.iter().find(|(kind, _)| *kind == object.kind).map(|(_, number)| *number);
+    let record = ObjectRecord {
         id: object.id,
         kind: KINDS.iter().position(|known| *known == object.kind).unwrap_or_default() as u32,
         schema: object.schema,
@@ -178,7 +188,8 @@ pub fn encode(object: &ObjectDescriptor) -> Bytes {
         rule_of: object.rule_of,
         extension: object.extension,
         is_bound: object.is_bound,
-    })
+    };
+    versioned(&ObjectRecord { kind: extended.unwrap_or(record.kind), ..record })
 }
 
 /// Decodes a stored object descriptor. Fails with XX001 if it is corrupt or has another format version.
@@ -187,7 +198,8 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Object> {
     let kind = KINDS.get(record.kind as usize).copied();
     Ok(Arc::new(ObjectDescriptor {
         id: record.id,
-        kind: kind.ok_or_else(|| corrupt(format!("object {} is of no known kind", record.name)))?,
+        kind: (kind.or(EXTENDED_KINDS.iter().find(|(_, number)| *number == record.kind).map(|(kind, _)| *kind)))
+            .ok_or_else(|| corrupt(format!("object {} is of no known kind", record.name)))?,
         schema: record.schema,
         name: record.name,
         version: record.version,
@@ -208,7 +220,7 @@ mod tests {
 
     #[test]
     fn descriptors_come_back() {
-        for kind in KINDS {
+        for kind in KINDS.into_iter().chain(EXTENDED_KINDS.map(|(kind, _)| kind)) {
             let object = ObjectDescriptor {
                 id: 100,
                 kind,

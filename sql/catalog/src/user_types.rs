@@ -124,6 +124,15 @@ fn make(id: u32, catalog: &CatalogSnapshot, names: &mut AnalyzerCatalog, made: &
         .iter()
         .chain(operators.map(|operator| &operator.id))
         .for_each(|needed| make(*needed, catalog, names, made));
+    let configurations =
+        object.objects.iter().filter_map(|id| catalog.object(*id)).filter(|own| own.kind.is_text_search());
+    for part in crate::snapshot::callees::with_callees(configurations, catalog) {
+        make(part.id, catalog, names, made);
+        if names.object(part.id).is_none() {
+            // If this fails, adding the object that needs the part fails too, and is logged.
+            _ = names.add_schema(&part.schema).and_then(|()| names.add_object(part.id, &part.statements, &[]));
+        }
+    }
     let add = if object.tables.is_empty() { AnalyzerCatalog::add_object } else { AnalyzerCatalog::add_bare_domain };
     let added =
         names.add_schema(&object.schema).and_then(|()| add(names, id, &object.statements, object.statement_path()));

@@ -58,6 +58,10 @@ pub use analyze::{
     objects::{DefinitionOutcome, Object, ObjectKind},
     qualifiers, securables, system_rows,
 };
+pub use analyze::{
+    casts::REPLACES_CONVERSION,
+    generated_definitions::{STATISTICS_COLUMNS, STATISTICS_DEFINITION},
+};
 pub use catalog::{
     aliases, analyzer_catalog,
     analyzer_catalog::{AnalyzerCatalog, NewColumn, UniqueKey},

@@ -344,7 +344,9 @@ impl rupg_func::Session for Runtime<'_> {
         let now = self.host.value_settings();
         match name.to_ascii_lowercase().as_str() {
             "timezone" => Some(now.as_ref().map_or(&self.facts.zone, |now| &now.zone).name().to_owned()),
-            "default_text_search_config" => Some(now.map_or(self.facts.text_search, |now| now.text_search).to_owned()),
+            "default_text_search_config" => {
+                Some(now.as_ref().map_or(&self.facts.text_search, |now| &now.text_search).to_string())
+            }
             name => now.as_ref().map_or(&self.facts.extensions, |now| &now.extensions).get(name).cloned(),
         }
     }

@@ -15,9 +15,11 @@ const NEW: &str = "--cluster-versions=1-2";
 const NEXT: &str = "--cluster-versions=2-2";
 
 /// One statement for each storage format that needs cluster version 2.
-const GATED: [&str; 3] = [
+const GATED: &[&str] = &[
     "CREATE INDEX ON t (v) WITH (hash_shards = 4)",
     "ALTER SYSTEM SET log_statement = 'ddl'",
+    "CREATE TEXT SEARCH CONFIGURATION words (COPY = english)",
+    "SELECT lo_create(0)",
     "GRANT SELECT ON NAMESPACE n TO PUBLIC",
 ];
 

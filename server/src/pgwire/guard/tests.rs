@@ -68,7 +68,15 @@ fn text_must_be_utf8() {
 fn what_the_decoders_would_take_is_refused() {
     assert!(matches!(refused(b'D', b"Xname\0"), MalformedMessage::Body(_)));
     assert!(matches!(refused(b'S', b"more"), MalformedMessage::Body(_)));
-    assert_eq!(refused(b'F', b"\0\0\0\x01\0\0\0\0\0\0"), MalformedMessage::FunctionCall);
+}
+
+#[test]
+fn a_function_call_is_read() {
+    let read = |body: &[u8]| Frame(BytesMut::from(&[&b"F\0\0\0\0"[..], body].concat()[..])).function_call();
+    let arguments = vec![Some(Bytes::from_static(b"a")), None];
+    let call = FunctionCall { function: 7, formats: vec![1], arguments, result_format: 1 };
+    assert_eq!(read(b"\0\0\0\x07\0\x01\0\x01\0\x02\0\0\0\x01a\xff\xff\xff\xff\0\x01"), Ok(call));
+    assert!(read(b"\0\0\0\x07\0\0\xff\xff").is_err());
 }
 
 fn open(body: &[u8]) -> Result<PgWireFrontendMessage, BadStartup> {

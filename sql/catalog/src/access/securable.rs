@@ -59,6 +59,8 @@ pub fn all_privileges(class: Class) -> Privileges {
             acl::OF_COLUMNS | acl::DELETE | acl::TRUNCATE | acl::TRIGGER
         }
         Class::Sequence => acl::SELECT | acl::UPDATE | acl::USAGE,
+        Class::LargeObject => acl::SELECT | acl::UPDATE,
+        Class::Statistics | Class::TextSearchConfiguration | Class::TextSearchDictionary => 0,
         Class::Function | Class::Procedure | Class::Routine | Class::Aggregate => acl::EXECUTE,
         Class::Type | Class::Domain | Class::Language => acl::USAGE,
         Class::Schema => acl::USAGE | acl::CREATE,
@@ -125,6 +127,9 @@ impl Securable {
         };
         let class = match object.kind {
             ObjectKind::View => Class::View,
+            ObjectKind::Statistics => Class::Statistics,
+            ObjectKind::TextSearchConfiguration => Class::TextSearchConfiguration,
+            ObjectKind::TextSearchDictionary => Class::TextSearchDictionary,
             ObjectKind::Type => Class::Type,
             ObjectKind::Function if says("procedure") => Class::Procedure,
             ObjectKind::Function if says("aggregate") => Class::Aggregate,

@@ -47,7 +47,7 @@ impl ReferencedRoutines {
     /// user-written function, or a built-in function that depends on the session.
     pub fn needs_session(&self, text: &str) -> bool {
         let named = aliases::ids(text);
-        self.objects.iter().any(|own| own.extension.is_none() && named.contains(&own.id))
+        self.objects.iter().any(|own| own.extension.is_none() && !own.kind.is_text_search() && named.contains(&own.id))
             || pg::binding::needs_session(text)
     }
 

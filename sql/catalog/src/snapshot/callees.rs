@@ -97,8 +97,11 @@ impl CalleeCollector<'_> {
     }
 }
 
-/// Returns true for a function or an operator.
+/// Returns true for a function, an operator, or a text search configuration or dictionary.
 pub(crate) fn is_called(object: &Object) -> bool {
+    if object.kind.is_text_search() {
+        return true;
+    }
     matches!(object.kind, ObjectKind::Function | ObjectKind::Operator)
 }
 

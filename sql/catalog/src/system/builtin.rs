@@ -31,14 +31,12 @@ const KNOWN: [&str; 17] = [
 ];
 
 /// The tables that are always empty.
-const EMPTY: [&str; 36] = [
+const EMPTY: &[&str] = &[
     "pg_event_trigger",
     "pg_foreign_data_wrapper",
     "pg_foreign_server",
     "pg_foreign_table",
     "pg_ident_file_mappings",
-    "pg_largeobject",
-    "pg_largeobject_metadata",
     "pg_parameter_acl",
     "pg_prepared_xacts",
     "pg_publication",
@@ -60,7 +58,6 @@ const EMPTY: [&str; 36] = [
     "pg_stat_subscription_stats",
     "pg_stat_wal_receiver",
     "pg_statistic",
-    "pg_statistic_ext",
     "pg_statistic_ext_data",
     "pg_stats_ext",
     "pg_stats_ext_exprs",
@@ -91,7 +88,7 @@ fn all_rows(snapshot: &CatalogSnapshot, table: &SystemTable, name: &str) -> SqlR
         Vec::new(),
         if matches!(name, "pg_am" | "pg_language" | "pg_conversion") { &[][..] } else { &ROUTINES_AND_TYPES },
     );
-    for kind in kinds {
+    for kind in kinds.iter().chain(analyzer_catalog::TEXT_SEARCH.iter().filter(|_| name.starts_with("pg_ts_"))) {
         groups.extend(analyzer_catalog::groups(snapshot.of_kind(*kind).map(|object| object.id), snapshot)?);
     }
     let mut rows = own_rows(table, name)?;

@@ -37,6 +37,8 @@ pub(super) fn expression_of(oid: u32) -> String {
 const DESCRIBE_OBJECT: u32 = 3537;
 const RELATION_IS_UPDATABLE: u32 = 3842;
 const COLUMN_IS_UPDATABLE: u32 = 3843;
+/// The oid in `pg_proc` of `pg_get_statisticsobjdef_expressions`.
+const STATISTICS_EXPRESSIONS: u32 = 6173;
 
 /// The bits for UPDATE, INSERT and DELETE in the result of `pg_relation_is_updatable`.
 const ALL_CHANGES: i32 = 1 << 2 | 1 << 3 | 1 << 4;
@@ -116,6 +118,9 @@ const FUNCTIONS: &[(&str, Body)] = &[
     }),
     ("pg_get_ruledef", FunctionCatalog::rule),
     ("pg_get_serial_sequence", |names, a| names.serial_sequence(&a[0], &a[1])),
+    ("pg_get_statisticsobjdef", |names, a| names.inquire(pg::STATISTICS_DEFINITION, &a[0], a)),
+    ("pg_get_statisticsobjdef_columns", |names, a| names.inquire(pg::STATISTICS_COLUMNS, &a[0], a)),
+    ("pg_get_statisticsobjdef_expressions", |names, a| names.inquire(STATISTICS_EXPRESSIONS, &a[0], a)),
     ("pg_get_triggerdef", |names, a| shown(&names.0, DefinitionFunction::Trigger, a)),
     ("pg_get_userbyid", |names, a| {
         let oid = number(&a[0]).unwrap_or(0);
@@ -148,6 +153,7 @@ const FUNCTIONS: &[(&str, Body)] = &[
         Some(table) => Ok(Datum::Int4(if table.family.materialized.is_none() { ALL_CHANGES } else { 0 })),
         None => names.inquire(RELATION_IS_UPDATABLE, &a[0], &[Datum::Oid(number(&a[0]).unwrap_or(0)), a[1].clone()]),
     }),
+    ("pg_statistics_obj_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
     ("pg_table_is_visible", |names, a| Ok(Datum::Bool(names.is_visible(&a[0])))),
     ("pg_tablespace_location", |_, _| Ok(Datum::text(""))),
     ("pg_type_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
@@ -161,6 +167,10 @@ const FUNCTIONS: &[(&str, Body)] = &[
 /// Calls the system information function `name`, which reads the catalog. Returns `None` if there is no such function.
 pub fn call(name: &str, snapshot: &Arc<CatalogSnapshot>, arguments: &[Datum]) -> Option<SqlResult<Datum>> {
     let names = FunctionCatalog(Arc::clone(snapshot));
+    // The comments on large objects are not part of the catalog.
+    if name == "obj_description" && arguments.get(1).is_some_and(|class| text(class) == "pg_largeobject") {
+        return None;
+    }
     if name == "format_type" {
         return Some(Ok(names.type_name(&arguments[0], &arguments[1])));
     }
@@ -414,6 +424,9 @@ impl FunctionCatalog {
         Ok(match self.about(number(subject).unwrap_or(0))?.inquire(function, &arguments, &self.schemas())? {
             Value::Bool(truth) => Datum::Bool(truth),
             Value::Int4(number) => Datum::Int4(number),
+            texts @ Value::Array(_) => {
+                values::datum(texts, PgType::from_oid(pg::oid::TEXT_ARRAY).unwrap_or(PgType::Unknown).plain())?
+            }
             Value::Text(text) => Datum::text(text),
             _ => Datum::Null,
         })

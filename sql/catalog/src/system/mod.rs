@@ -16,6 +16,7 @@ mod pg_attrdef;
 mod pg_attribute;
 mod pg_auth_members;
 mod pg_authid;
+mod pg_cast;
 mod pg_class;
 mod pg_collation;
 mod pg_constraint;
@@ -36,6 +37,7 @@ mod pg_rewrite;
 mod pg_sequence;
 mod pg_shdepend;
 mod pg_shdescription;
+mod pg_statistic_ext;
 mod pg_tablespace;
 mod pg_trigger;
 mod pg_type;
@@ -62,6 +64,7 @@ const TABLES: &[(&str, Rows)] = &[
     ("pg_attribute", pg_attribute::rows),
     ("pg_auth_members", pg_auth_members::rows),
     ("pg_authid", pg_authid::rows),
+    ("pg_cast", pg_cast::rows),
     ("pg_class", pg_class::rows),
     ("pg_collation", pg_collation::rows),
     ("pg_constraint", pg_constraint::rows),
@@ -82,6 +85,7 @@ const TABLES: &[(&str, Rows)] = &[
     ("pg_sequence", pg_sequence::rows),
     ("pg_shdepend", pg_shdepend::rows),
     ("pg_shdescription", pg_shdescription::rows),
+    ("pg_statistic_ext", pg_statistic_ext::rows),
     ("pg_tablespace", pg_tablespace::rows),
     ("pg_trigger", pg_trigger::rows),
     ("pg_type", pg_type::rows),

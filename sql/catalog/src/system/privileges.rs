@@ -28,12 +28,17 @@ const OWNED: [(&str, &str, &str); 8] = [
     ("pg_type", "typowner", "typacl"),
 ];
 
+/// The same for the kinds of objects that need cluster version 2.
+const EXTENDED_OWNED: [(&str, &str, &str); 3] =
+    [("pg_statistic_ext", "stxowner", ""), ("pg_ts_config", "cfgowner", ""), ("pg_ts_dict", "dictowner", "")];
+
 /// Builds an array value whose elements are represented as text.
 pub fn array(texts: impl Iterator<Item = String>) -> Value {
     Value::Array(Box::new(Array::one(texts.map(|text| Some(Value::Text(text))).collect())))
 }
 
-pub(super) fn shown(snapshot: &CatalogSnapshot, acl: Option<&Acl>) -> Value {
+/// Returns an ACL as a value of type `aclitem[]`, or NULL for the default one.
+pub fn shown(snapshot: &CatalogSnapshot, acl: Option<&Acl>) -> Value {
     acl.map_or(Value::Null, |acl| array(acl.items.iter().map(|item| item.shown(|role| snapshot.roles().name_of(role)))))
 }
 
@@ -47,7 +52,7 @@ pub fn fill(snapshot: &CatalogSnapshot, name: &str, table: &mut SystemTable) -> 
             row[acl] = shown(snapshot, protection.columns.get(&(row[number].as_i64()? as u32)));
         }
     }
-    let (_, owner, acl) = OWNED.iter().find(|(known, ..)| *known == name)?;
+    let (_, owner, acl) = OWNED.iter().chain(&EXTENDED_OWNED).find(|(known, ..)| *known == name)?;
     let (own, owner, acl) = (table.place("oid")?, table.place(owner)?, table.place(acl));
     let (element, forced) = (table.place("typelem"), table.place("relforcerowsecurity"));
     for row in table.rows_mut() {

@@ -522,7 +522,7 @@ pub struct FormatSettings {
     /// The `IntervalStyle` setting, which selects the text format of intervals.
     pub interval_style: pg::IntervalStyle,
     /// `default_text_search_config`, such as `pg_catalog.english`.
-    pub text_search: &'static str,
+    pub text_search: Arc<str>,
     /// The extension settings that the session has set, by name.
     pub extensions: Arc<BTreeMap<String, String>>,
     /// The session's role names, for evaluating `current_user` and the like in column defaults and CHECK constraints.
@@ -543,7 +543,7 @@ impl Default for FormatSettings {
             bytea_escape: false,
             date_format: pg::DateFormat::ISO_MDY,
             interval_style: pg::IntervalStyle::Postgres,
-            text_search: pg::languages::DEFAULT,
+            text_search: pg::languages::default(),
             extensions: Arc::default(),
             user: pg::User::default(),
             search_path: None,

@@ -21,7 +21,7 @@ pub fn facts(settings: &FormatSettings) -> pg::SessionSnapshot {
         interval_style: settings.interval_style,
         extra_float_digits: settings.extra_float_digits,
         bytea_escape: settings.bytea_escape,
-        text_search: settings.text_search,
+        text_search: Arc::clone(&settings.text_search),
         extensions: Arc::clone(&settings.extensions),
         user: settings.user.clone(),
         transaction_start: now,

@@ -180,6 +180,9 @@ impl Statement {
         if let Some((corrected, edits)) = parsed.corrected(declared, || Runtime::naming(facts, &names))? {
             return Self::new(&corrected, names, declared, extended, facts).map_err(|error| edits.locate(error));
         }
+        if let Some(cast) = names.with_casts(parsed, &Params { types: declared.to_vec(), variable: extended }, facts)? {
+            return Self::new(&cast.parsed, names, declared, extended, facts).map_err(|error| cast.locate(error));
+        }
         parsed.later_syntax.clone().filter(|_| facts.user.authority.is_some()).map_or(Ok(()), Err)?;
         let (mut node, names) = said(parsed, names)?;
         if parsed.has_collate {
@@ -233,6 +236,9 @@ impl Statement {
         }
         if let Some((corrected, edits)) = parsed.corrected(declared, || Runtime::naming(facts, &names))? {
             return Self::by_rules(&corrected, names, declared, extended, facts).map_err(|error| edits.locate(error));
+        }
+        if let Some(cast) = names.with_casts(parsed, &Params { types: declared.to_vec(), variable: extended }, facts)? {
+            return Self::by_rules(&cast.parsed, names, declared, extended, facts).map_err(|error| cast.locate(error));
         }
         let (node, names) = said(parsed, names)?;
         let rules = BoundRules::new(parsed.source().0, &names, facts)?;
@@ -299,6 +305,7 @@ impl Statement {
         nested_aggregate(&query).map_or(Ok(()), Err)?;
         let mut refusal = None;
         if let Some(authority) = runtime.authority() {
+            names.apply_casts(&mut query);
             column_privileges::add_excluded(&mut query, runtime);
             privileges::check_schemas(&query, authorship, runtime, &*authority)?;
             row_security::apply(&mut query, runtime, names, &*authority, authorship)?;

@@ -5,6 +5,7 @@ pub use rupg_catalog::{
     DepKind as DependencyKind, PG_ATTRDEF, PG_CLASS, PG_CONSTRAINT, PG_EXTENSION, PG_LANGUAGE, PG_NAMESPACE,
     PG_OPCLASS, PG_OPERATOR, PG_OPFAMILY, PG_PROC, PG_REWRITE, PG_TRIGGER, PG_TS_DICT, PG_TYPE,
 };
+use rupg_catalog::{PG_CAST, PG_STATISTIC_EXT, PG_TS_CONFIG, PG_TS_TEMPLATE};
 use rupg_common::{Error, Result};
 use rupg_sql::nodes::{DropBehavior, Node, ObjectType};
 use rupg_types::{Value, oid};
@@ -107,6 +108,9 @@ fn addresses(catalog: &Catalog, is_wanted: impl Fn(u32) -> bool) -> Vec<Address>
     let views = catalog.relations().filter(|relation| relation.kind == RelKind::View);
     let all = (catalog.schemas().map(|row| (PG_NAMESPACE, row.oid)))
         .chain(views.map(|row| (PG_CLASS, row.oid)))
+        .chain(catalog.stat_exts().map(|row| (PG_STATISTIC_EXT, row.oid)))
+        .chain(catalog.ts_configs().map(|row| (PG_TS_CONFIG, row.oid)))
+        .chain(catalog.ts_templates().map(|row| (PG_TS_TEMPLATE, row.oid)))
         .chain(catalog.types().map(|row| (PG_TYPE, row.oid)))
         .chain(catalog.functions().map(|row| (PG_PROC, row.oid)))
         .chain(catalog.operators().filter(|row| row.code != 0).map(|row| (PG_OPERATOR, row.oid)))
@@ -127,6 +131,10 @@ impl AnalyzerCatalog {
     /// Returns the catalog addresses (catalog oid and row oid) of the object with this id. There may be several: an
     /// operator class also has its family, and an operator may have its commutator.
     pub fn addresses(&self, id: u32) -> Vec<Address> {
+        if let Some(cast) = self.cast(id) {
+            return vec![Address::new(PG_CAST, cast.oid)];
+        }
+
         addresses(self.catalog(), |own| own == id)
     }
 
@@ -145,7 +153,7 @@ impl AnalyzerCatalog {
             referenced: Address::of(row.referenced),
             kind: row.kind,
         };
-        rows.map(dependency).collect()
+        rows.map(dependency).chain(self.cast_dependencies(id)).collect()
     }
 
     /// Resolves the names in a DROP statement. Returns the objects' addresses, and a notice for each name that IF
@@ -155,6 +163,10 @@ impl AnalyzerCatalog {
     /// catalog. Of the objects that disappear, the named one is recognised by having the most dependents.
     pub fn dropped_by(&self, parsed: &ParsedStatement, facts: &SessionSnapshot) -> Result<(Vec<Address>, Vec<Error>)> {
         let Node::DropStmt(drop) = &parsed.node else { return Err(Error::internal("no DROP")) };
+        if drop.removeType == ObjectType::OBJECT_CAST {
+            return self.dropped_cast(drop, facts);
+        }
+
         let (before, mut named, mut notices) = (addresses(self.catalog(), |_| true), Vec::new(), Vec::new());
         for name in &drop.objects {
             let (mut one, mut after) = (parsed.clone(), self.clone());
@@ -216,6 +228,9 @@ impl AnalyzerCatalog {
                 _ => format!("table {}", name()?),
             },
             PG_TYPE => format!("type {}", name()?),
+            PG_CAST | PG_STATISTIC_EXT | PG_TS_CONFIG | PG_TS_DICT | PG_TS_TEMPLATE => {
+                self.described_generated(address, schemas)?
+            }
             PG_PROC => format!("function {}", name()?),
             PG_OPERATOR => format!("operator {}", name()?),
             PG_CONSTRAINT => format!("constraint {}", catalog.constraint(address.oid)?.name),

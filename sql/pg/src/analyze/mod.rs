@@ -3,10 +3,12 @@
 
 pub(crate) mod analysis;
 pub mod binding;
+pub(crate) mod casts;
 pub(crate) mod compat;
 mod copy_from;
 pub mod dependencies;
 pub mod fold;
+pub(crate) mod generated_definitions;
 pub mod objects;
 pub(crate) mod privileges;
 pub mod qualifiers;
@@ -16,3 +18,4 @@ pub mod securables;
 pub(crate) mod sql_body;
 pub mod system_rows;
 pub(crate) mod tables;
+mod text_search;

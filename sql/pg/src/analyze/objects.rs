@@ -22,6 +22,7 @@ use rupg_types::oid;
 
 use crate::{
     AnalyzerCatalog, SessionSnapshot,
+    analyze::generated_definitions::identity,
     compat::{pg15, source},
     extensions,
     functions::c_collation,
@@ -46,6 +47,14 @@ pub enum ObjectKind {
     Operator,
     /// A trigger.
     Trigger,
+    /// A cast. It has neither a schema nor a name.
+    Cast,
+    /// An object of CREATE STATISTICS.
+    Statistics,
+    /// A text search configuration.
+    TextSearchConfiguration,
+    /// A text search dictionary.
+    TextSearchDictionary,
     /// A rewrite rule on INSERT, UPDATE or DELETE.
     Rule,
     /// A database. Databases are cluster-wide, so each one is listed in the catalog of every database.
@@ -270,6 +279,7 @@ fn seen(catalog: &Catalog, id: u32) -> Option<Object> {
         .or_else(of_rule)
         .or_else(of_type)
         .or_else(function)
+        .or_else(|| identity(catalog, id).map(|(kind, of, name)| (kind, schema(of), name.to_owned())))
         .or_else(operator)
         .or_else(class)?;
     let made_of = catalog.depends().iter().filter(|row| room.contains(&row.object.oid)).map(|row| row.referenced.oid);
@@ -452,10 +462,11 @@ impl AnalyzerCatalog {
         }
         let before = entries(self.catalog());
         self.catalog_mut().set_next_oid(oids::of_object(id).start);
+        let before = self.with_generated(before);
         let notices = self.run(parsed, facts)?;
         check_results(self.catalog(), id)?;
-        let after = entries(self.catalog());
-        let mut defined = DefinitionOutcome { notices, made: seen(self.catalog(), id), ..DefinitionOutcome::default() };
+        let after = self.with_generated(entries(self.catalog()));
+        let mut defined = DefinitionOutcome { notices, made: self.object(id), ..DefinitionOutcome::default() };
         for (of, rows) in &before {
             match (*of, after.get(of)) {
                 ((false, object), None) => defined.dropped.push(object),
@@ -500,13 +511,28 @@ impl AnalyzerCatalog {
 
     /// Returns the object with this id, if this catalog contains it.
     pub fn object(&self, id: u32) -> Option<Object> {
+        if let Some(cast) = self.cast_object(id) {
+            return Some(cast);
+        }
+
         seen(self.catalog(), id)
+    }
+
+    /// Adds the objects whose definitions are generated to the result of [`entries`].
+    fn with_generated(&self, mut found: BTreeMap<(bool, u32), Vec<Entry>>) -> BTreeMap<(bool, u32), Vec<Entry>> {
+        for (id, text) in self.generated_rows().into_iter().filter_map(|(oid, text)| Some((object_of(oid)?, text))) {
+            found.entry((false, id)).or_default().push(Entry::Other(text));
+        }
+        found
     }
 
     /// Applies one DDL statement to this catalog, and returns its notices.
     pub(crate) fn run(&mut self, parsed: &ParsedStatement, facts: &SessionSnapshot) -> Result<Vec<Error>> {
         if let Some((corrected, edits)) = parsed.corrected(&[], || Runtime::naming(facts, self))? {
             return self.run(&corrected, facts).map_err(|error| edits.locate(error));
+        }
+        if let Some(notices) = self.run_beside_rupg(parsed, facts)? {
+            return Ok(notices);
         }
         let mut changed = Catalog::clone(self.catalog());
         let runtime = Runtime::naming(facts, self);

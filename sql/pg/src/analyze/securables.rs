@@ -23,6 +23,11 @@ pub fn builtin_function(oid: u32) -> Option<(&'static str, bool)> {
     Some((row.name, !RESTRICTED.contains(&oid)))
 }
 
+/// Returns the name and the argument types of a built-in function.
+pub fn builtin_signature(oid: u32) -> Option<(&'static str, &'static [u32])> {
+    builtin::proc_by_oid(oid).filter(|_| oid < rupg_catalog::FIRST_NORMAL_OID).map(|row| (row.name, row.argtypes))
+}
+
 impl AnalyzerCatalog {
     /// Resolves the name of a function, type or operator to its oid. Fails like PostgreSQL if the name is unknown
     /// (42883, 42704), ambiguous (42725) or of another kind of object (42809).
@@ -31,6 +36,9 @@ impl AnalyzerCatalog {
     /// row that changed.
     pub fn find(&self, class: Class, name: &TypedName, facts: &SessionSnapshot) -> Result<u32> {
         let lost = || Error::internal("a lookup has marked no object");
+        if let Some(found) = self.find_generated(class, &name.node, facts) {
+            return found;
+        }
         let text = match class {
             Class::Operator => "ALTER OPERATOR + (int, int) OWNER TO pg_monitor",
             _ => "GRANT ALL ON TYPE t TO pg_monitor",

@@ -30,6 +30,8 @@ const PLPGSQL_FUNCTIONS: [u32; 3] = [13_560, 13_561, 13_562];
 pub struct AnalyzerCatalog {
     catalog: Arc<Catalog>,
     relations: BTreeMap<u32, (String, String)>,
+    /// The user-defined casts, which the rupg library's catalog cannot hold.
+    pub(crate) casts: Vec<rupg_catalog::Cast>,
     /// The catalog's types and functions, computed on first use.
     types: OnceLock<TypeList>,
     /// A copy of this catalog from before a batch of tables was added. The keys and defaults of the new tables are

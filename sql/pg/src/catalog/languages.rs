@@ -59,6 +59,12 @@ const BESIDE_ENGLISH: [&str; 2] = ["hindi", "russian"];
 /// The default value of `default_text_search_config`.
 pub const DEFAULT: &str = "pg_catalog.english";
 
+/// Returns [`DEFAULT`] as a shared string.
+pub fn default() -> std::sync::Arc<str> {
+    thread_local!(static SHARED: std::sync::Arc<str> = DEFAULT.into());
+    SHARED.with(Clone::clone)
+}
+
 /// Returns the canonical name of a text search configuration, such as `pg_catalog.english`; `None` if it is unknown.
 pub fn named(text: &str) -> Option<&'static str> {
     const SIMPLE_NAME: &str = "pg_catalog.simple";

@@ -43,7 +43,7 @@ pub struct SessionSnapshot {
     /// True if the setting `bytea_output` is `escape` rather than `hex`.
     pub bytea_escape: bool,
     /// The setting `default_text_search_config`, as a canonical name such as `pg_catalog.english`.
-    pub text_search: &'static str,
+    pub text_search: Arc<str>,
     /// The user that runs the statement.
     pub user: User,
     /// The name of the session's database.
@@ -71,7 +71,7 @@ impl Default for SessionSnapshot {
             interval_style: IntervalStyle::Postgres,
             extra_float_digits: 1,
             bytea_escape: false,
-            text_search: languages::DEFAULT,
+            text_search: languages::default(),
             user: User::default(),
             database: "postgres".to_owned(),
             schemas: vec!["public".to_owned()],
@@ -99,7 +99,7 @@ pub struct ValueSettings {
     /// True if the setting `bytea_output` is `escape` rather than `hex`.
     pub bytea_escape: bool,
     /// The setting `default_text_search_config`.
-    pub text_search: &'static str,
+    pub text_search: Arc<str>,
     /// The custom settings (with a dot in their names) that the session has set.
     pub extensions: Arc<BTreeMap<String, String>>,
 }

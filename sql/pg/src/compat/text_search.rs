@@ -64,8 +64,19 @@ fn fold(sign: char, input: Input) -> char {
 /// characters as caseless letters. So the arguments are first lower-cased, and their non-ASCII punctuation is replaced
 /// with a separator character.
 pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let known = rupg_func::kernel(function).zip(input_of(function));
-    let (kernel, input) = known.ok_or_else(|| Error::internal(format!("function {function} has no body")))?;
+    let kernel =
+        rupg_func::kernel(function).ok_or_else(|| Error::internal(format!("function {function} has no body")))?;
+    with_folded(function, call, arguments, &|arguments| kernel(call, arguments))
+}
+
+/// Like [`call`], with `body` as the implementation of the function.
+pub(crate) fn with_folded(
+    function: u32,
+    call: &Call<'_>,
+    arguments: &[Value],
+    body: &dyn Fn(&[Value]) -> Result<Value>,
+) -> Result<Value> {
+    let input = input_of(function).ok_or_else(|| Error::internal(format!("function {function} takes no text")))?;
     let (mut folded, mut document) = (arguments.to_vec(), None);
     for (value, of) in folded.iter_mut().zip(call.args) {
         let Value::Text(text) = value else { continue };
@@ -81,10 +92,10 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Resul
             break;
         }
     }
-    match (kernel(call, &folded), document) {
+    match (body(&folded), document) {
         (Ok(Value::Text(headline)), Some(document)) => Ok(Value::Text(unfold(&headline, &document))),
         // Rerun on the original arguments, so that the error message quotes the text as written.
-        (Err(error), Some(_)) => kernel(call, arguments).and(Err(error)),
+        (Err(error), Some(_)) => body(arguments).and(Err(error)),
         (result, _) => result,
     }
 }

@@ -39,6 +39,10 @@ pub enum Class {
     Schema,
     Language,
     Database,
+    Statistics,
+    TextSearchConfiguration,
+    TextSearchDictionary,
+    LargeObject,
 }
 
 /// Each class with its grammar object type and the command tag of its ALTER, in the order of `Class`.
@@ -61,23 +65,40 @@ const CLASSES: [(Class, ObjectType, &str); 16] = [
     (Class::Database, ObjectType::OBJECT_DATABASE, "ALTER DATABASE"),
 ];
 
+/// The rest of `Class`: the kinds of objects that need cluster version 2.
+const EXTENDED_CLASSES: [(Class, ObjectType, &str); 4] = [
+    (Class::Statistics, ObjectType::OBJECT_STATISTIC_EXT, "ALTER STATISTICS"),
+    (Class::TextSearchConfiguration, ObjectType::OBJECT_TSCONFIGURATION, "ALTER TEXT SEARCH CONFIGURATION"),
+    (Class::TextSearchDictionary, ObjectType::OBJECT_TSDICTIONARY, "ALTER TEXT SEARCH DICTIONARY"),
+    (Class::LargeObject, ObjectType::OBJECT_LARGEOBJECT, "ALTER LARGE OBJECT"),
+];
+
 impl Class {
+    fn row(self) -> (Class, ObjectType, &'static str) {
+        CLASSES.get(self as usize).copied().unwrap_or_else(|| EXTENDED_CLASSES[self as usize - CLASSES.len()])
+    }
+
     /// Returns the command tag of ALTER for this kind of object, such as `ALTER VIEW`.
     pub fn alter_tag(self) -> &'static str {
-        CLASSES[self as usize].2
+        self.row().2
     }
 
     /// Returns the noun that messages use for the class, such as "materialized view".
     pub fn noun(self) -> String {
-        self.alter_tag().trim_start_matches("ALTER ").to_lowercase()
+        let keywords = self.alter_tag().trim_start_matches("ALTER ").to_lowercase();
+        if self == Class::Statistics { keywords + " object" } else { keywords }
     }
 
     pub(crate) fn object_type(self) -> ObjectType {
-        CLASSES[self as usize].1
+        self.row().1
     }
 
     fn of(object_type: ObjectType) -> Result<Self> {
-        let known = CLASSES.iter().find(|(_, known, _)| *known == object_type).map(|(class, ..)| *class);
+        let known = CLASSES
+            .iter()
+            .chain(&EXTENDED_CLASSES)
+            .find(|(_, known, _)| *known == object_type)
+            .map(|(class, ..)| *class);
         known.ok_or_else(|| not_yet("an owner or a privilege of this kind of object"))
     }
 }
@@ -87,7 +108,7 @@ impl Class {
 pub enum ObjectName {
     /// The name of a table, view, index or sequence.
     Relation(TableName),
-    /// The unqualified name of a schema, a database or a language.
+    /// The unqualified name of a schema, a database or a language, or the oid of a large object.
     Plain(String),
     /// A function, a type or an operator; [`crate::AnalyzerCatalog::find`] looks it up.
     Typed(TypedName),
@@ -188,7 +209,18 @@ fn object_name(node: &Node, statement: &str) -> ObjectName {
     match node {
         Node::RangeVar(relation) => ObjectName::Relation(table_name(relation)),
         Node::String(name) => ObjectName::Plain(name.to_string()),
+        Node::Integer(oid) => ObjectName::Plain(oid.to_string()),
+        Node::Float(oid) => ObjectName::Plain(oid.to_string()),
         node => ObjectName::Typed(TypedName { node: node.clone(), statement: statement.to_owned() }),
+    }
+}
+
+impl ParsedStatement {
+    /// For COMMENT ON LARGE OBJECT, returns the object and the text, with NULL as an empty text.
+    pub fn large_object_comment(&self) -> Option<(ObjectName, String)> {
+        let Node::CommentStmt(comment) = &self.node else { return None };
+        let object = comment.object.as_ref().filter(|_| comment.objtype == ObjectType::OBJECT_LARGEOBJECT)?;
+        Some((object_name(object, ""), comment.comment.as_deref().unwrap_or_default().to_owned()))
     }
 }
 
@@ -261,6 +293,9 @@ fn defaults(alter: &AlterDefaultPrivilegesStmt) -> Result<Option<AccessChange>> 
         }
     }
     let change = alter.action.as_deref().map(AclChange::of).transpose()?;
+    if change.as_ref().is_some_and(|change| change.class == Class::LargeObject) {
+        return Err(not_yet("ALTER DEFAULT PRIVILEGES for large objects"));
+    }
     Ok(change.map(|change| AccessChange::Defaults { roles, schemas, change }))
 }
 
@@ -313,6 +348,6 @@ mod tests {
 
     #[test]
     fn classes_stand_in_their_order() {
-        assert!(CLASSES.iter().enumerate().all(|(at, (class, ..))| *class as usize == at));
+        assert!(CLASSES.iter().chain(&EXTENDED_CLASSES).enumerate().all(|(at, (class, ..))| *class as usize == at));
     }
 }

@@ -73,6 +73,8 @@ pub struct LikeClause {
     pub constraints: bool,
     /// INCLUDING INDEXES, with PRIMARY KEY and UNIQUE constraints.
     pub indexes: bool,
+    /// INCLUDING STATISTICS: copy the objects of CREATE STATISTICS.
+    pub statistics: bool,
     /// INCLUDING STORAGE: copy the columns' storage modes.
     pub storage: bool,
     /// INCLUDING COMMENTS: copy the comments.
@@ -160,6 +162,7 @@ fn like(clause: &TableLikeClause, position: usize, source: &Source<'_>) -> Resul
         generated: includes(TableLikeOption::CREATE_TABLE_LIKE_GENERATED),
         identity: includes(TableLikeOption::CREATE_TABLE_LIKE_IDENTITY),
         indexes: includes(TableLikeOption::CREATE_TABLE_LIKE_INDEXES),
+        statistics: includes(TableLikeOption::CREATE_TABLE_LIKE_STATISTICS),
         storage: includes(TableLikeOption::CREATE_TABLE_LIKE_STORAGE),
     })
 }

@@ -229,7 +229,7 @@ mod tests {
     #[test]
     fn refusals_name_the_feature() {
         for (text, feature) in [
-            ("create text search configuration c (copy = english)", "CREATE TEXT SEARCH CONFIGURATION"),
+            ("create text search template t (lexize = f)", "CREATE TEXT SEARCH TEMPLATE"),
             ("drop /* table */ foreign data wrapper w", "DROP FOREIGN DATA WRAPPER"),
             ("alter event trigger e rename to f", "ALTER EVENT TRIGGER"),
             ("create or replace trusted language l handler h", "CREATE LANGUAGE"),

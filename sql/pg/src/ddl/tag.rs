@@ -32,6 +32,10 @@ const SUPPORTED: &[(O, Tags)] = &[
     (O::OBJECT_DOMAIN, tags!("DOMAIN")),
     (O::OBJECT_SCHEMA, tags!("SCHEMA")),
     (O::OBJECT_RULE, tags!("RULE")),
+    (O::OBJECT_CAST, tags!("CAST")),
+    (O::OBJECT_STATISTIC_EXT, tags!("STATISTICS")),
+    (O::OBJECT_TSCONFIGURATION, tags!("TEXT SEARCH CONFIGURATION")),
+    (O::OBJECT_TSDICTIONARY, tags!("TEXT SEARCH DICTIONARY")),
     (O::OBJECT_TRIGGER, tags!("TRIGGER")),
     (O::OBJECT_EXTENSION, tags!("EXTENSION")),
     (O::OBJECT_OPERATOR, tags!("OPERATOR")),
@@ -44,7 +48,6 @@ const SUPPORTED: &[(O, Tags)] = &[
 /// The kinds of objects whose DDL statements FlareDB rejects as unsupported (0A000), with their command tags.
 const UNSUPPORTED: &[(O, Tags)] = &[
     (O::OBJECT_ACCESS_METHOD, tags!("ACCESS METHOD")),
-    (O::OBJECT_CAST, tags!("CAST")),
     (O::OBJECT_COLLATION, tags!("COLLATION")),
     (O::OBJECT_CONVERSION, tags!("CONVERSION")),
     (O::OBJECT_EVENT_TRIGGER, tags!("EVENT TRIGGER")),
@@ -56,11 +59,8 @@ const UNSUPPORTED: &[(O, Tags)] = &[
     (O::OBJECT_OPFAMILY, tags!("OPERATOR FAMILY")),
     (O::OBJECT_PUBLICATION, tags!("PUBLICATION")),
     (O::OBJECT_SUBSCRIPTION, tags!("SUBSCRIPTION")),
-    (O::OBJECT_STATISTIC_EXT, tags!("STATISTICS")),
     (O::OBJECT_TABLESPACE, tags!("TABLESPACE")),
     (O::OBJECT_TRANSFORM, tags!("TRANSFORM")),
-    (O::OBJECT_TSCONFIGURATION, tags!("TEXT SEARCH CONFIGURATION")),
-    (O::OBJECT_TSDICTIONARY, tags!("TEXT SEARCH DICTIONARY")),
     (O::OBJECT_TSPARSER, tags!("TEXT SEARCH PARSER")),
     (O::OBJECT_TSTEMPLATE, tags!("TEXT SEARCH TEMPLATE")),
     (O::OBJECT_USER_MAPPING, tags!("USER MAPPING")),
@@ -81,9 +81,10 @@ pub(super) fn of_definition(node: &Node) -> Result<Option<&'static str>> {
         Node::ImportForeignSchemaStmt(_) => Some("IMPORT FOREIGN SCHEMA"),
         Node::SecLabelStmt(_) => Some("SECURITY LABEL"),
         Node::LoadStmt(_) => Some("LOAD"),
+        _ if let Some(tag) = tag(SUPPORTED) => return Ok(Some(tag)),
         _ => tag(UNSUPPORTED),
     };
-    missing.map_or_else(|| Ok(tag(SUPPORTED)), |name| Err(not_yet(name)))
+    missing.map_or(Ok(None), |name| Err(not_yet(name)))
 }
 
 /// Returns the kind of object that an `ALTER … RENAME` names after ALTER. For example, for ALTER TABLE … RENAME COLUMN

@@ -33,6 +33,7 @@ impl AnalyzerCatalog {
             }
             (ObjectKind::Operator, _) => Some(now.operators_of(id)?),
             (ObjectKind::Type, _) => aliased.type_statement(id)?.map(|text| vec![text]),
+            (kind, _) if kind.has_generated_definition() => Some(now.generated_statements(id)?),
             _ => None,
         };
         let statements =
@@ -126,7 +127,7 @@ impl AnalyzerCatalog {
                 let own = catalog.trigger(address.oid)?;
                 format!("TRIGGER {} ON {}", quoted(&own.name), name(Address::relation(own.relation))?)
             }
-            _ => return None,
+            _ => self.generated_subject(address)?,
         };
         Some(format!("COMMENT ON {subject} IS '{}'", text.replace('\'', "''")))
     }

@@ -17,14 +17,15 @@ mod btree_gist;
 mod citext;
 mod fuzzystrmatch;
 mod hstore;
+mod ltree;
 mod pg_stat_statements;
 mod pg_trgm;
 mod pgcrypto;
-mod unaccent;
+pub(crate) mod unaccent;
 mod uuid_ossp;
 mod vector;
 
-use rupg_catalog::{Catalog, TsDictionary};
+use rupg_catalog::{Catalog, TsDictionary, TsTemplate};
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::Call;
 use rupg_pgcatalog::builtin;
@@ -74,12 +75,13 @@ pub struct Extension {
 }
 
 /// All available extensions, sorted by name.
-pub static ALL: [Extension; 11] = [
+pub static ALL: [Extension; 12] = [
     btree_gin::EXTENSION,
     btree_gist::EXTENSION,
     citext::EXTENSION,
     fuzzystrmatch::EXTENSION,
     hstore::EXTENSION,
+    ltree::EXTENSION,
     pg_stat_statements::EXTENSION,
     pg_trgm::EXTENSION,
     pgcrypto::EXTENSION,
@@ -292,17 +294,19 @@ impl LinkedMember {
         let made = catalog.functions().find(|function| function.src == STAND_IN).cloned();
         let made = made.ok_or_else(|| Error::internal(format!("the function {symbol} was not made")))?;
         // A function that takes a `regdictionary` first, such as `unaccent`, needs a dictionary to name. So also create
-        // a text search dictionary with the function's name.
+        // a text search dictionary and its template with the function's name.
         if made.argtypes.first() == Some(&oid::REGDICTIONARY) {
             let (name, namespace, owner) = (made.name, made.namespace, made.owner);
+            let (template, options) = (catalog.next_oid() + 1, Some(unaccent::OPTIONS.to_owned()));
             catalog.create_ts_dictionary(TsDictionary {
                 oid: 0,
-                name,
+                name: name.clone(),
                 namespace,
                 owner,
-                template: 0,
-                options: None,
+                template,
+                options,
             })?;
+            catalog.create_ts_template(TsTemplate { oid: 0, name, namespace, init: 0, lexize: made.oid })?;
         }
         catalog.alter_function(made.oid, |function| {
             (function.lang, function.src, function.bin) = (C, symbol, library);

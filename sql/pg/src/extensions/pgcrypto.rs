@@ -1,4 +1,9 @@
-//! `pgcrypto`: digests, bcrypt password hashes and random bytes. The cipher and PGP functions fail with 0A000.
+//! `pgcrypto`: digests, bcrypt password hashes, random bytes, block ciphers, and OpenPGP messages with a password. The
+//! functions for public keys fail with 0A000.
+
+mod armor;
+mod cipher;
+mod pgp;
 
 use base64::{
     Engine,
@@ -12,6 +17,7 @@ use rupg_types::Value;
 use sha1::Sha1;
 use sha2::{Sha224, Sha256, Sha384, Sha512};
 
+use self::cipher::Direction::{Decrypt, Encrypt};
 use super::{Extension, bytes, invalid, number, text};
 use crate::parse::parsed::not_yet;
 
@@ -28,6 +34,17 @@ pub(super) const EXTENSION: Extension = Extension {
         ("pg_gen_salt_rounds", |_, arguments| salt(text(arguments, 0), Some(number(arguments, 1)))),
         ("pg_random_bytes", |_, arguments| random(number(arguments, 0))),
         ("pg_random_uuid", |_, _| Ok(Value::Uuid(super::uuid_ossp::version_4()))),
+        ("pg_encrypt", |_, arguments| cipher::run("encrypt", Encrypt, arguments)),
+        ("pg_decrypt", |_, arguments| cipher::run("decrypt", Decrypt, arguments)),
+        ("pg_encrypt_iv", |_, arguments| cipher::run("encrypt_iv", Encrypt, arguments)),
+        ("pg_decrypt_iv", |_, arguments| cipher::run("decrypt_iv", Decrypt, arguments)),
+        ("pg_armor", |_, arguments| armor::armor(arguments)),
+        ("pg_dearmor", |_, arguments| armor::dearmor(arguments)),
+        ("pgp_armor_headers", |_, arguments| armor::headers(arguments)),
+        ("pgp_sym_encrypt_text", |call, arguments| pgp::encrypt(call, arguments, true)),
+        ("pgp_sym_encrypt_bytea", |call, arguments| pgp::encrypt(call, arguments, false)),
+        ("pgp_sym_decrypt_text", |_, arguments| pgp::decrypt(arguments, true)),
+        ("pgp_sym_decrypt_bytea", |_, arguments| pgp::decrypt(arguments, false)),
     ],
     ..Extension::EMPTY
 };

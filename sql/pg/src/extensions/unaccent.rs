@@ -1,12 +1,13 @@
-//! The extension `unaccent`, which removes accents from letters. Its dictionary can be passed to the function
-//! `unaccent`, but full-text search does not use it.
+//! The extension `unaccent`, which removes accents from letters. Full-text search uses its dictionary through
+//! `functions::filtering_dictionaries`.
 
+use rupg_catalog::TsDictionary;
 use rupg_common::Result;
 use rupg_func::Call;
 use rupg_types::Value;
 use unicode_normalization::{UnicodeNormalization, char::is_combining_mark};
 
-use super::{Extension, text};
+use super::{Extension, invalid, text};
 use crate::{oids::object_of, parse::parsed::not_yet};
 
 pub(super) const EXTENSION: Extension = Extension {
@@ -14,18 +15,46 @@ pub(super) const EXTENSION: Extension = Extension {
     version: "1.1",
     comment: "text search dictionary that removes accents",
     script: include_str!("unaccent.sql"),
-    functions: &[("unaccent", |_, arguments| Ok(unaccent(text(arguments, 0)))), ("unaccent_by", by_dictionary)],
+    functions: &[
+        ("unaccent", |_, arguments| Ok(Value::Text(unaccent(text(arguments, 0))))),
+        ("unaccent_by", by_dictionary),
+    ],
     ..Extension::EMPTY
 };
 
-fn by_dictionary(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    match arguments.first().and_then(Value::as_oid).and_then(object_of) {
-        Some(_) => Ok(unaccent(text(arguments, 1))),
+/// The options of a dictionary with the standard rules, as `pg_ts_dict.dictinitoption` shows them.
+pub(super) const OPTIONS: &str = "rules = 'unaccent'";
+
+/// Returns whether a dictionary has the template `unaccent`, which is the only one that is not built in.
+pub(crate) fn is_dictionary(dictionary: &TsDictionary) -> bool {
+    object_of(dictionary.template).is_some()
+}
+
+/// Validates the options of a new dictionary, and returns their stored form. Fails with 22023 for a missing or unknown
+/// option, and with 0A000 for a rules file other than the standard one.
+pub(crate) fn check_options(options: &[(&str, String)]) -> Result<&'static str> {
+    match options {
+        _ if let Some((name, _)) = options.iter().find(|(name, _)| *name != "rules") => {
+            Err(invalid(format!("unrecognized Unaccent parameter: \"{name}\"")))
+        }
+        [] => Err(invalid("missing Rules parameter")),
+        [(_, file)] if file == "unaccent" => Ok(OPTIONS),
+        [_] => Err(not_yet("a file of unaccent rules")),
+        _ => Err(invalid("multiple Rules parameters")),
+    }
+}
+
+fn by_dictionary(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let dictionary =
+        arguments.first().and_then(Value::as_oid).and_then(|oid| call.session.catalog()?.ts_dictionary(oid));
+    match dictionary.filter(|dictionary| is_dictionary(dictionary)) {
+        Some(_) => Ok(Value::Text(unaccent(text(arguments, 1)))),
         None => Err(not_yet("unaccent with another dictionary")),
     }
 }
 
-fn unaccent(text: &str) -> Value {
+/// Returns a text without accents.
+pub(crate) fn unaccent(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for letter in text.chars() {
         match spelling(letter) {
@@ -37,7 +66,7 @@ fn unaccent(text: &str) -> Value {
             None => out.push(letter),
         }
     }
-    Value::Text(out)
+    out
 }
 
 /// Returns true if PostgreSQL's `unaccent` replaces this character with its Unicode decomposition minus the combining

@@ -3,6 +3,7 @@
 pub(crate) mod c_collation;
 pub mod call_scope;
 pub mod check_table;
+pub(crate) mod filtering_dictionaries;
 pub mod host;
 pub(crate) mod information_schema;
 pub mod interrupt;

@@ -5,7 +5,7 @@ use rupg_func::Session;
 use rupg_plpgsql::TriggerCall;
 use rupg_types::{Value, oid};
 
-use crate::{compat::text_search, parse::parsed::not_yet};
+use crate::{functions::filtering_dictionaries, parse::parsed::not_yet};
 
 /// The `pg_proc.oid` of built-in trigger functions, and of functions that they call.
 const SUPPRESS_REDUNDANT_UPDATES: u32 = 1291;
@@ -64,6 +64,6 @@ fn with_vector(session: &dyn Session, call: &TriggerCall<'_>, mut row: Vec<Value
     let args = &[oid::REGCONFIG, oid::TEXT];
     let of_kernel = rupg_func::Call { session, args, ret: oid::TSVECTOR, variadic: false, want: None };
     row[place(vector, &[oid::TSVECTOR], "tsvector")?] =
-        text_search::call(TO_TSVECTOR, &of_kernel, &[language, Value::Text(document)])?;
+        filtering_dictionaries::call(TO_TSVECTOR, &of_kernel, &[language, Value::Text(document)])?;
     Ok(row)
 }

@@ -51,6 +51,11 @@ async fn stage(txn: &Txn, backup: Timestamp) -> SqlResult<Stage> {
 /// node has cached or written anything under an id that the backup uses.
 async fn is_new(txn: &Txn) -> SqlResult<bool> {
     let namespaces = keyspace_range(NAMESPACES_KEYSPACE);
+    for database in Vec::from_iter(store::load(txn).await?.databases().map(|database| database.id)) {
+        if !catalog::large_object::LargeObjects::new(txn.clone(), database).is_empty().await? {
+            return Ok(false);
+        }
+    }
     Ok(store::next_id(txn).await? == FIRST_USER_TABLE
         && store::load(txn).await?.roles().last_oid == LAST_SYSTEM_OID
         && !catalog_rows(txn).await?.iter().any(|(key, _)| namespaces.contains(key)))

@@ -408,6 +408,7 @@ fn check_unused(catalog: &CatalogSnapshot, table: &Table, at: usize) -> SqlResul
                 ("by a generated column", format!("Column \"{column}\" is used by generated column \"{generated}\"."))
             }
             Some(Entity::Policy(..)) => ("in a policy definition", depends()),
+            Some(Entity::Object(user)) if user.kind == ObjectKind::Statistics => continue,
             Some(Entity::Object(user)) if user.kind == ObjectKind::Trigger => ("in a trigger definition", depends()),
             Some(Entity::Object(user)) if user.kind == ObjectKind::Function => {
                 ("by a function or procedure", depends())

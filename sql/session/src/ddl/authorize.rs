@@ -169,6 +169,12 @@ fn parts(catalog: &CatalogSnapshot, object: &pg::Object, (id, names): (u32, &pg:
     };
     match object.kind {
         ObjectKind::Trigger => catalog.check(&relation()?, acl::TRIGGER)?,
+        ObjectKind::Cast => drop(catalog.holder_of_cast(id, names)?),
+        ObjectKind::Statistics if catalog.object(id).is_none() => {
+            let mut table = object.tables.iter().take(1).filter_map(|id| catalog.securable(pg::oids::oid_of(*id)));
+            table.try_for_each(|table| catalog.check_owner(&table))?;
+        }
+        ObjectKind::Statistics | ObjectKind::TextSearchConfiguration | ObjectKind::TextSearchDictionary => {}
         ObjectKind::Rule => catalog.check_owner(&relation()?)?,
         ObjectKind::Function => {
             names.check_trusted(id)?;

@@ -151,6 +151,7 @@ fn changed(catalog: &CatalogSnapshot, name: &str) -> SqlResult<Database> {
 fn drop(pending: &mut PendingDdl, all: &CatalogSnapshot, database: u32) {
     let own = all.of_database(database);
     let changes = &mut pending.changes;
+    changes.garbage.push(catalog::large_object::storage_id(database));
     for table in own.tables().filter_map(|table| all.by_id(table.id)) {
         changes.expected.insert(table.id, table.version);
         changes.garbage.push(table.storage_id);

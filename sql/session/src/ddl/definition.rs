@@ -32,6 +32,8 @@ pub struct Definitions {
     pub indexes: Vec<CreateIndex>,
     /// A COMMENT statement for each column with a comment.
     pub comments: Vec<String>,
+    /// A CREATE STATISTICS statement for each statistics object.
+    pub statistics: Vec<String>,
 }
 
 /// Returns the definitions that a LIKE clause copies to the table `new`. Fails with 42P01 if the source relation is
@@ -102,6 +104,10 @@ pub fn of_table(
         all.constraints.extend(keys(table).map(Constraint::Key));
         all.indexes = indexes(table, new)?;
     }
+    if like.statistics && !new.schema.as_ref().is_some_and(|schema| schema.starts_with(catalog::descriptor::TEMPORARY))
+    {
+        all.statistics = statistics(catalog, table, new)?;
+    }
     if like.comments {
         let oid = oids::of(table.id);
         for comment in
@@ -115,6 +121,22 @@ pub fn of_table(
         }
     }
     Ok(all)
+}
+
+/// Returns the statements that copy the statistics objects of `table` to the table `new`.
+fn statistics(catalog: &CatalogSnapshot, table: &TableDescriptor, new: &RelationName) -> SqlResult<Vec<String>> {
+    let all = || catalog.of_kind(pg::ObjectKind::Statistics);
+    let neighbours = all().filter(|known| Some(&known.schema) == new.schema.as_ref());
+    let mut taken = Vec::from_iter(neighbours.map(|known| known.name.clone()));
+    let mut statements = Vec::new();
+    for object in all().filter(|own| own.goes_with(table.id)) {
+        let names = catalog::analyzer_catalog::about(object.id, catalog)?;
+        let (name, definition) = names.copy_of_statistics(object.id, &new.name, &taken)?;
+        let own = RelationName { name: name.clone(), ..new.clone() };
+        statements.push(format!("CREATE STATISTICS {own} {definition} FROM {new}"));
+        taken.push(name);
+    }
+    Ok(statements)
 }
 
 /// Returns the `LIKE … INCLUDING` options that copy exactly what a partition or inheritance child gets from its parent,

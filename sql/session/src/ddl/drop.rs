@@ -157,6 +157,7 @@ pub async fn run(
             Entity::Object(object) if object.kind == ObjectKind::Operator && object.extension.is_none() => {
                 (Step::Parts, place)
             }
+            Entity::Object(object) if object.kind.is_text_search() => (Step::Others, place),
             Entity::Object(object) if is_part(address) || !is_needed_by_tables(object) => (Step::Parts, place),
             Entity::Object(_) | Entity::Sequence(_) | Entity::Schema(_) => (Step::Others, place),
             _ => (Step::Parts, place),

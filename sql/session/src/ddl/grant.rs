@@ -8,6 +8,7 @@ use catalog::{
     acl::{self, Acl, AclItem, Grantors, HeldPrivileges, Privileges},
     analyzer_catalog,
     error::{Severity, SqlError, SqlResult, SqlState},
+    large_object::Metadata,
     protection::{DefaultAcl, Protection},
 };
 use pg::{
@@ -119,15 +120,7 @@ pub fn run(
     facts: &pg::SessionSnapshot,
 ) -> SqlResult<Vec<SqlError>> {
     let catalog = Arc::clone(&pending.catalog);
-    if change
-        .grantor
-        .as_ref()
-        .map(|grantor| roles::resolve(&catalog, grantor))
-        .transpose()?
-        .is_some_and(|oid| oid != catalog.user())
-    {
-        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "grantor must be current user"));
-    }
+    check_grantor(&catalog, change)?;
     let objects =
         names.iter().map(|name| resolve(&catalog, change.class, name, facts)).collect::<SqlResult<Vec<_>>>()?;
     let mut granting = GrantExecution::new(&catalog, change)?;
@@ -141,6 +134,38 @@ pub fn run(
         granting.object(object, &wanted, &mut protection)?;
         pending.protect(object, protection);
     }
+    Ok(granting.warnings)
+}
+
+/// Fails with 0A000 if GRANTED BY names a role other than the current user.
+fn check_grantor(catalog: &CatalogSnapshot, change: &AclChange) -> SqlResult<()> {
+    match change.grantor.as_ref().map(|grantor| roles::resolve(catalog, grantor)).transpose()? {
+        Some(oid) if oid != catalog.user() => {
+            Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "grantor must be current user"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Runs GRANT or REVOKE on the metadata of the large object `oid`. Returns its warnings.
+pub fn on_large_object(
+    catalog: &CatalogSnapshot,
+    change: &AclChange,
+    oid: u32,
+    metadata: &mut Metadata,
+) -> SqlResult<Vec<SqlError>> {
+    check_grantor(catalog, change)?;
+    let (mut granting, all) = (GrantExecution::new(catalog, change)?, all_privileges(Class::LargeObject));
+    let (wanted, mut acl, owner) =
+        (RequestedPrivileges::of(change, all)?.whole, metadata.effective_acl(), metadata.owner);
+    let roles = catalog.roles_of(catalog.user(), true);
+    if !catalog.is_superuser() && acl.held(&roles, owner) == HeldPrivileges::default() {
+        return Err(denied(format!("permission denied for large object {oid}")));
+    }
+    let shown = format!("\"large object {oid}\"");
+    let (grantor, allowed) = granting.grantor(&acl, owner, (wanted.unwrap_or(all), wanted.is_none()), &shown);
+    granting.apply(&mut acl, owner, grantor, allowed)?;
+    metadata.acl = Some(acl);
     Ok(granting.warnings)
 }
 
@@ -266,6 +291,7 @@ fn default_letter(class: Class) -> &'static str {
     match class {
         Class::Table | Class::View | Class::MaterializedView => "r",
         Class::Sequence => "S",
+        Class::Statistics | Class::TextSearchConfiguration | Class::TextSearchDictionary | Class::LargeObject => "",
         Class::Function | Class::Procedure | Class::Routine | Class::Aggregate => "f",
         Class::Type | Class::Domain => "T",
         Class::Schema => "n",

@@ -43,6 +43,11 @@ pub(super) fn parsed(sql: &str) -> SqlResult<pg::ParsedStatement> {
     parsed.ok_or_else(|| SqlError::syntax("syntax error at end of input"))
 }
 
+/// Returns the object and the text of COMMENT ON LARGE OBJECT; `None` for any other statement.
+pub fn large_object_comment(sql: &str) -> Option<(pg::access::ObjectName, String)> {
+    parsed(sql).ok()?.large_object_comment()
+}
+
 /// Runs DDL for a view, type, function, trigger, schema or comment, adding its catalog changes to `pending`. Returns
 /// notices for the client.
 pub async fn define(
@@ -76,6 +81,11 @@ pub async fn define(
         let said = format!("{} {}", parsed.text(), pg::quoted(other));
         with_temporary(analyzer_catalog::for_definition(&said, &pending.catalog)?, facts)?
             .define(&parsed, id, facts)?;
+    }
+    let is_temporary = |id: &u32| pending.catalog.by_id(*id).is_some_and(|table| table.schema.starts_with(TEMPORARY));
+    let generated = defined.made.as_ref().filter(|made| made.kind.has_generated_definition());
+    if generated.is_some_and(|made| made.tables.iter().any(is_temporary) && !made.schema.starts_with(TEMPORARY)) {
+        return Err(SqlError::unsupported("a permanent object that belongs to a temporary table"));
     }
     authorize::definition(&pending.catalog, &defined, (id, &names))?;
     if let Some((schema, name)) = renamed_schema(&pending.catalog, &defined, &names) {

@@ -155,6 +155,9 @@ pub async fn copy(
     let (old, mut copy) = (all.of_database(template.id), all.of_database(new.id));
     let ids = Arc::new(Renumbering::new(gateway, &old).await?);
     let (reader, stored) = (gateway.client().begin().await?, |schema: &str| database::stored(new.id, schema));
+    if !catalog::large_object::LargeObjects::new(reader.clone(), template.id).is_empty().await? {
+        return Err(SqlError::unsupported("a template with large objects"));
+    }
     let is_kept = |schema: &str| !schema.starts_with(TEMPORARY);
     for object in old.objects().filter(|object| object.kind != ObjectKind::Database && is_kept(&object.schema)) {
         let object = Arc::new(ids.object(ObjectDescriptor::clone(object)));

@@ -353,7 +353,7 @@ impl Gateway {
     }
 
     /// Fails with 55000 if the cluster version does not allow one of the features yet.
-    async fn check_cluster_version(&self, features: &[proto::version::Feature]) -> SqlResult<()> {
+    pub(crate) async fn check_cluster_version(&self, features: &[proto::version::Feature]) -> SqlResult<()> {
         if features.is_empty() {
             return Ok(());
         }

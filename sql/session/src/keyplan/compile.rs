@@ -38,6 +38,10 @@ type Result<T> = std::result::Result<T, CompileError>;
 pub fn compile(statement: &Statement, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<CompiledPlan> {
     match statement {
         _ if catalog.hides_builtins(&["now", "transaction_timestamp", "nextval"]) => Err(CompileError::Unknown),
+        // Key plans convert between strings and other types without a look at the user's casts.
+        _ if catalog.of_kind(pg::ObjectKind::Cast).any(|cast| cast.others == [pg::REPLACES_CONVERSION]) => {
+            Err(CompileError::Unknown)
+        }
         Statement::Query(query) => read(query, catalog, params),
         Statement::Insert(insert) => insert_values(insert, catalog, params),
         Statement::Update(update) => update_rows(update, catalog, params),

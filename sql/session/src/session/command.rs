@@ -662,11 +662,21 @@ impl Session {
                 let place = partition::DdlScope { gateway: &gateway, transaction, facts: &facts };
                 return alter.follow(place, pending, &before).await.map(|()| tag);
             }
+            SchemaStatement::Define(sql, tag @ "COMMENT")
+                if let Some((name, text)) = object::large_object_comment(sql) =>
+            {
+                return self.comment_on_large_object(&name, &text).await.map(|()| tag);
+            }
             SchemaStatement::Define(sql, tag) => return self.define(pending, sql, tag).await.map(|()| tag),
             SchemaStatement::Access(change) => return self.change_access(pending, change).await,
             SchemaStatement::Role(statement) => {
-                role::run(gateway.client(), pending, statement, &self.settings.format, super::settings::needs_superuser)
-                    .await?
+                let is_privileged = super::settings::needs_superuser;
+                let done =
+                    role::run(gateway.client(), pending, statement, &self.settings.format, is_privileged).await?;
+                if let pg::RoleStatement::Drop { roles, .. } = statement {
+                    self.check_roles_without_large_objects(roles).await?;
+                }
+                done
             }
             SchemaStatement::Database(statement) => {
                 let all = self.catalog.current();

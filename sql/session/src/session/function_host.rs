@@ -70,7 +70,7 @@ impl pg::Host for SessionHost<'_> {
     fn value_settings(&self) -> Option<ValueSettings> {
         let session = self.calls.has_requested.get().then(|| self.session.borrow())?;
         let format = &session.settings.format;
-        let FormatSettings { date_format, interval_style, extra_float_digits, bytea_escape, text_search, .. } = *format;
+        let FormatSettings { date_format, interval_style, extra_float_digits, bytea_escape, .. } = *format;
         let (zone, extensions) = (format.time_zone.clone(), Arc::clone(&format.extensions));
         Some(ValueSettings {
             zone,
@@ -78,7 +78,7 @@ impl pg::Host for SessionHost<'_> {
             interval_style,
             extra_float_digits,
             bytea_escape,
-            text_search,
+            text_search: Arc::clone(&format.text_search),
             extensions,
         })
     }

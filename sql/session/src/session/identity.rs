@@ -56,9 +56,33 @@ impl Session {
     /// with the transaction.
     pub(super) fn assign(&mut self, name: &str, value: Option<&str>, local: bool) -> SqlResult<()> {
         self.check_setting(name, self.settings.actor().user)?;
-        self.apply_setting(name, value, local)?;
+        let is_configuration = name.eq_ignore_ascii_case(super::settings::TEXT_SEARCH);
+        let configuration = value.filter(|_| is_configuration).map(|value| self.configuration(value)).transpose()?;
+        self.apply_setting(name, configuration.as_deref().or(value), local)?;
         value.into_iter().for_each(|value| self.note_ignored_setting(name, value));
         Ok(())
+    }
+
+    /// Returns the qualified name of a text search configuration. Fails with 22023 if it does not exist.
+    fn configuration(&self, name: &str) -> SqlResult<String> {
+        if let Some(built_in) = pg::languages::named(name) {
+            return Ok(built_in.to_owned());
+        }
+        let (catalog, parts) = (self.snapshot(), catalog::oids::split_name(name));
+        let inside = |schema: &str, name: &str| {
+            let mut all = catalog.of_kind(pg::ObjectKind::TextSearchConfiguration);
+            let found = all.find(|known| known.schema == schema && known.name == name)?;
+            Some(format!("{}.{}", pg::quoted(&found.schema), pg::quoted(&found.name)))
+        };
+        let found = match &parts[..] {
+            [schema, name] => inside(schema, name),
+            [name] => catalog.searched().schemas().find_map(|schema| inside(schema, name)),
+            _ => None,
+        };
+        found.ok_or_else(|| {
+            let message = format!("invalid value for parameter \"default_text_search_config\": \"{name}\"");
+            SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
+        })
     }
 
     /// Sends a notice if the setting has no effect and `value` is not its default; once for each setting and session.

@@ -32,6 +32,7 @@
 //! | `tables_in_use` | refusing DDL on tables that the transaction's cursors or deferred checks use |
 //! | `extended` | the messages of the extended protocol |
 //! | `session_functions` | built-in functions that need the session |
+//! | `large_objects`, `function_call` | large objects, and the protocol message through which drivers use them |
 //! | `sizes` | `pg_table_size` and related functions |
 //! | `tables` | system tables about the session |
 //! | `temporary` | dropping temporary tables |
@@ -52,11 +53,13 @@ mod cursor;
 mod evaluator;
 mod explain;
 mod extended;
+mod function_call;
 mod function_host;
 mod host;
 mod identity;
 mod ignored_settings;
 mod integrity;
+mod large_objects;
 mod local;
 mod log_settings;
 mod nested;
@@ -116,6 +119,7 @@ use crate::{
     thread,
 };
 
+pub use function_call::FunctionCall;
 pub use local::LocalSession;
 pub use step::{CopyFormat, RowBatch, RowShape, Step};
 

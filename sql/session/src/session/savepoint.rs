@@ -95,6 +95,7 @@ impl Session {
         let at = position(open, name)?;
         let read_only = open.savepoints[at].read_only;
         open.savepoints.truncate(at);
+        open.large_objects.release(at);
         open.read_only = read_only;
         self.portals.values_mut().for_each(|portal| portal.savepoints = portal.savepoints.min(at));
         self.backend.sequences.set_read_only(read_only);
@@ -127,6 +128,7 @@ impl Session {
             unlocking.await;
         }
         open.savepoints.truncate(at + 1);
+        open.large_objects.roll_back_to(at);
         let moved = Vec::from_iter(restored.1.iter().map(|(from, _)| *from));
         self.portals.retain(|_, portal| {
             portal.savepoints <= at

@@ -195,7 +195,7 @@ const IS_SUPERUSER: &str = "is_superuser";
 /// The setting with the schemas in which unqualified names are resolved.
 pub(super) const SEARCH_PATH: &str = "search_path";
 /// The setting with the default text search configuration.
-const TEXT_SEARCH: &str = "default_text_search_config";
+pub(super) const TEXT_SEARCH: &str = "default_text_search_config";
 /// The setting that chooses between current reads from leaders and stale reads from the nearest replica.
 const READ_FROM: &str = "flaredb.read_from";
 /// The setting that controls which parts of a query run in the columnar engine instead of the row executor.
@@ -691,7 +691,7 @@ impl Settings {
             READ_FROM => self.typed.reads_nearest = value == "nearest",
             "DateStyle" => self.format.date_format = date_format(value),
             "IntervalStyle" => self.format.interval_style = interval_style(value),
-            TEXT_SEARCH => self.format.text_search = pg::languages::named(value).unwrap_or(pg::languages::DEFAULT),
+            TEXT_SEARCH => self.format.text_search = value.as_str().into(),
             "bytea_output" => self.format.bytea_escape = value == "escape",
             "extra_float_digits" => self.format.extra_float_digits = value.parse().unwrap_or(1),
             name if log_settings::NAMES.contains(&name) => self.parse_log_settings(),
@@ -757,7 +757,7 @@ impl Settings {
                 .ok_or_else(|| invalid().with_hint("Text is sent and received in UTF8; clients convert it."))?,
             Kind::SearchPath if oids::is_list(value) => value.to_owned(),
             Kind::SearchPath => return Err(invalid().with_detail("List syntax is invalid.")),
-            Kind::TextSearch => pg::languages::named(value).ok_or_else(invalid)?.to_owned(),
+            Kind::TextSearch => pg::languages::named(value).unwrap_or(value).to_owned(),
             Kind::DateStyle => date_style(value, self.show("DateStyle")?).ok_or_else(invalid)?,
         })
     }

@@ -64,6 +64,8 @@ pub(super) struct OpenTransaction {
     pub isolation: Isolation,
     /// The savepoints, oldest first. Of several with the same name, the latest is used.
     pub savepoints: Vec<Savepoint>,
+    /// The open large objects.
+    pub large_objects: super::large_objects::Descriptors,
     /// The running bulk load into an existing empty table, if any. Only an autocommit statement can have one.
     pub staged: Option<super::staging::StagedTable>,
     /// The settings to restore at the transaction's end; `None` if no SET has run in it.
@@ -240,7 +242,7 @@ impl Session {
                 near: false,
                 isolation,
                 savepoints: Vec::new(),
-
+                large_objects: Default::default(),
                 staged: None,
                 settings: None,
                 deferred: Arc::default(),

@@ -1,5 +1,6 @@
 //! The rows of a system table for a statement: from the catalog snapshot, from statistics, or from the cluster.
 
+mod large_objects;
 mod statistics;
 
 use std::sync::Arc;
@@ -7,6 +8,7 @@ use std::sync::Arc;
 use catalog::{
     CatalogSnapshot,
     error::{SqlError, SqlResult},
+    large_object::LargeObjects,
     system::{self, PG_CATALOG, cluster::View, table::SystemTable},
     types::PgType,
 };
@@ -42,8 +44,22 @@ pub async fn of_scan(
     if (schema, name) == (PG_CATALOG, "pg_stats") {
         return statistics::pg_stats(snapshot, txn.client()).await.map(Arc::new);
     }
+    let objects = || LargeObjects::new(txn.clone(), snapshot.searched().database);
+    match (schema, name) {
+        (PG_CATALOG, "pg_largeobject_metadata") => {
+            return large_objects::metadata(&objects(), snapshot).await.map(Arc::new);
+        }
+        (PG_CATALOG, "pg_largeobject") => {
+            let with_data = scan.columns.iter().any(|(_, column)| column == "data");
+            return large_objects::pages(&objects(), with_data).await.map(Arc::new);
+        }
+        _ => {}
+    }
     let table = system::table(snapshot, schema, name)?;
     let table = table.ok_or_else(|| SqlError::unsupported(format!("{schema}.{name}")))?;
+    if name == "pg_description" {
+        return Ok(large_objects::with_comments(&table, &objects()).await?.map_or(table, Arc::new));
+    }
     if name == "pg_class" && scan.columns.iter().any(|(_, column)| matches!(column.as_str(), "reltuples" | "relpages"))
     {
         return statistics::with_sizes(&table, snapshot, txn.client()).await.map(Arc::new);

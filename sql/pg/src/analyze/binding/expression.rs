@@ -73,6 +73,13 @@ impl TextKind {
         Ok((statement, parts.iter().flatten().filter_map(key).collect()))
     }
 
+    /// Returns the expressions of a statement that [`TextKind::parse`] has made, as they are analysed.
+    fn trees(self, statement: &str) -> Result<Vec<Node>> {
+        let trees = self.parse(statement.get(self.prefix().len()..).unwrap_or_default())?.1;
+        let to = if let TextKind::Assignment(oid, type_mod) = self { Some(type_name(oid, type_mod)) } else { None };
+        Ok(trees.iter().map(|tree| assigned(tree, to.as_ref())).collect())
+    }
+
     /// Returns the names of the columns that a text of this kind reads. Empty if the text does not parse.
     pub fn columns(self, text: &str) -> BTreeSet<String> {
         let sites = NameLocations::of(&self.parse(text).unwrap_or_default().1);
@@ -154,7 +161,7 @@ impl AnalyzerCatalog {
 
     fn rewrite_text(
         &self,
-        table: Option<u32>,
+        id: Option<u32>,
         (kind, text): (TextKind, &str),
         facts: &SessionSnapshot,
         new: &AnalyzerCatalog,
@@ -162,7 +169,7 @@ impl AnalyzerCatalog {
         let (names, facts) = (self.with_aliases(text)?, facts.clone().with_markers(text));
         let ((statement, mut expressions), catalog) = (kind.parse(text)?, names.catalog());
         let sites = NameLocations::of(&expressions);
-        let table = table.and_then(|id| catalog.relation(oid_of(id)));
+        let table = id.and_then(|id| catalog.relation(oid_of(id)));
         let table = table.and_then(|table| full_name(catalog, table.namespace, &table.name));
         let mut from = table.map_or_else(String::new, |table| format!("FROM ONLY {table}"));
         match kind {
@@ -171,6 +178,9 @@ impl AnalyzerCatalog {
                 expressions.iter_mut().for_each(|own| *own = assigned(own, Some(&type_name(oid, type_mod))));
             }
             _ => {}
+        }
+        if let Some(mut text) = names.expressions_with_casts((&statement, &from), &|own| kind.trees(own), &facts)? {
+            return self.rewrite_text(id, (kind, &text.split_off(kind.prefix().len())), &facts, new);
         }
         let runtime = Runtime::naming(&facts, &names);
         let mut collector = Collector::new(&runtime, catalog);

@@ -17,6 +17,7 @@
 //! Each result is analysed again, and must have the same [`Fingerprint`]. Where the new names would change the meaning,
 //! as in USING or NATURAL JOIN, aliases preserve the old names ([`RenameMode`]).
 
+mod casts;
 mod columns;
 mod expression;
 mod from_items;

@@ -85,6 +85,13 @@ impl AnalyzerCatalog {
     ) -> Result<BoundObject> {
         let mut object = new.object(id).ok_or_else(|| Error::internal(format!("object {id} has gone")))?;
         let (mut texts, mut references, mut fingerprint) = (Vec::new(), BTreeSet::new(), Fingerprint::default());
+        let given = statements.iter().filter(|_| !object.kind.has_generated_definition());
+        let written = given.map(|(text, facts)| Ok((self.definition_with_casts(text, facts)?, *facts)));
+        let written = written.collect::<Result<Vec<_>>>()?;
+        let statements = Vec::from_iter(written.iter().map(|(text, facts)| (text.as_str(), *facts)));
+        if object.kind.has_generated_definition() {
+            texts = new.generated_statements(id)?;
+        }
         if object.kind == ObjectKind::Operator {
             texts = new.operators_of(id)?;
         }
@@ -99,6 +106,7 @@ impl AnalyzerCatalog {
                 texts.push(text);
                 references.extend(found.addresses);
                 fingerprint.extend(found.fingerprint);
+                old.check_without_casts(&found.conversions, &facts)?;
             }
         }
         references.retain(|used| object_of(used.oid) != Some(id));

@@ -94,6 +94,8 @@ pub(super) struct References {
     pub literal_types: BTreeMap<usize, u32>,
     /// True if some expression of the statement has a case-insensitive text type, such as `citext`.
     pub has_caseless_text: bool,
+    /// The conversions through text that the text spells out, outside of the views that it reads.
+    pub conversions: Vec<Expr>,
     /// All objects that the statement depends on, including built-in ones.
     pub addresses: BTreeSet<Address>,
     pub fingerprint: Fingerprint,
@@ -281,11 +283,14 @@ impl<'a> Collector<'a> {
             ExprKind::FieldSelect(row, field) => self.field(row.ty, *field),
             ExprKind::FieldStore(store) => store.fields.iter().for_each(|(field, _)| self.field(expr.ty, *field)),
             ExprKind::SubLink(link) => self.query(&link.query, levels),
+            ExprKind::CoerceViaIo(operand, _) if is_written(operand) => self.found.conversions.push(expr.clone()),
             ExprKind::Const(value) => {
                 self.found.addresses.insert(match (value, expr.ty) {
                     (Value::Oid(named), oid::REGCLASS) => Address::relation(*named),
                     (Value::Oid(named), oid::REGTYPE) => Address::new(PG_TYPE, *named),
                     (Value::Oid(named), oid::REGPROC | oid::REGPROCEDURE) => Address::new(PG_PROC, *named),
+                    (Value::Oid(named), oid::REGCONFIG) => Address::new(rupg_catalog::PG_TS_CONFIG, *named),
+                    (Value::Oid(named), oid::REGDICTIONARY) => Address::new(rupg_catalog::PG_TS_DICT, *named),
                     _ => Address::new(PG_TYPE, expr.ty),
                 });
             }

@@ -275,8 +275,10 @@ impl<'a> Rewriter<'a> {
             let text = runtime.output(literal.type_oid, &value)?;
             self.references.fingerprint.constants.insert((literal.type_oid, text.clone()));
             texts.entry(at).or_default().insert(text);
-            if let (Value::Oid(named), oid::REGCLASS | oid::REGPROC | oid::REGPROCEDURE) =
-                (&literal.value, literal.type_oid)
+            if let (
+                Value::Oid(named),
+                oid::REGCLASS | oid::REGPROC | oid::REGPROCEDURE | oid::REGCONFIG | oid::REGDICTIONARY,
+            ) = (&literal.value, literal.type_oid)
                 && let Some(id) = table_of(*named).or(object_of(*named))
             {
                 self.source.append(at, &format!(" {}", aliases::marker(id)));

@@ -99,7 +99,7 @@ impl<'a> Source<'a> {
         })
     }
 
-    fn bytes(&self, first: usize, last: usize) -> Option<(usize, usize)> {
+    pub(super) fn bytes(&self, first: usize, last: usize) -> Option<(usize, usize)> {
         Some((self.tokens.get(first)?.bytes.start, self.tokens.get(last)?.bytes.end))
     }
 

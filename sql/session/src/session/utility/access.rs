@@ -50,6 +50,9 @@ impl Session {
         pending: &mut PendingDdl,
         change: &AccessChange,
     ) -> SqlResult<&'static str> {
+        if let Some(tag) = self.change_large_object_access(change).await? {
+            return Ok(tag);
+        }
         let (catalog, facts) = (Arc::clone(&pending.catalog), self.facts());
         let oid = |name: &RoleName| roles::resolve(&catalog, name);
         Ok(match change {
@@ -80,10 +83,16 @@ impl Session {
             }
             AccessChange::Reassign(roles, to) => {
                 roles.iter().try_for_each(|role| owner::reassign(pending, oid(role)?, oid(to)?))?;
+                for role in roles {
+                    self.disown_large_objects(oid(role)?, Some(oid(to)?)).await?;
+                }
                 "REASSIGN OWNED"
             }
             AccessChange::RevokeAll(roles) => {
                 roles.iter().try_for_each(|role| grant::revoke_all(pending, oid(role)?))?;
+                for role in roles {
+                    self.disown_large_objects(oid(role)?, None).await?;
+                }
                 "DROP OWNED"
             }
             AccessChange::Policy(statement) => {

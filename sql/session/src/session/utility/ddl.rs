@@ -193,7 +193,7 @@ impl Session {
             whole.columns.splice(at..at, copy.columns);
             whole.constraints.extend(copy.constraints);
             indexes.extend(copy.indexes.into_iter().map(Ddl::CreateIndex));
-            comments.extend(copy.comments);
+            comments.extend(copy.statistics.into_iter().chain(copy.comments));
         }
         for step in std::iter::once(Ddl::CreateTable(whole)).chain(indexes) {
             self.schema_change(SchemaStatement::Ddl(&step, sql), false).await?;

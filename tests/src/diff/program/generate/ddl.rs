@@ -83,6 +83,7 @@ impl Generator {
             1 => vec![sql!("ALTER TABLE {} DROP s{}", name, self.maybe(30, || " CASCADE")), sql!("ALTER TABLE {} ADD s text", name)],
             1 => vec![sql!("CREATE {} {} AS {}", self.pick(&["TABLE", "MATERIALIZED VIEW"]), &other, self.select("x.*".into(), 0))],
             1 if self.has(Feature::PureFunctions) => vec![sql!("DROP FUNCTION norm(text){}", self.maybe(30, || " CASCADE"))],
+            1 => self.auxiliary_object(name, &other),
             2 if self.has(Feature::Domains) => vec![sql!("ALTER DOMAIN amount SET DEFAULT {}", self.constant("n"))],
             3 if self.has(Feature::ForeignKeys) => {
                 let add = |key| sql!("ALTER TABLE {} ADD CONSTRAINT {}_ref {}", name, name, key);
@@ -95,6 +96,26 @@ impl Generator {
             9 if !self.partition_bounds.is_empty() => self.reattach(),
             6 if self.has(Feature::Inheritance) && table.kind == RelationKind::Table =>
                 vec![sql!("CREATE {}TABLE {} () INHERITS ({})", self.maybe(60, || "TEMP "), &other, name), self.initial_rows(&other)],
+        )
+    }
+
+    /// Generates statements that create a cast, a statistics object, a text search configuration or a large object, and
+    /// use it on a table.
+    fn auxiliary_object(&self, table: &str, other: &str) -> Vec<Tree> {
+        choose!(self;
+            1 => vec![sql!("CREATE STATISTICS public.{} ON id, n FROM {}", other, table)],
+            1 => vec![
+                sql!("CREATE TYPE public.{} AS (n int)", other),
+                sql!("CREATE FUNCTION public.to_{}(int) RETURNS public.{} RETURN ROW($1)::public.{}", other, other, other),
+                sql!("CREATE CAST (int AS public.{}) WITH FUNCTION public.to_{}(int)", other, other),
+                sql!("SELECT x.n::int::public.{} FROM {} x ORDER BY 1", other, table),
+            ],
+            1 => vec![
+                sql!("CREATE TEXT SEARCH CONFIGURATION public.{} (COPY = english)", other),
+                sql!("CREATE INDEX ON {} (to_tsvector('public.{}', s))", table, other),
+                sql!("DROP TEXT SEARCH CONFIGURATION public.{}{}", other, self.maybe(70, || " CASCADE")),
+            ],
+            1 => vec![sql!("SELECT lo_get(lo_from_bytea(0, int8send(x.id))) FROM {} x ORDER BY 1", table)],
         )
     }
 

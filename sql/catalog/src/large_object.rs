@@ -1,0 +1,275 @@
+//! The stored form of large objects (PostgreSQL manual, 35). They are data, not part of the cached catalog: each
+//! database keeps them in a key range of its own, which transactions, backups and region splits treat like a table's.
+//!
+//! ```text
+//!   index 2   oid u32             → owner, ACL and length
+//!   index 3   oid u32 ‖ page u32  → up to 2,048 bytes; missing bytes read as zeros
+//!   index 4   oid u32             → comment
+//! ```
+//!
+//! Whoever changes an object holds the row lock of its metadata key, and writes that key too.
+
+use bytes::Bytes;
+use kv::{ScanOptions, Txn};
+use prost::Message;
+use proto::{
+    KeyRange,
+    keyspace::{SQL_KEYSPACE, index_prefix},
+};
+
+use crate::{
+    CatalogSnapshot,
+    access::{Class, default_acl},
+    acl::{Acl, Privileges},
+    envelope::{record_of, versioned},
+    error::{SqlError, SqlResult, SqlState},
+    store,
+};
+
+/// The length of a page, as in PostgreSQL's `pg_largeobject`.
+pub const PAGE_BYTES: u64 = 2048;
+/// The maximum length of a large object: PostgreSQL numbers pages with an `integer`.
+pub const MAX_BYTES: u64 = i32::MAX as u64 * PAGE_BYTES;
+/// `pg_class.oid` of `pg_largeobject`, the class of large objects in `pg_description`.
+pub const PG_LARGEOBJECT: u32 = 2613;
+
+/// The storage id of the large objects of database 0. It lies above the ids of all tables.
+const FIRST_STORAGE_ID: u32 = 0x8000_0000;
+/// The index ids under which the three kinds of records are stored.
+const METADATA: u32 = 2;
+const PAGES: u32 = 3;
+const COMMENTS: u32 = 4;
+
+/// Returns the storage id (key prefix) of the large objects of a database.
+pub fn storage_id(database: u32) -> u32 {
+    FIRST_STORAGE_ID | database
+}
+
+/// Builds the error for a large object that does not exist (42704).
+pub fn missing(oid: u32) -> SqlError {
+    SqlError::new(SqlState::UNDEFINED_OBJECT, format!("large object {oid} does not exist"))
+}
+
+/// What is stored about a large object besides its data and its comment.
+#[derive(Clone, PartialEq, Message)]
+pub struct Metadata {
+    /// The oid of the owner.
+    #[prost(uint32, tag = "1")]
+    pub owner: u32,
+    /// The privileges; `None` until the first GRANT or REVOKE.
+    #[prost(message, optional, tag = "2")]
+    pub acl: Option<Acl>,
+    /// The length in bytes.
+    #[prost(uint64, tag = "3")]
+    pub length: u64,
+}
+
+impl Metadata {
+    /// Returns the object's ACL, or the default one.
+    pub fn effective_acl(&self) -> Acl {
+        self.acl.clone().unwrap_or_else(|| default_acl(Class::LargeObject, self.owner))
+    }
+
+    /// Returns whether the current user has all of these privileges on the object.
+    pub fn allows(&self, catalog: &CatalogSnapshot, privileges: Privileges) -> bool {
+        let held = || self.effective_acl().held(&catalog.roles_of(catalog.user(), true), self.owner).privileges;
+        catalog.is_superuser() || held() & privileges == privileges
+    }
+
+    /// Gives the object a new owner, who also replaces the old one in the ACL.
+    pub fn transfer(&mut self, to: u32) {
+        let old = std::mem::replace(&mut self.owner, to);
+        self.acl.iter_mut().for_each(|acl| acl.transfer(old, to));
+    }
+}
+
+/// The large objects of one database, as a KV transaction sees them.
+#[derive(Clone)]
+pub struct LargeObjects {
+    txn: Txn,
+    database: u32,
+}
+
+fn key(database: u32, index: u32, numbers: &[u32]) -> Bytes {
+    let mut key = index_prefix(SQL_KEYSPACE, storage_id(database), index).to_vec();
+    key.extend(numbers.iter().flat_map(|number| number.to_be_bytes()));
+    key.into()
+}
+
+/// Returns the key of an object's metadata, whose row lock protects the whole object.
+pub fn metadata_key(database: u32, oid: u32) -> Bytes {
+    key(database, METADATA, &[oid])
+}
+
+/// Returns the number in a key that has `skipped` further numbers after it.
+fn number_in(key: &[u8], skipped: usize) -> SqlResult<u32> {
+    let bytes = key.rchunks_exact(4).nth(skipped).unwrap_or_default();
+    store::number(bytes, "the key of a large object").map(u32::from_be_bytes)
+}
+
+impl LargeObjects {
+    /// Accesses the large objects of a database through `txn`.
+    pub fn new(txn: Txn, database: u32) -> Self {
+        LargeObjects { txn, database }
+    }
+
+    fn page_key(&self, oid: u32, page: u64) -> Bytes {
+        key(self.database, PAGES, &[oid, u32::try_from(page).unwrap_or(u32::MAX)])
+    }
+
+    fn range(&self, index: u32) -> KeyRange {
+        KeyRange::new(key(self.database, index, &[]), key(self.database, index + 1, &[]))
+    }
+
+    /// Calls `see` with each key and value of a scan.
+    async fn scan(
+        &self,
+        options: ScanOptions,
+        mut see: impl FnMut(Bytes, Bytes) -> SqlResult<()> + Send,
+    ) -> SqlResult<()> {
+        let mut scan = self.txn.scan(options);
+        while let Some(page) = scan.next_page().await? {
+            page.rows.into_iter().try_for_each(|(key, value)| see(key, value))?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the database has no large object.
+    pub async fn is_empty(&self) -> SqlResult<bool> {
+        let mut count = 0;
+        let options = ScanOptions { range: self.range(METADATA), limit: 1, ..Default::default() };
+        self.scan(options, |_, _| {
+            count += 1;
+            Ok(())
+        })
+        .await?;
+        Ok(count == 0)
+    }
+
+    /// Returns an object's metadata, or `None` if it does not exist.
+    pub async fn metadata(&self, oid: u32) -> SqlResult<Option<Metadata>> {
+        self.txn.get(&metadata_key(self.database, oid)).await?.map(|stored| record_of(&stored)).transpose()
+    }
+
+    /// Returns the oid and the metadata of each object that `is_wanted` selects, ordered by oid.
+    pub async fn list(&self, is_wanted: impl Fn(&Metadata) -> bool + Send + Sync) -> SqlResult<Vec<(u32, Metadata)>> {
+        let mut found = Vec::new();
+        self.scan(ScanOptions { range: self.range(METADATA), ..Default::default() }, |key, value| {
+            let object = (number_in(&key, 0)?, record_of::<Metadata>(&value)?);
+            found.extend(is_wanted(&object.1).then_some(object));
+            Ok(())
+        })
+        .await?;
+        Ok(found)
+    }
+
+    /// Calls `see` with the oid, the number and the bytes of each page of each object.
+    pub async fn each_page(&self, mut see: impl FnMut(u32, u32, Bytes) -> SqlResult<()> + Send) -> SqlResult<()> {
+        let options = ScanOptions { range: self.range(PAGES), ..Default::default() };
+        self.scan(options, |key, value| see(number_in(&key, 1)?, number_in(&key, 0)?, value)).await
+    }
+
+    /// Returns the comment on an object.
+    pub async fn comment(&self, oid: u32) -> SqlResult<Option<String>> {
+        let stored = self.txn.get(&key(self.database, COMMENTS, &[oid])).await?;
+        Ok(stored.map(|text| String::from_utf8_lossy(&text).into_owned()))
+    }
+
+    /// Returns the oid and the comment of each object that has one.
+    pub async fn comments(&self) -> SqlResult<Vec<(u32, String)>> {
+        let mut found = Vec::new();
+        self.scan(ScanOptions { range: self.range(COMMENTS), ..Default::default() }, |key, text| {
+            found.push((number_in(&key, 0)?, String::from_utf8_lossy(&text).into_owned()));
+            Ok(())
+        })
+        .await?;
+        Ok(found)
+    }
+
+    /// Stores an object's metadata, which creates the object if it is new.
+    pub async fn put(&self, oid: u32, metadata: &Metadata) -> SqlResult<()> {
+        self.txn.put(metadata_key(self.database, oid), versioned(metadata))?;
+        Ok(self.txn.make_room().await?)
+    }
+
+    /// Sets the comment on an object. An empty text removes it.
+    pub async fn set_comment(&self, oid: u32, metadata: &Metadata, text: &str) -> SqlResult<()> {
+        let key = key(self.database, COMMENTS, &[oid]);
+        if text.is_empty() { self.txn.delete_covered(key) } else { self.txn.put_covered(key, text.to_owned().into()) }?;
+        self.put(oid, metadata).await
+    }
+
+    /// Reads `length` bytes from `offset`. The caller keeps that range within the object.
+    pub async fn read(&self, oid: u32, offset: u64, length: usize) -> SqlResult<Vec<u8>> {
+        let (mut data, end) = (vec![0; length], offset + length as u64);
+        if length == 0 {
+            return Ok(data);
+        }
+        let range =
+            KeyRange::new(self.page_key(oid, offset / PAGE_BYTES), self.page_key(oid, end.div_ceil(PAGE_BYTES)));
+        self.scan(ScanOptions { range, ..Default::default() }, |key, page| {
+            let start = u64::from(number_in(&key, 0)?) * PAGE_BYTES;
+            let source = page.get(offset.saturating_sub(start) as usize..).unwrap_or_default();
+            let target = data.get_mut(start.saturating_sub(offset) as usize..).unwrap_or_default();
+            let count = source.len().min(target.len());
+            target[..count].copy_from_slice(&source[..count]);
+            Ok(())
+        })
+        .await?;
+        Ok(data)
+    }
+
+    /// Returns the stored bytes of a page; none if the page lies behind the object's end.
+    async fn page(&self, oid: u32, metadata: &Metadata, page: u64) -> SqlResult<Vec<u8>> {
+        if page * PAGE_BYTES >= metadata.length {
+            return Ok(Vec::new());
+        }
+        Ok(self.txn.get(&self.page_key(oid, page)).await?.unwrap_or_default().to_vec())
+    }
+
+    /// Writes `data` at `offset`, which together must not exceed [`MAX_BYTES`], and stores the metadata.
+    pub async fn write(&self, oid: u32, mut metadata: Metadata, mut offset: u64, mut data: &[u8]) -> SqlResult<()> {
+        while !data.is_empty() {
+            let (number, within) = (offset / PAGE_BYTES, (offset % PAGE_BYTES) as usize);
+            let (piece, rest) = data.split_at(data.len().min(PAGE_BYTES as usize - within));
+            let is_whole = piece.len() as u64 == PAGE_BYTES;
+            let mut page = if is_whole { Vec::new() } else { self.page(oid, &metadata, number).await? };
+            page.resize(page.len().max(within + piece.len()), 0);
+            page[within..][..piece.len()].copy_from_slice(piece);
+            self.txn.put_covered(self.page_key(oid, number), page.into())?;
+            (offset, data) = (offset + piece.len() as u64, rest);
+            metadata.length = metadata.length.max(offset);
+            self.txn.make_room().await?;
+        }
+        self.put(oid, &metadata).await
+    }
+
+    /// Deletes the pages of an object from the page `first` on.
+    async fn delete_pages(&self, oid: u32, first: u64) -> SqlResult<()> {
+        let range = KeyRange::new(self.page_key(oid, first), self.page_key(oid, u64::MAX));
+        let mut scan = self.txn.scan(ScanOptions { range, keys_only: true, ..Default::default() });
+        while let Some(page) = scan.next_page().await? {
+            page.rows.into_iter().try_for_each(|(key, _)| self.txn.delete_covered(key))?;
+            self.txn.make_room().await?;
+        }
+        Ok(())
+    }
+
+    /// Cuts an object to `length` bytes, or extends it with zeros, and stores the metadata.
+    pub async fn truncate(&self, oid: u32, metadata: Metadata, length: u64) -> SqlResult<()> {
+        let last = length / PAGE_BYTES;
+        let mut page = self.page(oid, &metadata, last).await?;
+        page.resize((length % PAGE_BYTES) as usize, 0);
+        self.delete_pages(oid, last + 1).await?;
+        self.txn.put_covered(self.page_key(oid, last), page.into())?;
+        self.put(oid, &Metadata { length, ..metadata }).await
+    }
+
+    /// Deletes an object with its data and its comment.
+    pub async fn delete(&self, oid: u32) -> SqlResult<()> {
+        self.delete_pages(oid, 0).await?;
+        self.txn.delete_covered(key(self.database, COMMENTS, &[oid]))?;
+        self.txn.delete(metadata_key(self.database, oid))?;
+        Ok(self.txn.make_room().await?)
+    }
+}

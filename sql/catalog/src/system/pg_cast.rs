@@ -1,0 +1,16 @@
+//! `pg_cast`: the built-in casts, those of range types, and those of CREATE CAST.
+
+use pg::{ObjectKind, Value};
+
+use super::{builtin, table::SystemTable};
+use crate::{CatalogSnapshot, analyzer_catalog, error::SqlResult, name::PG_CATALOG};
+
+pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+    let mut table = builtin::rows(snapshot, "pg_cast")?.unwrap_or_else(|| SystemTable::of(PG_CATALOG, "pg_cast"));
+    for group in analyzer_catalog::groups(snapshot.of_kind(ObjectKind::Cast).map(|cast| cast.id), snapshot)? {
+        for (oids, letters) in group.ids.iter().filter_map(|id| group.kept.names.cast_row(*id)) {
+            table.extend(vec![oids.map(Value::Oid).into_iter().chain(letters.map(Value::Char)).collect()]);
+        }
+    }
+    Ok(table)
+}

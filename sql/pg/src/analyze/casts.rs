@@ -1,0 +1,289 @@
+//! User-defined casts (manual, CREATE CAST): their DDL, and their use in place of a conversion through text.
+//!
+//! The rupg library's analyser knows only the built-in casts, so [`AnalyzerCatalog`] lists the others beside rupg's
+//! catalog. Where a statement needs one, `binding::casts` writes it into the statement's text.
+
+use rupg_analyze::{CastForm, Expr, ExprKind, Func, FuncForm, Query, is_binary_coercible, types};
+use rupg_catalog::{Cast, ObjRef, PG_CAST, PG_PROC, PG_TYPE};
+use rupg_common::{Error, Result, SqlState};
+use rupg_pgcatalog::builtin;
+use rupg_sql::nodes::{CoercionContext, CreateCastStmt, DropStmt, Node, ObjectType, TypeName};
+use rupg_types::oid;
+
+use crate::{
+    Address, AnalyzerCatalog, Dependency, DependencyKind, Object, ObjectKind, SessionSnapshot,
+    catalog::aliases,
+    ddl::access::{Class, TypedName},
+    extensions::base_type,
+    oids::{object_of, table_of},
+    parse::{
+        parsed::{name_of, not_yet, qualified},
+        walk::each_own_expr,
+    },
+    runtime::Runtime,
+};
+
+/// The values of `pg_cast.castcontext`.
+pub(crate) const IMPLICIT: u8 = b'i';
+pub(crate) const ASSIGNMENT: u8 = b'a';
+pub(crate) const EXPLICIT: u8 = b'e';
+
+/// The entry of [`Object::others`] that marks a cast whose function replaces the automatic conversion to or from a
+/// string type.
+pub const REPLACES_CONVERSION: &str = "replaces a conversion";
+
+fn invalid(message: &str) -> Error {
+    Error::new(SqlState::INVALID_OBJECT_DEFINITION, message)
+}
+
+fn is_string(of: u32) -> bool {
+    types::category(of) == types::STRING
+}
+
+/// Returns whether PostgreSQL converts between the two types through text even without a cast.
+pub(crate) fn has_string_side(cast: &Cast) -> bool {
+    is_string(cast.source) || is_string(cast.target)
+}
+
+fn check_function(cast: &Cast) -> Result<()> {
+    let row = builtin::proc_by_oid(cast.func).ok_or_else(|| Error::internal("a cast's function has gone"))?;
+    Err(match row.argtypes {
+        [] | [_, _, _, _, ..] => invalid("cast function must take one to three arguments"),
+        [first, ..] if !is_binary_coercible(cast.source, *first) => {
+            invalid("argument of cast function must match or be binary-coercible from source data type")
+        }
+        [_, second, ..] if *second != oid::INT4 => invalid("second argument of cast function must be type integer"),
+        [_, _, third] if *third != oid::BOOL => invalid("third argument of cast function must be type boolean"),
+        _ if !is_binary_coercible(row.rettype, cast.target) => {
+            invalid("return data type of cast function must match or be binary-coercible to target data type")
+        }
+        _ if row.kind != b'f' => invalid("cast function must be a normal function"),
+        _ if row.retset => invalid("cast function must not return a set"),
+        [_] => return Ok(()),
+        _ => not_yet("a cast function that takes a type modifier"),
+    })
+}
+
+/// Fails with 0A000 for a cast that some statements would silently ignore.
+fn check_supported(cast: &Cast) -> Result<()> {
+    let is_caseless = |of: u32| base_type::exactly(of).is_some_and(|base| base.is_text);
+    if is_caseless(cast.source) || is_caseless(cast.target) {
+        return Err(not_yet("a cast from or to citext"));
+    }
+    // PostgreSQL also calls such a cast from `to_json` and the other functions that build JSON.
+    if cast.func != 0 && cast.target == oid::JSON && object_of(cast.source).is_some() && !types::is_complex(cast.source)
+    {
+        return Err(not_yet("a cast function from a user-defined scalar type to json"));
+    }
+    // The cast of such a type to `text` differs from its output function.
+    if cast.func == 0 && !has_string_side(cast) && builtin::cast(cast.source, oid::TEXT).is_some() {
+        return Err(not_yet(&format!(
+            "a cast WITH INOUT from {} to a type other than a string",
+            types::name(cast.source)
+        )));
+    }
+    Ok(())
+}
+
+impl AnalyzerCatalog {
+    /// Returns the cast with this object id.
+    pub(crate) fn cast(&self, id: u32) -> Option<&Cast> {
+        self.casts.iter().find(|cast| object_of(cast.oid) == Some(id))
+    }
+
+    fn cast_between(&self, source: u32, target: u32) -> Option<&Cast> {
+        self.casts.iter().find(|cast| (cast.source, cast.target) == (source, target))
+    }
+
+    /// Returns the `pg_cast` columns of the cast with this object id: the oids of the cast, its source, its target and
+    /// its function, and the letters of its context and its method.
+    pub fn cast_row(&self, id: u32) -> Option<([u32; 4], [u8; 2])> {
+        self.cast(id).map(|cast| ([cast.oid, cast.source, cast.target, cast.func], [cast.context, cast.method]))
+    }
+
+    /// Describes the cast with this object id. A cast has neither a schema nor a name.
+    pub(crate) fn cast_object(&self, id: u32) -> Option<Object> {
+        let cast = self.cast(id)?;
+        let (mut objects, mut tables) = (Vec::new(), Vec::new());
+        for used in [cast.source, cast.target, cast.func] {
+            objects.extend(object_of(used).filter(|id| !objects.contains(id)));
+            tables.extend(table_of(used).filter(|id| !tables.contains(id)));
+        }
+        let facts = SessionSnapshot::without_path();
+        let _types = Runtime::naming(&facts, self);
+        let others = Vec::from_iter((cast.func != 0 && has_string_side(cast)).then(|| REPLACES_CONVERSION.to_owned()));
+        let (schema, name) = (String::new(), String::new());
+        Some(Object { kind: ObjectKind::Cast, schema, name, others, rule_of: None, tables, objects })
+    }
+
+    /// Returns the dependencies of the cast with this object id; none for any other object.
+    pub(crate) fn cast_dependencies(&self, id: u32) -> Vec<Dependency> {
+        let Some(cast) = self.cast(id) else { return Vec::new() };
+        let on = |(class, oid)| Dependency {
+            dependent: Address::new(PG_CAST, cast.oid),
+            referenced: Address::new(class, oid),
+            kind: DependencyKind::Normal,
+        };
+        let used = [(PG_TYPE, cast.source), (PG_TYPE, cast.target), (PG_PROC, cast.func)];
+        used.into_iter().filter(|(_, oid)| *oid != 0).map(on).collect()
+    }
+
+    /// Returns the names of the source type and the target type of a cast, as written under the search path `schemas`.
+    pub fn cast_type_names(&self, id: u32, schemas: &[String]) -> Option<(String, String)> {
+        let (cast, name) = (self.cast(id)?, |oid: u32| self.name_at(Address::new(PG_TYPE, oid), schemas));
+        name(cast.source).zip(name(cast.target))
+    }
+
+    /// Returns the CREATE CAST statement of the cast with this object id, with qualified names.
+    pub(crate) fn cast_statement(&self, id: u32) -> Option<String> {
+        let (cast, (source, target)) = (self.cast(id)?, self.cast_type_names(id, &[])?);
+        let method = match cast.func {
+            0 => "INOUT".to_owned(),
+            function => format!("FUNCTION {}", self.name_at(Address::new(PG_PROC, function), &[])?),
+        };
+        let context = match cast.context {
+            IMPLICIT => " AS IMPLICIT",
+            ASSIGNMENT => " AS ASSIGNMENT",
+            _ => "",
+        };
+        Some(format!("CREATE CAST ({source} AS {target}) WITH {method}{context}"))
+    }
+
+    /// Runs CREATE CAST or COMMENT ON CAST, and returns its warnings. Returns `None` for any other statement.
+    pub(crate) fn run_cast_statement(&mut self, node: &Node, facts: &SessionSnapshot) -> Result<Option<Vec<Error>>> {
+        match node {
+            Node::CreateCastStmt(create) => self.create_cast(create, facts).map(Some),
+            Node::CommentStmt(comment) if comment.objtype == ObjectType::OBJECT_CAST => {
+                let found = ObjRef::new(PG_CAST, self.find_cast(comment.object.as_ref(), facts)?);
+                let text = comment.comment.as_deref().filter(|text| !text.is_empty());
+                self.catalog_mut().set_description(found, text.map(str::to_owned));
+                Ok(Some(Vec::new()))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    fn create_cast(&mut self, create: &CreateCastStmt, facts: &SessionSnapshot) -> Result<Vec<Error>> {
+        let names = [&create.sourcetype, &create.targettype].map(|name| name.clone().map(Node::TypeName));
+        let (source, target) = self.type_pair(Some(&Node::List(names.to_vec())), facts)?;
+        let func = match create.func.clone().map(Node::ObjectWithArgs) {
+            Some(node) => self.find(Class::Function, &TypedName { node, statement: String::new() }, facts)?,
+            None if create.inout => 0,
+            None => return Err(not_yet("CREATE CAST … WITHOUT FUNCTION")),
+        };
+        let context = match create.context {
+            CoercionContext::COERCION_IMPLICIT => IMPLICIT,
+            CoercionContext::COERCION_ASSIGNMENT => ASSIGNMENT,
+            _ => EXPLICIT,
+        };
+        let method = if func == 0 { b'i' } else { b'f' };
+        let cast = Cast { oid: self.catalog().next_oid(), source, target, func, context, method };
+        let warning = self.check_cast(&cast, facts)?;
+        // Statements call the function through its alias schema.
+        object_of(func).into_iter().try_for_each(|id| self.add_aliases(&aliases::marker(id)))?;
+        self.casts.push(cast);
+        Ok(Vec::from_iter(warning))
+    }
+
+    /// Validates a new cast. Returns the warning that a cast from or to a domain is never used.
+    fn check_cast(&self, cast: &Cast, facts: &SessionSnapshot) -> Result<Option<Error>> {
+        let _types = Runtime::naming(facts, self);
+        let side_of_kind = |kind: u8| {
+            let sides = [("source", cast.source), ("target", cast.target)];
+            sides.into_iter().find(|(_, of)| types::row(*of).is_some_and(|row| row.kind == kind))
+        };
+        if let Some((side, of)) = side_of_kind(b'p') {
+            let message = format!("{side} data type {} is a pseudo-type", types::name(of));
+            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
+        }
+        if cast.func != 0 {
+            check_function(cast)?;
+        }
+        if cast.source == cast.target {
+            return Err(invalid("source data type and target data type are the same"));
+        }
+        if builtin::cast(cast.source, cast.target).is_some() || self.cast_between(cast.source, cast.target).is_some() {
+            let (source, target) = (types::name(cast.source), types::name(cast.target));
+            let message = format!("cast from type {source} to type {target} already exists");
+            return Err(Error::new(SqlState::DUPLICATE_OBJECT, message));
+        }
+        check_supported(cast)?;
+        Ok(side_of_kind(b'd').map(|(side, _)| {
+            let message = format!("cast will be ignored because the {side} data type is a domain");
+            Error::new(SqlState::WRONG_OBJECT_TYPE, message)
+        }))
+    }
+
+    /// Resolves the two type names in `(source AS target)`.
+    fn type_pair(&self, names: Option<&Node>, facts: &SessionSnapshot) -> Result<(u32, u32)> {
+        let Some(Node::List(names)) = names else { return Err(Error::internal("a cast has no types")) };
+        let found = rupg_analyze::param_types(names, &Runtime::naming(facts, self));
+        match found.map_err(|error| error.with_position(None))?[..] {
+            [source, target] => Ok((source, target)),
+            _ => Err(Error::internal("a cast needs two types")),
+        }
+    }
+
+    /// Resolves `(source AS target)` to the oid of a user-defined cast. Fails with 42704 if there is no such cast.
+    fn find_cast(&self, names: Option<&Node>, facts: &SessionSnapshot) -> Result<u32> {
+        let (source, target) = self.type_pair(names, facts)?;
+        if builtin::cast(source, target).is_some() {
+            return Err(not_yet("a change of a built-in cast"));
+        }
+        self.cast_between(source, target).map(|cast| cast.oid).ok_or_else(|| {
+            let (source, target) = (types::name(source), types::name(target));
+            Error::new(SqlState::UNDEFINED_OBJECT, format!("cast from type {source} to type {target} does not exist"))
+        })
+    }
+
+    /// Resolves the cast that DROP CAST names. With IF EXISTS, a missing cast or type gives a notice instead.
+    pub(crate) fn dropped_cast(&self, drop: &DropStmt, facts: &SessionSnapshot) -> Result<(Vec<Address>, Vec<Error>)> {
+        let names = drop.objects.first().and_then(Option::as_ref);
+        let error = match self.find_cast(names, facts) {
+            Ok(oid) => return Ok((vec![Address::new(PG_CAST, oid)], Vec::new())),
+            Err(error) if drop.missing_ok && matches!(error.state().as_str(), "42704" | "3F000") => error,
+            Err(error) => return Err(error),
+        };
+        // PostgreSQL's notice spells the types as the statement does.
+        let written = |name: &TypeName| match name_of(&name.names) {
+            (Some(schema), own) => qualified(&schema, &own),
+            (None, own) => own,
+        };
+        let message = match (names, self.type_pair(names, facts)) {
+            (Some(Node::List(names)), Ok(_))
+                if let [Some(Node::TypeName(source)), Some(Node::TypeName(target))] = &names[..] =>
+            {
+                format!("cast from type {} to type {} does not exist", written(source), written(target))
+            }
+            _ => error.message().to_owned(),
+        };
+        Ok((Vec::new(), vec![Error::new(SqlState::SUCCESSFUL_COMPLETION, format!("{message}, skipping")).as_notice()]))
+    }
+
+    /// If `expr` converts a value through text where a user-defined cast has a function, returns that cast.
+    pub(crate) fn cast_in_place_of(&self, expr: &Expr) -> Option<&Cast> {
+        let ExprKind::CoerceViaIo(operand, form) = &expr.kind else { return None };
+        let applies = |cast: &&Cast| cast.func != 0 && (*form == CastForm::Explicit || cast.context != EXPLICIT);
+        self.casts.first().and_then(|_| self.cast_between(types::base(operand.ty), expr.ty)).filter(applies)
+    }
+
+    /// Replaces the conversions through text in a user's statement with the functions of user-defined casts. Views and
+    /// stored expressions, which have no source positions, keep the meaning that they had at their creation.
+    pub(crate) fn apply_casts(&self, query: &mut Query) {
+        if self.casts.is_empty() {
+            return;
+        }
+        let mut called = Vec::new();
+        each_own_expr(query, &mut |expr| {
+            if let Some(oid) = self.cast_in_place_of(expr).map(|cast| cast.func)
+                && let ExprKind::CoerceViaIo(operand, _) = &expr.kind
+                && (operand.place().is_some() || matches!(operand.kind, ExprKind::CaseTest))
+            {
+                let (args, form) = (vec![Expr::clone(operand)], FuncForm::ExplicitCast);
+                expr.kind = ExprKind::Func(Func { oid, args, form, variadic: false, retset: false });
+                called.push(oid);
+            }
+        });
+        query.funcs.extend(called);
+    }
+}

@@ -1,0 +1,216 @@
+//! `ltree`: paths of labels such as `Top.Science.Astronomy`, and the two kinds of patterns that match them (PostgreSQL
+//! manual, F.23).
+
+mod lquery;
+mod ltxtquery;
+mod word;
+
+use rupg_common::{Error, Result, SqlState};
+use rupg_func::Call;
+use rupg_types::{Recv, Value};
+
+use self::{lquery::PathPattern, ltxtquery::TextQuery, word::MAX_LEVELS};
+use super::{Extension, base_type::BaseType, invalid, number, text};
+
+pub(super) const EXTENSION: Extension = Extension {
+    name: "ltree",
+    version: "1.2",
+    comment: "data type for hierarchical tree-like structures",
+    script: include_str!("ltree.sql"),
+    types: &[
+        base_type("ltree", input, |bytes| input(received(bytes)?)),
+        base_type("lquery", lquery::input, |bytes| lquery::input(received(bytes)?)),
+        base_type("ltxtquery", ltxtquery::input, |bytes| ltxtquery::input(received(bytes)?)),
+    ],
+    functions: &[
+        ("ltree_cmp", |_, arguments| Ok(Value::Int4(compare(arguments)))),
+        ("ltree_eq", |_, arguments| Ok(Value::Bool(compare(arguments) == 0))),
+        ("ltree_ne", |_, arguments| Ok(Value::Bool(compare(arguments) != 0))),
+        ("ltree_lt", |_, arguments| Ok(Value::Bool(compare(arguments) < 0))),
+        ("ltree_le", |_, arguments| Ok(Value::Bool(compare(arguments) <= 0))),
+        ("ltree_gt", |_, arguments| Ok(Value::Bool(compare(arguments) > 0))),
+        ("ltree_ge", |_, arguments| Ok(Value::Bool(compare(arguments) >= 0))),
+        ("ltree_nlevel", |_, arguments| Ok(Value::Int4(labels(text(arguments, 0)).len() as i32))),
+        ("ltree_subltree", |_, arguments| {
+            slice(&labels(text(arguments, 0)), number(arguments, 1).into(), number(arguments, 2).into())
+        }),
+        ("ltree_subpath", subpath),
+        ("ltree_index", index),
+        ("ltree_lca", common_ancestor),
+        ("ltree_concat", concatenate),
+        ("ltree_isparent", |_, arguments| test(arguments, 0, Condition::IsAncestor)),
+        ("ltree_risparent", |_, arguments| test(arguments, 0, Condition::IsDescendant)),
+        ("ltree_r_isparent", |_, arguments| test(arguments, 1, Condition::IsAncestor)),
+        ("ltree_r_risparent", |_, arguments| test(arguments, 1, Condition::IsDescendant)),
+        ("ltq_regex", |_, arguments| test(arguments, 0, Condition::MatchesPattern)),
+        ("ltq_rregex", |_, arguments| test(arguments, 1, Condition::MatchesPattern)),
+        ("ltxtq_exec", |_, arguments| test(arguments, 0, Condition::MatchesText)),
+        ("ltxtq_rexec", |_, arguments| test(arguments, 1, Condition::MatchesText)),
+        ("ltree_first_ancestor", |_, arguments| first(arguments, 0, Condition::IsAncestor)),
+        ("ltree_first_descendant", |_, arguments| first(arguments, 0, Condition::IsDescendant)),
+        ("ltq_first", |_, arguments| first(arguments, 0, Condition::MatchesPattern)),
+        ("ltxtq_first", |_, arguments| first(arguments, 0, Condition::MatchesText)),
+    ],
+    ..Extension::EMPTY
+};
+
+/// The first byte of the binary format of all three types. The text follows it.
+const FORMAT_VERSION: u8 = 1;
+
+/// Describes a type whose values sort like their text. That is right for paths, because the dot sorts before every
+/// character of a label.
+const fn base_type(
+    name: &'static str,
+    input: fn(&str) -> Result<String>,
+    receive: fn(&mut Recv<'_>) -> Result<String>,
+) -> BaseType {
+    BaseType {
+        name,
+        is_text: false,
+        input,
+        receive,
+        send: |text| Ok([&[FORMAT_VERSION][..], text.as_bytes()].concat()),
+        sort_key: |text| Ok(text.to_owned()),
+        canonical: |text| Ok(text.to_owned()),
+        modifier: None,
+        casts_from: &[],
+        casts_to: &[],
+    }
+}
+
+fn received<'a>(bytes: &mut Recv<'a>) -> Result<&'a str> {
+    match bytes.byte()? {
+        FORMAT_VERSION => Ok(bytes.text()?),
+        other => Err(Error::internal(format!("unsupported ltree version number {other}"))),
+    }
+}
+
+fn labels(path: &str) -> Vec<&str> {
+    if path.is_empty() { Vec::new() } else { path.split('.').collect() }
+}
+
+fn input(path: &str) -> Result<String> {
+    let count = labels(path).len();
+    if count > MAX_LEVELS {
+        let message = format!("number of ltree labels ({count}) exceeds the maximum allowed ({MAX_LEVELS})");
+        return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+    }
+    let mut scanner = word::Scanner::new("ltree", path);
+    for level in 0..count {
+        if level > 0 {
+            scanner.expect('.')?;
+        }
+        scanner.label()?;
+    }
+    scanner.finish().map(|()| path.to_owned())
+}
+
+/// Compares two paths. As in PostgreSQL, the magnitude grows with the number of labels that follow the difference.
+fn compare(arguments: &[Value]) -> i32 {
+    let (left, right) = (labels(text(arguments, 0)), labels(text(arguments, 1)));
+    let common = left.iter().zip(&right).take_while(|(one, other)| one == other).count();
+    let difference = match left.get(common).zip(right.get(common)) {
+        Some((one, other)) if one.starts_with(*other) || other.starts_with(*one) => {
+            one.len() as i32 - other.len() as i32
+        }
+        Some((one, other)) => one.cmp(other) as i32,
+        None => left.len() as i32 - right.len() as i32,
+    };
+    difference.saturating_mul(10).saturating_mul((left.len() - common + 1) as i32)
+}
+
+/// Returns the path of the labels from `start` up to, but excluding, `end`.
+fn slice(labels: &[&str], start: i64, end: i64) -> Result<Value> {
+    let count = labels.len() as i64;
+    if !(0..count).contains(&start) || end < start {
+        return Err(invalid("invalid positions"));
+    }
+    Ok(Value::Text(labels[start as usize..end.min(count) as usize].join(".")))
+}
+
+fn subpath(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let labels = labels(text(arguments, 0));
+    let count = labels.len() as i64;
+    let from_end = |offset: i64| if offset < 0 { count + offset } else { offset };
+    // PostgreSQL 15 lets a negative offset wrap around the path a second time.
+    let start = from_end(from_end(number(arguments, 1).into()));
+    match arguments.get(2).and_then(Value::as_i64) {
+        None => slice(&labels, start, count),
+        Some(length) if length < 0 => slice(&labels, start, count + length),
+        Some(length) => slice(&labels, start, start + length),
+    }
+}
+
+fn index(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let (whole, part, offset) = (labels(text(arguments, 0)), labels(text(arguments, 1)), number(arguments, 2));
+    let distance = offset.unsigned_abs() as usize;
+    let start = if offset < 0 { whole.len().saturating_sub(distance) } else { distance };
+    let found = (start..whole.len()).find(|at| !part.is_empty() && whole[*at..].starts_with(&part));
+    Ok(Value::Int4(found.map_or(-1, |at| at as i32)))
+}
+
+/// Implements `lca`: the longest path that is a proper ancestor of all arguments, or of all elements of an array.
+fn common_ancestor(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let mut common: Option<Vec<&str>> = None;
+    for path in arguments.iter().map(elements).collect::<Result<Vec<_>>>()?.into_iter().flatten() {
+        let mut parent = labels(path);
+        if parent.pop().is_none() {
+            return Ok(Value::Null);
+        }
+        let shared = common.map(|common| common.iter().zip(&parent).take_while(|(one, other)| one == other).count());
+        parent.truncate(shared.unwrap_or(usize::MAX));
+        common = Some(parent);
+    }
+    Ok(common.map_or(Value::Null, |labels| Value::Text(labels.join("."))))
+}
+
+/// Implements `||`. Either operand may be a text, so both are validated.
+fn concatenate(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let (left, right) = (input(text(arguments, 0))?, input(text(arguments, 1))?);
+    input(&[labels(&left), labels(&right)].concat().join(".")).map(Value::Text)
+}
+
+/// Returns the elements of an array, or else the value itself.
+fn elements(value: &Value) -> Result<Vec<&str>> {
+    let Value::Array(array) = value else { return Ok(Vec::from_iter(value.as_str())) };
+    if array.dims.len() > 1 {
+        return Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, "array must be one-dimensional"));
+    }
+    let all: Option<Vec<&str>> = array.values.iter().map(|element| element.as_ref()?.as_str()).collect();
+    all.ok_or_else(|| Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "array must not contain nulls"))
+}
+
+/// What an operator asks of a path with respect to its other operand.
+#[derive(Clone, Copy)]
+enum Condition {
+    IsAncestor,
+    IsDescendant,
+    MatchesPattern,
+    MatchesText,
+}
+
+/// Returns the first path of the argument at `paths_at` that meets the condition, or NULL. Either argument may be an
+/// array.
+fn first(arguments: &[Value], paths_at: usize, condition: Condition) -> Result<Value> {
+    let operand = |at: usize| arguments.get(at).map_or(Ok(Vec::new()), elements);
+    let paths = operand(paths_at)?;
+    for other in operand(1 - paths_at)? {
+        let find = |holds: &dyn Fn(&[&str]) -> bool| paths.iter().copied().find(|path| holds(&labels(path)));
+        let found = match condition {
+            Condition::IsAncestor => find(&|path| labels(other).starts_with(path)),
+            Condition::IsDescendant => find(&|path| path.starts_with(&labels(other))),
+            Condition::MatchesPattern => {
+                PathPattern::parse(other).map(|pattern| find(&|path| pattern.matches(path)))?
+            }
+            Condition::MatchesText => TextQuery::parse(other).map(|query| find(&|path| query.matches(path)))?,
+        };
+        if let Some(path) = found {
+            return Ok(Value::text(path));
+        }
+    }
+    Ok(Value::Null)
+}
+
+fn test(arguments: &[Value], paths_at: usize, condition: Condition) -> Result<Value> {
+    first(arguments, paths_at, condition).map(|found| Value::Bool(!found.is_null()))
+}

@@ -1,0 +1,135 @@
+//! `lquery`: a pattern for a whole path, such as `Top.*{0,2}.sport*@.!football|tennis`.
+
+use rupg_common::{Error, Result, SqlState};
+
+use super::word::{MAX_LEVELS, Scanner, Word};
+
+/// A parsed `lquery`.
+pub(super) struct PathPattern<'a>(Vec<Item<'a>>);
+
+/// The part of a pattern between two dots.
+struct Item<'a> {
+    /// The alternatives, of which a label must match one. Empty for `*`, which matches any label.
+    words: Vec<Word<'a>>,
+    is_negated: bool,
+    /// The least and the greatest number of labels, if they are given in braces.
+    count: Option<(usize, usize)>,
+}
+
+/// The type's input function: validates a pattern, and returns its output form.
+pub(super) fn input(text: &str) -> Result<String> {
+    Ok(Vec::from_iter(PathPattern::parse(text)?.0.iter().map(Item::output)).join("."))
+}
+
+impl<'a> PathPattern<'a> {
+    pub(super) fn parse(text: &'a str) -> Result<Self> {
+        let count = text.split('.').count();
+        if count > MAX_LEVELS {
+            let message = format!("number of lquery items ({count}) exceeds the maximum allowed ({MAX_LEVELS})");
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        let mut scanner = Scanner::new("lquery", text);
+        let mut items = vec![Item::parse(&mut scanner)?];
+        while scanner.accept('.') {
+            items.push(Item::parse(&mut scanner)?);
+        }
+        scanner.finish().map(|()| PathPattern(items))
+    }
+
+    /// Returns whether the pattern matches the whole path. Takes time proportional to the product of their lengths.
+    pub(super) fn matches(&self, path: &[&str]) -> bool {
+        // The numbers of leading labels that the items so far can consume, in ascending order.
+        let mut reached = vec![0];
+        for item in &self.0 {
+            let (least, most) = item.bounds();
+            let (mut next, mut matched_until) = (Vec::<usize>::new(), 0);
+            for start in reached {
+                matched_until = start.max(matched_until);
+                while matched_until < start + most && path.get(matched_until).is_some_and(|label| item.accepts(label)) {
+                    matched_until += 1;
+                }
+                let first = next.last().map_or(0, |last| last + 1).max(start + least);
+                next.extend(first..=matched_until);
+            }
+            reached = next;
+        }
+        reached.last() == Some(&path.len())
+    }
+}
+
+impl<'a> Item<'a> {
+    fn parse(scanner: &mut Scanner<'a>) -> Result<Self> {
+        let mut item = Item { words: Vec::new(), is_negated: false, count: None };
+        if !scanner.accept('*') {
+            item.is_negated = scanner.accept('!');
+            item.words.push(scanner.word()?);
+            while scanner.accept('|') {
+                item.words.push(scanner.word()?);
+            }
+        }
+        if scanner.accept('{') {
+            let low = limit(scanner, "Low")?;
+            let (has_comma, position) = (scanner.accept(','), scanner.position);
+            let high = if has_comma { limit(scanner, "High")? } else { Some(low.ok_or_else(|| scanner.unexpected())?) };
+            let (low, high) = (low.unwrap_or(0), high.unwrap_or(MAX_LEVELS));
+            if low > high {
+                let detail = format!("Low limit ({low}) is greater than high limit ({high}), at character {position}.");
+                return Err(Error::new(SqlState::SYNTAX_ERROR, "lquery syntax error").with_detail(detail));
+            }
+            scanner.expect('}')?;
+            item.count = Some((low, high));
+        }
+        Ok(item)
+    }
+
+    fn bounds(&self) -> (usize, usize) {
+        self.count.unwrap_or(if self.words.is_empty() { (0, MAX_LEVELS) } else { (1, 1) })
+    }
+
+    fn accepts(&self, label: &str) -> bool {
+        self.words.is_empty() || self.words.iter().any(|word| word.matches(label)) != self.is_negated
+    }
+
+    fn output(&self) -> String {
+        let words = Vec::from_iter(self.words.iter().map(Word::to_string)).join("|");
+        let count = match self.count {
+            None => String::new(),
+            Some((low, high)) if low == high => format!("{{{low}}}"),
+            Some((0, MAX_LEVELS)) => if words.is_empty() { "" } else { "{,}" }.to_owned(),
+            Some((0, high)) => format!("{{,{high}}}"),
+            Some((low, MAX_LEVELS)) => format!("{{{low},}}"),
+            Some((low, high)) => format!("{{{low},{high}}}"),
+        };
+        format!(
+            "{}{}{count}",
+            if self.is_negated { "!" } else { "" },
+            if words.is_empty() { "*" } else { words.as_str() }
+        )
+    }
+}
+
+/// Consumes a number of labels, if there is one. `which` names it in the error for a number that is too large.
+fn limit(scanner: &mut Scanner<'_>, which: &str) -> Result<Option<usize>> {
+    let position = scanner.position;
+    let digits = scanner.take_while(|sign| sign.is_ascii_digit());
+    match digits.parse::<usize>() {
+        _ if digits.is_empty() => Ok(None),
+        Ok(limit @ 0..=MAX_LEVELS) => Ok(Some(limit)),
+        _ => Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "lquery syntax error").with_detail(format!(
+            "{which} limit ({digits}) exceeds the maximum allowed ({MAX_LEVELS}), at character {position}."
+        ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_stars_need_no_backtracking() {
+        let (pattern, mut path) = (format!("{}b", "*.a.".repeat(50)), vec!["a"; 200]);
+        assert!(!PathPattern::parse(&pattern).unwrap().matches(&path));
+        path.push("b");
+        assert!(PathPattern::parse(&pattern).unwrap().matches(&path));
+    }
+}

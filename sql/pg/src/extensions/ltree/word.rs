@@ -1,0 +1,131 @@
+//! The labels of paths, and the words with which patterns match them.
+
+use std::fmt;
+
+use rupg_common::{Error, Result, SqlState};
+
+use crate::extensions::citext::fold_letter;
+
+/// The maximum number of labels in a path, and of items in a path pattern.
+pub(super) const MAX_LEVELS: usize = 65_535;
+/// The maximum length of a label, in characters.
+const MAX_LABEL: usize = 255;
+
+pub(super) fn is_label_letter(letter: char) -> bool {
+    letter.is_alphabetic() || letter.is_ascii_digit() || letter == '_'
+}
+
+/// A label in a pattern, with its modifiers.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Word<'a> {
+    text: &'a str,
+    /// `%`: each underscore-separated part must match some part of the label.
+    by_parts: bool,
+    /// `@`: case is ignored.
+    ignores_case: bool,
+    /// `*`: the word may be a prefix of the label.
+    is_prefix: bool,
+}
+
+impl Word<'_> {
+    pub(super) fn matches(&self, label: &str) -> bool {
+        fn parts(text: &str) -> impl Iterator<Item = &str> {
+            text.split('_').filter(|part| !part.is_empty())
+        }
+        let is_like = |wanted: &str, found: &str| {
+            let fold = |letter: char| if self.ignores_case { fold_letter(letter) } else { letter };
+            let mut found = found.chars().map(fold);
+            wanted.chars().all(|letter| found.next() == Some(fold(letter)))
+                && (self.is_prefix || found.next().is_none())
+        };
+        match self.by_parts {
+            true => parts(self.text).all(|wanted| parts(label).any(|found| is_like(wanted, found))),
+            false => is_like(self.text, label),
+        }
+    }
+}
+
+impl fmt::Display for Word<'_> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let modifiers = [(self.by_parts, "%"), (self.ignores_case, "@"), (self.is_prefix, "*")];
+        out.write_str(self.text)?;
+        modifiers.into_iter().filter(|(is_set, _)| *is_set).try_for_each(|(_, sign)| out.write_str(sign))
+    }
+}
+
+/// A position in the text of a path or pattern.
+pub(super) struct Scanner<'a> {
+    type_name: &'static str,
+    rest: &'a str,
+    /// The position of the next character, from 1.
+    pub position: usize,
+}
+
+impl<'a> Scanner<'a> {
+    pub(super) fn new(type_name: &'static str, text: &'a str) -> Self {
+        Scanner { type_name, rest: text, position: 1 }
+    }
+
+    pub(super) fn peek(&self) -> Option<char> {
+        self.rest.chars().next()
+    }
+
+    /// Consumes the characters that `is_wanted` accepts.
+    pub(super) fn take_while(&mut self, is_wanted: impl Fn(char) -> bool) -> &'a str {
+        let (taken, rest) = self.rest.split_at(self.rest.find(|letter| !is_wanted(letter)).unwrap_or(self.rest.len()));
+        self.rest = rest;
+        self.position += taken.chars().count();
+        taken
+    }
+
+    /// Consumes `sign` if it is the next character.
+    pub(super) fn accept(&mut self, sign: char) -> bool {
+        let Some(rest) = self.rest.strip_prefix(sign) else { return false };
+        self.rest = rest;
+        self.position += 1;
+        true
+    }
+
+    pub(super) fn expect(&mut self, sign: char) -> Result<()> {
+        if self.accept(sign) { Ok(()) } else { Err(self.unexpected()) }
+    }
+
+    /// Fails unless the whole text has been consumed.
+    pub(super) fn finish(&self) -> Result<()> {
+        if self.rest.is_empty() { Ok(()) } else { Err(self.unexpected()) }
+    }
+
+    /// Returns the syntax error (42601) for the next character.
+    pub(super) fn unexpected(&self) -> Error {
+        let message = format!("{} syntax error", self.type_name);
+        match self.rest.is_empty() {
+            true => Error::new(SqlState::SYNTAX_ERROR, message).with_detail("Unexpected end of input."),
+            false => Error::new(SqlState::SYNTAX_ERROR, format!("{message} at character {}", self.position)),
+        }
+    }
+
+    /// Consumes a label. Fails with 42601 if there is none, and with 42622 if it is too long.
+    pub(super) fn label(&mut self) -> Result<&'a str> {
+        let label = self.take_while(is_label_letter);
+        match label.chars().count() {
+            0 => Err(self.unexpected()),
+            1..=MAX_LABEL => Ok(label),
+            length => Err(Error::new(SqlState::NAME_TOO_LONG, "label string is too long").with_detail(format!(
+                "Label length is {length}, must be at most {MAX_LABEL}, at character {}.",
+                self.position
+            ))),
+        }
+    }
+
+    /// Consumes a label and its modifiers.
+    pub(super) fn word(&mut self) -> Result<Word<'a>> {
+        let text = self.label()?;
+        let signs = self.take_while(|sign| matches!(sign, '%' | '@' | '*'));
+        Ok(Word {
+            text,
+            by_parts: signs.contains('%'),
+            ignores_case: signs.contains('@'),
+            is_prefix: signs.contains('*'),
+        })
+    }
+}

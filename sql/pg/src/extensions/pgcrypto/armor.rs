@@ -1,0 +1,82 @@
+//! OpenPGP's ASCII armor (RFC 4880, section 6): `armor`, `dearmor` and `pgp_armor_headers`.
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use rupg_common::{Error, Result, SqlState};
+use rupg_types::{Record, Value, oid};
+
+use super::cipher::failure;
+use crate::extensions::{array, bytes, invalid, text};
+
+/// The number of bytes that one line of 76 characters encodes.
+const LINE_BYTES: usize = 57;
+
+/// Computes the CRC-24 of RFC 4880, section 6.1.
+fn checksum(data: &[u8]) -> [u8; 3] {
+    let shift = |sum: u32, _| if sum & 0x80_0000 == 0 { sum << 1 } else { (sum << 1) ^ 0x186_4cfb };
+    let sum = data.iter().fold(0xb7_04ce_u32, |sum, byte| (0..8).fold(sum ^ (u32::from(*byte) << 16), shift));
+    let [_, high, middle, low] = sum.to_be_bytes();
+    [high, middle, low]
+}
+
+/// Returns the validated keys or values of armor headers. `what` is "key" or "value".
+fn header_parts<'a>(parts: Option<&'a Value>, what: &str) -> Result<Vec<&'a str>> {
+    let Some(Value::Array(parts)) = parts else { return Ok(Vec::new()) };
+    if parts.dims.len() > 1 {
+        return Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, "wrong number of array subscripts"));
+    }
+    let checked = |part: &'a Option<Value>| match part.as_ref().and_then(Value::as_str) {
+        None => Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, format!("null value not allowed for header {what}"))),
+        Some(part) if !part.is_ascii() => Err(invalid(format!("header {what} must not contain non-ASCII characters"))),
+        Some(part) if what == "key" && part.contains(": ") => Err(invalid("header key must not contain \": \"")),
+        Some(part) if part.contains('\n') => Err(invalid(format!("header {what} must not contain newlines"))),
+        Some(part) => Ok(part),
+    };
+    parts.values.iter().map(checked).collect()
+}
+
+/// Implements `armor(data [, keys, values])`.
+pub(super) fn armor(arguments: &[Value]) -> Result<Value> {
+    let (keys, values) = (header_parts(arguments.get(1), "key")?, header_parts(arguments.get(2), "value")?);
+    if keys.len() != values.len() {
+        return Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, "mismatched array dimensions"));
+    }
+    let (data, mut lines) = (bytes(arguments, 0), vec!["-----BEGIN PGP MESSAGE-----".to_owned()]);
+    lines.extend(keys.iter().zip(values).map(|(key, value)| format!("{key}: {value}")));
+    lines.push(String::new());
+    lines.extend(data.chunks(LINE_BYTES).map(|line| STANDARD.encode(line)));
+    lines.push(format!("={}\n-----END PGP MESSAGE-----\n", STANDARD.encode(checksum(data))));
+    Ok(Value::Text(lines.join("\n")))
+}
+
+fn corrupt() -> Error {
+    failure("Corrupt ascii-armor")
+}
+
+/// Returns the header lines and the body lines of the first armored block in a text.
+fn split(armored: &str) -> Result<(Vec<&str>, Vec<&str>)> {
+    let is_border = |line: &str, word: &str| line.strip_prefix(word).is_some_and(|rest| rest.ends_with("-----"));
+    let lines = Vec::from_iter(armored.lines().skip_while(|line| !is_border(line, "-----BEGIN")).skip(1));
+    let end = lines.iter().position(|line| is_border(line, "-----END")).ok_or_else(corrupt)?;
+    let blank = lines[..end].iter().position(|line| line.is_empty()).ok_or_else(corrupt)?;
+    Ok((lines[..blank].to_vec(), lines[blank + 1..end].to_vec()))
+}
+
+/// Implements `dearmor`. Fails with 39000 unless the checksum is present and right.
+pub(super) fn dearmor(arguments: &[Value]) -> Result<Value> {
+    let body = String::from_iter(split(text(arguments, 0))?.1.iter().flat_map(|line| line.split_ascii_whitespace()));
+    let (data, sum) = body.rsplit_once('=').ok_or_else(corrupt)?;
+    match (STANDARD.decode(data), STANDARD.decode(sum)) {
+        (Ok(data), Ok(sum)) if sum == checksum(&data) => Ok(Value::Bytea(data)),
+        _ => Err(corrupt()),
+    }
+}
+
+/// Implements `pgp_armor_headers`.
+pub(super) fn headers(arguments: &[Value]) -> Result<Value> {
+    let row = |line: &str| -> Result<Value> {
+        let (key, value) = line.split_once(": ").ok_or_else(corrupt)?;
+        Ok(Value::Record(Box::new(Record::new(vec![oid::TEXT; 2], vec![Value::text(key), Value::text(value)]))))
+    };
+    let rows = split(text(arguments, 0))?.0.into_iter().map(row).collect::<Result<Vec<_>>>()?;
+    Ok(array(rows.into_iter()))
+}

@@ -1,0 +1,283 @@
+//! Text search with configurations that use a dictionary of the template `unaccent`. Such a *filtering dictionary*
+//! passes a changed word on to the next dictionary (manual, 12.6), which the rupg library cannot do.
+//!
+//! The parser, the other dictionaries and the syntax of queries are still rupg's. Configurations without a filtering
+//! dictionary never get here.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rupg_analyze::tsdict::{self, Dictionary};
+use rupg_common::{Error, Result, SqlState};
+use rupg_func::Call;
+use rupg_pgcatalog::builtin;
+use rupg_types::{
+    Array, JsonItem, JsonToken, JsonTree, Lexeme, QueryItem, TSQUERY_AND, TSQUERY_NOT, TSQUERY_OR, TSQUERY_PHRASE,
+    TSVECTOR_MAX_DATA, TSVECTOR_MAX_POSITIONS, TSVECTOR_MAX_WORD, TsQueryMode, TsQueryPush, TypeError, Value,
+    limit_position, oid,
+};
+
+use crate::{compat::text_search, extensions::unaccent};
+
+/// The `pg_proc.oid` of `get_current_ts_config`, `ts_parse(oid, text)`, `ts_lexize` and `tsvector @@ tsquery`.
+const CURRENT_CONFIGURATION: u32 = 3759;
+const PARSE: u32 = 3715;
+const LEXIZE: u32 = 3723;
+const MATCH: u32 = 3634;
+/// `pg_ts_parser.oid` of `default`.
+const PARSER: u32 = 3722;
+/// `pg_ts_config.oid` of `simple`.
+const SIMPLE: u32 = 3748;
+
+/// Runs a function for which [`text_search::input_of`] returns a value, with any configuration or dictionary.
+pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let catalog = call.session.catalog().filter(|catalog| catalog.ts_dictionaries().any(unaccent::is_dictionary));
+    let Some((catalog, row)) = catalog.zip(builtin::proc_by_oid(function)) else {
+        return text_search::call(function, call, arguments);
+    };
+    let is_filter = |dictionary: u32| catalog.ts_dictionary(dictionary).is_some_and(unaccent::is_dictionary);
+    let is_given = row.argtypes.first() == Some(&oid::REGCONFIG);
+    let configuration = match arguments {
+        [Value::Oid(dictionary), Value::Text(word)] if function == LEXIZE && is_filter(*dictionary) => {
+            let changed = Some(unaccent::unaccent(word)).filter(|changed| changed != word);
+            return Ok(
+                changed.map_or(Value::Null, |word| Value::Array(Box::new(Array::one(vec![Some(Value::Text(word))]))))
+            );
+        }
+        _ if function == LEXIZE => None,
+        [first, ..] if is_given => first.as_oid(),
+        _ => built_in(CURRENT_CONFIGURATION, call, &[])?.as_oid(),
+    };
+    let mappings = configuration.map(|oid| tsdict::mappings(Some(catalog), oid)).unwrap_or_default();
+    if !mappings.iter().any(|mapping| is_filter(mapping.dict)) {
+        return text_search::call(function, call, arguments);
+    }
+    let mut search = Search { call, dictionaries: BTreeMap::new() };
+    for mapping in mappings {
+        let stemmer =
+            if is_filter(mapping.dict) { None } else { Some(tsdict::dictionary(Some(catalog), mapping.dict)?) };
+        search.dictionaries.entry(mapping.token).or_default().push(stemmer);
+    }
+    text_search::with_folded(function, call, arguments, &|arguments| {
+        search.run(row.name, arguments.get(usize::from(is_given)..).unwrap_or_default(), row.rettype)
+    })
+}
+
+fn built_in(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    rupg_func::kernel(function).ok_or_else(|| Error::internal(format!("function {function} has no body")))?(
+        call, arguments,
+    )
+}
+
+/// Calls the form of the function `name` that takes a configuration, with the configuration `simple`.
+fn with_simple(name: &str, result: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let document = call.args.iter().find(|of| **of != oid::REGCONFIG);
+    let form = builtin::procs_named(name).find(|row| {
+        (row.argtypes.len(), row.argtypes.first(), row.rettype) == (arguments.len() + 1, Some(&oid::REGCONFIG), result)
+            && row.argtypes.get(1) == document.filter(|of| matches!(**of, oid::JSON | oid::JSONB)).or(Some(&oid::TEXT))
+    });
+    built_in(form.map_or(0, |row| row.oid), call, &[&[Value::Oid(SIMPLE)][..], arguments].concat())
+}
+
+/// A word of a document that a dictionary has recognised.
+struct Word {
+    /// The word as the parser found it.
+    token: String,
+    /// Its normal form; `None` for a stop word.
+    lexeme: Option<String>,
+}
+
+/// One call of a text search function, with its configuration.
+struct Search<'a> {
+    call: &'a Call<'a>,
+    /// The dictionaries of each token type, in order. `None` stands for `unaccent`.
+    dictionaries: BTreeMap<i32, Vec<Option<Dictionary>>>,
+}
+
+impl Search<'_> {
+    /// Runs the function `name` on the arguments that follow the configuration. `result` is its result type.
+    fn run(&self, name: &str, arguments: &[Value], result: u32) -> Result<Value> {
+        let text = arguments.first().and_then(Value::as_str).unwrap_or_default();
+        match (name, arguments) {
+            ("to_tsquery", _) => self.query(text, TsQueryMode::Standard, TSQUERY_PHRASE),
+            ("plainto_tsquery", _) => self.query(text, TsQueryMode::Plain, TSQUERY_AND),
+            ("phraseto_tsquery", _) => self.query(text, TsQueryMode::Plain, TSQUERY_PHRASE),
+            ("websearch_to_tsquery", _) => self.query(text, TsQueryMode::Web, TSQUERY_PHRASE),
+            ("to_tsvector", _) => self.vector(&self.parts(text, &["string"])?),
+            ("json_to_tsvector" | "jsonb_to_tsvector", [_, filter]) => {
+                // Let the rupg library validate the filter.
+                with_simple(name, result, self.call, &[Value::text("null"), filter.clone()])?;
+                let kinds = json_parts(&filter.as_str().unwrap_or_default().to_ascii_lowercase(), &["string"])?;
+                self.vector(&self.parts(text, &Vec::from_iter(kinds.iter().map(String::as_str)))?)
+            }
+            ("ts_headline", [document, Value::TsQuery(query), options @ ..]) => {
+                let query = Value::TsQuery(self.surface_query(&self.parts(text, &["string"])?, query)?);
+                with_simple(name, result, self.call, &[&[document.clone(), query][..], options].concat())
+            }
+            ("ts_match_tq" | "ts_match_tt", [_, query]) => {
+                let query = match query {
+                    Value::Text(words) => self.query(words, TsQueryMode::Plain, TSQUERY_AND)?,
+                    other => other.clone(),
+                };
+                built_in(MATCH, self.call, &[self.vector(&[text.to_owned()])?, query])
+            }
+            _ => Err(Error::internal(format!("the function {name} has unexpected arguments"))),
+        }
+    }
+
+    /// Returns the texts of a document: itself, or for JSON its keys and values of these kinds.
+    fn parts(&self, document: &str, kinds: &[&str]) -> Result<Vec<String>> {
+        let is_json = self.call.args.iter().any(|of| matches!(*of, oid::JSON | oid::JSONB));
+        if is_json { json_parts(document, kinds) } else { Ok(vec![document.to_owned()]) }
+    }
+
+    /// Returns the words of a text that take a position.
+    fn words(&self, text: &str) -> Result<Vec<Word>> {
+        let parse = rupg_func::set_kernel(PARSE).ok_or_else(|| Error::internal("ts_parse has no body"))?;
+        let mut words = Vec::new();
+        for row in parse(self.call, &[Value::Oid(PARSER), Value::text(text)])? {
+            let [Value::Int4(kind), Value::Text(token)] = &row[..] else { continue };
+            if token.len() > TSVECTOR_MAX_WORD {
+                let notice = Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "word is too long to be indexed");
+                let detail = format!("Words longer than {TSVECTOR_MAX_WORD} characters are ignored.");
+                self.call.session.warn(notice.with_detail(detail).as_notice());
+                continue;
+            }
+            let mut word = token.clone();
+            let lexemes = self.dictionaries.get(kind).into_iter().flatten().find_map(|dictionary| match dictionary {
+                Some(dictionary) => dictionary.lexize(&word),
+                None => {
+                    word = unaccent::unaccent(&word);
+                    None
+                }
+            });
+            let fits = |lexeme: &String| lexeme.len() <= TSVECTOR_MAX_WORD;
+            words.extend(lexemes.map(|mut lexemes| Word { token: token.clone(), lexeme: lexemes.pop().filter(fits) }));
+        }
+        Ok(words)
+    }
+
+    /// Builds the `tsvector` of some texts. A position is skipped between two texts, so that no phrase spans them.
+    fn vector(&self, parts: &[String]) -> Result<Value> {
+        let (mut all, mut position) = (BTreeMap::<String, Vec<u16>>::new(), 0_i32);
+        for part in parts {
+            let words = self.words(part)?;
+            let gap = i32::from(words.iter().any(|word| word.lexeme.is_some()));
+            for word in words {
+                position = position.saturating_add(1);
+                let Some(lexeme) = word.lexeme else { continue };
+                let (positions, limited) = (all.entry(lexeme).or_default(), limit_position(position));
+                if positions.len() < TSVECTOR_MAX_POSITIONS - 1 && positions.last() != Some(&limited) {
+                    positions.push(limited);
+                }
+            }
+            position = position.saturating_add(gap);
+        }
+        let lexemes = Vec::from_iter(all.into_iter().map(|(word, positions)| Lexeme { word, positions }));
+        match rupg_types::tsvector_data_len(&lexemes) {
+            0..=TSVECTOR_MAX_DATA => Ok(Value::TsVector(lexemes)),
+            length => {
+                let message =
+                    format!("string is too long for tsvector ({length} bytes, max {TSVECTOR_MAX_DATA} bytes)");
+                Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message))
+            }
+        }
+    }
+
+    /// Parses a query. The words of one operand are joined by the operator `between`.
+    fn query(&self, text: &str, mode: TsQueryMode, between: u8) -> Result<Value> {
+        let mut failure = None;
+        let mut operand = |push: &mut TsQueryPush<'_>,
+                           operand: &str,
+                           weight: u8,
+                           prefix: bool|
+         -> std::result::Result<(), TypeError> {
+            let words = self.words(operand).map_err(|error| failure = Some(error)).unwrap_or_default();
+            // Only the stop words between two lexemes count, for the distance of a phrase.
+            let mut lexemes = Vec::from_iter(words.into_iter().map(|word| word.lexeme).skip_while(Option::is_none));
+            while lexemes.pop_if(|lexeme| lexeme.is_none()).is_some() {}
+            if lexemes.is_empty() {
+                push.stop();
+            }
+            for (at, lexeme) in lexemes.into_iter().enumerate() {
+                match lexeme {
+                    Some(lexeme) => push.value(lexeme, weight, prefix)?,
+                    None => push.stop(),
+                }
+                if at > 0 {
+                    push.operator(between, 1);
+                }
+            }
+            Ok(())
+        };
+        let (items, has_only_stop_words) = rupg_types::tsquery_parse_with(text, mode, &mut operand)?;
+        let notice = match has_only_stop_words {
+            true => Some("text-search query contains only stop words or doesn't contain lexemes, ignored".to_owned()),
+            false => items.is_empty().then(|| format!("text-search query doesn't contain lexemes: \"{text}\"")),
+        };
+        notice.into_iter().for_each(|text| self.call.session.warn(Error::new(SqlState::SUCCESSFUL_COMPLETION, text)));
+        failure.map_or(Ok(Value::TsQuery(items)), Err)
+    }
+
+    /// Returns a query that matches the same words of a document under the configuration `simple` as `query` does under
+    /// this one. With it, the rupg library can compute the headline.
+    fn surface_query(&self, parts: &[String], query: &[QueryItem]) -> Result<Vec<QueryItem>> {
+        let mut spellings = BTreeSet::new();
+        for part in parts {
+            let words = self.words(part)?.into_iter();
+            spellings.extend(words.filter_map(|word| Some((word.lexeme?, word.token.to_ascii_lowercase()))));
+        }
+        let mut items = Vec::new();
+        substitute(query, &spellings, &mut items);
+        Ok(items)
+    }
+}
+
+/// Appends `query`, with each operand replaced by the alternatives among its spellings. An operator is followed by its
+/// right operand, and holds the offset of its left one.
+fn substitute(query: &[QueryItem], spellings: &BTreeSet<(String, String)>, items: &mut Vec<QueryItem>) {
+    match query {
+        [] => {}
+        [QueryItem::Operand { word, weight, prefix }, ..] => {
+            let matching =
+                spellings.iter().filter(|(lexeme, _)| lexeme == word || (*prefix && lexeme.starts_with(word)));
+            let mut tokens = Vec::from_iter(matching.map(|(_, token)| token.clone()));
+            let operand = |word: String| QueryItem::Operand { word, weight: *weight, prefix: false };
+            // No token is a blank, so that operand matches nothing.
+            let last = tokens.pop().unwrap_or_else(|| " ".to_owned());
+            for token in tokens {
+                items.extend([QueryItem::Operator { op: TSQUERY_OR, distance: 0, left: 2 }, operand(token)]);
+            }
+            items.push(operand(last));
+        }
+        [operator @ QueryItem::Operator { op, distance, left }, right @ ..] => {
+            let at = items.len();
+            items.push(operator.clone());
+            substitute(right, spellings, items);
+            if *op != TSQUERY_NOT {
+                items[at] = QueryItem::Operator { op: *op, distance: *distance, left: (items.len() - at) as u32 };
+                substitute(query.get(*left as usize..).unwrap_or_default(), spellings, items);
+            }
+        }
+    }
+}
+
+/// Returns the keys and scalars of a JSON text that are of these kinds, which are named as for `json_to_tsvector`.
+fn json_parts(json: &str, kinds: &[&str]) -> Result<Vec<String>> {
+    let (tree, mut parts) = (JsonTree::parse(json)?, Vec::new());
+    for token in tree.tokens() {
+        let (kind, text) = match token {
+            JsonToken::Key(key, _) => ("key", key.to_string()),
+            JsonToken::Scalar { node, .. } => match tree.item(node) {
+                JsonItem::String(text) => ("string", text.to_string()),
+                JsonItem::Number => ("numeric", tree.source()[tree.node(node).start..tree.node(node).end].to_owned()),
+                JsonItem::Bool(truth) => ("boolean", truth.to_string()),
+                _ => continue,
+            },
+            _ => continue,
+        };
+        if kinds.contains(&kind) || kinds.contains(&"all") {
+            parts.push(text);
+        }
+    }
+    Ok(parts)
+}

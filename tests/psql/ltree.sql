@@ -1,0 +1,40 @@
+-- The extension ltree.
+\set VERBOSITY terse
+\pset format unaligned
+\pset tuples_only on
+CREATE EXTENSION ltree;
+SELECT ''::ltree, 'Top.Science.a_1'::ltree, '{a.b,c}'::ltree[], ltree_send('a.b');
+SELECT 'a..b'::ltree;
+SELECT 'a-b'::ltree;
+SELECT 'a.'::ltree;
+SELECT '*.a|b@*%.!c{1,2}.*{,3}.*{2}.d{1,}'::lquery, 'a & !(b* | c@%)'::ltxtquery;
+SELECT '*{3,1}'::lquery;
+SELECT 'a b'::lquery;
+SELECT 'a &'::ltxtquery;
+CREATE TABLE tree (path ltree PRIMARY KEY, others ltree[]);
+INSERT INTO tree VALUES ('Top'), ('Top.Science'), ('Top.Science.Astronomy'), ('Top.Science.Astronomy.Astrophysics'), ('Top.Hobbies'),
+    ('Top.Hobbies.Amateurs_Astronomy'), ('Top.Collections.Pictures.Astronomy.Stars'), ('Top_2'), ('Top.S'), ('');
+INSERT INTO tree VALUES ('Top');
+SET client_min_messages = warning;
+CREATE INDEX ON tree USING gist (path);
+CREATE INDEX ON tree USING gist (path gist_ltree_ops (siglen = 100));
+CREATE INDEX ON tree USING gist (others);
+RESET client_min_messages;
+SELECT path, nlevel(path) FROM tree ORDER BY path;
+SELECT path FROM tree WHERE path > 'Top.S' AND path <= 'Top.Science.Astronomy' ORDER BY path DESC;
+SELECT path FROM tree WHERE path <@ 'Top.Science' ORDER BY 1;
+SELECT path FROM tree WHERE path @> 'Top.Science.Astronomy' ORDER BY 1;
+SELECT path FROM tree WHERE path ~ '*.Astronomy.*' ORDER BY 1;
+SELECT path FROM tree WHERE path ~ '*.!pictures@.Astronomy.*' ORDER BY 1;
+SELECT path FROM tree WHERE path ? '{"Top.*{1}",*.Stars}' ORDER BY 1;
+SELECT path FROM tree WHERE path @ 'Astro*% & !pictures@' ORDER BY 1;
+SELECT subpath(path, 0, 2), count(*) FROM tree WHERE nlevel(path) > 1 GROUP BY 1 ORDER BY 1;
+SELECT subltree('a.b.c.d', 1, 3), subpath('a.b.c.d', -2), subpath('a.b.c.d', 1, -1), index('a.b.a.b', 'a.b', 1), index('a.b', 'c');
+SELECT subpath('a.b', 5);
+SELECT lca('a.b.c', 'a.b.d.e'), lca('a', 'b'), lca('{a.b.c,a.b}'::ltree[]), 'a'::ltree || 'b.c'::text, 'a'::ltree || 'b'::ltree, text2ltree('x.y'), ltree2text('x');
+SELECT '{a.b,c.d}'::ltree[] ?@> 'c.d.e', '{a.b,c.d}'::ltree[] ?~ '*.d', '{a.b}'::ltree[] <@ 'a'::ltree, '{a.b}'::ltree[] @ 'b';
+UPDATE tree SET path = 'Top.Nature' || subpath(path, 2) WHERE path <@ 'Top.Science' AND nlevel(path) > 2;
+SELECT path::text FROM tree WHERE path ~ 'Top.Nature.*' ORDER BY tree.path;
+CREATE FUNCTION parent(p ltree) RETURNS ltree LANGUAGE plpgsql AS 'BEGIN RETURN subpath(p, 0, nlevel(p) - 1); END';
+SELECT parent('a.b.c');
+DROP EXTENSION ltree;
