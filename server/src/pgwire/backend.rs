@@ -16,8 +16,8 @@ use pgwire::messages::{
 };
 use session::{CopyFormat, Field, Report, Severity, TransactionStatus};
 
-/// Writes messages one after another into a buffer.
-pub struct Backend<'a>(pub &'a mut BytesMut);
+/// Writes messages one after another into a buffer, for a client with this encoding.
+pub struct Backend<'a>(pub &'a mut BytesMut, pub session::Encoding);
 
 impl Backend<'_> {
     /// Appends a message. A message longer than clients accept for its type (30,000 bytes for most) is omitted, because
@@ -28,6 +28,7 @@ impl Backend<'_> {
         if message.encode(self.0).is_err() {
             self.0.truncate(at);
         }
+        super::recode::to_client(self.0, at, self.1);
     }
     /// Appends ParameterStatus, the value of a setting that drivers track.
     pub fn parameter_status(&mut self, name: &str, value: &str) {
@@ -167,7 +168,7 @@ mod tests {
 
     fn written(write: impl FnOnce(&mut Backend<'_>)) -> BytesMut {
         let mut out = BytesMut::new();
-        write(&mut Backend(&mut out));
+        write(&mut Backend(&mut out, session::Encoding::default()));
         out
     }
 

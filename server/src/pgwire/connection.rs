@@ -130,12 +130,12 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         if self.skipping && !matches!(kind, b'S' | b'X') {
             return Ok(());
         }
-        let done = match frame.decode() {
+        let done = match self.decode(frame) {
             Ok(message) => {
                 let done = AssertUnwindSafe(pin!(self.dispatch(message))).catch_unwind().await;
                 done.unwrap_or_else(|panic| Err(recover(&mut self.session, &*panic).into()))
             }
-            Err(malformed) => Err(malformed.into()),
+            Err(malformed) => Err(malformed),
         };
         match done {
             Err(MessageError::Statement(error)) => {
@@ -150,6 +150,10 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
             self.ready();
         }
         Ok(self.wire.relieve().await?)
+    }
+
+    fn decode(&self, frame: Frame) -> Result<PgWireFrontendMessage, MessageError> {
+        Ok(frame.in_utf8(self.session.client_encoding())?.decode()?)
     }
 
     async fn next_message(&mut self) -> Result<Frame, MessageError> {
@@ -185,7 +189,10 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     /// Writes the pending LISTEN notifications. Call it only outside a transaction.
     fn notifications(&mut self) {
         for notification in self.session.backend().take_notifications() {
-            self.wire.say().notification(notification.pid, &notification.channel, &notification.payload);
+            match self.wire.encoding.encode(notification.payload.as_bytes()) {
+                Ok(_) => self.wire.say().notification(notification.pid, &notification.channel, &notification.payload),
+                Err(error) => self.wire.say().report(&SqlError::from(error).with_severity(session::Severity::Warning)),
+            }
         }
     }
 
@@ -224,7 +231,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
             }
             PgWireFrontendMessage::Describe(portal) => {
                 let fields = self.session.describe_portal(named(&portal.name)).await?;
-                self.fields(fields.as_deref());
+                self.fields(fields.as_deref())?;
             }
             // A negative limit means none, as in PostgreSQL.
             PgWireFrontendMessage::Execute(portal) => {
@@ -296,15 +303,19 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     async fn describe_statement(&mut self, name: &str) -> Result<(), MessageError> {
         let description = self.session.describe_statement(name).await?;
         self.wire.say().parameter_description(&description.param_oids);
-        self.fields(description.fields.as_deref());
-        Ok(())
+        self.fields(description.fields.as_deref())
     }
 
-    fn fields(&mut self, fields: Option<&[session::Field]>) {
+    /// Writes RowDescription or NoData. Fails with 22P05 if the client's encoding lacks a character of a name.
+    fn fields(&mut self, fields: Option<&[session::Field]>) -> Result<(), MessageError> {
+        for field in fields.unwrap_or_default().iter().filter(|_| self.wire.encoding.converts()) {
+            self.wire.encoding.encode(field.name.as_bytes()).map_err(SqlError::from)?;
+        }
         match fields {
             Some(fields) => self.wire.say().row_description(fields),
             None => self.wire.say().message(NoData::new()),
         }
+        Ok(())
     }
 
     async fn execute(&mut self, portal: &str, max_rows: u32) -> Result<(), MessageError> {
@@ -354,19 +365,20 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     async fn steps(&mut self, mut formats: &[Format]) -> Result<(), MessageError> {
         while let Some(step) = self.session.next().await? {
             self.notices();
+            let encoding = self.wire.encoding;
             let mut say = self.wire.say();
             match step {
                 Step::Fields(fields) => {
                     // In a Query message all columns have one format, which is binary for a BINARY cursor.
                     let is_binary = fields.first().is_some_and(|field| field.format == Format::Binary);
                     formats = if is_binary { &[Format::Binary] } else { &[] };
-                    say.row_description(&fields);
+                    self.fields(Some(&fields[..]))?;
                 }
                 Step::Rows(batch) => {
                     for row in 0..batch.len() {
                         // A panic must not leave half a message in the output.
                         self.wire.say().data_row(|out| {
-                            catch_unwind(AssertUnwindSafe(|| batch.encode_row(row, formats, out)))
+                            catch_unwind(AssertUnwindSafe(|| batch.encode_row_in(row, formats, encoding, out)))
                                 .unwrap_or_else(|panic| Err(recover(&mut self.session, &*panic)))
                         })?;
                         self.wire.relieve().await?;
@@ -400,7 +412,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
                 let message = format!("unexpected message type 0x{kind:02X} during COPY from stdin");
                 return Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, message).fatal().into());
             }
-            match frame.decode()? {
+            match self.decode(frame)? {
                 PgWireFrontendMessage::CopyData(piece) => self.session.copy_data(piece.data).await?,
                 PgWireFrontendMessage::CopyDone(_) => return Ok(self.session.copy_done().await?),
                 PgWireFrontendMessage::CopyFail(why) => return Ok(self.session.copy_fail(&why.message).await?),
@@ -412,6 +424,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     }
 
     fn notices(&mut self) {
+        self.wire.encoding = self.session.client_encoding();
         for notice in self.session.take_notices() {
             self.wire.say().report(&notice);
         }

@@ -164,6 +164,11 @@ impl Frame {
         b"PBDECH".contains(&self.kind())
     }
 
+    /// Converts the message's strings from the client's encoding to UTF-8. Fails with 22021 or 22P05.
+    pub fn in_utf8(self, encoding: session::Encoding) -> Result<Frame, session::SqlError> {
+        super::recode::from_client(self.0, encoding).map(Frame)
+    }
+
     /// Validates and decodes the message. Parameters and COPY data remain slices of the read buffer; names and SQL text
     /// are copied.
     pub fn decode(mut self) -> Result<PgWireFrontendMessage, MalformedMessage> {

@@ -19,6 +19,7 @@ mod connection;
 pub mod guard;
 pub mod listener;
 pub mod login;
+mod recode;
 mod socket;
 mod startup;
 pub mod wire;

@@ -161,6 +161,7 @@ pub fn welcome<S: AsyncRead + AsyncWrite + Unpin>(
     let secret = secret(hello.protocol_number_minor);
     session.backend().set_secret(secret.clone());
 
+    wire.encoding = session.client_encoding();
     let mut say = wire.say();
     say.message(Authentication::Ok);
     session.take_parameter_changes().iter().for_each(|(name, value)| say.parameter_status(name, value));

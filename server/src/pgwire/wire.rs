@@ -71,13 +71,23 @@ pub struct MessageStream<S> {
     flush_due: bool,
     budget: MessageBudget,
     long_message: Option<OwnedSemaphorePermit>,
+    /// The encoding of the strings in the messages to the client.
+    pub encoding: session::Encoding,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
     /// Wraps an accepted socket.
     pub fn new(stream: S, budget: MessageBudget) -> Self {
         let (input, output) = (BytesMut::with_capacity(INPUT_BYTES), BytesMut::with_capacity(INPUT_BYTES));
-        Self { stream, input, output, flush_due: false, budget, long_message: None }
+        Self {
+            stream,
+            input,
+            output,
+            flush_due: false,
+            budget,
+            long_message: None,
+            encoding: session::Encoding::default(),
+        }
     }
 
     /// Returns the socket, discarding any buffered input and output.
@@ -158,7 +168,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
 
     /// Returns the encoder that appends messages to the output buffer.
     pub fn say(&mut self) -> Backend<'_> {
-        Backend(&mut self.output)
+        Backend(&mut self.output, self.encoding)
     }
 
     /// Requests a flush before the next read from the socket, because the client is waiting.

@@ -369,6 +369,8 @@ impl<'a> RequestedObjects<'a> {
         for id in table.columns.iter().filter_map(|column| object_of(column.column_type.pg_type.oid())) {
             self.by_id(id);
         }
+        let snapshot = self.snapshot;
+        table.row_types().filter_map(|id| snapshot.by_id(id)).for_each(|other| self.one(other));
         // The default of a serial column references only its sequence, so its text need not be scanned.
         let is_drawn = |text: &str| {
             table.columns.iter().any(|column| column.sequence.is_some() && column.default.as_deref() == Some(text))
@@ -591,6 +593,11 @@ impl AnalyzerCatalogBuilder<'_> {
         for id in table.columns.iter().filter_map(|column| object_of(column.column_type.pg_type.oid())) {
             if let Some(object) = self.wanted.objects.get(&id) {
                 self.object(object)?;
+            }
+        }
+        for id in table.row_types() {
+            if let Some(other) = self.wanted.tables.get(&id) {
+                self.table(other)?;
             }
         }
         // First add the functions that the table's expressions call, and the types that they cast to.

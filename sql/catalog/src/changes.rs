@@ -70,6 +70,7 @@ impl CatalogChanges {
         let roles = self.roles.as_deref();
         let uses = [
             (Feature::HashShardedIndexes, self.put.iter().any(is_sharded)),
+            (Feature::RowTypeColumns, self.put.iter().any(|table| table.row_types().next().is_some())),
             (Feature::SystemSettings, roles.is_some_and(|roles| !roles.system_settings.is_empty())),
             (Feature::NamespaceGrants, roles.is_some_and(|roles| !roles.namespace_grants.is_empty())),
             (Feature::ExtendedObjects, self.put_objects.iter().any(|object| object.kind.has_generated_definition())),
@@ -134,6 +135,7 @@ impl CatalogChanges {
                 return Err(conflict(&format!("what \"{}\" is made of", object.name)));
             }
         }
+        self.check_row_types(newest, &merged)?;
         let has_lost_type = |table: &&Table| {
             let mut types =
                 table.columns.iter().filter_map(|column| pg::oids::object_of(column.column_type.pg_type.oid()));
@@ -147,6 +149,25 @@ impl CatalogChanges {
             Some(view) => Err(conflict(&format!("the view \"{}\"", view.name))),
             None => Ok(()),
         }
+    }
+
+    /// Fails with 40001 if these changes drop a table or alter its columns, while another transaction has made a column
+    /// of its row type. `merged` is `newest` with the changes.
+    fn check_row_types(&self, newest: &CatalogSnapshot, merged: &CatalogSnapshot) -> SqlResult<()> {
+        let columns = |catalog: &CatalogSnapshot, id: u32| {
+            catalog.by_id(id).map(|table| Vec::from_iter(table.visible().map(|(_, own)| (own.id, own.column_type))))
+        };
+        let changed = self.put.iter().chain(&self.dropped).map(|table| table.id);
+        let reshaped = BTreeSet::from_iter(
+            changed.filter(|id| columns(newest, *id).is_some_and(|old| columns(merged, *id) != Some(old))),
+        );
+        let is_stale = |user: &&Table| {
+            let mut types = user.columns.iter().map(|column| column.column_type.pg_type.oid());
+            types.any(|oid| !newest.parts_of_type(oid).is_disjoint(&reshaped))
+                && self.put.iter().all(|own| own.id != user.id)
+        };
+        let user = if reshaped.is_empty() { None } else { merged.tables().find(is_stale) };
+        user.map_or(Ok(()), |user| Err(conflict(&format!("the table \"{}\"", user.name))))
     }
 
     fn check_versions(&self, newest: &CatalogSnapshot) -> SqlResult<()> {

@@ -219,7 +219,7 @@ impl TryFrom<ExpressionIndexRecord> for ExpressionIndex {
             only_pruned,
         } = record;
         let key = |IndexExpressionRecord { expr, type_oid, type_mod, order }: IndexExpressionRecord| {
-            let pg_type = PgType::from_oid(type_oid);
+            let pg_type = PgType::of_column(type_oid);
             let pg_type = pg_type.ok_or_else(|| corrupt(format!("index {name} has type oid {type_oid}")))?;
             Ok(IndexExpression { expr, column_type: ColumnType { pg_type, type_mod }, order })
         };
@@ -462,7 +462,7 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Table> {
         family.referrers = older.referrers;
     }
     let column = |column: ColumnRecord| {
-        let pg_type = PgType::from_oid(column.type_oid)
+        let pg_type = PgType::of_column(column.type_oid)
             .ok_or_else(|| corrupt(format!("column {} has type oid {}", column.name, column.type_oid)))?;
         Ok(ColumnDescriptor {
             id: column.id,

@@ -1,16 +1,19 @@
 //! Loads the user-defined types of a catalog snapshot into [`crate::types::cache`].
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use pg::{AnalyzerCatalog, ObjectKind, types::TypeSet};
 
 pub use crate::types::cache::{end_transaction, in_same_session, in_session, is_domain, row};
 use crate::{
-    CatalogSnapshot,
+    CatalogSnapshot, Table,
     object::Object,
     types::{
         PgType, TypeRow,
-        cache::{DatabaseTypes, ENTRIES, Entry, SESSION, Version, of_database, read_visible},
+        cache::{DatabaseTypes, ENTRIES, Entry, RowType, SESSION, Version, of_database, read_visible},
     },
 };
 
@@ -20,31 +23,57 @@ const PARTS: [ObjectKind; 3] = [ObjectKind::Type, ObjectKind::Function, ObjectKi
 /// Loads the types of a database's newest committed catalog, and makes them visible to all sessions.
 pub fn learn_committed(catalog: &CatalogSnapshot) {
     let database = of_database(catalog.searched().database);
-    if database.committed.load_full().is_none_or(|known| !known.matches(catalog)) {
-        database.committed.store(Some(database.learn(catalog, None)));
+    let tables = row_type_tables(catalog);
+    if database.committed.load_full().is_none_or(|known| !known.matches(catalog, &tables)) {
+        database.committed.store(Some(database.learn(catalog, &tables, None)));
     }
 }
 
 /// Loads the user-defined types of `catalog`, which may include uncommitted DDL, into the type cache. If `catalog`
 /// belongs to the current session's database, the session sees these types until its transaction ends.
 pub fn learn(catalog: &CatalogSnapshot) {
+    learn_with_row_type(catalog, None);
+}
+
+/// Like [`learn`], and also loads the row type of the table with this id, which a new column is about to get.
+pub fn learn_with_row_type(catalog: &CatalogSnapshot, table: Option<u32>) {
     let database = of_database(catalog.searched().database);
     let session = SESSION.try_with(Arc::clone).ok().filter(|session| Arc::ptr_eq(&session.database, &database));
-    let version = database.learn(catalog, session.as_ref().and_then(|session| session.uncommitted.load_full()));
+    let (own, mut tables) =
+        (session.as_ref().and_then(|session| session.uncommitted.load_full()), row_type_tables(catalog));
+    // Keep the row types that the transaction has loaded, because their columns may not be in the catalog yet.
+    let loaded = own.iter().flat_map(|own| own.tables.keys().copied());
+    tables.extend(loaded.chain(table).filter(|id| catalog.by_id(*id).is_some()));
+    let version = database.learn(catalog, &tables, own);
     if let Some(session) = session {
         let is_committed = database.committed.load_full().is_some_and(|known| Arc::ptr_eq(&known, &version));
         session.uncommitted.store((!is_committed).then_some(version));
     }
 }
 
+/// Returns the ids of the tables whose row types some column or type is made of.
+fn row_type_tables(catalog: &CatalogSnapshot) -> BTreeSet<u32> {
+    let of_columns = catalog.tables().flat_map(|table| table.row_types());
+    let of_types = catalog.of_kind(ObjectKind::Type).flat_map(|object| object.tables.iter().copied());
+    of_columns.chain(of_types).filter(|id| catalog.by_id(*id).is_some()).collect()
+}
+
+impl RowType {
+    fn of(table: &Table) -> Self {
+        let columns = table.visible().map(|(_, column)| (column.name.clone(), column.column_type)).collect();
+        RowType { schema: table.schema.clone(), name: table.name.clone(), columns }
+    }
+}
+
 impl DatabaseTypes {
-    /// Returns the user-defined types of `catalog`, and caches them as the database's most recently loaded set. Builds
-    /// the set only if no cached one matches. `own` is the session's cached set, with its uncommitted types.
-    fn learn(&self, catalog: &CatalogSnapshot, own: Option<Arc<Version>>) -> Arc<Version> {
+    /// Finds or builds the set of user-defined types that matches `catalog`, and records it as the database's most
+    /// recently loaded set. `own` is the session's uncommitted set, which is reused if it matches. The set has the row
+    /// types of `tables`.
+    fn learn(&self, catalog: &CatalogSnapshot, tables: &BTreeSet<u32>, own: Option<Arc<Version>>) -> Arc<Version> {
         let latest = self.latest.load_full();
         let mut candidates = [self.committed.load_full(), own, latest.clone()].into_iter().flatten();
-        let known = candidates.find(|known| known.matches(catalog));
-        let version = known.unwrap_or_else(|| Arc::new(Version::new(catalog, latest.as_deref())));
+        let known = candidates.find(|known| known.matches(catalog, tables));
+        let version = known.unwrap_or_else(|| Arc::new(Version::new(catalog, tables, latest.as_deref())));
         if latest.is_none_or(|latest| !Arc::ptr_eq(&latest, &version)) {
             let mut entries = ENTRIES.write();
             entries.extend(version.entries.clone());
@@ -58,43 +87,50 @@ impl DatabaseTypes {
 impl Version {
     /// Builds the user-defined types of `catalog`. Reuses the entries of `earlier` for unchanged types, because each
     /// new `TypeRow` is leaked to get a `'static` lifetime.
-    fn new(catalog: &CatalogSnapshot, earlier: Option<&Version>) -> Self {
-        let (mut names, mut objects) = (AnalyzerCatalog::new(), BTreeMap::new());
+    fn new(catalog: &CatalogSnapshot, tables: &BTreeSet<u32>, earlier: Option<&Version>) -> Self {
+        let (mut names, mut made) = (AnalyzerCatalog::new(), Made::default());
         for schema in catalog.of_kind(ObjectKind::Schema).filter(|object| !object.is_gone()) {
             if let Err(error) = names.add_object(schema.id, &schema.statements, &schema.path) {
                 tracing::error!(name = schema.name, %error, "a schema cannot be made of what was kept of it");
             }
         }
-        for object in catalog.of_kind(ObjectKind::Type) {
-            make(object.id, catalog, &mut names, &mut objects);
+        for id in catalog.of_kind(ObjectKind::Type).map(|object| object.id).chain(tables.iter().copied()) {
+            make(id, catalog, &mut names, &mut made);
         }
         // Add the functions that domain constraints call indirectly.
-        let functions = objects.values().filter(|object| object.kind == ObjectKind::Function);
+        let functions = made.objects.values().filter(|object| object.kind == ObjectKind::Function);
         for called in crate::snapshot::callees::with_callees(functions, catalog) {
-            make(called.id, catalog, &mut names, &mut objects);
+            make(called.id, catalog, &mut names, &mut made);
         }
         let set = Arc::new(TypeSet::new(catalog.searched().database, names));
-        let entries = BTreeMap::from_iter(catalog.of_kind(ObjectKind::Type).map(|object| {
+        let mut entries = BTreeMap::from_iter(catalog.of_kind(ObjectKind::Type).map(|object| {
             let unchanged = earlier.filter(|earlier| earlier.objects.get(&object.id) == Some(object));
             let kept = unchanged.and_then(|earlier| earlier.entries.get(&object.id).cloned());
-            (object.id, kept.unwrap_or_else(|| Arc::new(Entry::new(object, &set))))
+            (object.id, kept.unwrap_or_else(|| Arc::new(Entry::new(object.id, object.extension.is_none(), &set))))
         }));
-        Version { objects, entries, set }
+        for (id, row_type) in &made.tables {
+            let unchanged = earlier.filter(|earlier| earlier.tables.get(id) == Some(row_type));
+            let kept = unchanged.and_then(|earlier| earlier.entries.get(id).cloned());
+            entries.insert(*id, kept.unwrap_or_else(|| Arc::new(Entry::new(*id, true, &set))));
+        }
+        Version { objects: made.objects, tables: made.tables, entries, set }
     }
 
-    fn matches(&self, catalog: &CatalogSnapshot) -> bool {
-        catalog.of_kind(ObjectKind::Type).count() == self.entries.len()
+    fn matches(&self, catalog: &CatalogSnapshot, tables: &BTreeSet<u32>) -> bool {
+        catalog.of_kind(ObjectKind::Type).count() + self.tables.len() == self.entries.len()
+            && tables.iter().all(|id| self.tables.contains_key(id))
+            && self.tables.iter().all(|(id, known)| catalog.by_id(*id).map(RowType::of).as_ref() == Some(known))
             && self.objects.iter().all(|(id, known)| catalog.object(*id) == Some(known))
     }
 }
 
 impl Entry {
-    fn new(object: &Object, set: &TypeSet) -> Self {
+    /// Creates the entry of the type or table `id`. `is_users` is false for the type of an extension.
+    fn new(id: u32, is_users: bool, set: &TypeSet) -> Self {
         let mut entry = Entry { rows: Vec::new(), is_domain: false };
-        for (found, sql_name) in set.rows(object.id) {
-            // The PostgreSQL emulation (crate `pg`) models an extension's text-like type as a domain. Do not count that
-            // as a real domain.
-            entry.is_domain |= found.kind == b'd' && object.extension.is_none();
+        for (found, sql_name) in set.rows(id) {
+            // The crate `pg` models an extension's text-like type as a domain. Do not count that as a real domain.
+            entry.is_domain |= found.kind == b'd' && is_users;
             entry.rows.push(Box::leak(Box::new(TypeRow {
                 pg_type: PgType::Other(found.oid),
                 oid: found.oid,
@@ -109,13 +145,41 @@ impl Entry {
     }
 }
 
-fn make(id: u32, catalog: &CatalogSnapshot, names: &mut AnalyzerCatalog, made: &mut BTreeMap<u32, Object>) {
-    let Some(object) = catalog.object(id).filter(|object| PARTS.contains(&object.kind) && !made.contains_key(&id))
+/// The objects and tables that have been added to an analyser catalog, by id.
+#[derive(Default)]
+struct Made {
+    objects: BTreeMap<u32, Object>,
+    tables: BTreeMap<u32, RowType>,
+}
+
+fn make_row_type(table: &Table, catalog: &CatalogSnapshot, names: &mut AnalyzerCatalog, made: &mut Made) {
+    if made.tables.insert(table.id, RowType::of(table)).is_some() {
+        return;
+    }
+    for id in table.visible().filter_map(|(_, column)| pg::oids::definer_of_type(column.column_type.pg_type.oid())) {
+        make(id, catalog, names, made);
+    }
+    let columns = Vec::from_iter(table.visible().map(|(_, column)| crate::analyzer_catalog::new_column(column)));
+    if let Err(error) = names.add_table(table.id, (&table.schema, &table.name), &columns, &[]) {
+        tracing::error!(name = %table.name, error = %error.message(), "a row type cannot be made of its table");
+    }
+}
+
+fn make(id: u32, catalog: &CatalogSnapshot, names: &mut AnalyzerCatalog, made: &mut Made) {
+    if let Some(table) = catalog.by_id(id) {
+        return make_row_type(table, catalog, names, made);
+    }
+    let Some(object) =
+        catalog.object(id).filter(|object| PARTS.contains(&object.kind) && !made.objects.contains_key(&id))
     else {
         return;
     };
-    made.insert(id, Object::clone(object));
-    // Find the operators that this object may use. Its dependencies list only the functions behind those operators.
+    made.objects.insert(id, Object::clone(object));
+    for table in object.tables.iter().filter(|_| object.kind == ObjectKind::Type) {
+        make(*table, catalog, names, made);
+    }
+    // A type records a dependency on an operator's function, not on the operator, so find the operators through those
+    // functions.
     let functions =
         object.objects.iter().filter(|id| catalog.object(**id).is_some_and(|known| known.kind == ObjectKind::Function));
     let operators = functions.flat_map(|id| catalog.users_of(*id)).filter(|user| user.kind == ObjectKind::Operator);

@@ -23,6 +23,7 @@
 //!   query  catalog             analysed statements; the analyser's catalog
 //!   compat  ddl  extensions    workarounds for rupg; DDL as typed statements; CREATE EXTENSION
 //!   parse  oids                the grammar; object ids
+//!   encoding                   the character encodings of clients
 //! ```
 //!
 //! A thread that runs a statement needs a large stack: analysis and evaluation recurse on the statement's nesting.
@@ -38,6 +39,7 @@ mod catalog;
 mod compat;
 pub mod ddl;
 mod deparse;
+mod encoding;
 pub mod eval;
 pub mod extensions;
 mod functions;
@@ -51,6 +53,7 @@ pub mod tree;
 mod values;
 pub mod window;
 
+pub use analyze::current_of;
 pub use analyze::{
     binding, dependencies,
     dependencies::{Address, Dependency, DependencyKind},
@@ -83,6 +86,8 @@ pub use deparse::{
     definitions::{AlteredNames, DefinitionFunction, ShownExpression, ShownIndex},
     domains, plan_text,
 };
+pub use encoding::Encoding;
+pub use functions::current_of::NAME as CURRENT_OF;
 pub use functions::{
     call_scope,
     call_scope::CallScope,
@@ -116,6 +121,7 @@ pub use runtime::Runtime;
 pub use rupg_common::{Error, Level, Object as ErrorObject, Result, SqlState};
 pub use rupg_types::{Array, ArrayDim, DateFormat, DateOrder, DateStyle, IntervalStyle, Numeric, Value, oid};
 pub use tree::{LockStrength, is_volatile};
+pub use values::embedded_text::Conversion;
 pub use values::{
     builtin::{Builtin, CastContext},
     embedded_oids, io, keys, spatial_terms, terms,

@@ -56,6 +56,16 @@ pub fn row_type_array(relation: u32) -> u32 {
     relation + 1
 }
 
+/// Returns the id of the table whose row type, or array of it, has this oid.
+pub fn table_of_type(oid: u32) -> Option<u32> {
+    table_of(oid).filter(|id| [row_type(oid_of(*id)), row_type_array(oid_of(*id))].contains(&oid))
+}
+
+/// Returns the id of the object or table that defines the type with this oid; `None` for a built-in type.
+pub fn definer_of_type(oid: u32) -> Option<u32> {
+    object_of(oid).or_else(|| table_of_type(oid))
+}
+
 /// Returns the oid of the `number`th auxiliary object of a table, such as its primary key's index. Such objects have no
 /// id of their own. `number` must be below 8.
 pub fn oid_beside(id: u32, number: u32) -> u32 {

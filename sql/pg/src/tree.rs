@@ -235,20 +235,6 @@ pub fn given(columns: Vec<Column>) -> Relation {
     }
 }
 
-/// `pg_attribute.attnum` of `xmin`.
-pub(crate) const XMIN: i16 = -2;
-
-/// Returns true if `expr` is a reference to the system column `attnum`, such as `xmin`, of a query's first relation.
-/// `depth` says which query: 0 for the current one, 1 for the enclosing one, and so on.
-pub(crate) fn is_system_column(expr: &Expr, depth: usize, attnum: i16) -> bool {
-    matches!(expr.kind, ExprKind::Var(var) if var == Var { relation: 0, attnum, levels_up: depth })
-}
-
-pub(crate) fn reads_system_column(query: &Query, attnum: i16) -> bool {
-    let mut is_it = |expr: &Expr, depth| is_system_column(expr, depth, attnum).then_some(());
-    query.all_exprs(0).into_iter().any(|(expr, depth)| expr.find(depth, &mut is_it).is_some())
-}
-
 /// Returns whether the expression contains a subquery.
 pub(crate) fn has_subquery(expr: &Expr) -> bool {
     expr.find(0, &mut |expr, _| matches!(expr.kind, ExprKind::SubLink(_)).then_some(())).is_some()

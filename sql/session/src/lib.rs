@@ -32,6 +32,7 @@ pub mod login;
 pub mod notification;
 pub mod notify;
 mod plan;
+mod recode;
 pub mod scalar;
 pub mod sequence;
 pub mod session;
@@ -53,6 +54,7 @@ pub use field::Field;
 pub use gateway::Gateway;
 pub use login::{LoginRequest, RequiredCredential, Verifier};
 pub use session::FunctionCall;
+pub use pg::Encoding;
 pub use session::{
     CopyFormat, LocalSession, RowBatch, RowShape, Session, StatementDescription, Step, TransactionStatus,
 };

@@ -17,6 +17,7 @@ const NEXT: &str = "--cluster-versions=2-2";
 /// One statement for each storage format that needs cluster version 2.
 const GATED: &[&str] = &[
     "CREATE INDEX ON t (v) WITH (hash_shards = 4)",
+    "CREATE TABLE history (was t)",
     "ALTER SYSTEM SET log_statement = 'ddl'",
     "CREATE TEXT SEARCH CONFIGURATION words (COPY = english)",
     "SELECT lo_create(0)",

@@ -402,6 +402,13 @@ impl TableDescriptor {
     pub fn rows(&self) -> KeyRange {
         proto::keyspace::index_range(proto::keyspace::SQL_KEYSPACE, self.storage_id, PRIMARY_INDEX)
     }
+    /// Returns the id of the table behind each column whose type is a table's row type, or an array of it.
+    pub fn row_types(&self) -> impl Iterator<Item = u32> {
+        self.columns.iter().filter_map(|column| match column.column_type.pg_type {
+            crate::types::PgType::Other(oid) => pg::oids::table_of_type(oid),
+            _ => None,
+        })
+    }
     /// Returns the position of the column with this name.
     pub fn position(&self, name: &str) -> Option<usize> {
         self.columns.iter().position(|column| column.name == name)

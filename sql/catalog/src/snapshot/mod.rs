@@ -495,13 +495,15 @@ impl CatalogSnapshot {
     pub fn has_rules(&self, table: u32) -> bool {
         self.users_of(table).any(|known| known.kind == ObjectKind::Rule && known.goes_with(table))
     }
-    /// Returns the object ids of the type with this oid and of all user-defined types that it is built from. Empty for
-    /// a built-in type.
+    /// Returns the ids of the type with this oid and of all user-defined types that it is built from. A row type has
+    /// its table's id. Empty for a built-in type.
     pub fn parts_of_type(&self, oid: u32) -> BTreeSet<u32> {
-        let (mut next, mut parts) = (Vec::from_iter(pg::oids::object_of(oid)), BTreeSet::new());
+        let (mut next, mut parts) = (Vec::from_iter(pg::oids::definer_of_type(oid)), BTreeSet::new());
         while let Some(id) = next.pop() {
+            let columns = self.by_id(id).filter(|_| parts.insert(id)).into_iter().flat_map(|table| &table.columns);
+            next.extend(columns.filter_map(|column| pg::oids::definer_of_type(column.column_type.pg_type.oid())));
             let part = self.object(id).filter(|known| known.kind == ObjectKind::Type && parts.insert(id));
-            next.extend(part.iter().flat_map(|part| &part.objects));
+            next.extend(part.iter().flat_map(|part| part.objects.iter().chain(&part.tables)));
         }
         parts
     }

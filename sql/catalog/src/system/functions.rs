@@ -86,7 +86,6 @@ const FUNCTIONS: &[(&str, Body)] = &[
             None => names.inquire(DESCRIBE_OBJECT, &a[1], a),
         }
     }),
-    ("pg_encoding_to_char", |_, a| Ok(Datum::text(if a[0].as_i64() == Some(UTF8_ENCODING) { "UTF8" } else { "" }))),
     ("pg_function_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
     ("pg_get_constraintdef", FunctionCatalog::constraint),
     ("pg_get_expr", |names, a| match text(&a[0]).strip_prefix(EXPRESSION_OF).and_then(|oid| oid.parse().ok()) {

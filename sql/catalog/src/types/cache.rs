@@ -1,4 +1,4 @@
-//! The cache of user-defined types: enums, domains, composite types and ranges.
+//! The cache of user-defined types: enums, domains, composite types, ranges, and the row types that columns have.
 //!
 //! A session sees its database's committed types, or those of its own transaction. Work outside a session's task, such
 //! as a columnar scan, looks up a type by oid and gets the most recently loaded definition.
@@ -9,18 +9,30 @@ use arc_swap::ArcSwapOption;
 use parking_lot::RwLock;
 use pg::types::TypeSet;
 
-use crate::{object::Object, types::TypeRow};
+use crate::{
+    object::Object,
+    types::{ColumnType, TypeRow},
+};
 
 /// The user-defined types of one database, as of one catalog version.
 pub(crate) struct Version {
     /// The descriptors of the types, and of the functions that domains call, by id.
     pub objects: BTreeMap<u32, Object>,
+    /// The tables whose row types are loaded, by id.
+    pub tables: BTreeMap<u32, RowType>,
     pub entries: BTreeMap<u32, Arc<Entry>>,
     pub set: Arc<TypeSet>,
 }
 
-/// The `pg_type` properties of the types that one CREATE TYPE defines: the type, its array type, and for a range also
-/// the multirange types.
+/// The parts of a table that define its row type.
+#[derive(PartialEq)]
+pub(crate) struct RowType {
+    pub schema: String,
+    pub name: String,
+    pub columns: Vec<(String, ColumnType)>,
+}
+
+/// The type rows of one descriptor: a type and its array type, plus the multirange types of a range.
 pub(crate) struct Entry {
     pub rows: Vec<&'static TypeRow>,
     pub is_domain: bool,
@@ -94,5 +106,5 @@ pub fn is_domain(id: u32) -> bool {
 
 /// Returns the `TypeRow` of a user-defined type.
 pub fn row(oid: u32) -> Option<&'static TypeRow> {
-    entry(pg::oids::object_of(oid)?)?.rows.iter().copied().find(|row| row.oid == oid)
+    entry(pg::oids::definer_of_type(oid)?)?.rows.iter().copied().find(|row| row.oid == oid)
 }

@@ -288,7 +288,12 @@ impl PgType {
             return Some(PgType::Unknown);
         }
         let known = TYPES.iter().find(|row| row.oid == oid).or_else(|| OTHERS.get(&oid));
-        known.map(|row| row.pg_type).or_else(|| pg::oids::object_of(oid).map(|_| PgType::Other(oid)))
+        let is_defined = || pg::oids::object_of(oid).is_some() || pg::types::is_stored_row_type(oid);
+        known.map(|row| row.pg_type).or_else(|| is_defined().then_some(PgType::Other(oid)))
+    }
+    /// Like [`PgType::from_oid`], for the type of a stored column. It may be a table's row type that is not loaded yet.
+    pub fn of_column(oid: u32) -> Option<PgType> {
+        pg::oids::table_of_type(oid).map_or_else(|| PgType::from_oid(oid), |_| Some(PgType::Other(oid)))
     }
     /// Returns all built-in types, with the `Other` ones last.
     pub fn all() -> impl Iterator<Item = &'static TypeRow> {

@@ -113,6 +113,7 @@ impl RowBuffer {
                 }
                 ScanColumn::Ctid => Locator::of(member, &target.codec, key, value)?.value(),
                 ScanColumn::RowKey => Value::Bytea(key.to_vec()),
+                ScanColumn::Xmin => table::codec::Xmin::of_row(value)?.value(),
                 ScanColumn::RowValue => Value::Bytea(value.to_vec()),
                 ScanColumn::TableOid => continue,
             };

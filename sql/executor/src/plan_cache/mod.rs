@@ -53,6 +53,8 @@ pub struct CachedQuery {
     valid_for: ValidCatalog,
     plans: Mutex<choice::PlanHistory>,
     is_shared: AtomicBool,
+    /// The result of [`CachedQuery::for_cursor`], unless that is this query itself.
+    for_cursor: std::sync::OnceLock<Option<Arc<CachedQuery>>>,
 }
 
 impl CachedQuery {
@@ -100,8 +102,19 @@ impl CachedQuery {
             valid_for: ValidCatalog::default(),
             plans: Mutex::default(),
             is_shared: AtomicBool::new(false),
+            for_cursor: std::sync::OnceLock::new(),
             statement,
         }))
+    }
+
+    /// Returns the query that a cursor runs. Its rows may end with hidden columns for WHERE CURRENT OF, which
+    /// [`CachedQuery::column_types`] does not count.
+    pub fn for_cursor(self: &Arc<Self>) -> &Arc<Self> {
+        let extended = self.for_cursor.get_or_init(|| {
+            CachedQuery::new(self.statement.with_cursor_columns()?, Arc::clone(&self.text), &self.catalog).ok()
+        });
+        extended.iter().filter(|_| self.is_shared.load(Ordering::Relaxed)).for_each(|query| query.share());
+        extended.as_ref().unwrap_or(self)
     }
 
     /// The analysed statement.

@@ -57,6 +57,9 @@ impl CachedQuery {
                 tables.extend(before.reached_from(table.id).into_iter().map(|(id, _)| id));
             }
         }
+        // A column may have another table's row type, whose fields the plan reads by position.
+        let known = self.statement.names().tables();
+        tables.extend(known.filter(|oid| pg::types::is_stored_row_type(oids::row_type(*oid))).filter_map(oids::id_of));
         let mut used = self.statement.named_objects();
         used.extend(tables.iter().filter(|id| before.by_id(**id).is_some()).map(|id| oids::oid_of(*id)));
         let [old, new] = [before, now].map(|catalog| {

@@ -22,7 +22,6 @@ use crate::{
     },
     query::{statement::Statement, system},
     runtime::Runtime,
-    tree,
 };
 
 /// Returns the parse tree with its system tables redirected to their PostgreSQL 15 definitions, and the analyser
@@ -326,6 +325,8 @@ impl Statement {
                 .iter_mut()
                 .try_for_each(|relation| column_definitions::attach(relation, overrides::takes_column_list))
         })?;
+        try_visit_mut(&mut query, crate::analyze::current_of::lower)?;
+        crate::parse::walk::visit_mut(&mut query, &mut crate::functions::column_size::mark_stored);
         each_query(&mut query, &mut overrides::put_in);
         c_collation::put_in(&mut query, names);
         let names = system::put_in(&mut query, names)?;
@@ -353,10 +354,6 @@ impl Statement {
                 Err(Error::new(SqlState::SYNTAX_ERROR, "syntax error at or near \"RETURNING\""))
             }
             Some(write) if write.merge.is_some() && write.instead => Err(not_yet("MERGE into a view")),
-            Some(write) if write.returning.iter().any(|returning| tree::reads_system_column(returning, tree::XMIN)) => {
-                Err(not_yet("the system column xmin"))
-            }
-            _ if reads_cursor(query) => Err(not_yet("WHERE CURRENT OF")),
             _ if compares_records(query) => Err(not_yet("a comparison of rows in a list")),
             _ => Ok(()),
         }
@@ -403,11 +400,6 @@ fn check_elements(query: &mut Query, names: &AnalyzerCatalog) {
     });
 }
 
-fn reads_cursor(query: &Query) -> bool {
-    let is_it = |expr: &Expr, _| matches!(expr.kind, ExprKind::CurrentOf(_)).then_some(());
-    query.filter.iter().any(|filter| filter.find(0, &mut |expr, depth| is_it(expr, depth)).is_some())
-}
-
 /// Builds the expression that applies a domain's type modifier, such as the 4 of `varchar(4)`, to one array element.
 fn fitted_element((base, type_mod): (u32, i32), form: CastForm) -> Expr {
     let element = Expr::new(ExprKind::CaseTest, base);
@@ -452,7 +444,7 @@ fn nested_aggregate(query: &Query) -> Option<Error> {
 /// field-by-field NULL semantics.
 fn compares_records(query: &Query) -> bool {
     const RECORD_COMPARISONS: [u32; 2] = [2981, 2982];
-    let is_row = |expr: &rupg_analyze::Expr| matches!(expr.kind, ExprKind::Row(..));
+    let is_row = |expr: &rupg_analyze::Expr| matches!(expr.kind, ExprKind::Row(..)) && expr.ty == oid::RECORD;
     let mut found = false;
     visit(query, &mut |query| {
         for expr in query.exprs() {

@@ -6,6 +6,7 @@ pub mod binding;
 pub(crate) mod casts;
 pub(crate) mod compat;
 mod copy_from;
+pub mod current_of;
 pub mod dependencies;
 pub mod fold;
 pub(crate) mod generated_definitions;

@@ -98,7 +98,8 @@ fn identity(known: &SessionType) -> Option<(u32, &str)> {
 impl TypeSet {
     /// Collects the user-defined types of the catalog `names` into a new set. `database` is the id of their database.
     pub fn new(database: u32, names: AnalyzerCatalog) -> Self {
-        let is_type = |known: &&SessionType| identity(known).is_some_and(|(oid, _)| object_of(oid).is_some());
+        let is_type =
+            |known: &&SessionType| identity(known).is_some_and(|(oid, _)| oids::definer_of_type(oid).is_some());
         let types = TypeList::from_iter(names.types().iter().filter(is_type).cloned());
         let oids = types.iter().filter_map(identity).map(|(oid, _)| oid).collect();
         TypeSet { id: GENERATION.fetch_add(2, Ordering::AcqRel) + 1, database, names: Arc::new(names), types, oids }
@@ -109,11 +110,16 @@ impl TypeSet {
         identity(known).is_some_and(|(oid, _)| self.oids.contains(&oid))
     }
 
-    /// Returns the `pg_type` rows that belong to object `id`, such as a type and its array type. Each comes with the
-    /// name that error messages show.
+    /// Returns the `pg_type` rows that belong to object or table `id`, such as a type and its array type. Each comes
+    /// with the name that error messages show.
     pub fn rows(&self, id: u32) -> Vec<(&'static TypeRow, String)> {
         thread_types::replace(&self.types);
-        let rows = oids::of_object(id).filter_map(builtin::type_by_oid);
+        let of_table = [oids::row_type(oids::oid_of(id)), oids::row_type_array(oids::oid_of(id))];
+        let rows = match self.oids.contains(&of_table[0]) {
+            true => of_table.to_vec(),
+            false => oids::of_object(id).collect(),
+        };
+        let rows = rows.into_iter().filter_map(builtin::type_by_oid);
         rows.map(|row| (row, rupg_analyze::types::name(row.oid))).collect()
     }
 }
@@ -153,8 +159,19 @@ fn find_set(fits: impl Fn(&TypeSet) -> bool) -> Option<Arc<TypeSet>> {
 /// Returns an analyser catalog that contains the type with this oid, from the session or from the process-wide type
 /// registry. For a built-in type, any catalog qualifies.
 pub(crate) fn names_of(oid: u32) -> Option<Arc<AnalyzerCatalog>> {
-    let set = find_set(|set| object_of(oid).is_none() || set.names.catalog().type_by_oid(oid).is_some());
+    let is_user_defined = object_of(oid).is_some() || is_stored_row_type(oid);
+    let set = find_set(|set| !is_user_defined || set.names.catalog().type_by_oid(oid).is_some());
     set.map(|set| Arc::clone(&set.names))
+}
+
+/// Returns whether this is the row type of a table, or its array, and some column or type is made of it. Only such row
+/// types are registered.
+pub fn is_stored_row_type(oid: u32) -> bool {
+    let Some(row_type) = oids::table_of_type(oid).map(|id| oids::row_type(oids::oid_of(id))) else { return false };
+    match session_set() {
+        Some(set) => set.oids.contains(&row_type),
+        None => find_set(|set| set.oids.contains(&row_type)).is_some(),
+    }
 }
 
 /// Returns a number that changes whenever the types visible to the caller change.
@@ -221,9 +238,12 @@ pub(crate) fn use_learned_for(of: u32) {
 /// Returns the `pg_type` row of a built-in or user-defined type.
 pub fn row(oid: u32) -> Option<&'static TypeRow> {
     use_learned_for(oid);
-    // Never return the row type of a table. The rupg library knows such a type only while some statement on this thread
-    // uses it, so the lookup would succeed only some of the time.
-    let is_learned = oid < rupg_catalog::FIRST_NORMAL_OID || object_of(oid).is_some();
+    // Exclude the other row types of tables. They are registered on this thread only while some statement uses them, so
+    // the result would be unpredictable.
+    let is_stored = |id: u32| find_set(|set| set.oids.contains(&oids::row_type(oids::oid_of(id)))).is_some();
+    let is_learned = oid < rupg_catalog::FIRST_NORMAL_OID
+        || object_of(oid).is_some()
+        || oids::table_of_type(oid).is_some_and(is_stored);
     builtin::type_by_oid(oid).filter(|row| is_learned && !pg15::later_type(row.oid))
 }
 

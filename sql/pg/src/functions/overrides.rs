@@ -101,6 +101,13 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (3943, Implementation::Amended(without_maintain)),
     (json_subscripts::SET_ELEMENT_OID, Implementation::Called(|_, arguments| json_subscripts::set_element(arguments))),
     (MATCH_ARRAY, Implementation::MatchArray),
+    (super::current_of::OID, Implementation::Session(|arguments, at| super::current_of::call(arguments, at.host))),
+    (super::column_size::OID, Implementation::Called(super::column_size::of_computed)),
+    (super::column_size::STORED_OID, Implementation::Called(super::column_size::of_stored)),
+    (super::conversion::LENGTH, Implementation::Called(super::conversion::length)),
+    (super::conversion::CONVERT_FROM, Implementation::Called(super::conversion::convert_from)),
+    (super::conversion::CONVERT_TO, Implementation::Called(super::conversion::convert_to)),
+    (super::conversion::CONVERT, Implementation::Called(super::conversion::convert)),
     (3715, Implementation::TextTokens),
     (3716, Implementation::TextTokens),
     (NUMBER_INPUT, Implementation::Called(pg15::number_input)),
@@ -215,6 +222,7 @@ pub const SESSIONS: &[&str] = &[
     "pg_advisory_*",
     "pg_blocking_pids",
     "pg_cancel_backend",
+    "pg_client_encoding",
     "pg_collation_is_visible",
     "pg_column_is_updatable",
     "pg_conf_load_time",
@@ -223,7 +231,6 @@ pub const SESSIONS: &[&str] = &[
     "pg_current_xact_id*",
     "pg_database_size",
     "pg_describe_object",
-    "pg_encoding_to_char",
     "pg_export_snapshot",
     "pg_function_is_visible",
     "pg_get_constraintdef",
@@ -325,6 +332,8 @@ pub(crate) fn register() {
         information_schema::rows(OWN_FUNCTIONS, HANDED_OUT).for_each(builtin::add_system_proc);
         builtin::add_system_proc(check_table::row(OWN_FUNCTIONS, HANDED_OUT));
         builtin::add_system_proc(json_subscripts::row(OWN_FUNCTIONS, HANDED_OUT));
+        builtin::add_system_proc(super::current_of::row(OWN_FUNCTIONS, HANDED_OUT));
+        super::column_size::stored_row(HANDED_OUT).into_iter().for_each(builtin::add_system_proc);
         builtin::add_system_proc(ProcRow {
             oid: OWN_FUNCTIONS + MATCH_ARRAY,
             name: "",

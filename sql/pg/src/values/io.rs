@@ -70,7 +70,7 @@ pub fn fitting(oid: u32, type_mod: i32, value: Value) -> Result<Value> {
 /// Checks the domain constraints of a value and of its nested values. Fails with 23514 if a CHECK is violated, and with
 /// 23502 if NOT NULL is.
 pub fn check_domain(oid: u32, value: &Value, facts: &SessionSnapshot) -> Result<()> {
-    if crate::oids::object_of(oid).is_none() {
+    if crate::oids::object_of(oid).is_none() && !types::is_stored_row_type(oid) {
         return Ok(());
     }
     let runtime = Runtime::for_type(facts, oid);

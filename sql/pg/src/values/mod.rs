@@ -3,6 +3,7 @@
 
 pub(crate) mod builtin;
 pub mod embedded_oids;
+pub mod embedded_text;
 pub mod io;
 pub mod keys;
 pub mod spatial_terms;

@@ -52,6 +52,7 @@ impl<'a> ScanPlanner<'a> {
             let inverted = self.table.inverted.iter().filter(|index| self.has_all_rows(index.predicate.as_ref(), &all));
             parts.extend(inverted.filter_map(|index| self.by_terms(index, clause)));
             parts.extend(self.by_ctid(clause).or_else(|| self.union(clause, &all)));
+            parts.extend(self.by_row_key(clause));
         }
         let total = |part: &KeySetPath| part.cost + part.rows * self.fetch_cost();
         parts.sort_by(|left, right| total(left).total_cmp(&total(right)));
@@ -126,6 +127,15 @@ impl<'a> ScanPlanner<'a> {
         let rows = self.rows_for(&[clause.expr]);
         let cost = TERMS * (SEEK + rows * (SCAN_ROW + HASH_BUILD));
         Some(KeySetPath { set: KeySet::Terms(search), rows, cost, used: vec![clause.expr] })
+    }
+
+    /// Matches the condition that WHERE CURRENT OF has become.
+    fn by_row_key(&self, clause: &IndexClause<'a>) -> Option<KeySetPath<'a>> {
+        let predicate = clause.predicate.as_ref()?;
+        let Test::Compare(Strategy::Equal, key) = predicate.test else { return None };
+        let is_row_key = self.table.columns.contains(&(as_column(predicate.subject)?, ScanColumn::RowKey));
+        let set = is_row_key.then(|| KeySet::RowKey(Scalar::new(key.clone())))?;
+        Some(KeySetPath { set, rows: 1.0, cost: 0.0, used: vec![clause.expr] })
     }
 
     fn by_ctid(&self, clause: &IndexClause<'a>) -> Option<KeySetPath<'a>> {

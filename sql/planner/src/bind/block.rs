@@ -73,7 +73,8 @@ impl Binder<'_, '_> {
                 self.key(item, &mut targets[item.target], &mut block.projection);
             }
             let column = self.register(targets[key.map_or(at, |item| item.target)].clone(), &mut block.projection);
-            block.output.extend((!query.targets[at].junk).then_some(column));
+            let is_output = !query.targets[at].junk || pg::current_of::is_hidden_column(&query.targets[at]);
+            block.output.extend(is_output.then_some(column));
         }
     }
 

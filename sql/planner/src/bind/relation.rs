@@ -129,6 +129,7 @@ impl Binder<'_, '_> {
             registers.into_iter().zip(table.visible().map(|(at, _)| ScanColumn::Column(at))).collect();
         for (column, number, name, type_oid) in [
             (ScanColumn::Ctid, Some(CTID), "ctid", oid::TID),
+            (ScanColumn::Xmin, Some(XMIN), "xmin", oid::XID),
             (ScanColumn::TableOid, Some(TABLE_OID), "tableoid", oid::OID),
             (ScanColumn::RowKey, Some(ROW_KEY), "row_key", oid::BYTEA),
             (ScanColumn::RowValue, None, "row_value", oid::BYTEA),

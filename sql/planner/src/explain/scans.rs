@@ -89,6 +89,9 @@ impl TreeBuilder<'_> {
         let (name, conditions) = match set {
             KeySet::Index(bounds) => (index_name(scan, bounds), &bounds.conditions[..]),
             KeySet::Terms(search) => (search.index.descriptor.name.as_str(), std::slice::from_ref(&search.condition)),
+            KeySet::RowKey(_) => {
+                return ExplainNode::new("Tid Scan").with("TID Cond", Property::Text("CURRENT OF".to_owned()));
+            }
             KeySet::Ctid(value) => {
                 let condition = format!("(ctid = {})", self.writer.expr(value.expr()));
                 return ExplainNode::new("Tid Scan").with("TID Cond", Property::Text(condition));

@@ -13,6 +13,7 @@ use crate::plan::{OnConflict, Returning, RowColumn, RowConditions, RowRegisters,
 
 /// `pg_attribute.attnum` of system columns.
 pub(super) const CTID: i16 = -1;
+pub(super) const XMIN: i16 = -2;
 const XMAX: i16 = -4;
 pub(super) const TABLE_OID: i16 = -6;
 
@@ -54,6 +55,7 @@ impl WritePlanner<'_, '_> {
         let system = [
             (table_oid, RowColumn::TableOid, "tableoid", oid::OID, -1),
             (CTID, RowColumn::Ctid, "ctid", oid::TID, -1),
+            (XMIN, RowColumn::Xmin, "xmin", oid::XID, -1),
             (XMAX, RowColumn::Xmax, "xmax", oid::XID, -1),
         ];
         let alias = if relation == 0 { &self.relation.alias } else { "excluded" };

@@ -162,7 +162,11 @@ impl WritePlanner<'_, '_> {
     ) -> SqlResult<Vec<WriteAction>> {
         let (write, mut actions) = (self.write, Vec::new());
         let mut rows = [old, source].map(|row| BTreeMap::from_iter((1..).zip(row)));
-        for (attnum, column) in [(clause::TABLE_OID, ScanColumn::TableOid), (clause::CTID, ScanColumn::Ctid)] {
+        for (attnum, column) in [
+            (clause::TABLE_OID, ScanColumn::TableOid),
+            (clause::CTID, ScanColumn::Ctid),
+            (clause::XMIN, ScanColumn::Xmin),
+        ] {
             rows[0].insert(attnum, self.planner.state().column_expr(register(table, column)?));
         }
         for when in write.merge.iter().flat_map(|merge| &merge.clauses) {

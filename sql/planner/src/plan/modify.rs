@@ -192,6 +192,8 @@ pub enum RowColumn {
     TableOid,
     /// The system column `ctid`.
     Ctid,
+    /// The system column `xmin`.
+    Xmin,
     /// `xmax`: 1 for a row that was deleted or that ON CONFLICT has updated, otherwise 0.
     Xmax,
 }

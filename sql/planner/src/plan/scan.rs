@@ -51,7 +51,9 @@ pub enum ScanColumn {
     Ctid,
     /// The system column `tableoid`.
     TableOid,
-    /// The row's complete storage key, as bytea.
+    /// The system column `xmin`.
+    Xmin,
+    /// The row's whole key, as bytea.
     RowKey,
     /// The encoded value that is stored under the row's key, as bytea.
     RowValue,

@@ -6,11 +6,12 @@ use bytes::Bytes;
 use catalog::{
     Table,
     error::{SqlError, SqlResult, SqlState},
-    types::{ColumnType, Datum, FormatSettings, PgType, binary, text, values},
+    types::{ColumnType, Datum, Format, FormatSettings, PgType, binary, text, values},
 };
 
 use super::{bad_format, columns_of, fields, forced, lines::Lines, tuples::Tuples};
 use crate::{
+    recode::{self, StreamDecoder},
     scalar::default,
     scalar::{Env, Scalar, TypedScalar, assignment},
     statement::{
@@ -46,6 +47,7 @@ pub struct Input {
     /// its input line.
     target: Option<Target>,
     source: Source,
+    decoder: StreamDecoder,
     /// Number of the line or tuple read last, from 1.
     line: u64,
     /// The text of the last line read, for error messages. Empty in the binary format.
@@ -106,6 +108,7 @@ impl Input {
             header: layout.header,
             layout,
             source,
+            decoder: StreamDecoder::default(),
             line: 0,
             text: Bytes::new(),
             fields: Vec::new(),
@@ -164,14 +167,18 @@ impl Input {
     /// Adds a chunk. All rows of the previous chunk must have been taken.
     pub fn feed(&mut self, chunk: Bytes) {
         match &mut self.source {
-            Source::Lines(lines) => lines.feed(chunk),
+            Source::Lines(lines) => lines.feed(self.decoder.feed(chunk, self.layout.encoding.unwrap_or_default())),
             Source::Tuples(tuples) => tuples.feed(&chunk),
         }
     }
     /// Marks the end of the input.
     pub fn finish(&mut self) {
         match &mut self.source {
-            Source::Lines(lines) => lines.finish(),
+            Source::Lines(lines) => {
+                if self.decoder.finish(self.layout.encoding.unwrap_or_default()) {
+                    lines.finish();
+                }
+            }
             Source::Tuples(tuples) => tuples.finish(),
         }
     }
@@ -221,7 +228,11 @@ impl Input {
             self.line += u64::from(line != Ok(None));
             self.text = match line {
                 Ok(Some(line)) => line,
-                Ok(None) => return Ok(false),
+                Ok(None) => {
+                    let Some(error) = self.decoder.failure.take() else { return Ok(false) };
+                    self.line += 1;
+                    return Err(self.placed(error));
+                }
                 Err(error) => return Err(self.placed(error)),
             };
             self.line += inner;
@@ -307,7 +318,9 @@ impl Input {
     fn datum(&self, field: &Bytes, column: &CopyColumn) -> SqlResult<Datum> {
         let name = &self.table.columns[column.column].name;
         if self.layout.kind == Kind::Binary {
-            let read = binary::receive_in_session(field, column.column_type, &self.settings)
+            let encoding = self.layout.encoding.unwrap_or_default();
+            let read = recode::parameter(field.clone(), (column.column_type.pg_type, Format::Binary), encoding)
+                .and_then(|field| binary::receive_in_session(&field, column.column_type, &self.settings))
                 .and_then(|datum| column.column_type.fit(datum));
             return read.map_err(|error| {
                 let error = match error.sqlstate {

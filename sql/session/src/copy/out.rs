@@ -4,7 +4,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use catalog::{
     TableDescriptor,
     error::SqlResult,
-    types::{ColumnType, Datum, FormatSettings, binary, text},
+    types::{ColumnType, Datum, Format, FormatSettings, binary, text},
 };
 
 use super::{forced, tuples::SIGNATURE};
@@ -49,7 +49,7 @@ impl CopyMessages {
 
 impl RowWriter {
     /// Creates a writer for rows with these columns. `table` is the source table, if there is one. Fails with 42703 or
-    /// 42P10 if FORCE_QUOTE names a column that is not copied.
+    /// 42P10 if FORCE_QUOTE names another column, and with 22P05 if the encoding lacks a character of the header.
     pub fn new(
         columns: impl IntoIterator<Item = (String, ColumnType)>,
         table: Option<&TableDescriptor>,
@@ -59,6 +59,9 @@ impl RowWriter {
         let (names, types): (Vec<String>, Vec<ColumnType>) = columns.into_iter().unzip();
         let copied: Vec<&str> = names.iter().map(String::as_str).collect();
         let quoted = forced(&layout.force_quote, (&copied, table), "FORCE_QUOTE")?;
+        for name in names.iter().filter(|_| layout.header != Header::No) {
+            layout.encoding.unwrap_or_default().encode(name.as_bytes())?;
+        }
         Ok(RowWriter {
             names,
             types,
@@ -79,16 +82,25 @@ impl RowWriter {
     pub fn is_binary(&self) -> bool {
         self.layout.kind == Kind::Binary
     }
-    /// Adds a row. `row` has a datum for each column.
-    pub fn row<'a>(&mut self, row: impl IntoIterator<Item = &'a Datum>) {
+    /// Adds a row. `row` has a datum for each column. Fails with 22P05 for a character that the encoding lacks.
+    pub fn row<'a>(&mut self, row: impl IntoIterator<Item = &'a Datum>) -> SqlResult<()> {
         self.begin();
         let mut out = std::mem::take(&mut self.out);
-        match self.is_binary() {
-            true => self.tuple(row, &mut out),
-            false => self.line(row, &mut out),
+        let (start, encoding) = (out.len(), self.layout.encoding.unwrap_or_default());
+        if self.is_binary() {
+            self.tuple(row, &mut out);
+            crate::recode::row(&mut out, start, (&self.types, &[Format::Binary]), encoding)?;
+        } else {
+            self.line(row, &mut out);
+            if encoding.converts() {
+                let line = encoding.encode(&out[start..])?.into_owned();
+                out.truncate(start);
+                out.put_slice(&line);
+            }
         }
         self.ends.push(out.len());
         self.out = out;
+        Ok(())
     }
     /// Ends the output, with the trailer if the format is binary.
     pub fn finish(&mut self) {
@@ -120,6 +132,8 @@ impl RowWriter {
                 self.field(at, name, false, &mut out);
             }
             out.put_u8(b'\n');
+            let line = self.layout.encoding.unwrap_or_default().encode_lossy(&out).into_owned();
+            out = BytesMut::from(&line[..]);
             self.ends.push(out.len());
         }
         self.out = out;
@@ -137,6 +151,7 @@ impl RowWriter {
             }
             scratch.clear();
             text::format(datum, self.types[at], &self.settings, &mut scratch);
+            self.layout.encoding.unwrap_or_default().fold_ascii(&mut scratch);
             self.field(at, &scratch, self.quoted[at], out);
         }
         self.scratch = scratch;

@@ -117,6 +117,9 @@ impl AlterScope<'_> {
         ) {
             object::follow(pending, table)?;
         }
+        if matches!(operation, A::AddColumn { .. }) {
+            Box::pin(super::stored_type::follow_table(place, pending, &catalog, table.id)).await?;
+        }
         Ok(notices)
     }
 
@@ -128,6 +131,11 @@ impl AlterScope<'_> {
         definition: &ColumnDefinition,
     ) -> SqlResult<()> {
         let (column, draws) = column::read(definition, table.next_column_id, &pending.catalog)?;
+        super::row_type::check_not_recursive(table, column.column_type, &pending.catalog)?;
+        let has_domain = pending.catalog.has_domain(column.column_type.pg_type.oid());
+        if draws.is_some() || column.generated.is_some() || column.default.is_some() || has_domain {
+            super::row_type::check_unused(table, &pending.catalog)?;
+        }
         if table.columns.len() >= MAX_COLUMNS {
             let message = format!("tables can have at most {MAX_COLUMNS} columns");
             return Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, message));
@@ -321,6 +329,8 @@ impl AlterScope<'_> {
     ) -> SqlResult<()> {
         let (from, to) = (table.columns[at].column_type, type_name::resolve(data_type, &pending.catalog)?);
         column::storable(&table.columns[at].name, to)?;
+        super::row_type::check_not_recursive(table, to, &pending.catalog)?;
+        super::row_type::check_unused(table, &pending.catalog)?;
         check_unused(&pending.catalog, table, at)?;
         if from == to && using.is_none() {
             return Ok(());

@@ -27,9 +27,13 @@ pub fn find<'a>(catalog: &'a CatalogSnapshot, alter: &AlterDomain) -> SqlResult<
     found.ok_or_else(|| SqlError::new(SqlState::UNDEFINED_OBJECT, format!("type \"{name}\" does not exist")))
 }
 
-/// Returns the table and position of each column whose type is, or is built from, the type with this object id.
+/// Returns the table and position of each column whose type is, or is built from, the type with this object id,
+/// or the row type of the table with this id.
 pub fn columns(catalog: &CatalogSnapshot, id: u32) -> impl Iterator<Item = (&Table, usize)> {
-    catalog.tables().flat_map(move |table| {
+    // A row type that nothing is made of is not registered, which saves searching all columns.
+    let is_unused =
+        catalog.by_id(id).is_some() && !pg::types::is_stored_row_type(pg::oids::row_type(pg::oids::oid_of(id)));
+    catalog.tables().take(if is_unused { 0 } else { usize::MAX }).flat_map(move |table| {
         let own = table
             .visible()
             .filter(move |(_, column)| catalog.parts_of_type(column.column_type.pg_type.oid()).contains(&id));

@@ -175,7 +175,13 @@ pub async fn run(
         return Err(SqlError::unsupported(format!("CASCADE to an attribute of the type of {column}"))
             .with_hint("Use ALTER TYPE ... DROP ATTRIBUTE first."));
     }
-    object::follow_dropped_columns(&before, pending, narrowed).map(|()| notices)
+    object::follow_dropped_columns(&before, pending, narrowed.clone())?;
+    let facts = Arc::clone(&pending.facts);
+    for table in narrowed {
+        let place = partition::DdlScope { gateway, transaction, facts: &facts };
+        Box::pin(super::stored_type::follow_table(place, pending, &before, table)).await?;
+    }
+    Ok(notices)
 }
 
 fn is_needed_by_tables(object: &Object) -> bool {

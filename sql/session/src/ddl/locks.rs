@@ -181,7 +181,10 @@ impl<'a> Locks<'a> {
                     }
                 }
                 // Foreign keys refer to columns by position, so dropping a column also changes the referencing tables.
-                Entity::Column(table, _) => self.children(table),
+                Entity::Column(table, _) => {
+                    self.children(table);
+                    self.row_type_users(table.id);
+                }
                 Entity::Constraint(table, name) => {
                     let keys = table.foreign_keys.iter().filter(|key| key.name == name);
                     keys.for_each(|key| self.whole(key.parent, Mode::AccessExclusive));
@@ -193,6 +196,14 @@ impl<'a> Locks<'a> {
                 }
                 _ => {}
             }
+        }
+    }
+
+    /// Locks the tables that store values of the row type of a table or of its descendants.
+    fn row_type_users(&mut self, table: u32) {
+        let catalog = self.catalog;
+        for member in catalog.descendants(table) {
+            super::domain::columns(catalog, member.id).for_each(|(user, _)| self.add(user.id, Mode::AccessExclusive));
         }
     }
 
@@ -225,6 +236,11 @@ impl<'a> Locks<'a> {
         alter.actions.iter().filter_map(mode).max().into_iter().for_each(|mode| self.add(table.id, mode));
         let of_children = alter.actions.iter().filter(|action| action.recurses()).filter_map(mode).max();
         of_children.into_iter().for_each(|mode| self.below(table.id, mode));
+        let reshapes =
+            |action: &AlterAction| matches!(action, AlterAction::AddColumn { .. } | AlterAction::DropColumn { .. });
+        if alter.actions.iter().any(reshapes) {
+            self.row_type_users(table.id);
+        }
         for action in &alter.actions {
             self.referenced(action.constraints());
             // Adding a primary key removes the hidden row id column, which can shift other columns. Foreign keys refer

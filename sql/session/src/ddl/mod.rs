@@ -54,6 +54,7 @@ pub mod primary_key;
 pub mod reindex;
 pub mod rewrite;
 pub mod role;
+pub mod row_type;
 pub mod savepoint;
 mod schema;
 pub mod sequence;

@@ -25,7 +25,7 @@ use catalog::{
 };
 use kv::{ScanOptions, Txn};
 use table::{
-    codec::TableCodec,
+    codec::{TableCodec, Xmin},
     expression::{Check, Expression, SharedEvaluator},
     write::{BulkWriter, ConflictCheck, Target, WriteOptions, target::Change},
 };
@@ -158,6 +158,8 @@ pub(super) struct Copier<'a> {
     evaluator: SharedEvaluator<'a>,
     /// For each column of the new table, a stack of the sequence values that were reserved for it but not used yet.
     drawn: Vec<Vec<i64>>,
+    /// Whether the copy of a row has the original's `xmin`, because PostgreSQL would not have rewritten the table.
+    keeps_xmin: bool,
 }
 
 impl<'a> Copier<'a> {
@@ -177,13 +179,25 @@ impl<'a> Copier<'a> {
         }
         let (from, target) = (TableCodec::new(old), Target::for_rewrite(Arc::new(new), checks));
         let drawn = vec![Vec::new(); sources.len()];
-        Copier { gateway, backend, old, from, target, sources, settings, evaluator, drawn }
+        Copier {
+            gateway,
+            backend,
+            old,
+            from,
+            target,
+            sources,
+            settings,
+            evaluator,
+            drawn,
+            keeps_xmin: keeps_visibility,
+        }
     }
 
     /// Copies all rows of a snapshot.
     pub(super) async fn copy(&mut self, reader: &Txn) -> SqlResult<()> {
         let client = self.gateway.client();
-        let mut writer = BulkWriter::new(client.clone(), self.target.clone(), &self.gateway.config().spill);
+        let xmin = Xmin::of_writer(reader.start_ts());
+        let mut writer = BulkWriter::new(client.clone(), self.target.clone(), xmin, &self.gateway.config().spill);
         let mut scan = reader.scan(ScanOptions { range: self.old.rows(), ..Default::default() });
         while let Some(page) = scan.next_page().await? {
             if !page.rows.is_empty() {
@@ -191,6 +205,9 @@ impl<'a> Copier<'a> {
             }
             for (key, value) in &page.rows {
                 let made = self.converted(key, value).await?;
+                if self.keeps_xmin {
+                    writer.set_xmin(Xmin::of_row(value)?);
+                }
                 writer.push(&made, &self.evaluator).await.map_err(not_created)?;
             }
             self.backend.progresses(page.rows.len(), 0);

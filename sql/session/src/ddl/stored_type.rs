@@ -1,4 +1,5 @@
-//! The forms of ALTER TYPE that change stored values: RENAME VALUE, ADD ATTRIBUTE and DROP ATTRIBUTE.
+//! The forms of ALTER TYPE that change stored values: RENAME VALUE, ADD ATTRIBUTE and DROP ATTRIBUTE. ADD
+//! COLUMN and DROP COLUMN change the values of a table's row type in the same way.
 //!
 //! Rows store values in PostgreSQL's binary form, which contains the enum label or every attribute of a composite. So
 //! the tables that have values of the altered type are rewritten.
@@ -14,7 +15,7 @@ use catalog::{
     table_locks::Mode,
     types::Datum,
 };
-use pg::{ObjectKind, oids::object_of};
+use pg::{ObjectKind, oids::definer_of_type};
 
 use super::{
     PendingDdl, domain, foreign_key,
@@ -79,23 +80,28 @@ impl AlterStoredType {
                 Change::Attributes(new.iter().map(|own| (own.1, old.iter().position(|known| known == own))).collect())
             }
         };
-        // Recheck the expressions of the tables that use the type, because a literal of the type may have become
-        // invalid.
-        for table in catalog::dependency::tables_using(&pending.catalog, changed.id) {
-            for (kind, text) in foreign_key::next(table).texts_mut() {
-                pending.catalog.bind(table, (kind, text), &pg::SessionSnapshot::without_path())?;
-            }
-        }
-        let mut tables: BTreeMap<u32, (&Table, Vec<usize>)> = BTreeMap::new();
-        let catalog = Arc::clone(&pending.catalog);
-        domain::columns(&catalog, changed.id)
-            .for_each(|(table, at)| tables.entry(table.id).or_insert((table, Vec::new())).1.push(at));
-        let values = Values { type_id: changed.id, change, catalog: Arc::new(before.clone()) };
-        for (table, columns) in tables.into_values() {
-            rewrite(place.gateway, pending, table, values.rewritten(table, &columns)?, place.transaction).await?;
-        }
-        Ok(())
+        Values { type_id: changed.id, change, catalog: Arc::new(before.clone()) }.convert(place, pending).await
     }
+}
+
+/// Rewrites the tables that store values of the row type of table `id`, which has gained or lost columns since
+/// `before`. Fails as [`AlterStoredType::follow`] does.
+pub(super) async fn follow_table(
+    place: DdlScope<'_>,
+    pending: &mut PendingDdl,
+    before: &Arc<CatalogSnapshot>,
+    id: u32,
+) -> SqlResult<()> {
+    let (Some(old), Some(new)) = (before.by_id(id), pending.catalog.by_id(id)) else { return Ok(()) };
+    if domain::columns(&pending.catalog, id).next().is_none() {
+        return Ok(());
+    }
+    let attributes = new.visible().map(|(_, column)| {
+        (column.column_type.pg_type.oid(), old.visible().position(|(_, known)| known.id == column.id))
+    });
+    let values = Values { type_id: id, change: Change::Attributes(attributes.collect()), catalog: Arc::clone(before) };
+    catalog::user_types::learn(&pending.catalog);
+    values.convert(place, pending).await
 }
 
 /// Converts stored values of the altered type, also where they are nested in arrays or composites.
@@ -107,6 +113,24 @@ struct Values {
 }
 
 impl Values {
+    /// Rewrites each table that has values of the altered type.
+    async fn convert(&self, place: DdlScope<'_>, pending: &mut PendingDdl) -> SqlResult<()> {
+        // Bind the tables' expressions again, because a constant of the type may have become invalid.
+        for table in catalog::dependency::tables_using(&pending.catalog, self.type_id) {
+            for (kind, text) in foreign_key::next(table).texts_mut() {
+                pending.catalog.bind(table, (kind, text), &pg::SessionSnapshot::without_path())?;
+            }
+        }
+        let mut tables: BTreeMap<u32, (&Table, Vec<usize>)> = BTreeMap::new();
+        let catalog = Arc::clone(&pending.catalog);
+        domain::columns(&catalog, self.type_id)
+            .for_each(|(table, at)| tables.entry(table.id).or_insert((table, Vec::new())).1.push(at));
+        for (table, columns) in tables.into_values() {
+            rewrite(place.gateway, pending, table, self.rewritten(table, &columns)?, place.transaction).await?;
+        }
+        Ok(())
+    }
+
     fn rewritten(&self, table: &Table, columns: &[usize]) -> SqlResult<Rewrite> {
         let (new, mut sources) =
             (foreign_key::next(table), Vec::from_iter((0..table.columns.len()).map(Source::Column)));
@@ -135,7 +159,7 @@ impl Values {
             return Ok(bytes.to_vec());
         }
         let (oid, mut rest, mut out) = (pg::types::below_domains(oid, -1).0, bytes, Vec::new());
-        let is_changed = object_of(oid) == Some(self.type_id);
+        let is_changed = definer_of_type(oid) == Some(self.type_id);
         match (pg::types::row(oid).map(|row| row.kind), &self.change) {
             // An array: dimension count, flags, element type, two numbers per dimension, then the elements.
             _ if pg::types::is_array(oid) => {

@@ -168,6 +168,8 @@ pub async fn copy(
             .push(Arc::new(ObjectDescriptor { schema: stored(&object.schema), ..(*object).clone() }));
         copy.put_object(object);
     }
+    // Adding a table to the catalog `copy` resolves the functions that its expressions call.
+    old.tables().filter(|table| is_kept(&table.schema)).for_each(|table| copy.put(Arc::new(ids.table(table))));
     [&old, &copy].into_iter().for_each(user_types::learn);
     for sequence in old.sequences().filter(|sequence| is_kept(&sequence.schema)) {
         let value = store::sequence_value(&reader, sequence).await?;
@@ -177,9 +179,6 @@ pub async fn copy(
         pending.changes.put_sequences.push(sequence);
     }
     for table in Vec::from_iter(old.tables().filter(|table| is_kept(&table.schema))) {
-        // Put the new descriptor into the scratch catalog `copy` and read it back. That resolves the functions that the
-        // table's expressions call.
-        copy.put(Arc::new(ids.table(table)));
         let made = copy.by_id(ids.id(table.id)).ok_or_else(|| SqlError::internal("a copied table is missing"))?;
         let source = |at: usize| ids.source(at, table.columns[at].column_type, made.columns[at].column_type);
         let sources = (0..table.columns.len()).map(source).collect();

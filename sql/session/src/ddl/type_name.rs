@@ -13,7 +13,7 @@ use pg::{
 };
 
 /// Resolves the type name of a column. Fails with 42704 for an unknown type, 3F000 for an unknown schema, 22023 for
-/// invalid modifiers, and 0A000 for the row type of a table or view.
+/// invalid modifiers, and 0A000 for the row type of a view, a system table or a temporary table.
 pub fn resolve(type_name: &TypeName, catalog: &CatalogSnapshot) -> SqlResult<ColumnType> {
     let (oid, type_mod) = match type_name {
         TypeName::Resolved(oid, type_mod) => (*oid, *type_mod),
@@ -33,9 +33,13 @@ pub fn resolve(type_name: &TypeName, catalog: &CatalogSnapshot) -> SqlResult<Col
             )?
         }
     };
+    if let Some(pg_type) = super::row_type::load(oid, catalog)? {
+        return Ok(ColumnType { pg_type, type_mod });
+    }
     let is_type = |id| catalog.object(id).is_some_and(|object| object.kind == ObjectKind::Type);
     let pg_type = PgType::from_oid(oid).filter(|_| pg::oids::object_of(oid).is_none_or(is_type));
-    let pg_type = pg_type.ok_or_else(|| SqlError::unsupported("a column with the row type of a table or a view"))?;
+    let pg_type =
+        pg_type.ok_or_else(|| SqlError::unsupported("a column with the row type of a view or a system table"))?;
     Ok(ColumnType { pg_type, type_mod })
 }
 

@@ -61,6 +61,8 @@ impl QueryStatement {
         // them.
         let types = declared.iter().filter_map(|pg_type| catalog.object(pg::oids::object_of(pg_type.oid())?));
         let naming = types.fold(sql.to_owned(), |text, known| text + "\n" + &quoted(&known.name));
+        let tables = declared.iter().filter_map(|pg_type| catalog.by_id(pg::oids::table_of_type(pg_type.oid())?));
+        let naming = tables.fold(naming, |text, known| text + "\n" + &quoted(&known.name));
         let names = analyzer_catalog::of(&naming, catalog)?;
         let declared =
             Vec::from_iter(declared.iter().map(|known| if *known == PgType::Unknown { 0 } else { known.oid() }));
@@ -161,8 +163,8 @@ impl QueryStatement {
 }
 
 fn field(column: pg::Column, catalog: &CatalogSnapshot) -> SqlResult<Field> {
-    // Report the row type of a table or view to the client as `record`, and likewise a composite type that contains
-    // one.
+    // Report the row type of a view, or of a table if no column has that type, to the client as `record`. Likewise a
+    // composite type that contains a view's row type.
     let is_known = pg::oids::object_of(column.oid).is_none() || user_types::row(column.oid).is_some();
     let record =
         || PgType::from_oid(if pg::types::is_array(column.oid) { pg::oid::RECORD_ARRAY } else { pg::oid::RECORD });

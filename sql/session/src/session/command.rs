@@ -376,7 +376,7 @@ impl Session {
     }
 
     /// Resolves an EXECUTE to its prepared statement and parameter values.
-    pub(super) fn executed(&mut self, statement: &Statement) -> SqlResult<(Arc<PreparedStatement>, Vec<Datum>)> {
+    pub(super) async fn executed(&mut self, statement: &Statement) -> SqlResult<(Arc<PreparedStatement>, Vec<Datum>)> {
         let Statement::Execute { name: Some(name), parameters, .. } = statement else {
             return Err(unsupported(statement));
         };
@@ -387,15 +387,20 @@ impl Session {
             return Err(SqlError::syntax(format!("wrong number of parameters for prepared statement \"{name}\""))
                 .with_detail(format!("Expected {} parameters but got {}.", types.len(), parameters.len())));
         }
-        let mut compiler = Compiler::new(StatementInputs::default());
         let mut params = Vec::with_capacity(parameters.len());
         let now_us = self.gateway.config().clock.wall_us() as i64;
-        let env = crate::scalar::Env { row: &[], params: &[], now_us, settings: &self.settings.format };
         for (argument, pg_type) in parameters.iter().zip(types) {
-            let scalar = compiler.assigned(argument, pg_type.plain(), "parameter");
-            let scalar =
-                scalar.map_err(|refusal| refusal.into_error(format_args!("the EXECUTE argument {argument}")))?;
-            params.push(scalar.eval(&env)?);
+            let scalar = Compiler::new(StatementInputs::default()).assigned(argument, pg_type.plain(), "parameter");
+            params.push(match scalar.map_err(|refusal| refusal.into_error("this argument of EXECUTE")) {
+                Ok(scalar) => scalar.eval(&crate::scalar::Env {
+                    row: &[],
+                    params: &[],
+                    now_us,
+                    settings: &self.settings.format,
+                })?,
+                Err(error) if error.sqlstate != SqlState::FEATURE_NOT_SUPPORTED => return Err(error),
+                Err(_) => self.planned_argument(argument, *pg_type).boxed().await?,
+            });
         }
         Ok((prepared, params))
     }
@@ -407,7 +412,7 @@ impl Session {
         (formats, is_paged): (Vec<Format>, bool),
         single: bool,
     ) -> SqlResult<RunningStatement> {
-        let (prepared, params) = self.executed(statement)?;
+        let (prepared, params) = self.executed(statement).await?;
         let runs = matches!(prepared.plan.kind, PlanKind::Key(_) | PlanKind::Query(_) | PlanKind::Empty);
         if !runs {
             return Err(SqlError::unsupported("EXECUTE of a statement that is no query or change"));
@@ -587,6 +592,7 @@ impl Session {
             }
         })?;
         owner::settle(&before, &mut pending)?;
+        ddl::row_type::expect_unchanged(&before, &mut pending);
         foreign_key::settle(&before, &mut pending)?;
         comment::settle(&before, &mut pending);
         crate::ddl::placement::check(&self.gateway, &before, &pending, self.backend.database.id).boxed().await?;

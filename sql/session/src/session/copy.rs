@@ -104,7 +104,7 @@ impl CopyOut {
     fn write(&mut self, batch: &RowBatch) -> SqlResult<()> {
         for row in 0..batch.len() {
             let datums: Vec<Datum> = (0..batch.width()).map(|at| batch.datum(row, at)).collect::<SqlResult<_>>()?;
-            self.writer.row(&datums);
+            self.writer.row(&datums)?;
         }
         self.count += batch.len() as u64;
         Ok(())
@@ -139,6 +139,7 @@ impl Session {
         single: bool,
     ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
+            let copy = &copy.for_client(self.client_encoding());
             let mut running = RunningStatement::with_tag(Tag::Fixed("COPY".to_owned()));
             running.source = match copy.what.from {
                 true => self.copy_from(copy, single).await?,

@@ -42,7 +42,7 @@ impl Session {
     ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             self.open(false)?;
-            let (create, types, params) = self.resolve_execute(create, (types, params))?;
+            let (create, types, params) = self.resolve_execute(create, (types, params)).await?;
             let made = self.make_and_fill(&create, (&types, &params), false).await?;
             if single {
                 self.commit().await?;
@@ -73,14 +73,14 @@ impl Session {
 
     /// Replaces an EXECUTE in the statement with the prepared query. Also returns the types and values of the
     /// parameters.
-    pub(super) fn resolve_execute(
+    pub(super) async fn resolve_execute(
         &mut self,
         create: &CreateTableAs,
         (types, params): (&[PgType], &[Datum]),
     ) -> SqlResult<(CreateTableAs, Vec<PgType>, Vec<Datum>)> {
         match parse_one(&create.query)? {
             Command::Sql(statement) if matches!(*statement, Statement::Execute { .. }) => {
-                let (prepared, params) = self.executed(&statement)?;
+                let (prepared, params) = self.executed(&statement).await?;
                 let create = CreateTableAs { query: prepared.sql.to_string(), ..create.clone() };
                 Ok((create, prepared.plan.param_types.clone(), params))
             }
@@ -143,10 +143,15 @@ impl Session {
         if create.columns.len() > fields.len() {
             return Err(SqlError::syntax("too many column names were specified"));
         }
+        let analysed = query.plan.queries().last().map_or(&[][..], |query| &query.column_types[..]);
         let column = |(at, field): (usize, &crate::field::Field)| {
             let name = create.columns.get(at).cloned().unwrap_or_else(|| field.name.to_string());
             let column_type = match field.column_type.pg_type {
                 PgType::Unknown => PgType::Text.plain(),
+                // The client sees a table's row type as `record`, unless a column has that type already.
+                _ if let Some(oid) = analysed.get(at).filter(|oid| pg::oids::table_of_type(**oid).is_some()) => {
+                    PgType::Other(*oid).plain()
+                }
                 _ => field.column_type,
             };
             ColumnDefinition { name, type_name: Some(type_name::of(column_type)), ..ColumnDefinition::default() }

@@ -35,7 +35,8 @@ use crate::{
     thread,
 };
 
-fn no_cursor(name: &str) -> SqlError {
+/// Returns error 34000 for an unknown cursor.
+pub(super) fn no_cursor(name: &str) -> SqlError {
     SqlError::new(SqlState::INVALID_CURSOR_NAME, format!("cursor \"{name}\" does not exist"))
 }
 

@@ -104,7 +104,7 @@ impl Session {
         let prepared = prepared.map_err(|error| error.shifted(inner.at))?;
         let portal = match &inner.command {
             Command::Sql(statement) if matches!(**statement, Statement::Execute { .. }) => {
-                self.executed(statement).map(|(prepared, params)| Portal::new(prepared, params))?
+                self.executed(statement).await.map(|(prepared, params)| Portal::new(prepared, params))?
             }
             Command::Declare(declare) => {
                 let query =
@@ -130,7 +130,7 @@ impl Session {
             Some(Utility::CreateMaterializedView(create)) => (create, true),
             _ => return Err(SqlError::unsupported("EXPLAIN of REFRESH MATERIALIZED VIEW")),
         };
-        let (create, types, params) = self.resolve_execute(&create, parameters)?;
+        let (create, types, params) = self.resolve_execute(&create, parameters).await?;
         let at = explain.inner.at + create.query_at as u32;
         let mut inner = InnerStatement { sql: create.query.clone(), at, command: Command::Rows };
         let (_, exists) = self.new_relation(&create.table)?;

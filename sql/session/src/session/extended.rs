@@ -240,7 +240,8 @@ impl Session {
                 [one] => *one,
                 each => each.get(at).copied().unwrap_or_default(),
             };
-            values.push(match (param, format) {
+            let param = param.map(|bytes| crate::recode::parameter(bytes, (*pg_type, format), self.client_encoding()));
+            values.push(match (param.transpose()?, format) {
                 (None, _) => Datum::Null,
                 (Some(bytes), Format::Text) if pg_type.is_named() => {
                     self.named(text::checked_text(&bytes)?.as_str(), *pg_type)?

@@ -149,6 +149,9 @@ impl pg::Host for SessionHost<'_> {
     }
 
     fn call(&self, name: &str, types: &[u32], arguments: &[Value], gives: u32) -> pg::Result<Value> {
+        if name == pg::CURRENT_OF {
+            return self.current_of(arguments).map_err(outside);
+        }
         let datum = |(value, oid): (&Value, &u32)| match value {
             Value::Text(text) => Ok(Datum::text(text.as_str())),
             value => values::datum(value.clone(), PgType::from_oid(*oid).unwrap_or(PgType::Unknown).plain()),

@@ -18,6 +18,8 @@
 //! | `query`, `host` | one statement in the executor, at any depth |
 //! | `query_portal`, `output`, `cursor`, `scroll` | delivering a query's rows to the client |
 //! | `connect`, `local` | new sessions |
+//! | `current_of` | WHERE CURRENT OF |
+//! | `execute_arguments` | the arguments of EXECUTE |
 //! | `run` | queries and DML, with their retries |
 //! | `command` | everything else: SET, DDL, PREPARE … |
 //! | `identity` | the roles that the session acts as |
@@ -49,8 +51,10 @@ mod copy;
 mod copy_insert;
 mod create_as;
 mod cumulative_statistics;
+mod current_of;
 mod cursor;
 mod evaluator;
+mod execute_arguments;
 mod explain;
 mod extended;
 mod function_call;
@@ -296,6 +300,10 @@ impl Session {
     /// Returns a token with which another task can cancel the running statement or terminate the session.
     pub fn cancel_token(&self) -> CancelToken {
         self.backend.cancel.clone()
+    }
+    /// Returns the encoding of the text that the client sends and receives.
+    pub fn client_encoding(&self) -> pg::Encoding {
+        self.settings.typed.client_encoding
     }
     /// Takes the notices raised since the last call. They must be sent before the next response.
     pub fn take_notices(&mut self) -> Vec<SqlError> {

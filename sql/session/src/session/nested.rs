@@ -203,7 +203,7 @@ impl StatementHost for SessionHost<'_> {
         let query = self.cached_query(statement)?;
         self.request(|session| {
             let options = self.nested_options(session, scope)?;
-            let running = session.start_query(query, parameters.to_vec(), options)?;
+            let running = session.start_query(query.for_cursor(), parameters.to_vec(), options)?;
             session.open_cursor(name.to_owned(), running, scroll)
         })
     }

@@ -49,6 +49,11 @@ impl QueryRows {
 }
 
 impl Portal {
+    /// Returns the form of `query` that this portal runs.
+    fn runs<'a>(&self, query: &'a Arc<CachedQuery>) -> &'a Arc<CachedQuery> {
+        if self.cursor.is_some() { query.for_cursor() } else { query }
+    }
+
     /// Returns how many rows the planner should expect the client to fetch. The row limit of an Execute message is
     /// ignored, so that the same cached plan serves every limit.
     fn planned_demand(&self) -> Demand {
@@ -70,7 +75,7 @@ impl Session {
             })?;
         }
         let options = QueryOptions { demand: portal.planned_demand(), ..QueryOptions::default() };
-        Ok(BoundPlan { plan: Some(self.choose_plan(query, &parameters, &options)?), parameters })
+        Ok(BoundPlan { plan: Some(self.choose_plan(portal.runs(query), &parameters, &options)?), parameters })
     }
 
     /// Starts a portal's statement. `single` means that it is the whole transaction, and `again` that this is a retry
@@ -98,7 +103,7 @@ impl Session {
                 may_commit: single && statement.tag.is_some(),
                 ..QueryOptions::default()
             };
-            let mut running = self.start_query(query, parameters, options)?;
+            let mut running = self.start_query(portal.runs(query), parameters, options)?;
             if statement.is_streamed() {
                 if is_paged {
                     running.fix_snapshot(self)?;
@@ -161,7 +166,7 @@ impl Session {
         left: &mut i64,
         buffer: &mut RowBuffer,
     ) -> SqlResult<()> {
-        let QueryRows { running, rows, .. } = source;
+        let (width, QueryRows { running, rows, .. }) = (source.query.column_types.len(), source);
         if *left < 0 && !rows.is_scrollable() {
             return Err(forward_only());
         }
@@ -170,6 +175,7 @@ impl Session {
             rows.move_to(rows.position().saturating_add_signed(left.signum()))?;
             let is_on_row = rows.current(&mut row)?;
             *left = if is_on_row { *left - left.signum() } else { 0 };
+            rows.set_address(row.drain(width.min(row.len())..));
             if is_on_row && !buffer.push(row.drain(..)) {
                 return Ok(());
             }
@@ -178,7 +184,8 @@ impl Session {
             let is_exhausted = self.fetch_rows(query, |executor, _| {
                 rows.pass(executor.row())?;
                 *left -= 1;
-                Ok(buffer.push(executor.row().cloned()) && *left > 0)
+                rows.set_address(executor.row().skip(width).cloned());
+                Ok(buffer.push(executor.row().take(width).cloned()) && *left > 0)
             })?;
             self.checked()?;
             if !is_exhausted {

@@ -23,6 +23,10 @@ pub(super) struct CursorRows {
     newer: RowStore,
     newer_bytes: usize,
     position: u64,
+    /// The hidden columns of the row that was read last, which identify it for WHERE CURRENT OF.
+    address: Vec<Value>,
+    /// Whether DELETE … WHERE CURRENT OF has run on that row.
+    pub is_deleted: bool,
 }
 
 /// Returns error 55000 for a backward move that the cursor cannot make.
@@ -40,6 +44,8 @@ impl CursorRows {
             newer: RowStore::new(space),
             newer_bytes: 0,
             position: 0,
+            address: Vec::new(),
+            is_deleted: false,
         }
     }
 
@@ -50,6 +56,18 @@ impl CursorRows {
     /// Returns the number of rows that the query has produced so far.
     pub fn count(&self) -> u64 {
         self.forgotten + (self.older.len() + self.newer.len()) as u64
+    }
+
+    /// Returns the hidden columns of the current row; `None` before the first row and after the last.
+    pub fn address(&self) -> Option<&[Value]> {
+        (1..=self.count()).contains(&self.position).then_some(&self.address[..])
+    }
+
+    /// Records the hidden columns of the row that the cursor has moved to.
+    pub fn set_address(&mut self, address: impl Iterator<Item = Value>) {
+        self.address.clear();
+        self.address.extend(address);
+        self.is_deleted = false;
     }
 
     pub fn is_scrollable(&self) -> bool {

@@ -57,6 +57,7 @@ impl Session {
         match name {
             "current_query" => Ok(Datum::text(self.backend.current_query())),
             "current_setting" => self.current_setting(arguments),
+            "pg_client_encoding" => Ok(Datum::text(self.client_encoding().name())),
             "pg_blocking_pids" => Box::pin(self.blocking_pids(&arguments[0])).await,
             // ALTER SYSTEM takes effect at its commit, so nothing is left to reload.
             "pg_reload_conf" => match self.snapshot().is_superuser() {

@@ -25,7 +25,6 @@ use super::{
     log_settings::{self, LogSettings, TRACE_SAMPLE_RATE},
     time_zone,
 };
-use crate::statement::encoding::encoding;
 
 pub use pg::session_snapshot::SERVER_VERSION;
 /// Maximum number of custom settings, such as `app.user`, in a session.
@@ -247,6 +246,7 @@ pub(super) struct ParsedSettings {
     pub reads_nearest: bool,
     pub columnar: ColumnarMode,
     pub plan_cache_mode: PlanCacheMode,
+    pub client_encoding: pg::Encoding,
     pub log: LogSettings,
     row_security: bool,
     replica: bool,
@@ -393,6 +393,7 @@ impl Default for Settings {
             reads_nearest: false,
             columnar: ColumnarMode::Auto,
             plan_cache_mode: PlanCacheMode::Auto,
+            client_encoding: pg::Encoding::default(),
             log: LogSettings::default(),
             row_security: true,
             replica: false,
@@ -671,6 +672,9 @@ impl Settings {
             ROLE | SESSION_AUTHORIZATION => self.name_users(),
             REPLICATION_ROLE => self.typed.replica = value == "replica",
             "row_security" => self.typed.row_security = value == "on",
+            "client_encoding" => {
+                self.typed.client_encoding = pg::Encoding::named(value).ok().flatten().unwrap_or_default()
+            }
             "statement_timeout" => self.typed.statement_timeout = timeout(value),
             "idle_session_timeout" => self.typed.idle_session_timeout = timeout(value),
             "lock_timeout" => self.typed.lock_timeout = timeout(value),
@@ -753,8 +757,7 @@ impl Settings {
             Kind::BytesOrUnlimited => log_settings::shown_bytes(log_settings::byte_count(value).ok_or_else(invalid)?),
             Kind::Fraction => check_threshold(row.name, value).map(|()| value.trim().to_owned())?,
             Kind::TimeZone => time_zone::kept(value)?,
-            Kind::Encoding => encoding(value)
-                .ok_or_else(|| invalid().with_hint("Text is sent and received in UTF8; clients convert it."))?,
+            Kind::Encoding => pg::Encoding::named(value)?.ok_or_else(invalid)?.name().to_owned(),
             Kind::SearchPath if oids::is_list(value) => value.to_owned(),
             Kind::SearchPath => return Err(invalid().with_detail("List syntax is invalid.")),
             Kind::TextSearch => pg::languages::named(value).unwrap_or(value).to_owned(),
@@ -884,7 +887,7 @@ mod tests {
         assert_eq!(settings.show("timezone").unwrap(), "Europe/Vienna");
         assert_eq!(settings.set("application_name", "x").unwrap(), Some(("application_name".into(), "x".into())));
         assert_eq!(settings.set("client_encoding", "utf-8").unwrap(), None);
-        assert_eq!(settings.set("client_encoding", "latin1").unwrap_err().sqlstate, SqlState::INVALID_PARAMETER_VALUE);
+        assert_eq!(settings.set("client_encoding", "ebcdic").unwrap_err().sqlstate, SqlState::INVALID_PARAMETER_VALUE);
         assert_eq!(settings.set("server_version", "9").unwrap_err().sqlstate, SqlState::CANT_CHANGE_RUNTIME_PARAM);
         assert_eq!(settings.show("nonsense").unwrap_err().sqlstate, SqlState::UNDEFINED_OBJECT);
         settings.set("statement_timeout", "2s").unwrap();

@@ -177,8 +177,14 @@ impl RowBatch {
         }
         Ok(())
     }
-    /// Appends a string value, whose text and binary formats are identical. Returns `false` without writing for a
-    /// non-ASCII `char(n)`, because its padding cannot be computed from the byte length.
+    /// Like [`RowBatch::encode_row`], for a client with this encoding. Fails with 22P05 for a character that it lacks.
+    pub fn encode_row_in(&self, row: usize, formats: &[Format], to: pg::Encoding, out: &mut BytesMut) -> SqlResult<()> {
+        let start = out.len();
+        self.encode_row(row, formats, out)?;
+        crate::recode::row(out, start, (&self.shape.types, formats), to)
+    }
+    /// Appends a text cell, which is the same in both formats. Returns `false` without writing for a non-ASCII
+    /// `char(n)`, whose padding needs a character count.
     #[inline]
     fn put_text(&self, text: &[u8], column: usize, out: &mut BytesMut) -> bool {
         let column_type = self.shape.types[column];

@@ -1,9 +1,10 @@
 //! Parses COPY statements and validates their options, by the rules of PostgreSQL 15. Pure logic, without I/O.
 
 use catalog::error::{SqlError, SqlResult, SqlState};
-use pg::copy::{CopyOptionValue, RawCopyOption};
-
-use crate::statement::encoding::encoding;
+use pg::{
+    Encoding,
+    copy::{CopyOptionValue, RawCopyOption},
+};
 
 /// COPY … FROM STDIN or TO STDOUT.
 #[derive(Clone, Debug)]
@@ -12,6 +13,16 @@ pub struct CopyStatement {
     pub what: pg::Copy,
     /// The data format and its options, such as the delimiter and the NULL string.
     pub layout: Layout,
+}
+
+impl CopyStatement {
+    /// Returns this statement with the encoding that its data has for this client. The binary format ignores the
+    /// option ENCODING, as in PostgreSQL.
+    pub fn for_client(&self, client_encoding: Encoding) -> Self {
+        let given = self.layout.encoding.filter(|_| self.layout.kind != Kind::Binary);
+        let layout = Layout { encoding: given.or(Some(client_encoding)), ..self.layout.clone() };
+        CopyStatement { what: self.what.clone(), layout }
+    }
 }
 
 /// The format of COPY data, with all options resolved.
@@ -35,6 +46,8 @@ pub struct Layout {
     pub force_null: Columns,
     /// FORCE_NOT_NULL: the columns in which the NULL string is ordinary text.
     pub force_not_null: Columns,
+    /// The encoding of the data, if it is known yet.
+    pub encoding: Option<Encoding>,
 }
 
 /// The data format of COPY.
@@ -113,7 +126,7 @@ struct RawCopyOptions {
     force_quote: Option<Columns>,
     force_null: Option<Columns>,
     force_not_null: Option<Columns>,
-    encoding: Option<()>,
+    encoding: Option<Encoding>,
 }
 
 impl RawCopyOptions {
@@ -130,7 +143,7 @@ impl RawCopyOptions {
             "force_quote" => once(&mut self.force_quote, columns(option, true)?),
             "force_null" => once(&mut self.force_null, columns(option, false)?),
             "force_not_null" => once(&mut self.force_not_null, columns(option, false)?),
-            "encoding" => once(&mut self.encoding, check_encoding(option)?),
+            "encoding" => once(&mut self.encoding, encoding(option)?),
             other => Err(SqlError::syntax(format!("option \"{other}\" not recognized"))),
         }
     }
@@ -183,7 +196,18 @@ impl RawCopyOptions {
         if csv && null.contains(quote as char) {
             return Err(refused("CSV quote character must not appear in the NULL specification"));
         }
-        Ok(Layout { kind, delimiter, null, header, quote, escape, force_quote, force_null, force_not_null })
+        Ok(Layout {
+            kind,
+            delimiter,
+            null,
+            header,
+            quote,
+            escape,
+            force_quote,
+            force_null,
+            force_not_null,
+            encoding: self.encoding,
+        })
     }
 }
 
@@ -279,21 +303,9 @@ fn columns(option: &RawCopyOption, may_be_all: bool) -> SqlResult<Columns> {
     }
 }
 
-/// The names of PostgreSQL's other encodings, reduced to letters and digits.
-const ENCODINGS: &str = "big5 eucCN eucJIS2004 eucJP eucKR eucTW gb18030 gbk iso88595 iso88596 iso88597 iso88598 johab koi8 koi8r koi8u \
-    latin1 latin2 latin3 latin4 latin5 latin6 latin7 latin8 latin9 latin10 muleinternal sjis shiftjis2004 uhc \
-    win1250 win1251 win1252 win1253 win1254 win1255 win1256 win1257 win1258 win866 win874 iso88591 iso88592 abc alt tcvn vscii win";
-
-fn check_encoding(option: &RawCopyOption) -> SqlResult<()> {
-    let name = word(option)?;
-    if encoding(&name).is_some() {
-        return Ok(());
-    }
-    let letters: String = name.chars().filter(char::is_ascii_alphanumeric).collect();
-    if ENCODINGS.split_whitespace().any(|known| known.eq_ignore_ascii_case(&letters)) {
-        return Err(SqlError::unsupported(format!("COPY in encoding {name}")));
-    }
-    Err(invalid("argument to option \"encoding\" must be a valid encoding name"))
+fn encoding(option: &RawCopyOption) -> SqlResult<Encoding> {
+    let named = Encoding::named(&word(option)?)?;
+    named.ok_or_else(|| invalid("argument to option \"encoding\" must be a valid encoding name"))
 }
 
 #[cfg(test)]
@@ -330,7 +342,7 @@ mod tests {
         assert_eq!(of("quote '\"'"), is("0A000", "COPY quote available only in CSV mode"));
         assert_eq!(of("format csv, force_quote (a)"), is("0A000", "COPY force quote only available using COPY TO"));
         assert_eq!(of("format csv, null ','"), is("0A000", "COPY delimiter must not appear in the NULL specification"));
-        assert_eq!(of("encoding 'latin1'").0, "0A000");
+        assert_eq!(of("encoding 'johab'").0, "0A000");
         assert_eq!(of("encoding 'x'").0, "22023");
         assert_eq!(parse("COPY t FROM STDIN (format x)").unwrap_err().position, Some(20));
         assert_eq!(refusal("COPY t FROM").0, "42601");

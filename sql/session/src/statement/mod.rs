@@ -3,7 +3,6 @@
 pub mod as_of;
 pub mod copy;
 pub mod cursor;
-pub mod encoding;
 pub mod identifier;
 pub mod inner;
 pub mod locate;

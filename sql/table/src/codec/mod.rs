@@ -18,8 +18,10 @@ pub mod locator;
 pub mod row;
 mod shards;
 pub mod table;
+mod xmin;
 
 pub use decoder::{KeyDecoder, RowDecoder};
 pub use index::{Entry, IndexCodec, IndexDefinition, KeyForm, TermKind};
 pub use shards::Shards;
 pub use table::TableCodec;
+pub use xmin::Xmin;

@@ -11,6 +11,8 @@
 //! ```
 //!
 //! A field's length is known without its column's type, so the fields of dropped columns can be skipped.
+//!
+//! The field with id 0, of kind 5, holds the row's [`super::Xmin`].
 
 use bytes::{BufMut, Bytes, BytesMut};
 use catalog::{
@@ -22,6 +24,8 @@ use catalog::{
 pub const VERSION: u8 = 1;
 /// Maximum size of a row, in bytes. A row must fit into one Raft proposal.
 pub const MAX_ROW_BYTES: usize = 4 << 20;
+/// The id of the field that holds `xmin`. Only the hidden row id has this column id, and it is always in the key.
+pub(super) const XMIN_FIELD: u32 = 0;
 
 const VARINT: u64 = 0;
 const FIXED_64: u64 = 1;
@@ -96,6 +100,12 @@ pub fn push(column_id: u32, datum: &Datum, out: &mut BytesMut) {
     };
     tag(VARINT, out);
     put_varint(zigzag(varint), out);
+}
+
+/// Appends the field that holds the row's `xmin`.
+pub(super) fn push_xmin(xmin: u32, out: &mut BytesMut) {
+    put_varint(u64::from(XMIN_FIELD) << 3 | FIXED_32, out);
+    out.put_u32_le(xmin);
 }
 
 /// Appends an explicit NULL, for a column in which an absent field means the ADD COLUMN default.

@@ -10,7 +10,7 @@ use catalog::{
 use proto::keyspace::{PREFIX_LEN, SQL_KEYSPACE};
 
 use super::{
-    Shards,
+    Shards, Xmin,
     key::{self, KeyColumn},
     row::{self, Payload, StoredValue},
 };
@@ -102,10 +102,17 @@ impl TableCodec {
         stored_key(out, self.shards, &self.key)
     }
 
-    /// Encodes the value of a row. Fails with 54000 if the row is too big.
+    /// Encodes a row's columns without an `xmin`, so that equal rows give equal bytes. Fails with 54000 if the row is
+    /// too big.
     pub fn value(&self, row: &[Datum]) -> SqlResult<Bytes> {
+        self.stamped_value(row, Xmin::FROZEN)
+    }
+
+    /// Encodes the value to store for a row version. Fails with 54000 if the row is too big.
+    pub fn stamped_value(&self, row: &[Datum], xmin: Xmin) -> SqlResult<Bytes> {
         let mut out = BytesMut::with_capacity(16 + row.iter().map(|datum| 8 + datum.heap_bytes()).sum::<usize>());
         row::start(&mut out);
+        xmin.push(&mut out);
         for at in &self.by_id {
             let column = &self.columns[*at];
             match &row[*at] {

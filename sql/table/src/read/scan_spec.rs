@@ -96,7 +96,7 @@ impl ScanSpec {
         }
         let column = |column: SpecColumn| {
             let pg_type =
-                PgType::from_oid(column.type_oid).ok_or(format!("type {} is not known here", column.type_oid))?;
+                PgType::of_column(column.type_oid).ok_or(format!("type {} is not known here", column.type_oid))?;
             Ok(ColumnDescriptor {
                 nullable: column.nullable,
                 missing: column.missing,

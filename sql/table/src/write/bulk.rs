@@ -18,6 +18,7 @@ use super::{
     loader::{CHUNK_BYTES, Loader},
 };
 use crate::{
+    codec::Xmin,
     expression::Evaluator,
     read::{bounds::prefix_end, scan_spec::ScanSpec},
     spill::SpillSpace,
@@ -83,11 +84,12 @@ pub struct BulkWriter {
     /// One bulk loader for each index of the table being loaded, in the order of the indexes.
     indexes: Vec<Loader>,
     blocks: BlockBuilder,
+    xmin: Xmin,
 }
 
 impl BulkWriter {
-    /// Creates a writer that bulk-loads rows into the key range of the table `target`.
-    pub fn new(client: Client, target: Target, space: &SpillSpace) -> Self {
+    /// Creates a writer that fills the storage of `target` with rows that have this `xmin`.
+    pub fn new(client: Client, target: Target, xmin: Xmin, space: &SpillSpace) -> Self {
         tracing::trace!(write_path = "bulk load");
         let target = Arc::new(target);
         let loader = |distinct, chunk_bytes| {
@@ -97,7 +99,12 @@ impl BulkWriter {
         let indexes = target.indexes.iter().map(|index| loader(index.descriptor.unique, share)).collect();
         let (rows, blocks) =
             (loader(target.table.primary_key.is_some(), CHUNK_BYTES), BlockBuilder::new(&target.table));
-        BulkWriter { client, rows, indexes, blocks, target }
+        BulkWriter { client, rows, indexes, blocks, target, xmin }
+    }
+
+    /// Sets the `xmin` of the rows that are added from now on.
+    pub fn set_xmin(&mut self, xmin: Xmin) {
+        self.xmin = xmin;
     }
 
     /// Returns the table whose storage is being filled.
@@ -109,7 +116,7 @@ impl BulkWriter {
     /// [`BulkWriter::finish`].
     pub async fn push(&mut self, row: &[Datum], evaluator: &impl Evaluator) -> SqlResult<()> {
         self.target.check_row(row, evaluator)?;
-        let (key, value) = (self.target.codec.key(row)?, self.target.codec.value(row)?);
+        let (key, value) = (self.target.codec.key(row)?, self.target.codec.stamped_value(row, self.xmin)?);
         self.blocks.see(row);
         if self.rows.push(&key, &value) {
             self.rows.advance().await?;

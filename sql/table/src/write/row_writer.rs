@@ -65,7 +65,7 @@ impl RowWriter<'_> {
     /// unused, so they need no check. Fails with 23505 if the transaction's write buffer holds a duplicate.
     pub fn insert(&mut self, row: &[Datum], reserved: &[Bytes]) -> SqlResult<Bytes> {
         let target = self.target;
-        let (key, value) = (target.codec.key(row)?, target.codec.value(row)?);
+        let (key, value) = (target.codec.key(row)?, self.value(row)?);
         // A hidden row id is always unique, so it needs no check.
         if target.table.primary_key.is_some() && !reserved.contains(&key) {
             self.pending.add_new(self.txn, &key, &key);
@@ -100,7 +100,7 @@ impl RowWriter<'_> {
     /// this for all rows before calling `finish_update` for any, so that rows can take over each other's keys.
     pub fn begin_update(&mut self, change: &Change) -> SqlResult<NewVersion> {
         let (target, Change { old_key, old, row }) = (self.target, change);
-        let (key, value) = (target.codec.key(row)?, target.codec.value(row)?);
+        let (key, value) = (target.codec.key(row)?, self.value(row)?);
         let mut new = NewVersion { key: key.clone(), value: None, entries: Vec::new(), freed: Vec::new() };
         if key == *old_key {
             self.txn.put(key, value)?;
@@ -146,6 +146,10 @@ impl RowWriter<'_> {
             self.put_entry(&self.target.indexes[at], entry, row)?;
         }
         Ok(())
+    }
+
+    fn value(&self, row: &[Datum]) -> SqlResult<Bytes> {
+        self.target.codec.stamped_value(row, crate::codec::Xmin::of_writer(self.txn.start_ts()))
     }
 
     fn put_unique(&self, key: &Bytes, value: Bytes, row: &[Datum]) -> SqlResult<()> {

@@ -8,7 +8,7 @@ use catalog::{
 };
 use pg::{Operation, RowCheck, Trigger, Value, WriteKind};
 use planner::plan::{OldRow, ResultTable, RowColumn, RowConditions, RowRegisters, WriteCommand};
-use table::{constraint::RowChange, write::target::failing_row};
+use table::{codec::Xmin, constraint::RowChange, write::target::failing_row};
 
 use super::ModifyTableCall;
 use crate::trigger::{self, TriggerRows};
@@ -22,6 +22,8 @@ const CONSTRAINT_TRIGGERS: &str = "RI_ConstraintTrigger";
 pub(super) enum Row<'a> {
     /// A row of a table, in that table's column order.
     Stored(&'a ResultTable, &'a [Datum]),
+    /// Like `Stored`, for the existing version of the row that is being updated or deleted.
+    Old(&'a ResultTable, &'a [Datum]),
     /// A row of a view, as its INSTEAD OF triggers returned it.
     View(&'a [Value]),
 }
@@ -45,6 +47,12 @@ pub(super) fn put_visible(table: &TableDescriptor, values: Vec<Value>, row: &mut
         row[at] = values::datum(value, column.column_type)?;
     }
     Ok(())
+}
+
+/// Returns the `ctid` of the version of `row` that has this stored value.
+fn ctid(table: &ResultTable, row: &[Datum], value: &[u8]) -> SqlResult<Value> {
+    let codec = &table.target.codec;
+    Ok(table::codec::locator::Locator::of(table.table(), codec, &codec.key(row)?, value)?.value())
 }
 
 fn trigger_rows(table: &TableDescriptor, rows: [Option<&[Datum]>; 2]) -> SqlResult<TriggerRows> {
@@ -150,12 +158,17 @@ impl<'a> ModifyTableCall<'a, '_> {
             let value = match (*column, row) {
                 (RowColumn::Column(at), Row::View(values)) => values[at].clone(),
                 (_, Row::View(_)) => Value::Null,
-                (RowColumn::Column(at), Row::Stored(table, row)) => {
+                (RowColumn::Column(at), Row::Stored(table, row) | Row::Old(table, row)) => {
                     let at = table.positions[at];
                     values::value(&row[at], table.table().columns[at].column_type)?
                 }
-                (RowColumn::TableOid, Row::Stored(table, _)) => Value::Oid(table.oid),
-                (RowColumn::Ctid, Row::Stored(table, row)) => self.ctid(table, row)?,
+                (RowColumn::TableOid, Row::Stored(table, _) | Row::Old(table, _)) => Value::Oid(table.oid),
+                (RowColumn::Ctid, Row::Stored(table, row)) => {
+                    ctid(table, row, &table.target.codec.stamped_value(row, self.new_xmin(table))?)?
+                }
+                (RowColumn::Ctid, Row::Old(table, row)) => ctid(table, row, self.old_value())?,
+                (RowColumn::Xmin, Row::Stored(table, _)) => self.new_xmin(table).value(),
+                (RowColumn::Xmin, Row::Old(..)) => Xmin::of_row(self.old_value())?.value(),
                 (RowColumn::Xmax, _) => Value::Oid(xmax.into()),
             };
             self.execution.set(*register, value);
@@ -163,19 +176,17 @@ impl<'a> ModifyTableCall<'a, '_> {
         Ok(())
     }
 
-    /// Returns a row's `ctid`, which is a hash of its key and encoded value. DELETE hashes the stored bytes, because
-    /// re-encoding a row that was written before an ALTER TABLE could give a different `ctid`.
-    fn ctid(&self, table: &ResultTable, row: &[Datum]) -> SqlResult<Value> {
-        let codec = &table.target.codec;
-        let value = match (&self.node.old_row, self.node.kind) {
-            (planner::plan::OldRow::Stored { value, .. }, pg::WriteKind::Delete)
-                if let Value::Bytea(stored) = self.execution.get(*value) =>
-            {
-                stored.clone().into()
-            }
-            _ => codec.value(row)?,
-        };
-        Ok(table::codec::locator::Locator::of(table.table(), codec, &codec.key(row)?, &value)?.value())
+    /// Returns the `xmin` of the row versions that the statement writes to `table`.
+    fn new_xmin(&self, table: &ResultTable) -> Xmin {
+        Xmin::of_writer(self.session.reader.txn(table.table().storage_id).start_ts())
+    }
+
+    /// Returns the stored value of the row that is being updated or deleted.
+    fn old_value(&self) -> &[u8] {
+        match &self.node.old_row {
+            OldRow::Stored { value, .. } if let Value::Bytea(stored) = self.execution.get(*value) => stored,
+            _ => &self.state.conflicting_value,
+        }
     }
 
     /// Returns the name of the first condition that `row` does not satisfy.
@@ -192,7 +203,9 @@ impl<'a> ModifyTableCall<'a, '_> {
     /// Checks a row against the row-level security policies of `kind`. Fails with 42501 if they forbid it.
     pub(super) fn check_policy(&mut self, kind: RowCheck, table: &ResultTable, row: &[Datum]) -> SqlResult<()> {
         let Some((_, check)) = self.node.policies.iter().find(|(known, _)| *known == kind) else { return Ok(()) };
-        let failed = self.failed_condition(check, Row::Stored(table, row))?;
+        let is_old = matches!(kind, RowCheck::BeforeUpdate | RowCheck::BeforeDelete);
+        let failed =
+            self.failed_condition(check, if is_old { Row::Old(table, row) } else { Row::Stored(table, row) })?;
         failed.map_or(Ok(()), |message| Err(SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, message)))
     }
 
@@ -218,7 +231,7 @@ impl<'a> ModifyTableCall<'a, '_> {
     fn failing_row(&self, row: Row<'_>) -> SqlResult<String> {
         let values = match row {
             Row::View(values) => values,
-            Row::Stored(table, row) => {
+            Row::Stored(table, row) | Row::Old(table, row) => {
                 let named = self.node.relation.table.as_ref().unwrap_or(table.table());
                 let mut as_named = vec![Datum::Null; named.columns.len()];
                 named.visible().zip(&table.positions).for_each(|((at, _), own)| as_named[at] = row[*own].clone());

@@ -50,6 +50,8 @@ pub(super) struct ModifyTableState {
     router: PartitionRouter,
     locks: lock::RowLocks,
     conflicts: ConflictCache,
+    /// The stored value of the row that ON CONFLICT has found last.
+    conflicting_value: bytes::Bytes,
     unfinished: row::UnfinishedUpdates,
     load: Option<Box<load::Load>>,
     /// The number of rows and the approximate bytes written since the unique keys were last verified.

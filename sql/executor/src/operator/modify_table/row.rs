@@ -279,7 +279,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         self.count(table, Operation::Delete, row_bytes(row))?;
         self.queue_events(table, Operation::Delete, [Some(row), None], moves)?;
         if !moves {
-            self.finish_row(Row::Stored(table, row), Operation::Delete)?;
+            self.finish_row(Row::Old(table, row), Operation::Delete)?;
         }
         Ok(Outcome::Written)
     }

@@ -79,7 +79,7 @@ impl<'a> ModifyTableCall<'a, '_> {
             ));
         }
         self.state.locks.current = LockState::Current(mode_by_columns(table));
-        self.assign_row(existing, Row::Stored(table, &old), true)?;
+        self.assign_row(existing, Row::Old(table, &old), true)?;
         self.assign_row(excluded, Row::Stored(table, &row), false)?;
         if self.execution.passes(condition.as_slice())? {
             self.check_policy(RowCheck::BeforeUpdate, table, &old)?;
@@ -119,6 +119,7 @@ impl<'a> ModifyTableCall<'a, '_> {
             if keys.contains(&found.key)
                 || table.arbiters.keys(target, &row, self.execution.runtime)?.iter().any(|key| keys.contains(key))
             {
+                self.state.conflicting_value = found.value.clone();
                 return Ok(Some((found, row)));
             }
             self.state.conflicts = ConflictCache::default();

@@ -162,6 +162,7 @@ fn assign_system_columns(
             (ScanColumn::RowKey, out) => *out = Value::Bytea(key.to_vec()),
             (ScanColumn::RowValue, out) => *out = Value::Bytea(value.to_vec()),
             (ScanColumn::TableOid, out) => *out = Value::Oid(oids::of(node.table.id)),
+            (ScanColumn::Xmin, out) => *out = table::codec::Xmin::of_row(value)?.value(),
             (ScanColumn::Ctid, out) => {
                 let locators = locators.get_or_insert_with(|| {
                     Box::new(Locators { codec: TableCodec::new(&node.table), current: Locator::default(), given: None })

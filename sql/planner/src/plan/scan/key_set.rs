@@ -38,6 +38,8 @@ pub enum KeySet {
     Terms(TermSearch),
     /// The rows with this `ctid`, or with a `ctid` in this array.
     Ctid(Scalar),
+    /// The row with this storage key, for WHERE CURRENT OF. The key may belong to another partition.
+    RowKey(Scalar),
     /// The intersection of the parts.
     And(Vec<KeySet>),
     /// The union of the parts.
@@ -89,6 +91,7 @@ impl KeySet {
     /// The expressions that [`KeySet::resolve`] computes. None is volatile.
     pub fn scalars(&self) -> Vec<&Scalar> {
         match self {
+            KeySet::RowKey(key) => vec![key],
             KeySet::Index(bounds) => bounds.scalars(),
             KeySet::Terms(TermSearch { operand: value, .. }) | KeySet::Ctid(value) => vec![value],
             KeySet::And(parts) | KeySet::Or(parts) => parts.iter().flat_map(KeySet::scalars).collect(),
@@ -111,6 +114,11 @@ impl KeySet {
                 Value::Null => Some(KeySpans::Or(Vec::new())),
                 value => search.terms(&value).and_then(|terms| search.spans(&terms)),
             },
+            KeySet::RowKey(key) => {
+                let key = if let Value::Bytea(key) = key.eval(environment)? { Some(key.into()) } else { None };
+                let keys = Vec::from_iter(key.filter(|key: &bytes::Bytes| table.rows().contains(key)));
+                Some(KeySpans::Index(None, Spans::Keys(keys)))
+            }
             KeySet::Ctid(value) => {
                 let locators = match value.eval(environment)? {
                     Value::Array(array) => array.values.into_iter().flatten().collect(),

@@ -193,7 +193,7 @@ proptest! {
         let sql = format!("COPY t FROM STDIN ({options})");
         let named = names.into_iter().map(str::to_owned).zip(types.map(PgType::plain));
         let mut writer = RowWriter::new(named, None, &statement(&sql).layout, &FormatSettings::default()).unwrap();
-        rows.iter().for_each(|row| writer.row(row));
+        rows.iter().for_each(|row| writer.row(row).unwrap());
         writer.finish();
         let data = writer.take().map(|messages| messages.data().clone()).unwrap_or_default();
         let (head, tail) = data.split_at(cut.index(data.len() + 1));

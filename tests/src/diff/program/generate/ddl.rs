@@ -55,6 +55,17 @@ impl Generator {
         )
     }
 
+    /// Generates statements that store the rows of a table as values in `other`, and change their type.
+    fn row_type_column(&self, table: &str, other: &str) -> Vec<Tree> {
+        vec![
+            sql!("CREATE TABLE public.{} AS SELECT x AS was FROM public.{} x", other, table),
+            sql!("ALTER TABLE public.{} ADD {} int", table, other),
+            sql!("SELECT (was).id, (was).{} FROM public.{} ORDER BY 1", other, other),
+            sql!("ALTER TABLE public.{} DROP {}", table, other),
+            sql!("DROP TABLE public.{}", other),
+        ]
+    }
+
     /// Generates one schema change. If it would make most later statements fail, statements that undo or repair it
     /// follow.
     pub(super) fn schema_change(&self) -> Vec<Tree> {
@@ -63,6 +74,7 @@ impl Generator {
         choose!(self;
             10 => vec![sql!("ALTER TABLE {} {}", name, self.several(", ", 2, || self.alter_action()))],
             3 => vec![self.create_index()],
+            1 => self.row_type_column(name, &other),
             1 => vec![sql!("REINDEX TABLE {}", name).with(Fact::Reindexes(table.table))],
             2 => vec![
                 sql!("TRUNCATE {}{}", self.scan(&table), self.maybe(60, || " CASCADE")).with(Fact::Rewrites),

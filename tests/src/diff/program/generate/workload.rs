@@ -114,6 +114,8 @@ impl Generator {
             14 if self.has(Feature::Savepoints) && in_block => self.subtransaction(session, is_alone),
             18 if self.has(Feature::Cursors) && in_block && session.cursors.is_empty() => one(self.declare(session)),
             9 if !session.cursors.is_empty() => one(self.fetch(&self.pick(&session.cursors))),
+            4 if self.has(Feature::Cursors) && in_block && is_alone => all(self.write_through_cursor()),
+            2 => one(self.write_by_version()),
         )
     }
 
@@ -165,6 +167,33 @@ impl Generator {
         );
         sql!("DECLARE {} SCROLL CURSOR{} FOR {}", &name, self.maybe(20, || " WITH HOLD"), query)
             .with(Fact::Defines(name))
+    }
+
+    /// Generates statements that change one row with WHERE CURRENT OF.
+    fn write_through_cursor(&self) -> Vec<Tree> {
+        let (name, relation) = (format!("cursor{}", self.fresh()), self.stored_relation());
+        let query = sql!("SELECT x.id FROM {} x{}{}", self.name(&relation), self.filter(), self.total_order(&relation));
+        let write = choose!(self;
+            2 => sql!("UPDATE {} x SET {}", self.name(&relation), self.assignments("x.")),
+            1 => sql!("DELETE FROM {} x", self.name(&relation)),
+        );
+        vec![
+            sql!("DECLARE {} CURSOR FOR {} FOR UPDATE OF x", &name, query).with(Fact::Defines(name.clone())),
+            sql!("FETCH {}", &name).with(Fact::Uses(name.clone())),
+            sql!("{} WHERE CURRENT OF {}", write, &name)
+                .with(Fact::Writes(relation.table))
+                .with(Fact::Uses(name.clone())),
+            sql!("CLOSE {}", &name).with(Fact::Uses(name.clone())),
+        ]
+    }
+
+    /// Generates an update that skips the rows which have got a new version since its snapshot.
+    fn write_by_version(&self) -> Tree {
+        let relation = self.stored_relation();
+        let seen = sql!("SELECT y.xmin FROM {} y WHERE y.id = x.id", self.name(&relation));
+        let rows = sql!("x.id = {} AND x.xmin IN ({})", self.key(), seen);
+        sql!("UPDATE {} x SET {} WHERE {}", self.name(&relation), self.assignments("x."), rows)
+            .with(Fact::Writes(relation.table))
     }
 
     fn fetch(&self, cursor: &str) -> Tree {

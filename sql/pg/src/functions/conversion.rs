@@ -1,0 +1,75 @@
+//! `convert`, `convert_from`, `convert_to` and `length` for multibyte encodings. The rupg library has the other cases.
+
+use rupg_common::{Error, Result};
+use rupg_func::Call;
+use rupg_types::Value;
+
+use crate::encoding::Encoding;
+
+/// The `pg_proc.oid` of `length(bytea, name)`.
+pub(crate) const LENGTH: u32 = 1713;
+/// The `pg_proc.oid` of `convert_from(bytea, name)`.
+pub(crate) const CONVERT_FROM: u32 = 1714;
+/// The `pg_proc.oid` of `convert_to(text, name)`.
+pub(crate) const CONVERT_TO: u32 = 1717;
+/// The `pg_proc.oid` of `convert(bytea, name, name)`.
+pub(crate) const CONVERT: u32 = 1813;
+
+fn named(name: &Value) -> Option<Encoding> {
+    Encoding::named(name.as_str()?).ok().flatten()
+}
+
+fn multibyte(name: &Value) -> Option<Encoding> {
+    named(name).filter(|encoding| encoding.is_multibyte())
+}
+
+fn built_in(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    rupg_func::kernel(function).ok_or_else(|| Error::internal("a conversion function has no body"))?(call, arguments)
+}
+
+fn decoded(bytes: &[u8], from: Encoding) -> Result<Vec<u8>> {
+    from.count(bytes)?;
+    Ok(from.decode(bytes)?.into_owned())
+}
+
+pub(crate) fn length(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    match arguments {
+        [Value::Bytea(bytes), name] if let Some(encoding) = multibyte(name) => {
+            Ok(Value::Int4(encoding.count(bytes)?.try_into().unwrap_or(i32::MAX)))
+        }
+        _ => built_in(LENGTH, call, arguments),
+    }
+}
+
+pub(crate) fn convert_from(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    match arguments {
+        [Value::Bytea(bytes), name] if let Some(from) = multibyte(name) => {
+            Ok(Value::Text(String::from_utf8_lossy(&decoded(bytes, from)?).into_owned()))
+        }
+        _ => built_in(CONVERT_FROM, call, arguments),
+    }
+}
+
+pub(crate) fn convert_to(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    match arguments {
+        [Value::Text(text), name] if let Some(to) = multibyte(name) => {
+            Ok(Value::Bytea(to.encode(text.as_bytes())?.into_owned()))
+        }
+        _ => built_in(CONVERT_TO, call, arguments),
+    }
+}
+
+pub(crate) fn convert(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let is_utf8 = |name: &Value| named(name) == Some(Encoding::default());
+    match arguments {
+        [Value::Bytea(bytes), from, to] if let (Some(from), true) = (multibyte(from), is_utf8(to)) => {
+            decoded(bytes, from).map(Value::Bytea)
+        }
+        [Value::Bytea(bytes), from, to] if let (true, Some(to)) = (is_utf8(from), multibyte(to)) => {
+            // Counting the characters checks that the bytes are UTF-8.
+            built_in(LENGTH, call, &arguments[..2])?;
+            Ok(Value::Bytea(to.encode(bytes)?.into_owned()))
+        }
+        _ => built_in(CONVERT, call, arguments),
+    }
+}

@@ -1,0 +1,161 @@
+//! Converts the texts within a value's binary form between UTF-8 and a client's encoding, as PostgreSQL's send and
+//! receive functions do.
+
+use rupg_common::{Error, Result, SqlState};
+use rupg_pgcatalog::builtin;
+use rupg_types::oid;
+
+use crate::{catalog::types, encoding::Encoding, extensions::base_type, oids, parse::parsed::not_yet};
+
+/// The maximum nesting of rows, arrays and ranges. A row's binary form names the types of its fields, so a client could
+/// nest without end.
+const MAX_DEPTH: usize = 100;
+/// The bytes of an array's length and lower bound in one dimension.
+const DIMENSION_BYTES: usize = 8;
+
+/// The direction of a conversion, with the encoding that is not UTF-8.
+#[derive(Clone, Copy, Debug)]
+pub enum Conversion {
+    /// From this encoding to UTF-8.
+    From(Encoding),
+    /// From UTF-8 to this encoding.
+    To(Encoding),
+}
+
+/// The structure of a type's binary form, as far as it concerns text.
+enum Layout {
+    /// Text, after this many other bytes.
+    Text(usize),
+    /// This many bytes, then length-prefixed values of this type.
+    Items(usize, u32),
+    Array(u32),
+    Row,
+    WithoutText,
+}
+
+fn malformed() -> Error {
+    Error::new(SqlState::INVALID_BINARY_REPRESENTATION, "incorrect binary data format")
+}
+
+fn layout(of: u32) -> Result<Layout> {
+    let unsupported =
+        || not_yet(&format!("the binary form of {} in a client encoding other than UTF8", types::shown(of)));
+    let Some(row) = types::row(of) else {
+        // The row type of a table or a view has the oid after that of its array type.
+        let relation = oids::table_of(of).map(oids::oid_of).or(oids::object_of(of).map(oids::oid_of_relation));
+        let is_array = relation.is_some_and(|relation| of == oids::row_type_array(relation));
+        return Ok(if is_array { Layout::Array(oid::RECORD) } else { Layout::Row });
+    };
+    if let Some(own) = base_type::exactly(of) {
+        return match own.name {
+            _ if own.is_text => Ok(Layout::Text(0)),
+            "hstore" => Ok(Layout::Items(4, oid::TEXT)),
+            "vector" | "halfvec" => Ok(Layout::WithoutText),
+            _ => Err(unsupported()),
+        };
+    }
+    Ok(match (of, row.kind) {
+        (oid::JSON | oid::UNKNOWN | oid::CSTRING | oid::REFCURSOR, _) | (_, b'e') => Layout::Text(0),
+        (oid::JSONB | oid::JSONPATH, _) => Layout::Text(1),
+        (oid::XML | oid::TSVECTOR | oid::TSQUERY, _) => return Err(unsupported()),
+        (oid::RECORD, _) | (_, b'c') => Layout::Row,
+        (_, b'd') => return layout(row.base),
+        (_, b'r') => Layout::Items(1, builtin::range_subtype(of).ok_or_else(malformed)?),
+        (_, b'm') => Layout::Items(4, builtin::multirange_range(of).ok_or_else(malformed)?),
+        _ if row.category == b'A' || of == oid::RECORD_ARRAY => Layout::Array(row.elem),
+        _ if row.category == b'S' => Layout::Text(0),
+        _ => Layout::WithoutText,
+    })
+}
+
+/// Moves `count` bytes from `rest` to `out`, and returns them.
+fn copy<'a>(count: usize, rest: &mut &'a [u8], out: &mut Vec<u8>) -> Result<&'a [u8]> {
+    let bytes = rest.split_off(..count).ok_or_else(malformed)?;
+    out.extend_from_slice(bytes);
+    Ok(bytes)
+}
+
+fn copy_word(rest: &mut &[u8], out: &mut Vec<u8>) -> Result<u32> {
+    copy(4, rest, out)?.try_into().map(u32::from_be_bytes).map_err(|_| malformed())
+}
+
+impl Conversion {
+    /// Appends the converted binary form of a value of type `of`. The text form of any value converts as type `text`.
+    ///
+    /// Fails as [`Encoding::decode`] and [`Encoding::encode`] do, with 22P03 for malformed bytes, and with 0A000 for
+    /// `xml`, `tsvector` and `tsquery`.
+    pub fn value(self, of: u32, bytes: &[u8], out: &mut Vec<u8>) -> Result<()> {
+        self.nested(of, bytes, out, 0)
+    }
+
+    /// Like [`Conversion::value`], for the length-prefixed value at the start of `rest`. The length is -1 for NULL.
+    pub fn field(self, of: u32, rest: &mut &[u8], out: &mut Vec<u8>) -> Result<()> {
+        self.item(of, rest, out, 0)
+    }
+
+    fn item(self, of: u32, rest: &mut &[u8], out: &mut Vec<u8>, depth: usize) -> Result<()> {
+        let length = copy_word(rest, out)?;
+        if length == u32::MAX {
+            return Ok(());
+        }
+        let start = out.len();
+        self.nested(of, rest.split_off(..length as usize).ok_or_else(malformed)?, out, depth)?;
+        let length = u32::try_from(out.len() - start).map_err(|_| malformed())?;
+        out[start - 4..start].copy_from_slice(&length.to_be_bytes());
+        Ok(())
+    }
+
+    fn nested(self, of: u32, mut bytes: &[u8], out: &mut Vec<u8>, depth: usize) -> Result<()> {
+        let rest = &mut bytes;
+        let element = match layout(of)? {
+            _ if depth > MAX_DEPTH => return Err(malformed()),
+            Layout::WithoutText => return copy(rest.len(), rest, out).map(drop),
+            Layout::Text(header) => {
+                copy(header, rest, out)?;
+                out.extend_from_slice(&match self {
+                    Conversion::From(encoding) => encoding.decode(rest)?,
+                    Conversion::To(encoding) => encoding.encode(rest)?,
+                });
+                return Ok(());
+            }
+            Layout::Row => {
+                for _ in 0..copy_word(rest, out)? {
+                    let field = copy_word(rest, out)?;
+                    self.item(field, rest, out, depth + 1)?;
+                }
+                return copy(rest.len(), rest, out).map(drop);
+            }
+            Layout::Items(header, element) => copy(header, rest, out).map(|_| element)?,
+            Layout::Array(element) => {
+                // After the number of dimensions come the flags, the element type and the dimensions.
+                let dimensions = copy_word(rest, out)? as usize;
+                copy(8 + DIMENSION_BYTES * dimensions, rest, out).map(|_| element)?
+            }
+        };
+        while !rest.is_empty() {
+            self.item(element, rest, out, depth + 1)?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rupg_types::{Array, Value};
+
+    use super::*;
+
+    #[test]
+    fn the_lengths_within_an_array_follow_its_texts() {
+        let latin1 = Encoding::named("latin1").unwrap().unwrap();
+        let array = Value::Array(Box::new(Array::one(vec![Some(Value::text("é")), None])));
+        let sent = crate::io::send(oid::TEXT_ARRAY, &array).unwrap();
+        let (mut there, mut back) = (Vec::new(), Vec::new());
+        Conversion::To(latin1).value(oid::TEXT_ARRAY, &sent, &mut there).unwrap();
+        assert!(there.ends_with(b"\0\0\0\x01\xe9\xff\xff\xff\xff"));
+        Conversion::From(latin1).value(oid::TEXT_ARRAY, &there, &mut back).unwrap();
+        assert_eq!(back, sent);
+        let cut = Conversion::From(latin1).value(oid::TEXT_ARRAY, &there[..there.len() - 5], &mut back);
+        assert_eq!(cut.unwrap_err().state().as_str(), "22P03");
+    }
+}
