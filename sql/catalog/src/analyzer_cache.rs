@@ -35,7 +35,8 @@ pub(super) struct Sources {
     pub sequences: Vec<Sequence>,
     pub system: BTreeSet<(&'static str, String)>,
     pub constraints: bool,
-    /// All relations of the database. Set only if the statement may look up any relation by name, as `regclass` does.
+    pub default_collation: pg::collation::Collation,
+    /// All relations of the catalog, if a `regclass` value may refer to any of them.
     pub relations: Option<(Vec<Table>, Vec<Sequence>, Vec<Object>)>,
 }
 

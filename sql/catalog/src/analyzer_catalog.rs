@@ -365,6 +365,7 @@ impl<'a> RequestedObjects<'a> {
         if self.tables.insert(table.id, table).is_some() {
             return;
         }
+        table.collation_ids().for_each(|id| self.by_id(id));
         self.sequences.extend(table.columns.iter().filter_map(|column| column.sequence));
         for id in table.columns.iter().filter_map(|column| object_of(column.column_type.pg_type.oid())) {
             self.by_id(id);
@@ -506,6 +507,9 @@ impl<'a> RequestedObjects<'a> {
 
     fn kept(&self) -> SqlResult<Arc<CachedAnalyzerCatalog>> {
         let snapshot = self.snapshot;
+        if self.runs {
+            self.tables.values().try_for_each(|table| table.check_collator_versions())?;
+        }
         let sources = || Sources {
             tables: self.tables.values().map(|table| (Table::clone(table), self.named.contains(&table.id))).collect(),
             detached: self
@@ -519,6 +523,7 @@ impl<'a> RequestedObjects<'a> {
             sequences: self.sequences.iter().filter_map(|id| snapshot.sequence(*id)).cloned().collect(),
             system: self.system.clone(),
             constraints: self.constraints,
+            default_collation: snapshot.default_collation(),
             relations: None,
         };
         let own = analyzer_cache::of(sources(), || self.make())?;
@@ -534,8 +539,12 @@ impl<'a> RequestedObjects<'a> {
 
     fn make(&self) -> SqlResult<AnalyzerCatalog> {
         let mut making = AnalyzerCatalogBuilder { names: AnalyzerCatalog::new(), done: BTreeSet::new(), wanted: self };
+        making.names.set_default_collation(self.snapshot.default_collation());
         for schema in self.objects.values().filter(|object| object.kind == ObjectKind::Schema) {
             making.object(schema)?;
+        }
+        for collation in self.objects.values().filter(|object| object.kind == ObjectKind::Collation) {
+            making.object(collation)?;
         }
         for sequence in self.sequences.iter().filter_map(|id| self.snapshot.sequence(*id)) {
             making.names.add_sequence(sequence.id, &sequence.schema, &sequence.name)?;
@@ -665,6 +674,7 @@ impl AnalyzerCatalogBuilder<'_> {
 /// Adds a table with only its column names and types.
 fn add_rows(names: &mut AnalyzerCatalog, table: &TableDescriptor) -> SqlResult<()> {
     let columns: Vec<NewColumn> = table.visible().map(|(_, column)| new_column(column)).collect();
+    add_collations(names, table);
     Ok(names.add_table(table.id, (&table.schema, &table.name), &columns, &[])?)
 }
 
@@ -680,6 +690,7 @@ pub fn tree(snapshot: &CatalogSnapshot, table: u32, apart: Option<u32>) -> SqlRe
             None => add_rows(&mut names, table)?,
             Some(by) => {
                 let columns: Vec<NewColumn> = table.visible().map(|(_, column)| new_column(column)).collect();
+                add_collations(&mut names, table);
                 names.add_partitioned(table.id, (&table.schema, &table.name), &columns, &[], by)?;
             }
         }
@@ -690,12 +701,11 @@ pub fn tree(snapshot: &CatalogSnapshot, table: u32, apart: Option<u32>) -> SqlRe
     Ok(names)
 }
 
-/// Marks the columns of `table` that have the collation "C" or "POSIX" in the analyser catalog `names`. FlareDB records
-/// no other explicit collation.
+/// Tells `names` the collations of the columns that do not have their type's.
 pub fn add_collations(names: &mut AnalyzerCatalog, table: &TableDescriptor) {
     for (at, (_, column)) in table.visible().enumerate() {
-        if table.annotation(crate::descriptor::annotation::AnnotationKind::Collation, column.id).is_some() {
-            names.set_c_collation(table.id, at);
+        if let Some(oid) = table.declared_collation(column) {
+            names.set_column_collation((table.id, at), oid, column.collator);
         }
     }
 }

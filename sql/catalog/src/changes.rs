@@ -74,8 +74,18 @@ impl CatalogChanges {
             (Feature::SystemSettings, roles.is_some_and(|roles| !roles.system_settings.is_empty())),
             (Feature::NamespaceGrants, roles.is_some_and(|roles| !roles.namespace_grants.is_empty())),
             (Feature::ExtendedObjects, self.put_objects.iter().any(|object| object.kind.has_generated_definition())),
+            (Feature::Collations, self.uses_collations()),
         ];
         uses.into_iter().filter_map(|(feature, is_used)| is_used.then_some(feature)).collect()
+    }
+
+    fn uses_collations(&self) -> bool {
+        let has_locale = |object: &Object| match object.kind {
+            ObjectKind::Collation => true,
+            ObjectKind::Database => object.statements.len() > 1,
+            _ => object.statements.iter().any(|text| pg::collation::names_locale(text)),
+        };
+        self.put.iter().any(|table| table.uses_collations()) || self.put_objects.iter().any(has_locale)
     }
 
     /// Returns true if there are no changes.
@@ -139,7 +149,7 @@ impl CatalogChanges {
         let has_lost_type = |table: &&Table| {
             let mut types =
                 table.columns.iter().filter_map(|column| pg::oids::object_of(column.column_type.pg_type.oid()));
-            types.any(|id| !merged.has(id))
+            types.any(|id| !merged.has(id)) || table.collation_ids().any(|id| !merged.has(id))
         };
         let others = merged.tables().take(if self.dropped_objects.is_empty() { 0 } else { usize::MAX });
         if let Some(table) = self.put.iter().chain(others).find(has_lost_type) {

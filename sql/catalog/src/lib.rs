@@ -32,6 +32,7 @@ pub mod analyzer_catalog;
 mod binding;
 pub mod changes;
 pub mod cluster;
+mod collation;
 pub mod database;
 pub mod dependency;
 pub mod descriptor;

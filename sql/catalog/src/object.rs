@@ -169,6 +169,8 @@ const EXTENDED_KINDS: [(ObjectKind, u32); 4] = [
     (ObjectKind::TextSearchConfiguration, 62),
     (ObjectKind::TextSearchDictionary, 63),
 ];
+/// The stored number of [`ObjectKind::Collation`].
+const COLLATION: u32 = 40;
 
 /// Encodes a descriptor for storage.
 pub fn encode(object: &ObjectDescriptor) -> Bytes {
@@ -176,7 +178,10 @@ pub fn encode(object: &ObjectDescriptor) -> Bytes {
     let extended = EXTENDED_KINDS.iter().find(|(kind, _)| *kind == object.kind).map(|(_, number)| *number);
     let record = ObjectRecord {
         id: object.id,
-        kind: KINDS.iter().position(|known| *known == object.kind).unwrap_or_default() as u32,
+        kind: match object.kind {
+            ObjectKind::Collation => COLLATION,
+            kind => KINDS.iter().position(|known| *known == kind).unwrap_or_default() as u32,
+        },
         schema: object.schema,
         name: object.name,
         version: object.version,
@@ -196,6 +201,7 @@ pub fn encode(object: &ObjectDescriptor) -> Bytes {
 pub fn decode(bytes: &[u8]) -> SqlResult<Object> {
     let record: ObjectRecord = record_of(bytes)?;
     let kind = KINDS.get(record.kind as usize).copied();
+    let kind = kind.or((record.kind == COLLATION).then_some(ObjectKind::Collation));
     Ok(Arc::new(ObjectDescriptor {
         id: record.id,
         kind: (kind.or(EXTENDED_KINDS.iter().find(|(_, number)| *number == record.kind).map(|(kind, _)| *kind)))

@@ -131,7 +131,8 @@ pub fn collation_of(pg_type: PgType) -> u32 {
     match pg_type {
         PgType::Text | PgType::Varchar | PgType::Bpchar => DEFAULT_COLLATION,
         PgType::Name => C_COLLATION,
-        _ => 0,
+        other if pg::types::is_of_extension(other.oid()) => 0,
+        other => pg::types::row(other.oid()).map_or(0, |row| row.collation),
     }
 }
 

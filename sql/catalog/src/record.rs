@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use pg::collation::{Collator, KEY_VERSION};
 use prost::Message;
 
 pub use crate::envelope::{record_of, versioned};
@@ -12,6 +13,7 @@ use crate::{
     descriptor::{
         CheckDescriptor, ColumnDescriptor, ExpressionIndex, Identity, IndexColumn, IndexDescriptor, IndexEntryKind,
         IndexExpression, KeyOrder, Table, TableDescriptor,
+        annotation::AnnotationKind,
         foreign_key::{Deferral, ForeignKeyRecord},
         relationships::{RelationshipsRecord, TableRelationships},
     },
@@ -47,6 +49,8 @@ struct ColumnRecord {
     generated: Option<String>,
     #[prost(bool, tag = "12")]
     has_key_prefix: bool,
+    #[prost(string, optional, tag = "40")]
+    collator: Option<String>,
 }
 
 /// The values of [`ColumnRecord::identity`]. 0 means that the column is not an identity column.
@@ -352,6 +356,8 @@ impl TryFrom<IndexRecord> for IndexDescriptor {
 
 /// Encodes a table descriptor for storage.
 pub fn encode(table: &TableDescriptor) -> Bytes {
+    let versioned_table = table.with_collator_versions();
+    let table = versioned_table.as_ref().unwrap_or(table);
     let column = |column: &ColumnDescriptor| ColumnRecord {
         id: column.id,
         name: column.name.clone(),
@@ -369,6 +375,7 @@ pub fn encode(table: &TableDescriptor) -> Bytes {
         missing: column.missing.clone(),
         generated: column.generated.clone(),
         has_key_prefix: !column.has_legacy_keys,
+        collator: column.collator.map(Collator::stored),
     };
     let record = TableRecord {
         id: table.id,
@@ -457,6 +464,7 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Table> {
     let record: TableRecord = record_of(bytes)?;
     let mut family = TableRelationships::from(record.family.unwrap_or_default());
     let older = record_of::<OlderRecord>(bytes)?;
+    family.remove_annotations(AnnotationKind::CollatorVersion, |version| version == KEY_VERSION);
     family.row_security |= older.row_security;
     if family.referrers.is_empty() {
         family.referrers = older.referrers;
@@ -480,6 +488,7 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Table> {
             missing: column.missing,
             generated: column.generated,
             has_legacy_keys: !column.has_key_prefix,
+            collator: column.collator.as_deref().map(Collator::of_stored).transpose()?,
         })
     };
     let columns: Vec<ColumnDescriptor> = record.columns.into_iter().map(column).collect::<SqlResult<_>>()?;
@@ -576,6 +585,7 @@ mod tests {
                 missing: Some(Bytes::from_static(b"\x01")),
                 generated: Some("a + 1".into()),
                 has_legacy_keys: false,
+                collator: None,
             }],
             key: vec![0],
             primary_key: Some("t_pkey".into()),

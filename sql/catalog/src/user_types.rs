@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// The object kinds that a type definition can depend on.
-const PARTS: [ObjectKind; 3] = [ObjectKind::Type, ObjectKind::Function, ObjectKind::Operator];
+const PARTS: [ObjectKind; 4] = [ObjectKind::Collation, ObjectKind::Type, ObjectKind::Function, ObjectKind::Operator];
 
 /// Loads the types of a database's newest committed catalog, and makes them visible to all sessions.
 pub fn learn_committed(catalog: &CatalogSnapshot) {
@@ -197,6 +197,7 @@ fn make(id: u32, catalog: &CatalogSnapshot, names: &mut AnalyzerCatalog, made: &
             _ = names.add_schema(&part.schema).and_then(|()| names.add_object(part.id, &part.statements, &[]));
         }
     }
+    names.set_default_collation(catalog.default_collation());
     let add = if object.tables.is_empty() { AnalyzerCatalog::add_object } else { AnalyzerCatalog::add_bare_domain };
     let added =
         names.add_schema(&object.schema).and_then(|()| add(names, id, &object.statements, object.statement_path()));

@@ -22,6 +22,7 @@
 //!   functions                  FlareDB's replacements for built-in functions, and the Host
 //!   query  catalog             analysed statements; the analyser's catalog
 //!   compat  ddl  extensions    workarounds for rupg; DDL as typed statements; CREATE EXTENSION
+//!   collation                  locales, and the keys that order texts in them
 //!   parse  oids                the grammar; object ids
 //!   encoding                   the character encodings of clients
 //! ```
@@ -36,6 +37,7 @@
 pub mod aggregate;
 mod analyze;
 mod catalog;
+pub mod collation;
 mod compat;
 pub mod ddl;
 mod deparse;

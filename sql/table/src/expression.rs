@@ -20,6 +20,7 @@ use catalog::{
 };
 use pg::{
     AnalyzerCatalog, Host, NoHost, Runtime, SessionSnapshot, Statement, Value,
+    collation::Collator,
     eval::{self, ColumnId, RowEnvironment, Scalar},
     oid,
     tree::{self, Expr, ExprKind, Volatility},
@@ -79,6 +80,8 @@ pub struct Expression {
     /// The columns that the expression reads, by ascending position.
     reads: Vec<(usize, ColumnType)>,
     gives: ColumnType,
+    /// The order of the values, unless it is that of their bytes.
+    collator: Option<Collator>,
     /// The search path for resolving names in the bodies of called functions, when the expression is evaluated outside
     /// a session.
     body_path: Vec<String>,
@@ -154,6 +157,7 @@ impl Expression {
             names: Arc::clone(statement.names()),
             reads: reads.into_iter().collect(),
             gives,
+            collator: statement.collation(0).and_then(|own| own.collator),
             body_path: callable.body_path(),
             volatility,
             calls_users,
@@ -206,6 +210,11 @@ impl Expression {
     /// Returns the expression's result type.
     pub fn gives(&self) -> ColumnType {
         self.gives
+    }
+
+    /// Returns the collator of the expression's values. `None` if they are not texts, or are in byte order.
+    pub fn collator(&self) -> Option<Collator> {
+        self.collator
     }
 
     /// Compiles an expression over a table's rows, with the assignment cast to `column`. Fails with 42804 if there is

@@ -2,8 +2,6 @@
 
 import os
 
-from django.db.backends.postgresql.features import DatabaseFeatures
-
 SERVER = {"ENGINE": "django.db.backends.postgresql", "HOST": "127.0.0.1", "PORT": os.environ["PGPORT"], "USER": "postgres"}
 DATABASES = {alias: {**SERVER, "NAME": "postgres", "TEST": {"NAME": f"test_{alias}"}} for alias in ("default", "other")}
 TEST_RUNNER = "django_outcomes.Runner"
@@ -12,6 +10,3 @@ SECRET_KEY = "only for tests"
 PASSWORD_HASHERS = ["django.contrib.auth.hashers.MD5PasswordHasher"]
 DEFAULT_AUTO_FIELD = "django.db.models.AutoField"
 USE_TZ = False
-
-# One model of model_fields has an ICU collation, which FlareDB lacks. The whole app would fail in its set-up.
-DatabaseFeatures.test_collations["virtual"] = "C"

@@ -22,6 +22,7 @@ const GATED: &[&str] = &[
     "CREATE TEXT SEARCH CONFIGURATION words (COPY = english)",
     "SELECT lo_create(0)",
     "GRANT SELECT ON NAMESPACE n TO PUBLIC",
+    "CREATE TABLE collated (k text COLLATE \"de-x-icu\" PRIMARY KEY)",
 ];
 
 /// Restarts a node so that it acts as another release, and writes a row through it.

@@ -66,6 +66,7 @@ pub fn all_privileges(class: Class) -> Privileges {
         Class::Schema => acl::USAGE | acl::CREATE,
         Class::Database => acl::CREATE | acl::TEMPORARY | acl::CONNECT,
         Class::Operator | Class::Extension => 0,
+        Class::Collation => 0,
     }
 }
 
@@ -130,6 +131,7 @@ impl Securable {
             ObjectKind::Statistics => Class::Statistics,
             ObjectKind::TextSearchConfiguration => Class::TextSearchConfiguration,
             ObjectKind::TextSearchDictionary => Class::TextSearchDictionary,
+            ObjectKind::Collation => Class::Collation,
             ObjectKind::Type => Class::Type,
             ObjectKind::Function if says("procedure") => Class::Procedure,
             ObjectKind::Function if says("aggregate") => Class::Aggregate,

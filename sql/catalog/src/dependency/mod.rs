@@ -59,6 +59,10 @@ fn schema_address(catalog: &CatalogSnapshot, name: &str) -> Address {
     Address::new(PG_NAMESPACE, oids::schema_of(catalog, name))
 }
 
+fn collation_address(id: u32) -> Address {
+    Address::new(pg::dependencies::PG_COLLATION, oids::view(id))
+}
+
 /// Returns false for a built-in object: it cannot be dropped, so dependencies on it are not recorded.
 fn is_droppable(catalog: &CatalogSnapshot, address: Address) -> bool {
     catalog.entity(address).is_some()

@@ -17,6 +17,9 @@ pub(super) fn add<'a>(rows: &mut Rows, catalog: &CatalogSnapshot, objects: impl 
     for object in objects {
         match object.kind {
             ObjectKind::Schema | ObjectKind::Database | ObjectKind::Note => {}
+            ObjectKind::Collation => {
+                rows.add(super::collation_address(object.id), Normal, [schema_address(catalog, &object.schema)]);
+            }
             ObjectKind::Extension => {
                 rows.add(
                     Address::new(PG_EXTENSION, oids::view(object.id)),
@@ -74,7 +77,13 @@ fn recorded_and_named(object: &Object, names: &AnalyzerCatalog) -> Vec<Dependenc
 
 fn add_made(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object, names: &AnalyzerCatalog) {
     let rule = Address::new(PG_REWRITE, oids::rule(object.id));
-    for Dependency { dependent, referenced, kind } in recorded_and_named(object, names) {
+    let mut all = recorded_and_named(object, names);
+    let query = all.iter().map(|row| row.dependent).find(|dependent| dependent.class == PG_REWRITE);
+    for id in object.statements.iter().flat_map(|text| catalog.collations_in(text)) {
+        let (own, referenced) = (query.or(names.addresses(object.id).pop()), super::collation_address(id));
+        all.extend(own.map(|dependent| Dependency { dependent, referenced, kind: Normal }));
+    }
+    for Dependency { dependent, referenced, kind } in all {
         let (is_query, is_inner) = (dependent.class == PG_REWRITE, object_of(referenced.oid) == Some(object.id));
         // A materialized view's query and a policy's condition are each stored as a hidden view. Report the
         // dependencies of such a view's query as those of the materialized view or policy, and omit the hidden view

@@ -60,6 +60,11 @@ impl DependencyCollector<'_> {
         let (table, column, own) = (self.table, &self.table.columns[at], self.table.column_address(at));
         let of_type = Address::new(PG_TYPE, column.column_type.pg_type.oid());
         self.rows.add(own, Normal, Some(of_type).filter(|of_type| is_droppable(self.catalog, *of_type)));
+        self.rows.add(
+            own,
+            Normal,
+            table.declared_collation(column).and_then(pg::oids::object_of).map(super::collation_address),
+        );
         let default = Address::new(PG_ATTRDEF, oids::default(table, column.id));
         if let Some(text) = &column.generated {
             self.rows.add(default, Internal, [own]);
@@ -130,6 +135,7 @@ impl DependencyCollector<'_> {
     /// `text` references. Skips the analysis if the text cannot name a user-defined object.
     fn named_in(&mut self, part: Address, kind: TextKind, text: &str) {
         let (catalog, table) = (self.catalog, self.table);
+        self.rows.add(part, Normal, catalog.collations_in(text).into_iter().map(super::collation_address));
         let is_type = |id: u32| catalog.object(id).is_some_and(|object| object.kind == ObjectKind::Type);
         if pg::aliases::ids(text).is_empty() && !catalog.candidates_in(&words(text)).into_iter().any(is_type) {
             return;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::TableDescriptor;
+use crate::{TableDescriptor, descriptor::relationships::TableRelationships};
 
 /// The kind of an annotation. The discriminants are part of the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub enum AnnotationKind {
     Statistics = 4,
     /// A column's `attstorage`.
     Storage = 5,
-    /// A column's `attcollation`. All collations sort text bytewise.
+    /// A column's `attcollation`, if it is not that of its built-in type.
     Collation = 6,
     /// Marks an inherited column that the table also defines itself, so that it outlives the parent's column. The
     /// annotation has no value.
@@ -34,6 +34,8 @@ pub enum AnnotationKind {
     /// Records the last table rewrite that converted a column's values to a new type. The value is the storage id (key
     /// prefix) that this rewrite gave the table.
     Conversion = 11,
+    /// The version of the collator that computed the sort keys in an index.
+    CollatorVersion = 40,
     /// A replica placement parameter of the table. The annotation's `part` is the parameter's position in
     /// [`crate::placement::PARAMETERS`].
     Placement = 12,
@@ -48,6 +50,18 @@ pub type Annotations = BTreeMap<u64, String>;
 
 fn key(topic: AnnotationKind, part: u32) -> u64 {
     (topic as u64) << 32 | u64::from(part)
+}
+
+impl TableRelationships {
+    /// Returns true if some part of the table has an annotation of this kind.
+    pub(crate) fn has_annotation(&self, topic: AnnotationKind) -> bool {
+        self.annotations.range(key(topic, 0)..=key(topic, u32::MAX)).next().is_some()
+    }
+
+    /// Removes the annotations of this kind for which `is_removed` holds.
+    pub fn remove_annotations(&mut self, topic: AnnotationKind, is_removed: impl Fn(&str) -> bool) {
+        self.annotations.retain(|own, text| own >> 32 != topic as u64 || !is_removed(text));
+    }
 }
 
 impl TableDescriptor {
@@ -73,6 +87,7 @@ impl TableDescriptor {
     pub fn reset_storage(&mut self, storage_id: u32) {
         self.storage_id = storage_id;
         self.annotate(AnnotationKind::Origin, WHOLE, None);
+        self.family.remove_annotations(AnnotationKind::CollatorVersion, |_| true);
     }
 
     /// Sets or removes an annotation.

@@ -14,6 +14,10 @@ use crate::{Sequence, error::SqlResult, name::PUBLIC_SCHEMA, object::Object};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReferencedRoutines {
     pub(crate) database: u32,
+    /// The collation of the database.
+    pub(crate) default_collation: pg::collation::Collation,
+    /// All user-defined collations.
+    pub(crate) collations: Vec<Object>,
     /// The ids of the functions, operators and relations that the expressions reference directly. Stored SQL embeds
     /// these ids in its text (see `pg::aliases`).
     pub(crate) named: BTreeSet<u32>,
@@ -38,7 +42,12 @@ impl ReferencedRoutines {
         &self.objects
     }
 
-    /// Returns the sequences that the stored expressions, such as column defaults, may use.
+    /// Returns the collation of the database.
+    pub fn default_collation(&self) -> pg::collation::Collation {
+        self.default_collation
+    }
+
+    /// Returns the sequences that the expressions may use.
     pub fn sequences(&self) -> &[Sequence] {
         &self.sequences
     }
@@ -73,6 +82,14 @@ impl ReferencedRoutines {
     /// Builds a catalog for the SQL analyser, with the database's types and the referenced functions and operators.
     pub fn names(&self) -> SqlResult<AnalyzerCatalog> {
         let mut names = AnalyzerCatalog::with_types(self.database);
+        names.set_default_collation(self.default_collation);
+        for collation in &self.collations {
+            // The collation is already present if a domain has it.
+            if names.object(collation.id).is_none() {
+                names.add_schema(&collation.schema)?;
+                names.add_object(collation.id, &collation.statements, &[])?;
+            }
+        }
         for object in &self.objects {
             // The function may already be present, because a domain constraint calls it too.
             if names.object(object.id).is_some() {

@@ -63,6 +63,9 @@ pub struct ColumnDescriptor {
     /// True if the column uses the key encoding of the older FlareDB version that created it. That encoding keeps the
     /// trailing blanks of `character` values, and preserves no order for types without their own `Datum` variant.
     pub has_legacy_keys: bool,
+    /// The order of the column's values in keys, unless it is that of their bytes. Only set for types that
+    /// [have collated keys](ColumnType::has_collated_keys).
+    pub collator: Option<pg::collation::Collator>,
 }
 
 /// The kind of an identity column.
@@ -89,6 +92,7 @@ impl ColumnDescriptor {
             missing: None,
             generated: None,
             has_legacy_keys: false,
+            collator: None,
         }
     }
 }

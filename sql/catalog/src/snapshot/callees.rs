@@ -16,6 +16,8 @@ impl ReferencedRoutines {
         };
         ReferencedRoutines {
             database: catalog.searched().database,
+            default_collation: catalog.default_collation(),
+            collations: catalog.of_kind(ObjectKind::Collation).cloned().collect(),
             objects: with_callees(named.iter().filter_map(|id| catalog.object(*id)), catalog),
             sequences: named.iter().filter_map(|id| catalog.sequence(*id)).cloned().collect(),
             relations: named.iter().filter_map(relation).collect(),

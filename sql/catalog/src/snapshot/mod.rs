@@ -436,6 +436,9 @@ impl CatalogSnapshot {
     /// function `changed`, directly or indirectly.
     fn call_anew(&mut self, changed: &Object) {
         self.refresh_tables_naming(changed.id);
+        if changed.kind == ObjectKind::Collation {
+            Vec::from_iter(self.tables.values().cloned()).into_iter().for_each(|table| self.put(table));
+        }
         if !is_called(changed) {
             return;
         }

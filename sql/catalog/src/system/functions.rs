@@ -70,7 +70,7 @@ const FUNCTIONS: &[(&str, Body)] = &[
     }),
     ("col_description", |names, a| names.comment(&a[0], a[1].as_i64().unwrap_or(0), None)),
     ("obj_description", |names, a| names.comment(&a[0], 0, a.get(1))),
-    ("pg_collation_is_visible", |_, _| Ok(Datum::Bool(true))),
+    ("pg_collation_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
     ("pg_column_is_updatable", |names, a| match names.table_of(&a[0]) {
         Some(table) => Ok(Datum::Bool(table.family.materialized.is_none() && a[1].as_i64() > Some(0))),
         None => {

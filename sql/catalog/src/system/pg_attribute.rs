@@ -37,8 +37,11 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     }
     for view in user_objects::views(snapshot)? {
         let relation = oids::view(view.object.id);
-        for column in &view.columns {
+        for (at, column) in view.columns.iter().enumerate() {
             push_attribute(&mut rows, relation, column.id, column);
+            if let Some(Some(collation)) = view.collations.get(at) {
+                rows.amend(&[("attcollation", oid(*collation))]);
+            }
             rows.amend(&[("atthasdef", truth(view.defaults.iter().any(|(number, _)| *number == column.id as i16)))]);
         }
     }

@@ -1,5 +1,7 @@
 //! The rows of `pg_database`, one for each database.
 
+use pg::collation::{Definition, Provider};
+
 use super::table::{SystemTable, int4, oid, text, truth};
 use crate::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, oids};
 
@@ -21,6 +23,11 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ("datcollate", text("C")),
             ("datctype", text("C.UTF-8")),
         ]);
+        let Some(Definition { provider, locale, .. }) = snapshot.database_locale(database.id) else { continue };
+        match provider {
+            Provider::Icu => rows.amend(&[("datlocprovider", text("i")), ("daticulocale", text(locale))]),
+            Provider::Libc => rows.amend(&[("datcollate", text(&locale)), ("datctype", text(&locale))]),
+        }
     }
     Ok(rows)
 }

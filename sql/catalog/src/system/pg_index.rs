@@ -1,5 +1,7 @@
 //! `pg_index`: the details of indexes that `pg_class` lacks.
 
+use std::sync::Arc;
+
 use pg::ShownExpression;
 
 use super::{
@@ -31,6 +33,26 @@ fn vector(numbers: impl Iterator<Item = u32>) -> Datum {
     text(Vec::from_iter(numbers.map(|number| number.to_string())).join(" "))
 }
 
+/// Returns the oid of the collation of the index key at position `at`, or 0 if it has none.
+fn collation(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &Index<'_>, at: usize) -> u32 {
+    let key = &index.columns[at];
+    if let Some((_, column)) = table.visible().find(|(_, column)| column.id == key.number) {
+        return table.collation_of(column);
+    }
+    let derived = || {
+        let expr = &index.on_expressions?.keys.get(at)?.expr;
+        let sql = format!("SELECT ({expr}) FROM {}.{}", pg::quoted(&table.schema), pg::quoted(&table.name));
+        let mut names = Arc::unwrap_or_clone(crate::analyzer_catalog::of_table(table, snapshot).ok()?);
+        names.add_aliases(&sql).ok()?;
+        let (parsed, facts) = (pg::parse(&sql).ok()?.pop()?, pg::SessionSnapshot::without_path().with_markers(&sql));
+        pg::Statement::new(&parsed, Arc::new(names), &[], false, &facts).ok()?.collation(0)
+    };
+    match oids::collation_of(key.column_type.pg_type) {
+        0 => 0,
+        of_type => derived().map_or(of_type, |own| own.oid),
+    }
+}
+
 fn push(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &Index<'_>) {
     let keys = || index.columns.iter().filter_map(|column| Some((column.column_type.pg_type, column.key.as_ref()?)));
     let shown = index.on_expressions.map(|on_expressions| indexes::shown(snapshot, table, on_expressions));
@@ -55,7 +77,7 @@ fn push(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescrip
         ("indislive", truth(true)),
         ("indisreplident", is_chosen(AnnotationKind::ReplicaIdentity)),
         ("indkey", vector(index.columns.iter().map(|column| column.number))),
-        ("indcollation", vector(keys().map(|(pg_type, _)| oids::collation_of(pg_type)))),
+        ("indcollation", vector((0..keys().count()).map(|at| collation(snapshot, table, index, at)))),
         ("indclass", vector(keys().map(|(pg_type, key)| opclasses::of_key(snapshot, index, pg_type, key)))),
         ("indoption", vector(keys().map(|(_, key)| u32::from(key.descending) + 2 * u32::from(key.nulls_first)))),
         ("indexprs", said(shown.as_ref().and_then(|shown| shown.expressions.as_ref()))),

@@ -17,8 +17,9 @@ pub(super) const OF_PUBLIC: &str = "{pg_database_owner=UC/pg_database_owner,=U/p
 pub(super) const OF_SYSTEM_SCHEMAS: &str = "{postgres=UC/postgres,=U/postgres}";
 
 /// The system tables that list objects with an owner, each with the names of its owner column and its ACL column.
-const OWNED: [(&str, &str, &str); 8] = [
+const OWNED: [(&str, &str, &str); 9] = [
     ("pg_class", "relowner", "relacl"),
+    ("pg_collation", "collowner", ""),
     ("pg_database", "datdba", "datacl"),
     ("pg_extension", "extowner", ""),
     ("pg_language", "lanowner", "lanacl"),

@@ -68,6 +68,8 @@ pub struct View<'a> {
     pub object: &'a Object,
     /// The view's output columns.
     pub columns: Vec<ColumnDescriptor>,
+    /// For each column, the oid of its collation unless that is "default". May be shorter than `columns`.
+    pub collations: Vec<Option<u32>>,
     /// `reloptions`, such as `check_option=local`.
     pub options: Vec<String>,
     /// The defaults of the view's columns, by `attnum`.
@@ -104,6 +106,7 @@ pub fn views(snapshot: &CatalogSnapshot) -> SqlResult<Vec<View<'_>>> {
         Ok(View {
             object,
             columns: (1..).zip(names.columns_of_view(object.id)).map(column).collect(),
+            collations: names.view_collations(object.id, &pg::SessionSnapshot::without_path()).unwrap_or_default(),
             options: names.options_of_view(object.id),
             defaults: names.shown_defaults(oids::view(object.id), &schemas)?,
         })

@@ -11,8 +11,7 @@
 //!
 //! Types without a native `Datum` variant are [`opaque`]: only the crate `pg` interprets their values.
 //!
-//! Not here: the casts of SQL expressions (see `pg::Builtin`), and collations (all text compares bytewise, like
-//! PostgreSQL's "C").
+//! Not here: the casts of SQL expressions (see `pg::Builtin`), and collations (see `pg::collation`).
 
 pub mod arrow;
 pub mod binary;

@@ -194,6 +194,9 @@ impl Binder<'_> {
         if query.with_ties || !query.grouping_sets.is_empty() || query.has_target_srfs() {
             return Err(refused("such a clause"));
         }
+        if pg::collation::has_collated_items(query) {
+            return Err(refused("such a clause under a collation"));
+        }
         let mut plan = match &query.set_op {
             Some(op) => self.set_operation(query, op)?,
             None => self.from(query)?,
@@ -239,8 +242,16 @@ impl Binder<'_> {
         if query.sort.is_empty() {
             return Ok(plan);
         }
-        let keys = query.sort.iter().map(|item| sort_key(item, &columns[item.target]));
-        let plan = plan.sort(keys.collect::<SqlResult<Vec<_>>>()?).map_err(from_datafusion)?;
+        let mut keys = Vec::new();
+        for item in &query.sort {
+            let (mut value, target) = (columns[item.target].clone(), &query.targets[item.target].expr);
+            if let Some(collator) = pg::collation::Collator::of_item(item) {
+                let texts = pg::eval::column(pg::eval::ColumnId(0), target.ty, target.typmod);
+                value = self.interpret_over(collator.key_of(texts), vec![value])?;
+            }
+            keys.push(sort_key(item, &value)?);
+        }
+        let plan = plan.sort(keys).map_err(from_datafusion)?;
         // Preserve the order of a subquery in FROM for the outer query, as PostgreSQL does.
         match count(query.limit.as_ref())?.is_none() && self.level().in_from {
             true => Ok(OrderedSubquery::plan(plan.build().map_err(from_datafusion)?).into()),

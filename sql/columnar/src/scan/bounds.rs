@@ -91,9 +91,9 @@ pub fn analyse(filters: &[Expr], table: &TableDescriptor, form: &KeyForm) -> Key
     let mut bounds = KeyBounds { fixed: Vec::new(), lower: None, upper: None };
     let mut spans = 1;
     for (at, _) in form.columns() {
-        // This and the later key columns get no bounds if the column is stored in PostgreSQL's binary format (opaque).
-        // Arrow compares those bytes, whose order differs from the key order.
-        if table.columns[*at].column_type.is_opaque() {
+        // Stop at a type that is stored in PostgreSQL's binary format (opaque). Arrow compares those bytes, whose order
+        // differs from the key order. The same holds for collated text.
+        if table.columns[*at].column_type.is_opaque() || table.columns[*at].collator.is_some() {
             break;
         }
         let name = &table.columns[*at].name;

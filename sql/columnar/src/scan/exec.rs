@@ -147,13 +147,14 @@ impl RegionScan {
 /// Tells DataFusion that the scan returns rows in primary key order, unless the table is hash-sharded.
 ///
 /// The declared order ends before the first key column that Arrow sorts differently from storage: a float (because of
-/// −0), a type stored in PostgreSQL's binary format, or `character` without a length.
+/// −0), a type stored in PostgreSQL's binary format, collated text, or `character` without a length.
 fn key_order(table: &Table, columns: &[usize], schema: &SchemaRef) -> EquivalenceProperties {
     let mut order = Vec::new();
     for at in table.key.iter().filter(|_| table.hash_shards == 0) {
         let column_type = table.columns[*at].column_type;
         let is_apart = matches!(column_type.pg_type, PgType::Float4 | PgType::Float8)
             || column_type.is_opaque()
+            || table.columns[*at].collator.is_some()
             || column_type == PgType::Bpchar.plain();
         let Some(position) = columns.iter().position(|column| column == at).filter(|_| !is_apart) else { break };
         let column: Arc<dyn PhysicalExpr> = Arc::new(Column::new(schema.field(position).name(), position));

@@ -13,7 +13,7 @@ use crate::{
     analyze::{binding::BoundRules, compat::column_privileges, privileges, privileges::Authorship, row_security},
     compat::{column_definitions, function_alias, group_keys, pg15, row_domains, wait_policy},
     extensions::base_type,
-    functions::{c_collation, overrides},
+    functions::{collations, overrides},
     oids::VIEWS,
     parse::{
         in_lists, json_subscripts,
@@ -184,9 +184,7 @@ impl Statement {
         }
         parsed.later_syntax.clone().filter(|_| facts.user.authority.is_some()).map_or(Ok(()), Err)?;
         let (mut node, names) = said(parsed, names)?;
-        if parsed.has_collate {
-            c_collation::mark(node.to_mut());
-        }
+
         if let Node::MergeStmt(merge) = &*node
             && merge.withClause.as_ref().is_some_and(|with| with.recursive)
         {
@@ -215,7 +213,7 @@ impl Statement {
                 _ => {
                     let analyse =
                         |node: &Node| rupg_analyze::analyze(node, &Runtime::naming(facts, &names), &parameters);
-                    return analysed.map_err(|error| c_collation::locate(first_error(&node, error, analyse)));
+                    return analysed.map_err(|error| first_error(&node, error, analyse));
                 }
             }
         }
@@ -249,10 +247,7 @@ impl Statement {
             let authorship = rules.assign_privileges(&node, product, &mut query)?;
             crate::compat::rule_rows::compute_where_read(&mut query);
             let analysed = Self::analysed(parsed, &names, facts, declared, &authorship, |_| {
-                let mut query = wait_policy::restore(query, &product.stmt, names.catalog())?;
-                c_collation::restore(&mut query, &rules.collation_marks());
-                c_collation::restore(&mut query, &c_collation::mark(&mut parsed.node.clone()));
-                Ok(query)
+                wait_policy::restore(query, &product.stmt, names.catalog())
             })?;
             match &analysed.query.write {
                 Some(_) => Ok((analysed, product.sets_tag)),
@@ -328,10 +323,12 @@ impl Statement {
         try_visit_mut(&mut query, crate::analyze::current_of::lower)?;
         crate::parse::walk::visit_mut(&mut query, &mut crate::functions::column_size::mark_stored);
         each_query(&mut query, &mut overrides::put_in);
-        c_collation::put_in(&mut query, names);
+        let collations = collations::put_in(&mut query, names, runtime, || rupg_func::Session::schemas(runtime))?;
+        let collations = collations.into_iter().map(|own| (own.collation(), own.is_conflict())).collect();
+
         let names = system::put_in(&mut query, names)?;
         system::settle_table_oids(&mut query);
-        let statement = Statement { query, names, refusal };
+        let statement = Statement { query, names, refusal, collations };
         statement.check()?;
         Ok(statement)
     }

@@ -18,6 +18,8 @@ use crate::{
     parse::parsed::not_yet,
 };
 
+pub use rupg_catalog::PG_COLLATION;
+
 /// `pg_class.oid` of `pg_policy`.
 pub const PG_POLICY: u32 = 3256;
 
@@ -135,6 +137,9 @@ impl AnalyzerCatalog {
             return vec![Address::new(PG_CAST, cast.oid)];
         }
 
+        if self.collation_object(id).is_some() {
+            return vec![Address::new(PG_COLLATION, oids::oid_of_relation(id))];
+        }
         addresses(self.catalog(), |own| own == id)
     }
 
@@ -167,6 +172,9 @@ impl AnalyzerCatalog {
             return self.dropped_cast(drop, facts);
         }
 
+        if drop.removeType == ObjectType::OBJECT_COLLATION {
+            return self.dropped_collations(drop, facts);
+        }
         let (before, mut named, mut notices) = (addresses(self.catalog(), |_| true), Vec::new(), Vec::new());
         for name in &drop.objects {
             let (mut one, mut after) = (parsed.clone(), self.clone());
@@ -231,6 +239,7 @@ impl AnalyzerCatalog {
             PG_CAST | PG_STATISTIC_EXT | PG_TS_CONFIG | PG_TS_DICT | PG_TS_TEMPLATE => {
                 self.described_generated(address, schemas)?
             }
+            PG_COLLATION => format!("collation {}", self.shown_collation(address.oid, schemas)),
             PG_PROC => format!("function {}", name()?),
             PG_OPERATOR => format!("operator {}", name()?),
             PG_CONSTRAINT => format!("constraint {}", catalog.constraint(address.oid)?.name),

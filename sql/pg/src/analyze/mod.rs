@@ -4,6 +4,7 @@
 pub(crate) mod analysis;
 pub mod binding;
 pub(crate) mod casts;
+mod collations;
 pub(crate) mod compat;
 mod copy_from;
 pub mod current_of;

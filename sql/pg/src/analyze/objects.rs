@@ -24,9 +24,7 @@ use crate::{
     AnalyzerCatalog, SessionSnapshot,
     analyze::generated_definitions::identity,
     compat::{pg15, source},
-    extensions,
-    functions::c_collation,
-    oids,
+    extensions, oids,
     oids::{MAX_OBJECTS, OWNER, VIEWS, object_of, table_of},
     parse::parsed::{ParsedStatement, parse, quoted},
     runtime::Runtime,
@@ -37,6 +35,8 @@ use crate::{
 pub enum ObjectKind {
     /// A schema.
     Schema,
+    /// A collation.
+    Collation,
     /// A view.
     View,
     /// A user-defined type: an enum, a domain, a composite type or a range.
@@ -410,6 +410,9 @@ impl AnalyzerCatalog {
         let others = self.catalog().next_oid();
         self.catalog_mut().set_next_oid(oids::of_object(id).start);
         for parsed in statements {
+            if self.define_collation(&parsed, id, &facts)?.is_some() {
+                continue;
+            }
             self.add_aliases(parsed.text())?;
             let before = Arc::clone(self.catalog());
             self.run(&parsed, &facts.clone().with_markers(parsed.text()))?;
@@ -459,6 +462,9 @@ impl AnalyzerCatalog {
     pub fn define(&mut self, parsed: &ParsedStatement, id: u32, facts: &SessionSnapshot) -> Result<DefinitionOutcome> {
         if id >= MAX_OBJECTS {
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "there are no oids left for another object"));
+        }
+        if let Some(outcome) = self.define_collation(parsed, id, facts)? {
+            return Ok(outcome);
         }
         let before = entries(self.catalog());
         self.catalog_mut().set_next_oid(oids::of_object(id).start);
@@ -515,6 +521,9 @@ impl AnalyzerCatalog {
             return Some(cast);
         }
 
+        if let Some(collation) = self.collation_object(id) {
+            return Some(collation);
+        }
         seen(self.catalog(), id)
     }
 
@@ -541,7 +550,7 @@ impl AnalyzerCatalog {
         let with_default = self.with_base_default(&parsed.node, facts);
         let node = linked.as_ref().map(|linked| &linked.node).or(with_default.as_ref()).unwrap_or(&parsed.node);
         let mut node = node.clone();
-        c_collation::mark_definition(&mut node);
+        let collation = self.take_domain_collation((&mut node, parsed.text()), facts)?;
         let node = &node;
         let mut defined = rupg_analyze::define(node, parsed.text(), &runtime, &mut changed, OWNER);
         drop(runtime);
@@ -558,7 +567,8 @@ impl AnalyzerCatalog {
         if let (Node::CreateFunctionStmt(create), Err(_), true) = (&parsed.node, &defined.result, facts.check_bodies) {
             return self.run_then_check(parsed, create, facts);
         }
-        defined.result.map_err(pg15::worded).map_err(c_collation::locate)?;
+        defined.result.map_err(pg15::worded)?;
+        self.set_domain_collation(&changed, collation);
         detached.map_or(Ok(()), |detached| detached.attach(&mut changed))?;
         linked.map_or(Ok(()), |linked| linked.mend(&mut changed))?;
         extensions::base_type::catalog::check(&parsed.node, &changed)?;

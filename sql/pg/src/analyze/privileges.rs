@@ -12,7 +12,7 @@ use rupg_common::Result;
 use crate::{
     AnalyzerCatalog,
     catalog::authority::{Authority, RelationUse},
-    functions::{c_collation, overrides},
+    functions::overrides,
     oids::{OWNER, is_system},
     parse::walk::clauses,
     query::system,
@@ -109,9 +109,7 @@ fn check_calls(query: &Query, end: usize, of_views: &[&Expr], authority: &dyn Au
             _ => None,
         };
         // Skip calls without a source location: they come from a stored expression, such as a default.
-        if let (Some(function), Some(_)) =
-            (called, expr.location.filter(|at| (1..end).contains(&(at & !c_collation::MARKS))))
-        {
+        if let (Some(function), Some(_)) = (called, expr.location.filter(|at| (1..end).contains(at))) {
             authority
                 .check_schema_of(overrides::original(function))
                 .map_err(|error| error.with_position(expr.location))?;

@@ -23,7 +23,6 @@ use crate::{
     AnalyzerCatalog,
     analyze::{privileges, privileges::Authorship},
     catalog::authority::{Authority, Policy},
-    functions::c_collation,
     oids::{INFORMATION_SCHEMA_NAME, id_of, object_of, oid_of_relation},
     parse::{
         parsed::{parse, qualified},
@@ -170,7 +169,7 @@ impl Rewrite<'_> {
     fn subqueries(&mut self, expr: &mut Expr, through: Option<u32>) -> Result<()> {
         let mut result = Ok(());
         expr.each_mut(0, &mut |expr, depth| {
-            let location = expr.location.filter(|_| self.expanding.is_empty()).unwrap_or(0) & !c_collation::MARKS;
+            let location = expr.location.filter(|_| self.expanding.is_empty()).unwrap_or(0);
             if let (ExprKind::SubLink(link), 0, Ok(())) = (&mut expr.kind, depth, &result) {
                 let rule = self.rule_conditions.iter().find(|(_, text)| text.contains(&location));
                 let through = rule.map(|(relation, _)| *relation).or(through);
@@ -329,8 +328,7 @@ impl Rewrite<'_> {
             parse(&format!("TABLE {}", qualified(INFORMATION_SCHEMA_NAME, &view.name)))?.pop().ok_or_else(gone)?;
         let query = rupg_analyze::analyze(&parsed.node, self.runtime, &Params::default())?;
         let mut query = crate::compat::wait_policy::restore(query, &parsed.node, self.names.catalog())?;
-        let mut definition = query.relations.pop().and_then(|view| view.subquery).ok_or_else(gone)?;
-        c_collation::restore(&mut definition, &c_collation::marks_of_view(view.oid, self.names).unwrap_or_default());
+        let definition = query.relations.pop().and_then(|view| view.subquery).ok_or_else(gone)?;
         let mut condition = definition.filter.ok_or_else(gone)?;
         // Skip the first two privilege entries: the internal view that stores the condition, and the policy's own
         // table.

@@ -35,6 +35,9 @@ impl AnalyzerCatalog {
     /// The rupg library exports no such lookup. So this runs GRANT or OWNER TO on a copy of the catalog, and finds the
     /// row that changed.
     pub fn find(&self, class: Class, name: &TypedName, facts: &SessionSnapshot) -> Result<u32> {
+        if class == Class::Collation {
+            return self.altered_collation(&name.node, facts);
+        }
         let lost = || Error::internal("a lookup has marked no object");
         if let Some(found) = self.find_generated(class, &name.node, facts) {
             return found;

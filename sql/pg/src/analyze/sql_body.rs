@@ -16,9 +16,9 @@ use crate::{
     },
     catalog::thread_types,
     compat::{source, wait_policy},
-    functions::c_collation,
+    functions::collations,
     oids::PG_CATALOG,
-    parse::{parsed::parse, walk::each_own_expr},
+    parse::parsed::parse,
     runtime::Runtime,
 };
 
@@ -33,14 +33,13 @@ pub(crate) struct SqlBody {
 
 impl SqlBody {
     pub(crate) fn new(function: u32, runtime: &Runtime<'_>) -> Result<Self> {
-        let mut script = script(runtime, function)?;
-        script.statements.iter_mut().for_each(|(node, _)| _ = c_collation::mark(node));
+        let script = script(runtime, function)?;
         Ok(SqlBody { function, script, has_time_literal: Cell::new(false) })
     }
 
     /// Analyses the body's statement number `at` for these argument types. Fails with 42501 if a privilege is missing.
     pub(crate) fn analyse(&self, at: usize, types: &[u32], runtime: &Runtime<'_>) -> Result<Statement> {
-        let (types, is_c) = declared_types(self.function, types, runtime)?;
+        let (types, collation) = declared_types(self.function, types, runtime)?;
         runtime.has_read_time.set(false);
         let query = self.script.analyze(runtime, types, at).or_else(|error| match is_sorted_cast(&error) {
             true => with_outer_query(runtime, self.function)?.analyze(runtime, types, at),
@@ -49,19 +48,18 @@ impl SqlBody {
         self.has_time_literal.update(|has| has || (runtime.has_read_time.get() && !self.script.src().is_empty()));
         let query = query?.ok_or_else(|| Error::internal("a statement of a function without a query"))?;
         let mut query = wait_policy::restore(query, &self.script.statements[at].0, runtime.shared_names()?.catalog())?;
-        if is_c {
-            each_own_expr(&mut query, &mut c_collation::mark_input);
+        if let Some(collation) = collation {
+            collations::mark_parameters(&mut query, collation);
         }
         let authorship = if self.script.src().is_empty() { Authorship::StandardBody } else { Authorship::User };
         Statement::of_function(query, &authorship, runtime)
     }
 }
 
-/// Returns a call's argument types without the extra argument that FlareDB adds to pass the collation, and whether that
-/// collation is "C". See [`c_collation::of_routine`].
-fn declared_types<'a>(function: u32, types: &'a [u32], runtime: &Runtime<'_>) -> Result<(&'a [u32], bool)> {
+/// Splits a call's argument types into the declared ones and the oid of its collation; see [`collations::of_routine`].
+fn declared_types<'a>(function: u32, types: &'a [u32], runtime: &Runtime<'_>) -> Result<(&'a [u32], Option<u32>)> {
     let known = runtime.shared_names()?.catalog().function(function);
-    Ok(known.map_or((types, false), |known| c_collation::of_routine(known.argtypes.len(), types)))
+    Ok(known.map_or((types, None), |known| collations::of_routine(known.argtypes.len(), types)))
 }
 
 impl Statement {

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use rupg_common::Result;
 
+use rupg_types::Value;
+
 use crate::{
     AnalyzerCatalog, SessionSnapshot,
     catalog::types,
@@ -44,6 +46,9 @@ pub fn of(names: &Arc<AnalyzerCatalog>, table: &str, columns: &[(&str, u32)], of
                 for ((name, _), value) in columns.iter().zip(row) {
                     if let Some(shown) = base_type::catalog::shown(oid, name, names.catalog()) {
                         *value = shown;
+                    }
+                    if *name == "typcollation" && crate::oids::object_of(oid).is_some() && value.as_oid() != Some(0) {
+                        *value = Value::Oid(names.domain_collation(oid).map_or(0, |own| own.oid));
                     }
                 }
                 !later_type(oid)

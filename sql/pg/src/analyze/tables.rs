@@ -11,7 +11,6 @@ use crate::{
         analyzer_catalog::{NewColumn, UniqueKey},
         types,
     },
-    functions::c_collation,
     oids::{OWNER, oid_of},
     parse::parsed::{parse, qualified, quoted},
     runtime::Runtime,
@@ -88,7 +87,7 @@ impl AnalyzerCatalog {
         let table = qualified(schema, name);
         for (unique, definition) in uniques.iter().filter_map(|unique| Some((unique, unique.definition.as_deref()?))) {
             self.catalog_mut().set_next_oid(unique.oid);
-            self.make(definition)?;
+            self.make(crate::parse::collate::without_key_collations(definition).as_deref().unwrap_or(definition))?;
         }
         for unique in uniques.iter().filter(|unique| unique.definition.is_none()) {
             // Leave a gap before the index's oid: the rupg library first creates a NOT NULL constraint for each primary
@@ -120,10 +119,11 @@ impl AnalyzerCatalog {
     /// Applies the DDL `text`, which adds a key or a default to a table. Where possible it changes the catalog in
     /// place: the general method `make` copies the catalog, so loading n tables would take O(n²) time.
     fn extend(&mut self, text: &str) -> Result<()> {
-        // This fast path resolves names in `before_tables`, a copy of the catalog without the newly added tables. Skip
-        // it if the text refers to an object by id (`pg_object_<id>`), because that object may be one of those tables.
-        if let ([parsed], true) = (&mut parse(text)?[..], aliases::ids(text).is_empty()) {
-            c_collation::mark_definition(&mut parsed.node);
+        // Skip the fast path if the text refers to objects by id (`pg_object_<id>`). The fast path resolves names in
+        // `before_tables`, which may lack a table that the text refers to.
+        if let ([parsed], true) = (&parse(text)?[..], aliases::ids(text).is_empty())
+            && !parsed.has_collate
+        {
             let (before, facts) = (self.before_tables(), SessionSnapshot::without_path());
             let runtime = Runtime::naming(&facts, &before);
             if rupg_analyze::define(&parsed.node, parsed.text(), &runtime, self.catalog_mut(), OWNER).result.is_ok() {
@@ -168,7 +168,7 @@ impl AnalyzerCatalog {
     /// Finishes building the catalog. Strips source locations from stored expressions, so that only nodes from the
     /// analysed statement's own text have a location.
     pub fn finish(mut self) -> Result<Self> {
-        crate::compat::stored_locations::remove(self.catalog_mut(), c_collation::MARKS)?;
+        crate::compat::stored_locations::remove(self.catalog_mut())?;
         Ok(self)
     }
 

@@ -28,8 +28,13 @@ pub(crate) fn schema(id: u32) -> String {
     format!("{PREFIX}{id}")
 }
 
-/// Returns the SQL comment `/*pg_object_<id>*/`, called a marker. When a stored SQL text contains it, the synthetic
-/// schema `pg_object_<id>` is put on that text's search path.
+/// Returns true for the name of a synthetic schema `pg_object_<id>`.
+pub(crate) fn is_schema(name: &str) -> bool {
+    name.starts_with(PREFIX)
+}
+
+/// Returns the marker for an object: an SQL comment that puts its alias schema (`pg_object_<id>`) on the search path of
+/// the stored text that contains the comment.
 pub fn marker(id: u32) -> String {
     format!("/*{PREFIX}{id}*/")
 }

@@ -37,8 +37,8 @@ pub struct AnalyzerCatalog {
     /// A copy of this catalog from before a batch of tables was added. The keys and defaults of the new tables are
     /// analysed against this copy, so that the growing catalog need not be cloned for each table.
     before_tables: Option<Arc<AnalyzerCatalog>>,
-    /// The columns with the collation "C" or "POSIX": the table's oid, and the position from 0.
-    c_columns: BTreeSet<(u32, usize)>,
+    /// The collations of the database, of columns and of domains, and the user-defined ones.
+    pub(crate) collations: super::collations::Collations,
 }
 
 /// A column of a new table.
@@ -148,6 +148,7 @@ impl AnalyzerCatalog {
         for (oid, namespace) in self.catalog.operators().filter_map(|operator| alias(operator.oid)) {
             names.catalog_mut().alter_operator(oid, |operator| operator.namespace = namespace)?;
         }
+        names.collations.shows_ids = true;
         names.forget_types();
         Ok(names)
     }
@@ -175,7 +176,7 @@ impl AnalyzerCatalog {
     /// Makes the analyser ignore each type or function for which `is_hidden` is true, until the next
     /// [`AnalyzerCatalog::set_catalog`].
     pub(crate) fn hide_until_changed(&mut self, is_hidden: impl Fn(&SessionType) -> bool) {
-        let mut types = session_types::of(&self.catalog, false);
+        let mut types = session_types::of(self, false);
         types.retain(|known| !is_hidden(known));
         self.types = type_list(types).into();
     }
@@ -186,7 +187,7 @@ impl AnalyzerCatalog {
     }
     /// Returns the types and functions that are not built into the rupg library.
     pub(crate) fn types(&self) -> &TypeList {
-        self.types.get_or_init(|| type_list(session_types::of(&self.catalog, false)))
+        self.types.get_or_init(|| type_list(session_types::of(self, false)))
     }
 
     /// Returns the oids of the user tables in this catalog.
@@ -205,6 +206,7 @@ impl AnalyzerCatalog {
     pub fn object_ids(&self) -> BTreeSet<u32> {
         let catalog = &self.catalog;
         let oids = catalog.functions().map(|row| row.oid).chain(catalog.types().map(|row| row.oid));
+        let oids = oids.chain(self.collations.objects.keys().copied());
         oids.chain(catalog.schemas().map(|row| row.oid)).filter_map(object_of).collect()
     }
 
@@ -292,14 +294,5 @@ impl AnalyzerCatalog {
     /// Returns true if the view has this boolean option on, such as `security_barrier` or `security_invoker`.
     pub fn view_has_option(&self, view: u32, option: &str) -> bool {
         self.catalog.relation(view).is_some_and(|view| rupg_analyze::option_on(&view.options, option))
-    }
-
-    /// Sets the collation "C" on the visible column at the 0-based position `at` of the table with this id.
-    pub fn set_c_collation(&mut self, id: u32, at: usize) {
-        self.c_columns.insert((oid_of(id), at));
-    }
-
-    pub(crate) fn has_c_collation(&self, relation: u32, at: usize) -> bool {
-        self.c_columns.contains(&(relation, at))
     }
 }

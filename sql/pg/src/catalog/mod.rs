@@ -4,6 +4,7 @@ pub mod aliases;
 pub mod analyzer_catalog;
 pub mod authority;
 pub(crate) mod bivariate;
+pub(crate) mod collations;
 pub mod datetime;
 pub(crate) mod domain_checks;
 pub mod languages;

@@ -9,11 +9,10 @@ use crate::{
     oids::{C, SQL, object_of},
 };
 
-/// Converts a catalog's user-defined types, functions and operators to the rupg library's `SessionType` entries.
-///
-/// Normally SQL and C functions are declared as PL/pgSQL, so that rupg calls back into FlareDB to run them. If `shown`
-/// is true, they keep their real languages instead.
-pub(crate) fn of(catalog: &Catalog, shown: bool) -> Vec<SessionType> {
+/// Converts a catalog's user-defined types, functions and operators to the rupg library's `SessionType` entries. SQL
+/// and C functions are presented as PL/pgSQL, so that rupg calls back into FlareDB to run them, unless `shown` is set.
+pub(crate) fn of(names: &crate::AnalyzerCatalog, shown: bool) -> Vec<SessionType> {
+    let catalog: &Catalog = names.catalog();
     let user = |oid: u32| oid >= FIRST_NORMAL_OID;
     let mut all: Vec<SessionType> =
         catalog.types().filter(|row| user(row.oid)).filter_map(|row| session_type(catalog, row)).collect();
@@ -41,7 +40,7 @@ pub(crate) fn of(catalog: &Catalog, shown: bool) -> Vec<SessionType> {
         })
     }));
     base_type::catalog::complete(&mut all, catalog);
-    all.iter_mut().for_each(domain_checks::use_overrides);
+    all.iter_mut().for_each(|known| domain_checks::use_overrides(known, names));
     add_aliases(&mut all, catalog, shown);
     all
 }

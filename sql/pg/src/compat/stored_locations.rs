@@ -6,13 +6,12 @@ use rupg_analyze::node;
 use rupg_catalog::Catalog;
 use rupg_common::Result;
 
-/// Removes the source locations from all stored expressions, as PostgreSQL does when it reads them. The bits in the
-/// mask `marks` are kept, because FlareDB records COLLATE clauses in those bits of a location.
-pub(crate) fn remove(catalog: &mut Catalog, marks: usize) -> Result<()> {
+/// Removes the source locations from all stored expressions, as PostgreSQL does on reading them.
+pub(crate) fn remove(catalog: &mut Catalog) -> Result<()> {
     catalog.change_stored_exprs(&mut |stored, _| {
         let Ok(mut expr) = node::read(stored) else { return Ok(None) };
         expr.each_mut(0, &mut |part, _| {
-            part.location = part.location.map(|location| location & marks).filter(|mark| *mark != 0);
+            part.location = None;
             false
         });
         node::write(&expr).map(Some)

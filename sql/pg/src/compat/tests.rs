@@ -33,7 +33,7 @@ fn with<T>(definitions: &[&str], test: impl FnOnce(&Runtime<'_>) -> Result<T>) -
     }
     let runtime = Runtime::naming(&facts, &names);
     // Keep the functions' real languages, so that the rupg library runs SQL functions itself.
-    types::use_types(crate::catalog::session_types::of(names.catalog(), true));
+    types::use_types(crate::catalog::session_types::of(&names, true));
     test(&runtime)
 }
 

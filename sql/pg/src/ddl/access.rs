@@ -33,6 +33,7 @@ pub enum Class {
     Function,
     Procedure,
     Routine,
+    Collation,
     Domain,
     Type,
     Extension,
@@ -46,7 +47,7 @@ pub enum Class {
 }
 
 /// Each class with its grammar object type and the command tag of its ALTER, in the order of `Class`.
-const CLASSES: [(Class, ObjectType, &str); 16] = [
+const CLASSES: [(Class, ObjectType, &str); 17] = [
     (Class::View, ObjectType::OBJECT_VIEW, "ALTER VIEW"),
     (Class::MaterializedView, ObjectType::OBJECT_MATVIEW, "ALTER MATERIALIZED VIEW"),
     (Class::Table, ObjectType::OBJECT_TABLE, "ALTER TABLE"),
@@ -57,6 +58,7 @@ const CLASSES: [(Class, ObjectType, &str); 16] = [
     (Class::Function, ObjectType::OBJECT_FUNCTION, "ALTER FUNCTION"),
     (Class::Procedure, ObjectType::OBJECT_PROCEDURE, "ALTER PROCEDURE"),
     (Class::Routine, ObjectType::OBJECT_ROUTINE, "ALTER ROUTINE"),
+    (Class::Collation, ObjectType::OBJECT_COLLATION, "ALTER COLLATION"),
     (Class::Domain, ObjectType::OBJECT_DOMAIN, "ALTER DOMAIN"),
     (Class::Type, ObjectType::OBJECT_TYPE, "ALTER TYPE"),
     (Class::Extension, ObjectType::OBJECT_EXTENSION, "ALTER EXTENSION"),

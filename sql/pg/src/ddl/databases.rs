@@ -3,9 +3,12 @@
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::{Node, ObjectType, Str};
 
-use crate::parse::{
-    copy::{CopyOptionValue, option},
-    parsed::{ParsedStatement, not_yet},
+use crate::{
+    collation::{Definition, Provider},
+    parse::{
+        copy::{CopyOptionValue, option},
+        parsed::{ParsedStatement, not_yet},
+    },
 };
 
 /// A statement about a database.
@@ -21,8 +24,8 @@ pub enum DatabaseStatement {
         template: Option<String>,
         /// The character encoding (ENCODING), as written.
         encoding: Option<String>,
-        /// The collation given with LOCALE or LC_COLLATE.
-        collation: Option<String>,
+        /// The collation given with LOCALE, LC_COLLATE or ICU_LOCALE.
+        collation: Option<Definition>,
         /// True if the database is marked as a template (IS_TEMPLATE).
         is_template: bool,
         /// The CONNECTION LIMIT, if given. −1 means no limit.
@@ -101,7 +104,7 @@ impl DatabaseStatement {
     }
 
     fn create(name: String, options: &[Option<Node>]) -> Result<Self> {
-        let mut owner = None;
+        let (mut owner, mut locale, mut icu_locale, mut provider) = (None, None, None, None);
         let (mut template, mut encoding, mut collation, mut is_template) = (None, None, None, false);
         for said in options.iter().flatten().filter_map(option) {
             // DEFAULT is equivalent to omitting the option.
@@ -109,11 +112,14 @@ impl DatabaseStatement {
             match said.name.as_str() {
                 "template" => template = value,
                 "encoding" => encoding = value,
-                "locale" | "lc_collate" => collation = value,
+                "locale" => locale = value,
+                "lc_collate" => collation = value,
+                "icu_locale" => icu_locale = value,
+                "locale_provider" => provider = value,
                 "is_template" => is_template = value.is_none_or(|value| matches!(value.as_str(), "true" | "on" | "1")),
                 "owner" => owner = value,
-                "lc_ctype" | "connection_limit" | "strategy" | "oid" | "locale_provider" | "icu_locale"
-                | "collation_version" | "tablespace" | "allow_connections" => {}
+                "lc_ctype" | "connection_limit" | "strategy" | "oid" | "collation_version" | "tablespace"
+                | "allow_connections" => {}
                 other => {
                     let message = format!("option \"{other}\" not recognized");
                     return Err(Error::new(SqlState::SYNTAX_ERROR, message).with_position(said.at));
@@ -125,10 +131,24 @@ impl DatabaseStatement {
             owner,
             template,
             encoding,
-            collation,
+            collation: collation_of(provider, collation.or(locale), icu_locale)?,
             is_template,
             connection_limit: connection_limit(options)?,
         })
+    }
+}
+
+/// Returns the collation that the options of CREATE DATABASE choose, or `None` for that of the template.
+fn collation_of(provider: Option<String>, libc: Option<String>, icu: Option<String>) -> Result<Option<Definition>> {
+    let invalid = |message: &str| Error::new(SqlState::INVALID_OBJECT_DEFINITION, message);
+    let unknown = |name: &str| invalid(&format!("unrecognized locale provider: {name}"));
+    match (provider.map(|name| Provider::named(&name).ok_or_else(|| unknown(&name))).transpose()?, icu) {
+        (Some(Provider::Icu), Some(locale)) => Ok(Some(Definition::new(Provider::Icu, &locale))),
+        (Some(Provider::Icu), None) => {
+            Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "ICU locale must be specified"))
+        }
+        (_, Some(_)) => Err(invalid("ICU locale cannot be specified unless locale provider is ICU")),
+        (_, None) => Ok(libc.map(|locale| Definition::new(Provider::Libc, &locale))),
     }
 }
 
@@ -161,7 +181,8 @@ mod tests {
         let read = |text: &str| of(text).unwrap();
         let create = "CREATE DATABASE \"My\" WITH OWNER = ann ENCODING 'UTF8' TEMPLATE template0 LC_COLLATE = 'C'";
         let said = |text: &str| Some(text.to_owned());
-        let (template, encoding, collation) = (said("template0"), said("UTF8"), said("C"));
+        let (template, encoding, collation) =
+            (said("template0"), said("UTF8"), Some(Definition::new(Provider::Libc, "C")));
         let expected = DatabaseStatement::Create {
             connection_limit: None,
             name: "My".into(),

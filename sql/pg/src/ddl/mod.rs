@@ -79,13 +79,8 @@ pub enum Ddl {
     AlterSequence(AlterSequence),
     /// A TRUNCATE statement.
     Truncate(Truncate),
-    /// A DROP COLLATION statement.
-    DropCollation {
-        /// The collations to drop.
-        names: Vec<RelationName>,
-        /// True if IF EXISTS was given.
-        if_exists: bool,
-    },
+    /// The part of REINDEX that rewrites a table whose keys were computed by another version of the collator.
+    RebuildKeys(RelationName),
 }
 
 /// A table in the list of TRUNCATE or LOCK.
@@ -149,7 +144,7 @@ impl Ddl {
             Ddl::CreateSequence(_) => "CREATE SEQUENCE",
             Ddl::AlterSequence(_) => "ALTER SEQUENCE",
             Ddl::Truncate(_) => "TRUNCATE TABLE",
-            Ddl::DropCollation { .. } => "DROP COLLATION",
+            Ddl::RebuildKeys(_) => "REINDEX",
         }
     }
 }
@@ -173,11 +168,6 @@ impl Utility {
                 restart_identity: truncate.restart_seqs,
                 cascade: truncate.behavior == DropBehavior::DROP_CASCADE,
             })),
-            Node::DropStmt(drop) if drop.removeType == ObjectType::OBJECT_COLLATION => {
-                let name = |node: &Node| if let Node::List(parts) = node { Some(source.name(parts)) } else { None };
-                let names = drop.objects.iter().flatten().filter_map(name).collect::<Result<_>>()?;
-                ddl(Ddl::DropCollation { names, if_exists: drop.missing_ok })
-            }
             Node::CreateTableAsStmt(create) if create.objtype == ObjectType::OBJECT_MATVIEW => {
                 Utility::CreateMaterializedView(Box::new(CreateTableAs::read(create, source)?))
             }

@@ -24,6 +24,7 @@ macro_rules! tags {
 /// The kinds of objects that users can create.
 const SUPPORTED: &[(O, Tags)] = &[
     (O::OBJECT_VIEW, tags!("VIEW")),
+    (O::OBJECT_COLLATION, tags!("COLLATION")),
     (O::OBJECT_FUNCTION, tags!("FUNCTION")),
     (O::OBJECT_PROCEDURE, tags!("PROCEDURE")),
     (O::OBJECT_ROUTINE, tags!("ROUTINE")),
@@ -49,6 +50,7 @@ const SUPPORTED: &[(O, Tags)] = &[
 const UNSUPPORTED: &[(O, Tags)] = &[
     (O::OBJECT_ACCESS_METHOD, tags!("ACCESS METHOD")),
     (O::OBJECT_COLLATION, tags!("COLLATION")),
+    (O::OBJECT_CAST, tags!("CAST")),
     (O::OBJECT_CONVERSION, tags!("CONVERSION")),
     (O::OBJECT_EVENT_TRIGGER, tags!("EVENT TRIGGER")),
     (O::OBJECT_FDW, tags!("FOREIGN DATA WRAPPER")),

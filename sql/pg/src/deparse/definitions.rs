@@ -19,7 +19,10 @@ use crate::{
     },
     oids,
     oids::{INFORMATION_SCHEMA_NAME, OWN, object_of, oid_of},
-    parse::parsed::{qualified, quoted},
+    parse::{
+        collate::Parentheses,
+        parsed::{qualified, quoted},
+    },
     runtime::Runtime,
 };
 
@@ -115,10 +118,15 @@ impl AnalyzerCatalog {
         (schemas, pretty): (&[String], bool),
     ) -> Result<Option<String>> {
         let facts = SessionSnapshot { schemas: schemas.to_vec(), ..SessionSnapshot::default() };
-        match self.catalog().rule(oid).filter(|rule| what == DefinitionFunction::Rule && rule.event != oids::VIEWS) {
-            Some(rule) => RuleDeparser { names: self, rule, facts: &facts, pretty }.definition().map(Some),
-            None => self.shown_with(what, (oid, pretty), &facts),
-        }
+        let text =
+            match self.catalog().rule(oid).filter(|rule| what == DefinitionFunction::Rule && rule.event != oids::VIEWS)
+            {
+                Some(rule) => RuleDeparser { names: self, rule, facts: &facts, pretty }.definition().map(Some),
+                None => self.shown_with(what, (oid, pretty), &facts),
+            };
+        let parentheses =
+            if what == DefinitionFunction::PartitionKey { Parentheses::ExceptKeys } else { Parentheses::All };
+        Ok(text?.map(|text| self.with_collate_clauses(&text, parentheses, schemas)))
     }
 
     /// Calls one of PostgreSQL's catalog information functions, given by its `pg_proc.oid`.
@@ -181,6 +189,10 @@ impl AnalyzerCatalog {
             Some((index.oid, index.index.clone()?))
         };
         let mut names = self.clone();
+        // The catalog has a unique index without the collations of its keys.
+        if let Some((oid, _)) = found(&names).filter(|_| crate::parse::collate::may_have_clause(statement)) {
+            names = names.without(Address::relation(oid))?;
+        }
         if found(&names).is_none() {
             names.make(statement)?;
         }
@@ -189,7 +201,7 @@ impl AnalyzerCatalog {
         let shown = |number: i32, pretty: bool| {
             let arguments = [Value::Oid(oid), Value::Int4(number), Value::Bool(pretty)];
             match prepared.inquire(PG_GET_INDEXDEF, &arguments, schemas)? {
-                Value::Text(text) => Ok(tidied(&text)),
+                Value::Text(text) => Ok(self.with_collate_clauses(&tidied(&text), Parentheses::ExceptKeys, schemas)),
                 _ => Err(Error::internal(format!("index {name} has no text"))),
             }
         };
@@ -214,7 +226,7 @@ impl AnalyzerCatalog {
         let shown = |pretty: bool| {
             let arguments = [Value::Text(stored.clone()), Value::Oid(table), Value::Bool(pretty)];
             match names.inquire(PG_GET_EXPR, &arguments, schemas)? {
-                Value::Text(text) => Ok(tidied(&text)),
+                Value::Text(text) => Ok(self.with_collate_clauses(&tidied(&text), Parentheses::All, schemas)),
                 _ => Err(Error::internal("an expression without a text")),
             }
         };
@@ -227,12 +239,12 @@ impl AnalyzerCatalog {
         const SHOWS: u32 = 3808;
         let facts = SessionSnapshot { schemas: schemas.to_vec(), ..SessionSnapshot::default() };
         let runtime = Runtime::naming(&facts, self);
-        types::use_types(session_types::of(self.catalog(), true));
+        types::use_types(session_types::of(self, true));
         let kernel = rupg_func::kernel(SHOWS).ok_or_else(|| Error::internal("no defaults of arguments"))?;
         let (args, ret) = (&[crate::oid::OID, crate::oid::INT4], crate::oid::TEXT);
         let call = Call { session: &runtime, args, ret, variadic: false, want: None };
         match kernel(&call, &[Value::Oid(function), Value::Int4(number)])? {
-            Value::Text(text) => Ok(Some(text)),
+            Value::Text(text) => Ok(Some(self.with_collate_clauses(&text, Parentheses::All, schemas))),
             _ => Ok(None),
         }
     }
@@ -358,13 +370,14 @@ impl AnalyzerCatalog {
         let names = Display::new(self, &facts.schemas).finish()?;
         let runtime = Runtime::naming(facts, &names);
         if what == DefinitionFunction::Function {
-            types::use_types(session_types::of(names.catalog(), true));
+            types::use_types(session_types::of(&names, true));
         }
         let call = Call { session: &runtime, args: &[crate::oid::OID], ret: returns, variadic: false, want: None };
         let arguments = [Value::Oid(oid), Value::Bool(pretty)];
         match kernel(&call, if pretty { &arguments } else { &arguments[..1] })? {
             Value::Text(text) if what == DefinitionFunction::View => {
                 let plain = self.query_of_view(oid, (self, facts))?.unwrap_or_default();
+                let text = self.with_collate_clauses(&text, Parentheses::All, &facts.schemas);
                 Ok(Some(with_tables(&format!("{plain};"), &text)))
             }
             Value::Text(text) => Ok(Some(tidied(&text))),
@@ -379,6 +392,7 @@ impl AnalyzerCatalog {
         let gone = || Error::internal(format!("the condition {id} of a policy is missing"));
         let query = view_query(&runtime, oids::oid_of_relation(id))?.ok_or_else(gone)?;
         let text = rupg_func::view_statement(&query, "v", &[], &runtime)?;
+        let text = self.with_collate_clauses(&text, Parentheses::All, schemas);
         // Cut the condition out of the deparsed view. Then unindent its subqueries by one level, to match the format of
         // a standalone expression.
         let condition = text.split_once("\n  WHERE").ok_or_else(gone)?.1;
@@ -434,6 +448,7 @@ impl AnalyzerCatalog {
         }
         let columns: Vec<String> = view.columns.iter().map(|column| column.name.clone()).collect();
         let text = rupg_func::view_statement(&query, &view.name, &columns, &Runtime::naming(facts, &now))?;
+        let text = now.with_collate_clauses(&text, Parentheses::All, &facts.schemas);
         let query = text.split_once(&format!("{} AS ", quoted(&view.name))).map(|(_, query)| only.write(tidied(query)));
         query.map(|query| now.with_aggregates(&query, &facts.schemas)).transpose()
     }

@@ -181,6 +181,8 @@ impl AnalyzerCatalog {
             return Err(Error::internal("a domain's base type has no name"));
         };
         let mut clauses = vec![format!("AS {base}")];
+        let collation = self.collations.domains.get(&row.oid);
+        clauses.extend(collation.map(|own| format!("COLLATE {}", self.shown_collation(own.oid, &[]))));
         clauses.extend(default.map(|default| format!("DEFAULT ({default})")));
         clauses.extend(not_null.then(|| "NOT NULL".to_owned()));
         clauses.extend(checks.iter().map(|(name, check)| format!("CONSTRAINT {} {check}", quoted(name))));

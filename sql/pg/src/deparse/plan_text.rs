@@ -7,7 +7,7 @@ use rupg_pgcatalog::builtin;
 use crate::{
     Runtime,
     functions::{
-        c_collation::written_arguments,
+        collations::written_arguments,
         operators::{Operator, row_comparison},
         overrides,
     },

@@ -10,7 +10,7 @@ use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
 use super::{fast_path, function::Function, incomparable::is_anonymous, key_encoding::KeyEncoding};
-use crate::Runtime;
+use crate::{Runtime, collation::Collator};
 
 /// The order of one sort or grouping key. Two types that compare alike, such as `int4` and `int8`, have equal
 /// `SortOrder`s.
@@ -23,6 +23,8 @@ pub struct SortOrder {
     /// The values are anonymous rows or arrays of them, so two of them may have fields of different types.
     pub has_anonymous_rows: bool,
     encoding: KeyEncoding,
+    /// The order of the texts in the values. `None` for the order of their bytes.
+    pub collator: Option<Collator>,
     /// For ORDER BY … USING with a non-default order: the operator's function and its operand type.
     precedes: Option<(u32, u32)>,
 }
@@ -40,10 +42,13 @@ impl SortOrder {
     pub fn new(type_oid: u32, item: &SortGroup) -> Self {
         let operator = builtin::operator_by_oid(item.operator);
         let name = operator.map_or("<", |row| row.name);
-        let is_default = item.sort < FIRST_NORMAL_OID && matches!(name, "<" | ">" | "~<~" | "~>~");
+        let collator = Collator::of_item(item);
+        let is_default =
+            collator.is_some() || item.sort < FIRST_NORMAL_OID && matches!(name, "<" | ">" | "~<~" | "~>~");
         SortOrder {
             descending: name.contains('>'),
             nulls_first: item.nulls_first,
+            collator,
             precedes: (!is_default).then_some((item.sort, type_oid)),
             ..SortOrder::ascending(type_oid)
         }
@@ -56,6 +61,7 @@ impl SortOrder {
             nulls_first: false,
             has_anonymous_rows: is_anonymous(type_oid),
             encoding: KeyEncoding::of(type_oid),
+            collator: None,
             precedes: None,
         }
     }
@@ -102,7 +108,10 @@ impl SortOrder {
         }
         bytes.push(1);
         let start = bytes.len();
-        self.encoding.write(value, bytes)?;
+        match self.collator {
+            None => self.encoding.write(value, bytes)?,
+            Some(own) => self.encoding.write(&own.keyed(value, self.encoding == KeyEncoding::BlankPadded), bytes)?,
+        }
         if self.descending {
             bytes[start..].iter_mut().for_each(|byte| *byte = !*byte);
         }
@@ -116,6 +125,7 @@ impl SortOrder {
             return Ok(precedes.test(right, left, runtime)?.cmp(&precedes.test(left, right, runtime)?));
         }
         if self.encoding == KeyEncoding::Plain
+            && self.collator.is_none()
             && let Some(order) = fast_path::compare(left, right)
         {
             return Ok(if self.descending { order.reverse() } else { order });

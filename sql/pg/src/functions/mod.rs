@@ -1,12 +1,12 @@
 //! The built-in functions that FlareDB implements itself, and the interface from functions to the session.
 
-pub(crate) mod c_collation;
 pub mod call_scope;
 pub mod check_table;
 pub(crate) mod filtering_dictionaries;
 pub(crate) mod column_size;
 pub(crate) mod conversion;
 pub(crate) mod current_of;
+pub(crate) mod collations;
 pub mod host;
 pub(crate) mod information_schema;
 pub mod interrupt;

@@ -22,7 +22,7 @@ use crate::{
     compat::{column_definitions, nested_domains, partition_keys, pg15, text_search},
     extensions,
     functions::{
-        c_collation, check_table, information_schema, json_rows,
+        check_table, collations, information_schema, json_rows,
         json_rows::{FORMS, Signature},
         partition_tree, sizes,
     },
@@ -185,6 +185,7 @@ const LOWER: u32 = 870;
 fn replacement(function: u32) -> Option<Implementation> {
     let own = FUNCTIONS.iter().find(|(oid, _)| *oid == function).map(|(_, run)| *run);
     own.or_else(|| FORMS.iter().find(|form| form.oid == function).map(|form| Implementation::JsonRows(*form)))
+        .or_else(|| collations::runtime::body(function).map(Implementation::Called))
         .or_else(|| ILIKE.contains(&function).then_some(Implementation::Caseless))
         .or_else(|| {
             (bivariate::AGGREGATES.contains(&function) || bivariate::has_state(function))
@@ -207,8 +208,13 @@ pub(crate) fn uses_collation(function: u32) -> bool {
             || matches!(replacement(oid), Some(Implementation::Text(_) | Implementation::Caseless)))
 }
 
-/// The names of the built-in functions that are implemented by the session, outside this crate, because they use
-/// session state or describe the catalog. A trailing `*` matches any suffix.
+/// If the call matches a text against an array of patterns, returns the oid of the operator's function.
+pub(crate) fn matching_operator(call: &Func) -> Option<u32> {
+    call.args.get(2).filter(|_| call.oid == OWN_FUNCTIONS + MATCH_ARRAY)?.as_const()?.as_oid()
+}
+
+/// The functions that the session implements, because they read or change session state or describe the catalog. A
+/// trailing `*` matches any suffix.
 pub const SESSIONS: &[&str] = &[
     "col_description",
     "current_query",
@@ -330,6 +336,7 @@ pub(crate) fn register() {
             });
         }
         information_schema::rows(OWN_FUNCTIONS, HANDED_OUT).for_each(builtin::add_system_proc);
+        collations::runtime::rows(OWN_FUNCTIONS, HANDED_OUT).for_each(builtin::add_system_proc);
         builtin::add_system_proc(check_table::row(OWN_FUNCTIONS, HANDED_OUT));
         builtin::add_system_proc(json_subscripts::row(OWN_FUNCTIONS, HANDED_OUT));
         builtin::add_system_proc(super::current_of::row(OWN_FUNCTIONS, HANDED_OUT));
@@ -364,10 +371,10 @@ pub(crate) fn put_in(query: &mut Query) {
     });
 }
 
-/// Redirects the calls of built-in functions in a domain's CHECK constraint to FlareDB's own versions.
-fn replace_in_check(check: &mut Expr) {
+/// Rewrites the calls in a domain's CHECK constraint to use the replacement functions.
+fn replace_in_check(check: &mut Expr, domain: u32, names: &AnalyzerCatalog) {
     replace_calls(check);
-    c_collation::put_into_expression(check, None);
+    collations::put_into_check(check, names.domain_collation(domain), names);
 }
 
 /// Redirects the calls of built-in functions in an expression to FlareDB's own versions, where it has them.
@@ -475,7 +482,7 @@ pub(crate) fn call(
         return Ok(values);
     }
     let oid = original(function);
-    let (arguments, is_c) = c_collation::of_call(function, arguments);
+    let (arguments, is_c) = collations::of_call(function, arguments);
     let call = &Call { args: call.args.get(..arguments.len()).unwrap_or(call.args), ..*call };
     let arguments = if is_c { Cow::Borrowed(arguments) } else { regex_locale::arguments(oid, arguments)? };
     let arguments = &*arguments;

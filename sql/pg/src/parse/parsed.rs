@@ -21,7 +21,7 @@ pub struct ParsedStatement {
     /// True if the text has already been rewritten by `compat::source`, which works around the rupg library's
     /// deviations from PostgreSQL 15.
     pub(crate) is_corrected: bool,
-    /// Some expression has a COLLATE clause.
+    /// The text may have a COLLATE clause.
     pub(crate) has_collate: bool,
     /// The error to raise if the statement has syntax that PostgreSQL 15 lacks. Parsing does not raise it, so that
     /// stored definitions with such syntax can still be parsed.
@@ -70,9 +70,8 @@ fn parse_verbatim(text: &str) -> Result<Vec<ParsedStatement>> {
         };
         if let Some(mut node) = raw.stmt {
             in_lists::spell_out(&mut node);
-            let (mut has_collate, mut later_syntax) = (false, None);
+            let (has_collate, mut later_syntax) = (super::collate::may_have_clause(&text[start..end]), None);
             each_node(&mut node, &mut |part| {
-                has_collate |= matches!(part, Node::CollateClause(_));
                 later_syntax = later_syntax.take().or_else(|| newer_syntax::refusal(part));
             });
             let (text, range) = (Arc::clone(&text), start..end);

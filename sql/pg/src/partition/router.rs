@@ -13,7 +13,7 @@ use crate::{
     AnalyzerCatalog, Runtime,
     eval::{self, ColumnId, RowEnvironment, Scalar},
     extensions::base_type,
-    functions::{c_collation, overrides},
+    functions::{collations, overrides},
 };
 
 /// The maximum number of bytes of a value that an error message shows, as in PostgreSQL.
@@ -41,7 +41,7 @@ impl Level {
         for mut key in bounds.keys.iter().cloned() {
             base_type::prepare(&mut key, names.catalog())?;
             overrides::replace_calls(&mut key);
-            c_collation::put_into_expression(&mut key, Some((table, names)));
+            collations::put_into_expression(&mut key, table, names)?;
             key.each_mut(0, &mut |part, _| {
                 if let ExprKind::Var(var) = &part.kind {
                     let position = u32::from(var.attnum.unsigned_abs()).saturating_sub(1);

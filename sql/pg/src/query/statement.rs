@@ -25,6 +25,8 @@ pub struct Statement {
     pub(crate) names: Arc<AnalyzerCatalog>,
     /// The error for a privilege that the user lacks. As in PostgreSQL, it is raised on execution, not on preparation.
     pub(crate) refusal: Option<Error>,
+    /// For each target, its collation and whether it has conflicting ones. Empty if all follow their types.
+    pub(crate) collations: Vec<(Option<crate::collation::Collation>, bool)>,
 }
 
 /// A kind of row security check, named after the rows that are tested against the table's policies.
@@ -74,6 +76,17 @@ pub struct Column {
 }
 
 impl Statement {
+    /// Returns the collation of the result column at position `at`. `None` if it has none, or just that of its type in
+    /// a database without a locale.
+    pub fn collation(&self, at: usize) -> Option<crate::collation::Collation> {
+        self.collations.get(at)?.0
+    }
+
+    /// Returns true if the result column at position `at` combines different collations, so that it has none.
+    pub fn has_collation_conflict(&self, at: usize) -> bool {
+        self.collations.get(at).is_some_and(|(_, is_conflict)| *is_conflict)
+    }
+
     /// Fails with 42501 if the user for whom the statement was analysed lacks a privilege to run it.
     pub fn check_privileges(&self) -> Result<()> {
         self.refusal.clone().map_or(Ok(()), Err)

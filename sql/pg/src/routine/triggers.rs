@@ -167,8 +167,8 @@ impl AnalyzerCatalog {
         };
         base_type::prepare(&mut test, self.catalog())?;
         crate::functions::overrides::replace_calls(&mut test);
-        let table = self.catalog().trigger(trigger).map(|own| (own.relation, self));
-        crate::functions::c_collation::put_into_expression(&mut test, table);
+        let table = self.catalog().trigger(trigger).map_or(0, |own| own.relation);
+        crate::functions::collations::put_into_expression(&mut test, table, self)?;
         let mut columns = Vec::new();
         test.each_mut(0, &mut |expr, _| {
             if let ExprKind::Var(var) = expr.kind {

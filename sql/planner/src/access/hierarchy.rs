@@ -158,7 +158,10 @@ impl Hierarchy {
         pruning.branches = pruning.by_constants()?;
         let key_order = request.goal.order.first().filter(|(expr, order)| {
             let is_key = is_same(expr, &keys[0]) && order_class(expr.ty) == order_class(keys[0].ty);
-            is_key && order.is_encodable() && pruning.branches.iter().all(|at| bounds.is_key_range(*at))
+            is_key
+                && order.collator.is_none()
+                && order.is_encodable()
+                && pruning.branches.iter().all(|at| bounds.is_key_range(*at))
         });
         if key_order.is_some_and(|(_, order)| order.descending) {
             pruning.branches.reverse();

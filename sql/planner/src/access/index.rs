@@ -6,6 +6,7 @@ use bytes::Bytes;
 use catalog::Table;
 use pg::{
     Runtime,
+    collation::Collator,
     eval::{self, ColumnId, SortOrder, as_column},
     operators::{case_folded, ignores_case, is_same, order_class, without_relabeling},
     tree::Expr,
@@ -70,6 +71,18 @@ impl IndexKey {
     /// Returns whether this index key is on the expression `subject`, and can serve comparisons of the type family
     /// `class` (see `order_class`).
     pub fn has(&self, subject: &Expr, class: u32) -> bool {
+        match self.key_type.encoding.collator {
+            None => self.has_values(subject, class),
+            Some(_) => Collator::of_key(subject).is_some_and(|(texts, collator)| self.is_collated(texts, collator)),
+        }
+    }
+
+    /// Returns whether this index key holds `subject` in the order of `collator`.
+    fn is_collated(&self, subject: &Expr, collator: Collator) -> bool {
+        self.key_type.encoding.collator == Some(collator) && self.has_values(subject, order_class(subject.ty))
+    }
+
+    fn has_values(&self, subject: &Expr, class: u32) -> bool {
         let subject = if ignores_case(self.expr.ty) { case_folded(without_relabeling(subject)) } else { Some(subject) };
         class == self.key_type.class
             && self.key_type.has_equality()
@@ -79,6 +92,13 @@ impl IndexKey {
     pub fn is_tested_by(&self, predicate: &Predicate) -> bool {
         match predicate.test {
             Test::IsNull(_) => is_same(predicate.subject, &self.expr),
+            // Under a deterministic collation, equality does not depend on the order.
+            _ if predicate.is_list()
+                && !self.key_type.encoding.merges_texts()
+                && self.has_values(predicate.subject, predicate.class) =>
+            {
+                true
+            }
             _ => self.has(predicate.subject, predicate.class),
         }
     }
@@ -215,8 +235,11 @@ impl Index {
         };
         let is_decided = |at: usize| {
             let key = &self.keys[at];
-            fixing().any(|own| key.is_tested_by(own))
-                || (key.position.is_some() && self.keys[..at].iter().any(|earlier| earlier.position == key.position))
+            let decides = |earlier: &IndexKey| {
+                let [own, other] = [key, earlier].map(|key| key.key_type.encoding);
+                earlier.position == key.position && (own.collator == other.collator || !other.merges_texts())
+            };
+            fixing().any(|own| key.is_tested_by(own)) || (key.position.is_some() && self.keys[..at].iter().any(decides))
         };
         // The first `distinct_keys` index keys identify a row. Rows sorted by them have no ties, so further sort keys
         // do not matter.
@@ -236,7 +259,9 @@ impl Index {
             }
             let own = key.key_type.encoding;
             let has_order = key.key_type.has_ranges() || (at < listed_keys && key.key_type.labels.is_some());
-            if !(key.has(expr, order_class(expr.ty)) && has_order)
+            let is_key =
+                wanted.collator.map_or_else(|| key.has(expr, order_class(expr.ty)), |own| key.is_collated(expr, own));
+            if !(is_key && has_order)
                 || (own.descending != wanted.descending) != is_backward
                 || (has_nulls(key) && (own.nulls_first != wanted.nulls_first) != is_backward)
             {

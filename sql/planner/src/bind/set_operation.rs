@@ -57,7 +57,9 @@ impl Binder<'_, '_> {
         }
         let keys = operation.groups.iter().map(|group| {
             let column = columns[group.target];
-            SortKey { column, order: SortOrder::ascending(self.state.columns[column.index()].type_oid) }
+            let mut order = SortOrder::ascending(self.state.columns[column.index()].type_oid);
+            order.collator = pg::collation::Collator::of_item(group);
+            SortKey { column, order }
         });
         let keys = keys.collect();
         let set = SetOperation { kind, all: operation.all, inputs, columns: columns.clone(), keys };

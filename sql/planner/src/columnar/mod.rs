@@ -138,6 +138,7 @@ fn scan_cost(state: &PlannerState, scan: &Scan) -> f64 {
 /// first primary key column has constant bounds.
 fn input_rows(state: &PlannerState, scan: &Scan) -> f64 {
     let first = scan.table.key.first().filter(|at| !scan.table.columns[**at].column_type.is_opaque());
+    let first = first.filter(|at| scan.table.columns[**at].collator.is_none());
     let key = scan.columns.iter().find(|(_, column)| Some(*column) == first.copied().map(ScanColumn::Column));
     let is_bound = |condition: &&Expr| key.is_some_and(|(key, _)| state.estimator.columns(condition).iter().eq([key]));
     let bounds = Vec::from_iter(scan.index_conditions().iter().filter(is_bound).cloned());

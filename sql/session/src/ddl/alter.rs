@@ -143,7 +143,7 @@ impl AlterScope<'_> {
         let mut new = foreign_key::next(table);
         new.next_column_id += 1;
         new.columns.push(column);
-        column::annotate(&mut new, table.columns.len(), definition)?;
+        column::annotate(&pending.catalog, &mut new, table.columns.len(), definition)?;
         self.fill_column(pending, table, new, draws).await
     }
 
@@ -297,9 +297,9 @@ impl AlterScope<'_> {
                 default::bind(pending, &mut new, at)?;
             }
             ColumnAction::SetType { type_name, collation, using } => {
-                self.set_type(pending, table, at, (type_name, using.as_ref().map(|using| using.text.as_str()))).await?;
+                let using = using.as_ref().map(|using| using.text.as_str());
+                self.set_type(pending, table, at, (type_name, collation.as_ref(), using)).await?;
                 new = foreign_key::next(pending.catalog.by_id(table.id).unwrap_or(table));
-                collation::set(&mut new, at, collation.as_ref())?;
             }
             ColumnAction::SetIdentity(options) => {
                 return action::set_identity(self.gateway, pending, (table, at), options).await.map(|()| None);
@@ -325,17 +325,17 @@ impl AlterScope<'_> {
         pending: &mut PendingDdl,
         table: &Table,
         at: usize,
-        (data_type, using): (&TypeName, Option<&str>),
+        (data_type, collate, using): (&TypeName, Option<&catalog::name::RelationName>, Option<&str>),
     ) -> SqlResult<()> {
         let (from, to) = (table.columns[at].column_type, type_name::resolve(data_type, &pending.catalog)?);
         column::storable(&table.columns[at].name, to)?;
         super::row_type::check_not_recursive(table, to, &pending.catalog)?;
         super::row_type::check_unused(table, &pending.catalog)?;
         check_unused(&pending.catalog, table, at)?;
-        if from == to && using.is_none() {
+        let column = &table.columns[at];
+        if from == to && using.is_none() && collate.is_none() && table.declared_collation(column).is_none() {
             return Ok(());
         }
-        let column = &table.columns[at];
         if let Some(drawn) = column.identity.and(column.sequence).and_then(|id| pending.catalog.sequence(id)).cloned() {
             let options = SequenceOptions { type_name: Some(type_name::of(to)), ..SequenceOptions::default() };
             super::sequence::set_options(self.gateway, pending, &drawn, &options).await?;
@@ -345,6 +345,7 @@ impl AlterScope<'_> {
             super::expressions::keep_constants(&pending.catalog, &mut new, at, to.pg_type.oid())?;
         }
         new.columns[at].column_type = to;
+        collation::set(&pending.catalog, &mut new, at, collate)?;
         new.annotate(AnnotationKind::Storage, column.id, None);
         let indexed = table.key.contains(&at)
             || table.indexes.iter().any(|index| index.columns.iter().any(|column| column.at == at));
@@ -353,11 +354,7 @@ impl AlterScope<'_> {
         }
         super::expressions::follow_type(pending, &mut new, at)?;
         let named = |text: &String| table.read_by(text).contains(&at);
-        let computed = table
-            .expression_indexes
-            .iter()
-            .flat_map(|index| index.keys.iter().map(|key| &key.expr).chain(&index.predicate))
-            .any(named);
+        let computed = is_computed_from(table, &new, at);
         let compile_checks = |new: &TableDescriptor| {
             new.checks.iter().try_for_each(|known| Expression::check(&known.expr, new).map(drop))
         };
@@ -391,8 +388,19 @@ impl AlterScope<'_> {
     }
 }
 
-/// Resolves what a DROP COLUMN or DROP CONSTRAINT drops. The result is empty for any other subcommand. Fails with 42703
-/// or 42704 for an unknown name.
+/// Returns true if a change of the column at position `at` calls for evaluating expressions over it again: those of
+/// indexes always, and those of checks if the collation changes.
+fn is_computed_from(old: &TableDescriptor, new: &TableDescriptor, at: usize) -> bool {
+    let [before, after] =
+        [old, new].map(|table| (table.declared_collation(&table.columns[at]), table.columns[at].collator));
+    let checks = old.checks.iter().filter(|_| before != after).map(|check| &check.expr);
+    let keys =
+        old.expression_indexes.iter().flat_map(|index| index.keys.iter().map(|key| &key.expr).chain(&index.predicate));
+    keys.chain(checks).any(|text| old.read_by(text).contains(&at))
+}
+
+/// Returns the drop request for DROP COLUMN or DROP CONSTRAINT, and an empty one for other subcommands. Fails with
+/// 42703 or 42704 for an unknown name.
 pub fn dropped_by(table: &Table, operation: &AlterAction) -> SqlResult<Request> {
     let (found, if_exists, cascade) = match operation {
         AlterAction::DropColumn { name, if_exists, cascade } => {

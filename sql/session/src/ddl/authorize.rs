@@ -54,7 +54,7 @@ pub fn statement(catalog: &CatalogSnapshot, statement: &Ddl) -> SqlResult<()> {
         Ddl::Truncate(said) => truncate(catalog, said, statement),
         Ddl::AlterTable(alter) => alter_relation(catalog, alter),
         Ddl::AlterSequence(alter) => owner(catalog, Class::Sequence, &alter.name),
-        Ddl::CreateSequence(_) | Ddl::DropCollation { .. } => Ok(()),
+        Ddl::CreateSequence(_) | Ddl::RebuildKeys(_) => Ok(()),
     }
 }
 
@@ -176,6 +176,7 @@ fn parts(catalog: &CatalogSnapshot, object: &pg::Object, (id, names): (u32, &pg:
         }
         ObjectKind::Statistics | ObjectKind::TextSearchConfiguration | ObjectKind::TextSearchDictionary => {}
         ObjectKind::Rule => catalog.check_owner(&relation()?)?,
+        ObjectKind::Collation => {}
         ObjectKind::Function => {
             names.check_trusted(id)?;
             names

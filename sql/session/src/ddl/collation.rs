@@ -1,63 +1,224 @@
-//! The COLLATE clause of a column, and DROP COLLATION. All of FlareDB's collations order text by its bytes. Pure logic,
-//! without I/O.
+//! The collations of a table's columns, and the limits on what a table can do with them (PostgreSQL manual, 24.2).
+//! Pure logic, without I/O.
+
+use std::{iter, sync::Arc};
 
 use catalog::{
-    TableDescriptor,
+    CatalogSnapshot, ColumnDescriptor, ForeignKeyDescriptor, TableDescriptor, analyzer_catalog,
     annotation::AnnotationKind,
-    error::{Severity, SqlError, SqlResult, SqlState},
+    descriptor::IndexEntryKind,
+    error::{SqlError, SqlResult, SqlState},
     name::RelationName,
-    system::{PG_CATALOG, oids},
+    system::PG_CATALOG,
+    types::{ColumnType, PgType},
 };
+use pg::{
+    AnalyzerCatalog, ObjectKind,
+    collation::{Collation, DEFAULT, names_locale, predefined},
+    oids::object_of,
+};
+use table::expression::Expression;
 
-/// The supported collations, each with its oid for `pg_attribute.attcollation`; `None` for the default one.
-const COLLATIONS: [(&str, Option<u32>); 5] = [
-    ("default", None),
-    ("C", Some(oids::C_COLLATION)),
-    ("POSIX", Some(oids::POSIX_COLLATION)),
-    ("ucs_basic", None),
-    ("C.utf8", None),
-];
-
-fn find(name: &RelationName) -> Option<(&'static str, Option<u32>)> {
-    let is_built_in = name.schema.as_ref().is_none_or(|schema| schema == PG_CATALOG);
-    COLLATIONS.into_iter().find(|(known, _)| is_built_in && *known == name.name)
+/// Returns an analyser catalog with all types and collations.
+fn names(catalog: &CatalogSnapshot) -> SqlResult<AnalyzerCatalog> {
+    catalog.callable(iter::empty()).names()
 }
 
-/// Sets the collation of the column at position `at`. Fails with 0A000 for an unknown collation, and with 42804 if the
-/// column's type is not collatable.
-pub fn set(table: &mut TableDescriptor, at: usize, collation: Option<&RelationName>) -> SqlResult<()> {
-    let (id, pg_type) = (table.columns[at].id, table.columns[at].column_type.pg_type);
-    let known = |name| find(name).ok_or_else(|| SqlError::unsupported(format!("the collation {name}")));
-    let found = collation.map(known).transpose()?;
-    if found.is_some() && pg::types::row(pg_type.below_domains().oid()).is_some_and(|row| row.collation == 0) {
-        let message = format!("collations are not supported by type {}", pg_type.sql_name());
-        return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
-    }
-    table.annotate(AnnotationKind::Collation, id, found.and_then(|(_, oid)| oid).map(|oid| oid.to_string()));
+/// Returns the collation of a column with this type and COLLATE clause, or `None` if the type has no collations. Fails
+/// with 42704 for an unknown collation, and with 42804 for a clause on such a type.
+fn resolve(catalog: &CatalogSnapshot, of: ColumnType, clause: Option<&RelationName>) -> SqlResult<Option<Collation>> {
+    let parts = clause.map(|name| Vec::from_iter(name.schema.iter().chain([&name.name]).cloned()));
+    let schemas = catalog.searched().with_builtins(catalog.searched().schemas().map(str::to_owned).collect());
+    Ok(names(catalog)?.collation_for_column(of.pg_type.oid(), parts.as_deref(), &schemas)?)
+}
+
+/// Sets the collation of the column at position `at`, from its type and its COLLATE clause. Fails with 42704 for an
+/// unknown collation, and with 42804 for a clause on a type without collations.
+pub fn set(
+    catalog: &CatalogSnapshot,
+    table: &mut TableDescriptor,
+    at: usize,
+    clause: Option<&RelationName>,
+) -> SqlResult<()> {
+    let (id, of) = (table.columns[at].id, table.columns[at].column_type);
+    let is_built_in = object_of(of.pg_type.oid()).is_none();
+    let is_bytewise = clause.is_none() && is_built_in && catalog.default_collation().collator.is_none();
+    let found = if is_bytewise { None } else { resolve(catalog, of, clause)? };
+    let is_implied = |own: &Collation| {
+        let of_type = resolve(catalog, of, None).ok().flatten();
+        of_type == Some(*own) && (is_built_in || own.oid == DEFAULT)
+    };
+    table.annotate(AnnotationKind::Collation, id, found.filter(|own| !is_implied(own)).map(|own| own.oid.to_string()));
+    let column = &mut table.columns[at];
+    column.collator = found.and_then(|own| own.collator).filter(|_| of.has_collated_keys());
+    column.has_legacy_keys &= column.collator.is_none();
     Ok(())
 }
 
-/// The name of the collation that a column with this COLLATE clause gets.
-pub fn stored_name(clause: Option<&RelationName>) -> &str {
-    clause.filter(|name| !matches!(find(name), Some((_, None)))).map_or("default", |name| name.name.as_str())
+/// Fails with 42P21 unless two definitions of a column of type `of` mean the same collation. `what` names the column.
+pub fn check_same(
+    catalog: &CatalogSnapshot,
+    of: ColumnType,
+    clauses: [Option<&RelationName>; 2],
+    what: &str,
+) -> SqlResult<()> {
+    let oid = |clause| resolve(catalog, of, clause).map(|found| found.map_or(DEFAULT, |own| own.oid));
+    if clauses == [None, None] || oid(clauses[0])? == oid(clauses[1])? {
+        return Ok(());
+    }
+    let [one, other] = [oid(clauses[0])?, oid(clauses[1])?].map(|oid| name_of(catalog, oid).name);
+    Err(SqlError::new(SqlState("42P21"), format!("{what} has a collation conflict"))
+        .with_detail(format!("\"{one}\" versus \"{other}\"")))
 }
 
-/// Returns the collation of the column with this id, or `None` if it has the default collation.
-pub fn of_column(table: &TableDescriptor, id: u32) -> Option<RelationName> {
-    let oid = table.annotation(AnnotationKind::Collation, id)?.parse().ok()?;
-    COLLATIONS
-        .into_iter()
-        .find(|(_, known)| *known == Some(oid))
-        .map(|(name, _)| RelationName::qualified(PG_CATALOG, name))
+fn name_of(catalog: &CatalogSnapshot, oid: u32) -> RelationName {
+    let known = predefined().iter().find(|own| own.oid == oid).map_or("default", |own| &own.name);
+    match object_of(oid).and_then(|id| catalog.object(id)) {
+        Some(object) => RelationName::qualified(&object.schema, &object.name),
+        None => RelationName::qualified(PG_CATALOG, known),
+    }
 }
 
-/// Runs DROP COLLATION, which can never drop anything. For an unknown collation, returns a notice with IF EXISTS and
-/// fails with 42704 without it. Fails with 0A000 for a built-in collation.
-pub fn drop(name: &RelationName, if_exists: bool) -> SqlResult<SqlError> {
-    let missing = format!("collation \"{}\" does not exist", name.shown());
-    match find(name) {
-        Some((name, _)) => Err(SqlError::unsupported(format!("DROP of the collation \"{name}\""))),
-        None if if_exists => Ok(SqlError::notice(Severity::Notice, SqlState::SUCCESS, format!("{missing}, skipping"))),
-        None => Err(SqlError::new(SqlState::UNDEFINED_OBJECT, missing)),
+/// Returns the COLLATE clause that gives a copy of a column its collation, or `None` if it needs none.
+pub fn of_column(
+    catalog: &CatalogSnapshot,
+    table: &TableDescriptor,
+    column: &ColumnDescriptor,
+) -> Option<RelationName> {
+    table.declared_collation(column).map(|oid| name_of(catalog, oid))
+}
+
+/// Returns the COLLATE clause for each column of a table that stores the result of `query`. The list may be shorter
+/// than the result. Fails with 42P22 for a column with conflicting collations.
+pub fn of_result(
+    catalog: &CatalogSnapshot,
+    (query, types): (&str, &[PgType]),
+    facts: &pg::SessionSnapshot,
+) -> SqlResult<Vec<Option<RelationName>>> {
+    let declared = Vec::from_iter(types.iter().map(|own| if *own == PgType::Unknown { 0 } else { own.oid() }));
+    let (parsed, names) = (super::object::parsed(query)?, analyzer_catalog::of(query, catalog)?);
+    // Statements such as SHOW have a result, but are not queries.
+    let Ok(statement) = pg::Statement::new(&parsed, Arc::clone(&names), &declared, true, facts) else {
+        return Ok(Vec::new());
+    };
+    let mut clauses = Vec::new();
+    for (at, column) in statement.columns().iter().enumerate() {
+        if statement.has_collation_conflict(at) {
+            let (name, of) = (&column.name, pg::types::shown(column.oid));
+            let message = format!("no collation was derived for column \"{name}\" with collatable type {of}");
+            return Err(SqlError::new(SqlState("42P22"), message)
+                .with_hint("Use the COLLATE clause to set the collation explicitly."));
+        }
+        let of_type = names.type_collation(column.oid);
+        let own = statement.collation(at).filter(|own| of_type.is_some_and(|of_type| of_type != *own));
+        clauses.push(own.map(|own| name_of(catalog, own.oid)));
+    }
+    Ok(clauses)
+}
+
+/// Fails with 0A000 if a table's keys, foreign keys or partitions would not follow the collations of their columns.
+pub fn check(catalog: &CatalogSnapshot, table: &TableDescriptor) -> SqlResult<()> {
+    // Only user-defined collations can be nondeterministic.
+    let may_merge = catalog.of_kind(ObjectKind::Collation).next().is_some();
+    let may_order = catalog.default_collation().collator.is_some() || table.uses_collations();
+    if !may_merge && (!may_order || table.family.partitioned_by.is_none()) {
+        return Ok(());
+    }
+    let collations = Collations { catalog, names: names(catalog)? };
+    collations.check_partitioning(table)?;
+    collations.check_indexes(table)?;
+    for child in table.family.referrers.iter().filter_map(|id| catalog.by_id(*id)).map(|own| &**own).chain([table]) {
+        child.foreign_keys.iter().try_for_each(|key| collations.check_foreign_key(child, key))?;
+    }
+    Ok(())
+}
+
+/// Looks up the collations of columns.
+struct Collations<'a> {
+    catalog: &'a CatalogSnapshot,
+    names: AnalyzerCatalog,
+}
+
+/// Fails with 0A000 for an operator class that compares bytes, as the classes for patterns do.
+fn check_class(class: Option<&str>) -> SqlResult<()> {
+    let Some(class) = class.filter(|class| class.ends_with("_pattern_ops")) else { return Ok(()) };
+    let message = format!("nondeterministic collations are not supported for operator class \"{class}\"");
+    Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message))
+}
+
+/// Fails with 0A000 if a unique key of this type cannot be stored under a nondeterministic collation.
+fn check_unique(of: ColumnType) -> SqlResult<()> {
+    let what = || format!("a unique index on type {} with a nondeterministic collation", of.sql_name());
+    if of.has_collated_keys() { Ok(()) } else { Err(SqlError::unsupported(what())) }
+}
+
+impl Collations<'_> {
+    /// Returns the collation of the column at position `at`, or `None` if its type has none.
+    fn of(&self, table: &TableDescriptor, at: usize) -> Option<Collation> {
+        let column = &table.columns[at];
+        match table.declared_collation(column) {
+            Some(oid) => self.names.collation(oid),
+            None => self.names.collation_for_column(column.column_type.pg_type.oid(), None, &[]).ok()?,
+        }
+    }
+
+    /// Returns the collator of the column at position `at` if different texts can be equal under it.
+    fn merging(&self, table: &TableDescriptor, at: usize) -> Option<pg::collation::Collator> {
+        self.of(table, at)?.collator.filter(|own| !own.is_deterministic())
+    }
+
+    /// The bounds of partitions are compared by their bytes.
+    fn check_partitioning(&self, table: &TableDescriptor) -> SqlResult<()> {
+        let Some(text) = &table.family.partitioned_by else { return Ok(()) };
+        let key = analyzer_catalog::tree(self.catalog, table.id, None)?.partition_key(table.id);
+        let Some(key) = key.filter(|key| key.collations.iter().any(|oid| *oid != 0)) else { return Ok(()) };
+        let columns = table.partition_columns();
+        let mut used = Vec::from_iter(columns.iter().filter_map(|name| self.of(table, table.position(name)?)));
+        if used.is_empty() {
+            used.push(self.catalog.default_collation());
+        }
+        if names_locale(text) || used.iter().any(|own| !own.is_deterministic()) {
+            return Err(SqlError::unsupported("a partition key with such a collation"));
+        }
+        if key.strategy == 'r' && used.iter().any(|own| own.collator.is_some()) {
+            return Err(SqlError::unsupported("range partitioning by text in the order of a locale")
+                .with_hint("Declare the column with COLLATE \"C\"."));
+        }
+        Ok(())
+    }
+
+    fn check_indexes(&self, table: &TableDescriptor) -> SqlResult<()> {
+        let is_merging = |at: &usize| self.merging(table, *at).is_some();
+        let unique = table.indexes.iter().filter(|index| index.unique).flat_map(|index| &index.columns);
+        for at in unique.map(|key| key.at).chain(table.key.iter().copied()).filter(is_merging) {
+            check_unique(table.columns[at].column_type)?;
+        }
+        for index in &table.indexes {
+            let keys = index.columns.iter().zip(table.annotations(AnnotationKind::OperatorClasses, index.id));
+            keys.filter(|(key, _)| is_merging(&key.at)).try_for_each(|(_, class)| check_class(Some(class)))?;
+        }
+        for index in &table.expression_indexes {
+            for (key, clauses) in index.keys.iter().zip(index.clauses().keys) {
+                let key = Expression::computed(&key.expr, table)?;
+                if key.collator().is_none_or(|own| own.is_deterministic()) {
+                    continue;
+                }
+                check_class(clauses.class.as_ref().map(|class| class.name.as_str()))?;
+                if !matches!(index.entries, IndexEntryKind::None | IndexEntryKind::Values) {
+                    return Err(SqlError::unsupported("such an index on a key with a nondeterministic collation"));
+                }
+                index.unique.then(|| check_unique(key.gives())).transpose()?;
+            }
+        }
+        Ok(())
+    }
+
+    fn check_foreign_key(&self, child: &TableDescriptor, key: &ForeignKeyDescriptor) -> SqlResult<()> {
+        let Some(parent) = self.catalog.by_id(key.parent) else { return Ok(()) };
+        let mut pairs = key.columns.iter().zip(&key.referenced);
+        match pairs.all(|(own, other)| self.merging(child, *own) == self.merging(parent, *other)) {
+            true => Ok(()),
+            false => Err(SqlError::unsupported("a foreign key between a nondeterministic collation and another one")),
+        }
     }
 }

@@ -60,9 +60,14 @@ pub fn read(
 }
 
 /// Records the collation and the storage mode of the new column at position `at`.
-pub fn annotate(table: &mut TableDescriptor, at: usize, definition: &ColumnDefinition) -> SqlResult<()> {
+pub fn annotate(
+    catalog: &CatalogSnapshot,
+    table: &mut TableDescriptor,
+    at: usize,
+    definition: &ColumnDefinition,
+) -> SqlResult<()> {
     table.annotate(AnnotationKind::Storage, table.columns[at].id, definition.storage.clone());
-    collation::set(table, at, definition.collation.as_ref())
+    collation::set(catalog, table, at, definition.collation.as_ref())
 }
 
 /// Makes a column an identity column. Fails with 22023 unless its type is an integer.

@@ -56,7 +56,7 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut PendingDdl, create: &C
     super::hint::set_parameters(&mut design.table, WHOLE, &create.parameters)?;
     design.table.annotate(AnnotationKind::Unlogged, WHOLE, create.unlogged.then(String::new));
     for (at, definition) in create.columns.iter().enumerate() {
-        column::annotate(&mut design.table, at, definition)?;
+        column::annotate(&pending.catalog, &mut design.table, at, definition)?;
     }
     let usual = format!("{}_pkey", design.table.name);
     if design.table.primary_key.as_ref() == Some(&usual) {

@@ -11,13 +11,13 @@ use catalog::{
     error::{Severity, SqlError, SqlResult, SqlState},
     protection::Protection,
 };
-use pg::{DatabaseStatement, ObjectKind, RoleName};
+use pg::{
+    DatabaseStatement, ObjectKind, RoleName,
+    collation::{Collation, DEFAULT, Definition},
+};
 
 use super::PendingDdl;
 use crate::gateway::Gateway;
-
-/// The locales that order text by bytes.
-const BYTEWISE: [&str; 6] = ["c", "posix", "c.utf8", "c.utf-8", "ucs_basic", ""];
 
 fn missing(name: &str) -> SqlError {
     SqlError::new(SqlState::INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist"))
@@ -43,7 +43,7 @@ pub async fn run(
             let owner = roles::resolve(&pending.catalog, &owner.clone().map_or(RoleName::Current, RoleName::Named))?;
             pending.catalog.check_member(owner)?;
             check_free(&pending.catalog, name)?;
-            self::template(all, template.as_deref())?;
+            let locale = locale(all, &self::template(all, template.as_deref())?, collation.as_ref())?;
             let is_utf8 = |name: &String| ["utf8", "utf-8", "unicode", "6"].contains(&name.to_lowercase().as_str());
             if let Some(encoding) = encoding.as_ref().filter(|encoding| !is_utf8(encoding)) {
                 return Err(SqlError::unsupported(format!("a database with the encoding {encoding}")));
@@ -55,7 +55,7 @@ pub async fn run(
                 schema: String::new(),
                 name: name.clone(),
                 version: 1,
-                statements: vec!["CREATE DATABASE".to_owned()],
+                statements: ["CREATE DATABASE".to_owned()].into_iter().chain(locale).collect(),
                 path: Vec::new(),
                 tables: Vec::new(),
                 objects: Vec::new(),
@@ -69,8 +69,7 @@ pub async fn run(
                 Protection { owner, ..Protection::default() },
             );
             limit_connections(pending, id, *connection_limit);
-            let other = collation.as_ref().filter(|name| !BYTEWISE.contains(&name.to_lowercase().as_str()));
-            Ok(other.map(ordered_by_bytes).into_iter().collect())
+            Ok(Vec::new())
         }
         DatabaseStatement::Rename { name, to } => {
             if pending.catalog.database(name)?.id == pending.catalog.searched().database {
@@ -129,9 +128,24 @@ pub fn template(catalog: &CatalogSnapshot, name: Option<&str>) -> SqlResult<Data
     catalog.database(name).map_err(|_| SqlError::new(SqlState::INVALID_CATALOG_NAME, message))
 }
 
-fn ordered_by_bytes(collation: &String) -> SqlError {
-    let message = format!("texts are ordered by their bytes, not as in the locale \"{collation}\"");
-    SqlError::notice(Severity::Warning, SqlState::WARNING, message)
+/// Returns the stored locale of a new database, which is `wanted` or its template's; `None` for the order of bytes.
+/// Fails with 42809 for an unknown locale, and with 22023 if a template that is not empty has another one.
+fn locale(all: &CatalogSnapshot, template: &Database, wanted: Option<&Definition>) -> SqlResult<Option<String>> {
+    let inherited = all.database_locale(template.id);
+    let Some(wanted) = wanted else { return Ok(inherited.map(|own| own.to_string())) };
+    Collation::new(DEFAULT, wanted).map_err(SqlError::from).map_err(|error| match error.sqlstate {
+        SqlState::FEATURE_NOT_SUPPORTED => error,
+        _ => SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("invalid locale name: \"{}\"", wanted.locale)),
+    })?;
+    let locale = Some(wanted.clone()).filter(|own| !own.is_bytewise());
+    if locale != inherited && all.of_database(template.id).tables().next().is_some() {
+        let (new, old) = (&wanted.locale, inherited.as_ref().map_or("C", |own| &own.locale));
+        let message =
+            format!("new collation ({new}) is incompatible with the collation of the template database ({old})");
+        return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
+            .with_hint("Use the same collation as in the template database, or use template0 as template."));
+    }
+    Ok(locale.map(|own| own.to_string()))
 }
 
 /// Returns the named database, if it may be dropped or renamed.

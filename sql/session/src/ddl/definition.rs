@@ -168,7 +168,7 @@ pub fn column(
     like: &LikeClause,
 ) -> SqlResult<ColumnDefinition> {
     Ok(ColumnDefinition {
-        collation: collation::of_column(table, column.id),
+        collation: collation::of_column(catalog, table, column),
         storage: table.annotation(AnnotationKind::Storage, column.id).filter(|_| like.storage).map(str::to_owned),
         not_null: !column.nullable,
         value: value(catalog, column, like)?,

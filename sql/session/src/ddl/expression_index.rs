@@ -34,7 +34,13 @@ pub fn is_expression_index(create: &CreateIndex, table: &TableDescriptor) -> boo
         let has_column_keys = create.unique || super::hint::hash_shards(&create.parameters).is_ok_and(|(n, _)| n > 0);
         of.is_none_or(|of| !of.is_opaque() || has_column_keys || pg::types::is_of_extension(of.pg_type.oid()))
     };
+    // The operator classes for patterns keep the order of bytes, which is not that of a collated column's keys.
+    let is_reordered = |key: &pg::ddl::IndexKey| {
+        let is_collated = key.column().and_then(|name| table.columns[table.position(name)?].collator).is_some();
+        is_collated && key.class.as_ref().is_some_and(|class| class.name.ends_with("_pattern_ops"))
+    };
     create.predicate.is_some()
+        || create.keys.iter().any(is_reordered)
         || create.method != "btree"
         || !create.keys.iter().all(|key| key.column().is_some_and(is_plain))
 }

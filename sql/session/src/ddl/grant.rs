@@ -296,6 +296,7 @@ fn default_letter(class: Class) -> &'static str {
         Class::Type | Class::Domain => "T",
         Class::Schema => "n",
         Class::Index | Class::Operator | Class::Extension | Class::Language | Class::Database => "",
+        Class::Collation => "",
     }
 }
 

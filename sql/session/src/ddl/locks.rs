@@ -34,7 +34,8 @@ pub fn of(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
         }
         Ddl::AlterTable(alter) => locks.alter(alter),
         Ddl::AlterSequence(alter) => locks.named_sequence(&alter.name, Mode::ShareRowExclusive),
-        Ddl::CreateSequence(_) | Ddl::DropCollation { .. } => {}
+        Ddl::RebuildKeys(name) => _ = locks.named(name, Mode::AccessExclusive),
+        Ddl::CreateSequence(_) => {}
     }
     locks.found
 }
@@ -47,13 +48,17 @@ pub fn of(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
 /// - no NOT VALID check, because copying a concurrently updated row would fail if the row violates it.
 pub fn online(statement: &Ddl, catalog: &CatalogSnapshot) -> Option<u32> {
     let Ddl::AlterTable(alter) = statement else { return None };
-    let [AlterAction::AlterColumn(name, ColumnAction::SetType { using, .. })] = &alter.actions[..] else { return None };
+    let [AlterAction::AlterColumn(name, ColumnAction::SetType { using, collation, .. })] = &alter.actions[..] else {
+        return None;
+    };
     let table = alter_table::table(catalog, alter)?;
     let is_cast =
         using.as_ref().is_none_or(|using| matches!(&using.form, ExpressionForm::ColumnCast(cast) if cast == name));
-    let keeps_keys = is_cast || !table.key.contains(&table.position(name)?);
-    // An online rewrite copies concurrent changes outside of any session. So it cannot evaluate constraints or index
-    // expressions that need one.
+    // Keys under a nondeterministic collation do not contain their texts.
+    let merges = table.key.iter().any(|at| table.columns[*at].collator.is_some_and(|own| !own.is_deterministic()));
+    let keeps_keys = !merges && ((is_cast && collation.is_none()) || !table.key.contains(&table.position(name)?));
+    // An online rewrite copies concurrent changes outside of any session. So no constraint or index expression may need
+    // a session for its evaluation.
     let is_checked =
         table.checks.iter().all(|check| !check.not_valid) && !table.family.callable.has_session_expression();
     (keeps_keys && is_checked && table.family.children.is_empty() && !table.is_temporary()).then_some(table.id)

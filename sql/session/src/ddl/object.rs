@@ -88,6 +88,7 @@ pub async fn define(
         return Err(SqlError::unsupported("a permanent object that belongs to a temporary table"));
     }
     authorize::definition(&pending.catalog, &defined, (id, &names))?;
+    defined.changed.iter().chain([&id]).try_for_each(|view| names.check_view_collations(*view, facts))?;
     if let Some((schema, name)) = renamed_schema(&pending.catalog, &defined, &names) {
         return super::schema::rename(pending, &schema, &name).map(|()| Vec::new());
     }
@@ -131,6 +132,7 @@ fn with_statement(
     }
     let now = names[1].object(object.id).ok_or_else(|| SqlError::internal("a changed object has gone"))?;
     let statements = match object.kind {
+        ObjectKind::Collation => names[1].collation_statements(object.id),
         ObjectKind::Operator => names[1].operators_of(object.id)?,
         _ => [&object.statements[..], &[text.to_owned()]].concat(),
     };
@@ -235,6 +237,7 @@ pub fn check_changed(before: &CatalogSnapshot, pending: &PendingDdl) -> SqlResul
             .filter(|new| before.object(new.id).is_some_and(|old| old != *new))
             .map(|object| object.id),
     );
+    pending.tables_since(before).try_for_each(|table| super::collation::check(catalog, table))?;
     let is_other =
         |new: &&Table| before.by_id(new.id).is_none_or(|old| (&old.name, &old.columns) != (&new.name, &new.columns));
     for table in pending.tables_since(before).filter(is_other) {

@@ -196,23 +196,20 @@ fn merged(
             return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, format!("{what} \"{name}\" has a type conflict"))
                 .with_detail(detail));
         }
-        check_attributes(known, column, what)?;
+        let clauses = [known.collation.as_ref(), column.collation.as_ref()];
+        super::collation::check_same(catalog, new_type, clauses, &format!("{what} \"{name}\""))?;
+        check_storage(known, column, what)?;
     }
     check_generation(known, column, what == "column")?;
     known.value = column.value.clone().or(known.value.take());
-    known.collation = column.collation.clone().or(known.collation.take());
+
     known.not_null |= column.not_null;
     Ok(Some(at))
 }
 
-/// Fails with 42P21 for two definitions of a column with different collations, 42804 for different storage modes.
-fn check_attributes(known: &ColumnDefinition, new: &ColumnDefinition, what: &str) -> SqlResult<()> {
+/// Fails with 42804 for two definitions of a column with different storage modes.
+fn check_storage(known: &ColumnDefinition, new: &ColumnDefinition, what: &str) -> SqlResult<()> {
     let name = &new.name;
-    let [one, other] = [known, new].map(|column| super::collation::stored_name(column.collation.as_ref()));
-    if one != other {
-        return Err(SqlError::new(SqlState("42P21"), format!("{what} \"{name}\" has a collation conflict"))
-            .with_detail(format!("\"{one}\" versus \"{other}\"")));
-    }
     if new.storage.is_some() && known.storage.is_some() && known.storage != new.storage {
         let message = format!("{what} \"{name}\" has a storage parameter conflict");
         return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
@@ -606,7 +603,7 @@ fn check_child(pending: &PendingDdl, table: &TableDescriptor, parent: &TableDesc
             let (table, name) = (&table.name, &column.name);
             return wrong(format!("child table \"{table}\" has different type for column \"{name}\""));
         }
-        if super::collation::of_column(table, own.id) != super::collation::of_column(parent, column.id) {
+        if table.declared_collation(own) != parent.declared_collation(column) {
             let message = format!("child table \"{}\" has different collation for column \"{}\"", table.name, own.name);
             return Err(SqlError::new(SqlState("42P21"), message));
         }

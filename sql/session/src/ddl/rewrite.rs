@@ -350,3 +350,16 @@ async fn next_of(client: &kv::Client, sequence: &Sequence, drawn: &mut Vec<i64>)
         _ => Datum::Int8(value),
     })
 }
+
+/// Rewrites a table with unchanged rows, so that all of its keys are computed anew.
+pub async fn rebuild_keys(
+    gateway: &Arc<Gateway>,
+    pending: &mut PendingDdl,
+    name: &catalog::name::RelationName,
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<()> {
+    let old = Arc::clone(pending.catalog.relation(name)?);
+    let new = TableDescriptor { version: old.version + 1, ..TableDescriptor::clone(&old) };
+    let change = Rewrite { new, sources: (0..old.columns.len()).map(Source::Column).collect(), checks: Vec::new() };
+    rewrite(gateway, pending, &old, change, transaction).await
+}

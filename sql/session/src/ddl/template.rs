@@ -110,6 +110,11 @@ impl Renumbering {
                 table.annotate(topic, self.id(member), old.annotation(topic, member).map(str::to_owned));
             }
         }
+        table.family.remove_annotations(AnnotationKind::CollatorVersion, |_| true);
+        for column in &old.columns {
+            let collation = old.declared_collation(column).map(|oid| self.oid(oid).to_string());
+            table.annotate(AnnotationKind::Collation, column.id, collation);
+        }
         for topic in [AnnotationKind::ReplicaIdentity, AnnotationKind::Cluster] {
             table.annotate(topic, WHOLE, old.annotation(topic, WHOLE).map(|index| self.oid_in(index)));
         }
@@ -153,6 +158,7 @@ pub async fn copy(
     (template, new): (&Database, &Database),
 ) -> SqlResult<()> {
     let (old, mut copy) = (all.of_database(template.id), all.of_database(new.id));
+    pending.catalog.object(new.id).into_iter().for_each(|database| copy.put_object(Arc::clone(database)));
     let ids = Arc::new(Renumbering::new(gateway, &old).await?);
     let (reader, stored) = (gateway.client().begin().await?, |schema: &str| database::stored(new.id, schema));
     if !catalog::large_object::LargeObjects::new(reader.clone(), template.id).is_empty().await? {

@@ -75,7 +75,9 @@ fn plain_table(from: &TableWithJoins, catalog: &CatalogSnapshot) -> Result<(Tabl
 fn known_table(name: &ObjectName, catalog: &CatalogSnapshot) -> Result<Table> {
     let name = relation_name(name)?;
     // An unknown name may be a view or a system table, so leave it, and any error, to the analyser.
-    catalog.resolve(name.schema.as_deref(), &name.name).cloned().map_err(|_| CompileError::Unknown)
+    let table = catalog.resolve(name.schema.as_deref(), &name.name).map_err(|_| CompileError::Unknown)?;
+    table.check_collator_versions()?;
+    Ok(Table::clone(table))
 }
 
 /// For a query on one plain table without grouping, returns its SELECT, the table and the table's alias.
@@ -298,7 +300,8 @@ pub fn insert_table(insert: &Insert, catalog: &CatalogSnapshot) -> SqlResult<Tab
         return Err(SqlError::unsupported("INSERT into something that is no table"));
     };
     let name = relation_name(name)?;
-    Ok(catalog.resolve(name.schema.as_deref(), &name.name)?.clone())
+    let table = catalog.resolve(name.schema.as_deref(), &name.name)?;
+    table.check_collator_versions().map(|()| Table::clone(table))
 }
 
 /// Fails with 42601 for INSERT clauses of other SQL dialects, which the parser accepts.

@@ -373,7 +373,24 @@ impl<'a> Compiler<'a> {
             B::GtEq => (">=", are_alike),
             _ => return Err(CompileError::Unknown),
         };
+        let is_admitted =
+            is_admitted && (!all(PgType::is_text) || self.compares_bytes(name, &left.scalar, &right.scalar));
         if is_admitted { self.operator(name, vec![left, right]) } else { Err(CompileError::Unknown) }
+    }
+
+    /// Returns true if it is certain that no collation affects this comparison of two texts.
+    fn compares_bytes(&self, operator: &str, left: &Scalar, right: &Scalar) -> bool {
+        let is_equality = matches!(operator, "=" | "<>");
+        let Some((table, _)) = &self.table else { return is_equality };
+        match (left, right) {
+            (Scalar::Column(at), other) | (other, Scalar::Column(at)) if other.is_constant() => {
+                table.columns[*at].collator.is_none_or(|collator| is_equality && collator.is_deterministic())
+            }
+            _ => {
+                table.columns.iter().all(|column| table.declared_collation(column).is_none())
+                    && (is_equality || table.family.callable.default_collation().collator.is_none())
+            }
+        }
     }
 
     fn operator(&mut self, name: &'static str, operands: Vec<TypedScalar>) -> CompileResult {

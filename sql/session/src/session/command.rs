@@ -29,9 +29,9 @@ use super::{
 };
 use crate::{
     ddl::{
-        self, PendingDdl, alter_table, authorize, collation, comment, constraint::DdlTransaction, database, domain,
-        drop::Request, foreign_key, locks, materialized, object, owner, partition, policy, rewrite::LateLock, role,
-        sequence, stored_type::AlterStoredType, truncate,
+        self, PendingDdl, alter_table, authorize, comment, constraint::DdlTransaction, database, domain, drop::Request,
+        foreign_key, locks, materialized, object, owner, partition, policy, rewrite::LateLock, role, sequence,
+        stored_type::AlterStoredType, truncate,
     },
     field::Field,
     notification::Change,
@@ -767,8 +767,8 @@ impl Session {
             }
             Ddl::AlterTable(alter) => Box::pin(alter_table::run(place, pending, alter)).await,
             Ddl::Truncate(statement) => truncate::truncate(gateway, pending, statement).await,
-            Ddl::DropCollation { names, if_exists } => {
-                names.iter().map(|name| collation::drop(name, *if_exists)).collect()
+            Ddl::RebuildKeys(name) => {
+                Box::pin(ddl::rewrite::rebuild_keys(gateway, pending, name, transaction)).await.map(|()| Vec::new())
             }
         }
     }

@@ -262,6 +262,7 @@ impl Session {
             let snapshot = self.snapshot();
             let table = copied_table(&snapshot, named, true)?.clone();
             snapshot.check_columns(&table, &columns_of(&table, columns)?, acl::INSERT)?;
+            table.check_collator_versions()?;
             if snapshot.policies_for(&table, snapshot.user())?.is_some() {
                 let message = "COPY FROM not supported with row-level security";
                 return Err(

@@ -139,6 +139,7 @@ impl Session {
         let query = parse_one(&create.query)
             .and_then(|query| self.prepare_command(create.query.clone(), query, types.to_vec()));
         let query = query.map_err(|error| error.shifted(create.query_at as u32))?;
+        let collations = crate::ddl::collation::of_result(&self.snapshot(), (&create.query, types), &self.facts())?;
         let fields = query.plan.fields.as_ref().ok_or_else(|| SqlError::syntax("the query has no result"))?;
         if create.columns.len() > fields.len() {
             return Err(SqlError::syntax("too many column names were specified"));
@@ -154,7 +155,13 @@ impl Session {
                 }
                 _ => field.column_type,
             };
-            ColumnDefinition { name, type_name: Some(type_name::of(column_type)), ..ColumnDefinition::default() }
+            let collation = collations.get(at).cloned().flatten();
+            ColumnDefinition {
+                name,
+                type_name: Some(type_name::of(column_type)),
+                collation,
+                ..ColumnDefinition::default()
+            }
         };
         Ok(fields.iter().enumerate().map(column).collect())
     }

@@ -259,6 +259,15 @@ impl IndexExpressions {
     }
 }
 
+/// Returns the collator by which an index stores `key`, its key at position `at`. A hash index and the operator classes
+/// for patterns keep the order of bytes.
+fn key_collator(index: &ExpressionIndex, at: usize, key: &Expression) -> Option<pg::collation::Collator> {
+    let collator = key.collator().filter(|_| key.gives().has_collated_keys())?;
+    let class = index.clauses().keys.into_iter().nth(at).and_then(|clauses| clauses.class);
+    let is_bytewise = index.method() != "btree" || class.is_some_and(|class| class.name.ends_with("_pattern_ops"));
+    (!is_bytewise || !collator.is_deterministic()).then_some(collator)
+}
+
 /// Whether the predicate consists only of IS NOT NULL tests of some of `columns`.
 fn only_excludes_nulls(predicate: &Expr, columns: &[usize]) -> bool {
     match &predicate.kind {
@@ -308,7 +317,8 @@ impl IndexCodec {
         let column = |(at, pg_type): (usize, PgType)| {
             let key = index.keys.get(at).filter(|_| index.entries == IndexEntryKind::Values);
             let KeyOrder { descending, nulls_first, has_key_prefix, .. } = key.map(|key| key.order).unwrap_or_default();
-            (at, KeyColumn { pg_type, nullable: true, descending, nulls_first, is_legacy: !has_key_prefix })
+            let collator = key.and_then(|_| key_collator(index, at, computed.as_ref().ok()?.keys.get(at)?));
+            (at, KeyColumn { pg_type, nullable: true, descending, nulls_first, is_legacy: !has_key_prefix, collator })
         };
         let columns = types.into_iter().enumerate().map(column).collect();
         let descriptor = IndexDescriptor {
@@ -368,16 +378,19 @@ impl IndexCodec {
         self.compiled()?.keys.get(key)?.as_column()
     }
 
-    /// Returns the leading index columns that can serve an equality lookup on `columns`, as positions in the table. For
-    /// an index on (a, b, c) and the columns a and c, that is only a. Empty if the index might lack a matching row, as
-    /// a partial index can.
-    pub fn leading_columns(&self, columns: &[usize]) -> Vec<usize> {
+    /// Returns the longest prefix of the index's columns that lies within `columns`, as positions in the table. The
+    /// result is empty if the index cannot be relied on to contain every row whose `columns` are all non-NULL.
+    pub fn leading_columns(&self, table: &TableDescriptor, columns: &[usize]) -> Vec<usize> {
         let has_all_rows = self.definition().is_some_and(|own| {
             !own.inverted && !self.calls_users() && own.predicate.iter().all(|test| only_excludes_nulls(test, columns))
         });
+        let has_same_equality = |place: usize, at: usize| {
+            let (key, column) = (self.form.columns[place].1, KeyColumn::of(&table.columns[at]));
+            key.collator == column.collator || !(key.merges_texts() || column.merges_texts())
+        };
         let position = |place| match self.computed {
             None => Some(self.form.position(place)),
-            Some(_) => self.key_column(place).filter(|_| has_all_rows),
+            Some(_) => self.key_column(place).filter(|at| has_all_rows && has_same_equality(place, *at)),
         };
         (0..self.form.columns.len()).map_while(position).take_while(|at| columns.contains(at)).collect()
     }
@@ -411,7 +424,8 @@ impl IndexCodec {
     /// Returns the number of characters to which this index truncates the texts in `column`, or `None` if it stores
     /// them whole. Values of type `character` are never truncated, because that could change their sort order.
     pub fn kept_characters(&self, column: KeyColumn) -> Option<usize> {
-        (self.computed.is_some() && !self.descriptor.unique && !column.trims_blanks()).then_some(KEPT_CHARACTERS)
+        (self.computed.is_some() && !self.descriptor.unique && !column.trims_blanks() && column.collator.is_none())
+            .then_some(KEPT_CHARACTERS)
     }
 
     /// Truncates a text value to the number of characters that the index stores. Returns other values unchanged.

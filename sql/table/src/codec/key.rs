@@ -13,7 +13,8 @@
 //!   DESC                     all bytes of the value flipped
 //! ```
 //!
-//! Text is ordered by bytes (collation "C"). `character` is encoded without trailing blanks, as PostgreSQL compares it.
+//! Text under a collation with a locale is encoded as the `bytea` of [`Collator::key`]. `character` is encoded without
+//! trailing blanks, as PostgreSQL compares it.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use catalog::{
@@ -21,6 +22,8 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, Decimal, FormatSettings, PgType, Text, binary},
 };
+
+use pg::collation::Collator;
 
 /// Maximum length of an encoded key, in bytes. Keys are also stored in locks, region boundaries and routing tables.
 pub const MAX_KEY_BYTES: usize = 8 * 1024;
@@ -50,16 +53,22 @@ pub struct KeyColumn {
     pub nulls_first: bool,
     /// Whether the column uses the key encoding of older FlareDB versions; see [`ColumnDescriptor::has_legacy_keys`].
     pub is_legacy: bool,
+    /// The order of texts, unless it is that of their bytes.
+    pub collator: Option<Collator>,
 }
 
 impl KeyColumn {
     /// Describes the encoding of a primary key column, which is ascending and never NULL.
     pub fn primary(pg_type: PgType) -> Self {
-        KeyColumn { pg_type, nullable: false, descending: false, nulls_first: false, is_legacy: false }
+        KeyColumn { pg_type, nullable: false, descending: false, nulls_first: false, is_legacy: false, collator: None }
     }
     /// Returns the encoding of a table's column as part of a primary key: ascending and never NULL.
     pub fn of(column: &ColumnDescriptor) -> Self {
-        KeyColumn { is_legacy: column.has_legacy_keys, ..KeyColumn::primary(column.column_type.key_type()) }
+        KeyColumn {
+            is_legacy: column.has_legacy_keys,
+            collator: column.collator,
+            ..KeyColumn::primary(column.column_type.key_type())
+        }
     }
     /// Whether the encoding drops a value's trailing blanks.
     pub fn trims_blanks(self) -> bool {
@@ -68,7 +77,11 @@ impl KeyColumn {
     /// Whether each encoded value is preceded by an order-preserving sort key. This applies to types without their own
     /// `Datum` variant, except in the key format of older FlareDB versions.
     pub fn has_prefix(self) -> bool {
-        !self.pg_type.is_known() && !self.is_legacy
+        !self.pg_type.is_known() && !self.is_legacy && self.collator.is_none()
+    }
+    /// Whether texts with different bytes may have the same encoding, from which they then cannot be decoded.
+    pub fn merges_texts(self) -> bool {
+        self.collator.is_some_and(|collator| !collator.is_deterministic())
     }
     /// Appends this nullable column's not-NULL marker to `prefix`, the encoding of the preceding key columns. The
     /// result is the prefix of the keys in which this column has a value.
@@ -92,6 +105,7 @@ pub fn encode(datum: &Datum, column: KeyColumn, out: &mut BytesMut) {
     }
     let start = out.len();
     match datum {
+        _ if let Some(collator) = column.collator => encode_collated(datum, collator, column.trims_blanks(), out),
         Datum::Text(text) if column.trims_blanks() => encode_bytes(text.as_str().trim_end_matches(' ').as_bytes(), out),
         _ if column.pg_type.is_known() || datum.is_null() => encode_value(datum, out),
         _ => encode_opaque(datum, column, out),
@@ -99,6 +113,29 @@ pub fn encode(datum: &Datum, column: KeyColumn, out: &mut BytesMut) {
     if column.descending {
         out[start..].iter_mut().for_each(|byte| *byte = !*byte);
     }
+}
+
+/// Encodes a text, or a value of a domain over text. A `bytea` is taken for a finished [`Collator::key`].
+fn encode_collated(datum: &Datum, collator: Collator, trims_blanks: bool, out: &mut BytesMut) {
+    let text = match datum {
+        Datum::Text(text) => text.as_str().into(),
+        Datum::Other(bytes) => String::from_utf8_lossy(bytes),
+        _ => return encode_value(datum, out),
+    };
+    encode_bytes(&collator.key(if trims_blanks { text.trim_end_matches(' ') } else { &text }), out);
+}
+
+/// Undoes [`encode_collated`]. Returns the [`Collator::key`] as a `bytea` if it does not contain the text.
+fn decode_collated(key: Vec<u8>, column: KeyColumn) -> SqlResult<Datum> {
+    if column.merges_texts() {
+        return Ok(Datum::Bytea(key.into()));
+    }
+    let text = Bytes::copy_from_slice(Collator::text_in(&key).ok_or_else(corrupt)?);
+    Ok(if column.pg_type.is_known() {
+        Datum::Text(Text::from_utf8(text).map_err(|_| corrupt())?)
+    } else {
+        Datum::Other(text)
+    })
 }
 
 /// Encodes a value of an opaque type (one kept in PostgreSQL's binary form) canonically, so that equal values get equal
@@ -206,6 +243,7 @@ pub fn decode(key: &mut &[u8], column: KeyColumn) -> SqlResult<Datum> {
         PgType::Numeric => Datum::Numeric(decode_numeric(key, flip)?),
         PgType::Bytea => Datum::Bytea(Bytes::from(decode_bytes(key, flip)?)),
         PgType::Void => Datum::Null,
+        _ if column.collator.is_some() => decode_collated(decode_bytes(key, flip)?, column)?,
         opaque if !opaque.is_known() => {
             if column.has_prefix() {
                 skip_bytes(key, column.descending)?;
@@ -358,7 +396,7 @@ mod tests {
         fn the_order_of_keys_is_the_order_of_values(
             (pg_type, a, b) in pairs(), nulls in 0u8..4, descending: bool, nulls_first: bool,
         ) {
-            let column = KeyColumn { pg_type, nullable: true, descending, nulls_first, is_legacy: false };
+            let column = KeyColumn { nullable: true, descending, nulls_first, ..KeyColumn::primary(pg_type) };
             let a = if nulls & 1 == 1 { Datum::Null } else { a };
             let b = if nulls & 2 == 2 { Datum::Null } else { b };
             let order = match (a.is_null(), b.is_null()) {
@@ -384,7 +422,7 @@ mod tests {
 
         #[test]
         fn random_bytes_never_panic(bytes: Vec<u8>, (pg_type, ..) in pairs(), descending: bool) {
-            let column = KeyColumn { pg_type, nullable: true, descending, nulls_first: false, is_legacy: false };
+            let column = KeyColumn { nullable: true, descending, ..KeyColumn::primary(pg_type) };
             let _ = decode(&mut &bytes[..], column);
         }
     }

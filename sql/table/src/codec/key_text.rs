@@ -66,6 +66,7 @@ pub fn shown_key(table: &TableDescriptor, form: &KeyForm, key: &[u8]) -> String 
         let column_type = table.columns[*at].column_type;
         let whole = rest;
         match key::decode(&mut rest, *column) {
+            Ok(Datum::Bytea(sort_key)) if column.merges_texts() => parts.push(hex(&sort_key)),
             Ok(datum) => parts.push(shown_datum(&datum, column_type)),
             Err(_) => {
                 parts.push(hex(whole));

@@ -242,6 +242,7 @@ impl TableCodec {
 pub(super) fn is_in_key(column: &ColumnDescriptor) -> bool {
     let of = column.column_type;
     !matches!(of.pg_type, PgType::Float4 | PgType::Float8)
+        && !KeyColumn::of(column).merges_texts()
         && (of != PgType::Bpchar.plain() || column.has_legacy_keys)
         && (!of.is_opaque() || pg::keys::is_bytewise(of.pg_type.oid()))
 }

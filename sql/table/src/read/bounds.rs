@@ -121,7 +121,7 @@ mod tests {
         };
         for flags in 0..4 {
             let (descending, nulls_first) = (flags & 1 == 1, flags & 2 == 2);
-            let column = KeyColumn { pg_type: PgType::Int4, nullable: true, descending, nulls_first, is_legacy: false };
+            let column = KeyColumn { nullable: true, descending, nulls_first, ..KeyColumn::primary(PgType::Int4) };
             let bound = |value: i32, inclusive: bool| Some((FittedValue::Value(Datum::Int4(value)), inclusive));
             let holds = |lower: &Option<(FittedValue, bool)>, upper: &Option<(FittedValue, bool)>| {
                 let range = range(&prefix, lower, upper, column).unwrap();

@@ -5,6 +5,7 @@ use catalog::{
     ColumnDescriptor, TableDescriptor,
     types::{ColumnType, PgType},
 };
+use pg::collation::Collator;
 use prost::Message;
 
 use super::rows::RowShape;
@@ -52,6 +53,8 @@ struct SpecColumn {
     missing: Option<Bytes>,
     #[prost(bool, tag = "7")]
     has_key_prefix: bool,
+    #[prost(string, optional, tag = "40")]
+    collator: Option<String>,
 }
 
 impl ScanSpec {
@@ -76,6 +79,7 @@ impl ScanSpec {
             nullable: column.nullable,
             missing: column.missing.clone(),
             has_key_prefix: !column.has_legacy_keys,
+            collator: column.collator.map(Collator::stored),
         };
         let spec = ScanSpec {
             version: SPEC_VERSION,
@@ -101,6 +105,12 @@ impl ScanSpec {
                 nullable: column.nullable,
                 missing: column.missing,
                 has_legacy_keys: !column.has_key_prefix,
+                collator: column
+                    .collator
+                    .as_deref()
+                    .map(Collator::of_stored)
+                    .transpose()
+                    .map_err(|error| error.message().to_owned())?,
                 ..ColumnDescriptor::new(column.id, column.name, ColumnType { pg_type, type_mod: column.type_mod })
             })
         };

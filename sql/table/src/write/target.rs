@@ -15,7 +15,7 @@ use kv::{RowLockMode, Txn};
 
 use super::{expression_indexes, locking::unique_values_differ};
 use crate::{
-    codec::{IndexCodec, TableCodec},
+    codec::{IndexCodec, KeyForm, TableCodec},
     descriptor_cache::DescriptorCache,
     expression::{Check, Evaluator},
 };
@@ -181,6 +181,15 @@ impl Target {
 
     /// Returns error 23505 for an existing row key or index key of this table, with the values decoded from the key.
     pub fn duplicate_key(&self, key: &Bytes) -> SqlError {
+        let primary = KeyForm::primary(&self.table);
+        let (form, name) = match self.index_of(key) {
+            Some(index) => (index.form(), Some(&index.descriptor.name)),
+            None => (&primary, self.table.primary_key.as_ref()),
+        };
+        // The sort key of a nondeterministic collation does not contain its text.
+        if let Some(name) = name.filter(|_| form.columns().iter().any(|(_, column)| column.merges_texts())) {
+            return violated(&self.table, name, &[]).with_detail("An equal key already exists.");
+        }
         if let Some(index) = self.index_of(key) {
             return match index.values(key) {
                 Ok(values) if let Some(labels) = index.labels() => {

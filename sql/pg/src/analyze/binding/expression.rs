@@ -21,7 +21,10 @@ use crate::{
     catalog::aliases,
     functions::overrides,
     oids::oid_of,
-    parse::parsed::{name_of, not_yet, qualified, quoted},
+    parse::{
+        collate::{self, Parentheses},
+        parsed::{name_of, not_yet, qualified, quoted},
+    },
     runtime::Runtime,
 };
 
@@ -167,7 +170,9 @@ impl AnalyzerCatalog {
         new: &AnalyzerCatalog,
     ) -> Result<Rewrite> {
         let (names, facts) = (self.with_aliases(text)?, facts.clone().with_markers(text));
-        let ((statement, mut expressions), catalog) = (kind.parse(text)?, names.catalog());
+        let pinned = format!("{}{}", kind.prefix(), names.with_pinned_collations(text, &facts.schemas, new)?);
+        let marked = collate::marked(&pinned).unwrap_or(pinned);
+        let ((statement, mut expressions), catalog) = (kind.parse(&marked[kind.prefix().len()..])?, names.catalog());
         let sites = NameLocations::of(&expressions);
         let table = id.and_then(|id| catalog.relation(oid_of(id)));
         let table = table.and_then(|table| full_name(catalog, table.namespace, &table.name));
@@ -188,7 +193,8 @@ impl AnalyzerCatalog {
         let mut rewriter = Rewriter::new(Source::new(&statement)?, collector.finish(), &runtime, [&names, new]);
         rewriter.is_of_table = true;
         let (mut bound, references) = rewriter.finish(&sites)?;
-        Ok(Rewrite { text: bound.split_off(kind.prefix().len()), references, trees })
+        let text = collate::unmarked(&bound.split_off(kind.prefix().len()), Parentheses::None, &str::to_owned);
+        Ok(Rewrite { text, statement, references, trees })
     }
 
     /// Rewrites a stored expression so that its names and constants depend on no session setting. `table` is the id of
@@ -226,9 +232,9 @@ impl AnalyzerCatalog {
     ///
     /// No cast is added if both the literal's type and `to` are `text` or `varchar`.
     pub fn with_literal_types(&self, table: u32, (kind, text): (TextKind, &str), to: u32) -> Result<String> {
-        let references =
-            self.rewrite_text(Some(table), (kind, text), &SessionSnapshot::without_path(), self)?.references;
-        let (statement, expressions) = kind.parse(text)?;
+        let Rewrite { references, statement, .. } =
+            self.rewrite_text(Some(table), (kind, text), &SessionSnapshot::without_path(), self)?;
+        let (statement, expressions) = kind.parse(&statement[kind.prefix().len()..])?;
         let (mut source, sites, catalog) = (Source::new(&statement)?, NameLocations::of(&expressions), self.catalog());
         let typed = Vec::from_iter(sites.casts.iter().filter_map(|(_, constant)| source.at((*constant)?)));
         for (location, type_oid) in references.literal_types {
@@ -241,7 +247,7 @@ impl AnalyzerCatalog {
                 source.append(at, &format!("::{name} "));
             }
         }
-        Ok(source.finish()[kind.prefix().len()..].trim_end().to_owned())
+        Ok(collate::unmarked(source.finish()[kind.prefix().len()..].trim_end(), Parentheses::None, &str::to_owned))
     }
 
     /// Returns the functions, operators, types and relations, including built-in ones, that a table's stored expression
@@ -254,6 +260,8 @@ impl AnalyzerCatalog {
 
 struct Rewrite {
     text: String,
+    /// The statement that was analysed, to which the locations in `references` refer.
+    statement: String,
     references: References,
     trees: Vec<Expr>,
 }

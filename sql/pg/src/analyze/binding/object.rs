@@ -20,7 +20,10 @@ use crate::{
     compat::view_writes::with_writable_views,
     oids,
     oids::{INLINE_CODE, PG_CATALOG, object_of, table_of},
-    parse::parsed::{parse, qualified, quoted},
+    parse::{
+        collate::{self, Parentheses},
+        parsed::{parse, qualified, quoted},
+    },
     runtime::Runtime,
 };
 
@@ -97,13 +100,16 @@ impl AnalyzerCatalog {
         }
         for (text, facts) in statements.iter().filter(|_| object.kind != ObjectKind::Operator) {
             let (old, facts) = (self.with_aliases(text)?, SessionSnapshot::clone(facts).with_markers(text));
+            let pinned = old.with_pinned_collations(text, &facts.schemas, new)?;
+            let text = &collate::marked(&pinned).unwrap_or(pinned);
             let parsed = parse(text)?.pop().map(|parsed| parsed.corrected(&[], || Runtime::naming(&facts, &old)));
             let corrected = parsed.transpose()?.flatten();
-            let text = &without_table_commands(corrected.as_ref().map_or(*text, |(corrected, _)| corrected.text()))?;
+            let text =
+                &without_table_commands(corrected.as_ref().map_or(text.as_str(), |(corrected, _)| corrected.text()))?;
             let binder = Binder { id, object: &object, old: &old, new, facts: &facts, text, tree: parse_tree(text)? };
             if !binder.is_implied() {
                 let (text, found) = binder.bind(mode).map_err(|error| error.with_position(None))?;
-                texts.push(text);
+                texts.push(collate::unmarked(&text, Parentheses::None, &str::to_owned));
                 references.extend(found.addresses);
                 fingerprint.extend(found.fingerprint);
                 old.check_without_casts(&found.conversions, &facts)?;

@@ -14,8 +14,7 @@ use rupg_sql::nodes::Node;
 
 use super::references::Collector;
 use crate::{
-    AnalyzerCatalog, SessionSnapshot, catalog::aliases, functions::c_collation, oids::object_of,
-    parse::parsed::not_yet, runtime::Runtime,
+    AnalyzerCatalog, SessionSnapshot, catalog::aliases, oids::object_of, parse::parsed::not_yet, runtime::Runtime,
 };
 
 /// The minimum offset that is added to the source locations in rules. Locations in the user's statement, in views and
@@ -50,16 +49,6 @@ impl<'a> BoundRules<'a> {
             names.catalog_mut().create_rule(moved, true, &[], &[])?;
         }
         Ok(BoundRules { statement, names, offset, relations, facts: facts.clone().with_markers(&texts), texts })
-    }
-
-    /// Returns one number for each COLLATE clause in the rules: the source location of the clause's operand, with the
-    /// collation encoded in the upper bits.
-    pub(crate) fn collation_marks(&self) -> Vec<usize> {
-        let ends = self.relations.keys().skip(1).map(|start| start - self.offset).chain([self.texts.len()]);
-        let marks = self.relations.keys().zip(ends).flat_map(|(start, end)| {
-            c_collation::marks_of_rule(&self.texts[start - self.offset..end]).into_iter().map(move |mark| mark + start)
-        });
-        marks.collect()
     }
 
     /// Applies the rules to `statement`. Returns the statements that run in its place, or `None` if no rule applies.

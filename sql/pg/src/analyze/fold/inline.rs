@@ -12,7 +12,7 @@ use rupg_types::oid;
 
 use super::{ConstantFolder, function_volatility, substitute, volatility};
 use crate::{
-    analyze::sql_body::SqlBody, functions::c_collation, oids::SQL, parse::walk::visit, runtime::Runtime, tree,
+    analyze::sql_body::SqlBody, functions::collations, oids::SQL, parse::walk::visit, runtime::Runtime, tree,
     tree::Volatility,
 };
 
@@ -45,7 +45,7 @@ fn only_query(function: &Function, arguments: &[Expr], runtime: &Runtime<'_>) ->
     // Do not inline a polymorphic function that has parameter defaults, because the defaults get their types only when
     // the function runs.
     let has_open_default = function.nargdefaults > 0 && function.argtypes.iter().any(|of| is_polymorphic(*of));
-    let (declared, _) = c_collation::of_routine(function.argtypes.len(), &types);
+    let (declared, _) = collations::of_routine(function.argtypes.len(), &types);
     if declared.len() != function.argtypes.len() || has_open_default || !runtime.call_scope().tables.is_empty() {
         return None;
     }

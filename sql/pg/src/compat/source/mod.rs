@@ -36,6 +36,13 @@ impl ParsedStatement {
             return Ok(Some((ParsedStatement { quotes: None, ..self.clone() }, Edits::clone(quotes))));
         }
         let mut node = self.node.clone();
+        if self.has_collate {
+            let text = &self.text[..self.range.end];
+            let edits = crate::parse::collate::edits(text, &mut node);
+            if let Some(text) = edits.apply(text) {
+                return Ok(parse(&text).map_err(|error| edits.locate(error))?.pop().map(|marked| (marked, edits)));
+            }
+        }
         if self.is_corrected || !has_candidates(&mut node) {
             return Ok(None);
         }
@@ -133,7 +140,9 @@ pub(crate) fn sql_body(function: &Function, env: &dyn Env) -> Option<String> {
     for (at, of) in (0..function.argnames.len()).filter(is_input).zip(&function.argtypes) {
         scope.declare(&function.argnames[at], *of, false);
     }
-    script_edits(&function.src, &scope).apply(&function.src)
+    let marked = crate::parse::collate::marked(&function.src);
+    let source = marked.as_deref().unwrap_or(&function.src);
+    script_edits(source, &scope).apply(source).or(marked)
 }
 
 /// A walk over a parse tree that collects the text edits for all workarounds. It moves nodes out of the tree, which is

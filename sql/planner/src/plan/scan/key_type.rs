@@ -54,6 +54,7 @@ impl KeyType {
     ) -> Self {
         let of = column_type.pg_type.oid();
         let is_canonical = matches!(of, oid::FLOAT4 | oid::FLOAT8)
+            || encoding.merges_texts()
             || column_type == PgType::Bpchar.plain()
             || (column_type.is_opaque() && !pg::keys::is_bytewise(of));
         // `is_bytewise` has overwritten the thread-local type catalog, so restore the statement's.
@@ -74,6 +75,7 @@ impl KeyType {
             kept_characters: kept_characters.filter(may_be_longer),
             is_canonical,
             is_ordered: pg::eval::has_binary_order(class)
+                || encoding.collator.is_some()
                 || (encoding.has_prefix() && pg::eval::has_prefix_order(of, runtime)),
             labels: pg::eval::enum_labels(class),
         }
@@ -108,11 +110,12 @@ impl KeyType {
         self.kept_characters.is_none() && !self.is_canonical && !self.is_sort_key()
     }
 
-    /// Appends the index key encoding of `value` to `out`. The value must be non-NULL, and of the type family
-    /// [`KeyType::class`]. Returns whether the value was encoded exactly, or had to be rounded or truncated.
+    /// Appends the key of a non-NULL value of [`KeyType::class`] to `out`. For a collated column, the value may also be
+    /// the key that its collator has computed.
     pub(super) fn encode(&self, value: Value, out: &mut BytesMut) -> SqlResult<Placement> {
         let Some((value, mut placement)) = self.fit(value) else { return Ok(Placement::BelowAll) };
         let datum = match value {
+            Value::Bytea(key) if self.encoding.collator.is_some() => Datum::Bytea(key.into()),
             value if self.is_sort_key() => {
                 Datum::Bytea(pg::eval::stored_sort_key(self.base.pg_type.oid(), &value)?.into())
             }

@@ -1,7 +1,8 @@
 //! REINDEX (PostgreSQL manual, REINDEX): selects the indexes, and handles locks and transactions.
 //! [`crate::ddl::reindex`] rebuilds them.
 //!
-//! A primary key has nothing to rebuild, because the rows are stored under it.
+//! A primary key has nothing to rebuild, because the rows are stored under it. The exception is a table whose keys were
+//! computed by another version of the collator: it is rewritten as a whole.
 
 use std::sync::Arc;
 
@@ -138,6 +139,15 @@ impl Session {
     /// Rebuilds indexes of one table. A table that was dropped meanwhile is skipped.
     async fn reindex(&mut self, (id, indexes): &Selection, concurrently: bool) -> SqlResult<()> {
         self.open(false)?;
+        if let Some(table) =
+            self.snapshot().by_id(*id).filter(|table| table.check_collator_versions().is_err()).cloned()
+        {
+            let rebuild = pg::ddl::Ddl::RebuildKeys(pg::ddl::RelationName::qualified(&table.schema, &table.name));
+            return self
+                .schema_change(crate::session::command::SchemaStatement::Ddl(&rebuild, TAG), false)
+                .await
+                .map(drop);
+        }
         let mode = if concurrently { Mode::ShareUpdateExclusive } else { Mode::Share };
         self.lock_for(TAG, |_| vec![(*id, mode)]).await?;
         let Some(table) = self.snapshot().by_id(*id).cloned() else { return Ok(()) };

@@ -18,7 +18,7 @@ use catalog::{
 use kv::RowLockMode;
 use pg::WriteKind;
 
-use super::{at, exactly, name_of, removed_keys, types_of};
+use super::{at, encodings_of, exactly, name_of, removed_keys};
 use crate::{
     constraint::{ConstraintEnforcer, Event, EventKind, EventQueue, RowChange},
     counters::Counter,
@@ -210,10 +210,10 @@ impl ConstraintEnforcer<'_> {
 
     /// For ON UPDATE CASCADE, maps each old key (encoded by [`name_of`]) to the referenced row's new values.
     fn new_keys<'e>(&self, action: KeyAction<'_>, events: &'e [Event]) -> SqlResult<BTreeMap<Bytes, &'e [Datum]>> {
-        let (types, mut new_keys) = (types_of(action.child, &action.key.columns), BTreeMap::new());
+        let (encodings, mut new_keys) = (encodings_of(action.child, &action.key.columns), BTreeMap::new());
         for (old, new) in removed_keys(events).filter(|_| !action.on_delete) {
             if let Some(old) = self.of_children(action.child, action.key, old)? {
-                new_keys.entry(name_of(&old, &types)).or_insert(new);
+                new_keys.entry(name_of(&old, &encodings)).or_insert(new);
             }
         }
         Ok(new_keys)
@@ -232,7 +232,7 @@ impl ConstraintEnforcer<'_> {
             key.set_by(action.on_delete).into_iter().for_each(|at| change.row[at] = Datum::Null);
             return Ok(());
         }
-        let new = new_keys.get(&name_of(&at(&change.old, &key.columns), &types_of(child, &key.columns)));
+        let new = new_keys.get(&name_of(&at(&change.old, &key.columns), &encodings_of(child, &key.columns)));
         let new = new.ok_or_else(|| SqlError::internal("a child of no key was found"))?;
         let parent = self.parent(key)?;
         for ((at, value), referenced) in key.columns.iter().zip(*new).zip(&key.referenced) {

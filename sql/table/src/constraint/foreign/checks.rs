@@ -10,7 +10,7 @@ use catalog::{
     types::Datum,
 };
 
-use super::{at, name_of, needs_parent, parent_values, removed_keys, types_of};
+use super::{at, encodings_of, name_of, needs_parent, parent_values, removed_keys};
 use crate::{
     codec::TableCodec,
     constraint::{ConstraintEnforcer, Event, EventKind},
@@ -27,16 +27,17 @@ impl ConstraintEnforcer<'_> {
         events: &[Event],
     ) -> SqlResult<()> {
         let Some(parent) = self.state.catalog.by_id(key.parent) else { return Ok(()) };
-        let types = types_of(parent, &key.referenced);
-        // Look up each distinct parent key only once. `wanted` lists those keys. `rows` pairs each child row with the
-        // position of its key in `wanted`, or with `None` if no parent can have that key.
+        parent.check_collator_versions()?;
+        let encodings = encodings_of(parent, &key.referenced);
+        // Look up equal foreign key values only once: `wanted` holds the distinct ones. Each entry of `rows` has the
+        // position of its values in `wanted`, or `None` if no parent row can have them.
         let (mut wanted, mut positions, mut rows) = (Vec::new(), BTreeMap::new(), Vec::with_capacity(events.len()));
         for event in events {
             if let EventKind::Reference { row_key, values } = &event.kind
                 && needs_parent(key, values)
             {
                 let position = parent_values((child, parent), key, values)?.map(|values| {
-                    *positions.entry(name_of(&values, &types)).or_insert_with(|| {
+                    *positions.entry(name_of(&values, &encodings)).or_insert_with(|| {
                         wanted.push(values);
                         wanted.len() - 1
                     })
@@ -65,14 +66,14 @@ impl ConstraintEnforcer<'_> {
         rows: &[(&Bytes, &Vec<Datum>)],
     ) -> SqlResult<Option<Vec<Datum>>> {
         let (txn, codec) = (self.reader.txn(child.storage_id), TableCodec::new(child));
-        let (types, mut vanished) = (types_of(child, &key.columns), Vec::new());
+        let (encodings, mut vanished) = (encodings_of(child, &key.columns), Vec::new());
         for &(row_key, values) in rows {
             if row_key.is_empty() {
                 return Ok(Some(values.clone()));
             }
             let stored = if child.rows().contains(row_key) { txn.get(row_key).await? } else { None };
             match stored.map(|value| codec.decode(row_key, &value)).transpose()? {
-                Some(row) if name_of(&at(&row, &key.columns), &types) == name_of(values, &types) => {
+                Some(row) if name_of(&at(&row, &key.columns), &encodings) == name_of(values, &encodings) => {
                     return Ok(Some(values.clone()));
                 }
                 // The row under this key has other foreign key values now. The original row may have moved to another

@@ -9,12 +9,12 @@ use bytes::Bytes;
 use catalog::{
     ForeignKeyDescriptor, Table, TableDescriptor,
     error::{SqlResult, SqlState},
-    types::{Datum, PgType},
+    types::Datum,
 };
 use kv::{OnLocked, RowLockMode, SpanOptions, Txn};
 use proto::KeyRange;
 
-use super::{at, name_of, parents::changed, removed_keys, types_of};
+use super::{at, encodings_of, name_of, parents::changed, removed_keys};
 use crate::{
     codec::KeyForm,
     constraint::{ConstraintEnforcer, Event},
@@ -45,7 +45,7 @@ fn best_index(
     let rank = |leading: &[usize]| (leading.len(), last.is_some_and(|place| leading.contains(&key.columns[place])));
     let mut best = (None, Vec::from_iter(readable.key.iter().copied().take_while(|at| key.columns.contains(at))));
     for (place, index) in target.indexes.iter().enumerate() {
-        let leading = index.leading_columns(&key.columns);
+        let leading = index.leading_columns(&target.table, &key.columns);
         if rank(&leading) > rank(&best.1) && readable.stored_indexes().any(|known| known == (index.descriptor.id, true))
         {
             best = (Some(place), leading);
@@ -62,8 +62,8 @@ pub(super) struct ChildScan<'a> {
     /// writes up to the start of the scan.
     pub view: Txn,
     key: &'a ForeignKeyDescriptor,
-    types: Vec<PgType>,
-    /// The foreign key values to search for, each encoded to bytes by [`name_of`].
+    encodings: Vec<crate::codec::key::KeyColumn>,
+    /// The referenced keys to search for, encoded by [`name_of`].
     names: BTreeSet<Bytes>,
     /// The scanned index's position in [`Target::indexes`], or `None` for the primary key.
     index: Option<usize>,
@@ -104,7 +104,7 @@ impl ChildScan<'_> {
     fn child(&self, old_key: Bytes, value: Option<Bytes>) -> SqlResult<Option<Change>> {
         let Some(value) = value else { return Ok(None) };
         let row = self.target.codec.decode(&old_key, &value)?;
-        let is_child = self.names.contains(&name_of(&at(&row, &self.key.columns), &self.types));
+        let is_child = self.names.contains(&name_of(&at(&row, &self.key.columns), &self.encodings));
         Ok(is_child.then_some(Change { old_key, old: Vec::new(), row }))
     }
 
@@ -191,6 +191,7 @@ impl ConstraintEnforcer<'_> {
         key: &'k ForeignKeyDescriptor,
         wanted: &[Vec<Datum>],
     ) -> SqlResult<ChildScan<'k>> {
+        child.check_collator_versions()?;
         let (target, view) = (Target::of(child), self.reader.at_fresh_snapshot().txn(child.storage_id).as_statement());
         let readable = self.state.catalog.readable_at(child, view.read_ts_taken());
         let (index, leading) = best_index(&target, &readable, key, self.state.catalog.by_id(key.parent));
@@ -211,9 +212,9 @@ impl ConstraintEnforcer<'_> {
                 _ => {}
             }
         }
-        let types = types_of(child, &key.columns);
+        let encodings = encodings_of(child, &key.columns);
         Ok(ChildScan {
-            names: wanted.iter().map(|values| name_of(values, &types)).collect(),
+            names: wanted.iter().map(|values| name_of(values, &encodings)).collect(),
             is_exact: (0..key.columns.len()).all(|place| places.contains(&place)),
             is_unpublished: self.reader.is_unpublished(child.storage_id),
             pairs: VecDeque::new(),
@@ -221,7 +222,7 @@ impl ConstraintEnforcer<'_> {
             target,
             view,
             key,
-            types,
+            encodings,
             index,
             spans,
         })

@@ -131,15 +131,25 @@ fn types_of(table: &Table, positions: &[usize]) -> Vec<PgType> {
     positions.iter().map(|at| table.columns[*at].column_type.pg_type).collect()
 }
 
+/// Returns the encodings that [`name_of`] uses for the columns at `positions`.
+fn encodings_of(table: &Table, positions: &[usize]) -> Vec<key::KeyColumn> {
+    let encoding = |at: &usize| {
+        let column = &table.columns[*at];
+        let collator = column.collator.filter(|collator| !collator.is_deterministic());
+        key::KeyColumn {
+            nullable: true,
+            collator,
+            ..key::KeyColumn::primary(column.column_type.pg_type.plain().key_type())
+        }
+    };
+    positions.iter().map(encoding).collect()
+}
+
 /// Encodes values as a lookup key: equal values get equal bytes.
-fn name_of(values: &[Datum], types: &[PgType]) -> Bytes {
+fn name_of(values: &[Datum], encodings: &[key::KeyColumn]) -> Bytes {
     let mut name = BytesMut::new();
-    for (value, pg_type) in values.iter().zip(types) {
-        key::encode(
-            value,
-            key::KeyColumn { nullable: true, ..key::KeyColumn::primary(pg_type.plain().key_type()) },
-            &mut name,
-        );
+    for (value, encoding) in values.iter().zip(encodings) {
+        key::encode(value, *encoding, &mut name);
     }
     name.freeze()
 }

@@ -11,7 +11,7 @@ use catalog::{
 use futures::future::try_join_all;
 use kv::{LockedRow, OnLocked, RowLock, RowLockMode, RowStatus, Txn};
 
-use super::{at, child_values, name_of, parent_values, types_of};
+use super::{at, child_values, encodings_of, name_of, parent_values};
 use crate::{
     codec::{IndexCodec, KeyForm, TableCodec},
     constraint::{ConstraintEnforcer, Event, EventKind},
@@ -267,7 +267,7 @@ impl ConstraintEnforcer<'_> {
         entries: &[Bytes],
         wanted: &[&[Datum]],
     ) -> SqlResult<Vec<bool>> {
-        let (codec, types) = (TableCodec::new(parent), types_of(parent, &key.referenced));
+        let (codec, encodings) = (TableCodec::new(parent), encodings_of(parent, &key.referenced));
         let mut missing = vec![false; entries.len()];
         let mut open: Vec<usize> = (0..entries.len()).collect();
         let is_index_newer = self.state.catalog.is_index_newer((parent.id, key.index), txn.read_ts_taken());
@@ -298,7 +298,7 @@ impl ConstraintEnforcer<'_> {
                     None if row.fate == RowStatus::Untraceable => return Err(moved_away()),
                     None => None,
                 };
-                if values.is_none_or(|values| name_of(&values, &types) != name_of(wanted[place], &types)) {
+                if values.is_none_or(|values| name_of(&values, &encodings) != name_of(wanted[place], &encodings)) {
                     open.push(place);
                 }
             }

@@ -1,0 +1,294 @@
+//! CREATE, ALTER, DROP and COMMENT ON COLLATION, and the collations of domains and views. The rupg library has none of
+//! these statements, so they change only the collations that an analyser catalog keeps beside the library's own.
+
+use rupg_catalog::{Catalog, ObjRef, PG_COLLATION};
+use rupg_common::{Error, Result, SqlState};
+use rupg_sql::nodes::{DefineStmt, DropStmt, Node, ObjectType};
+
+use crate::{
+    Address, AnalyzerCatalog, DefinitionOutcome, Object, ObjectKind, SessionSnapshot,
+    catalog::collations::{UserCollation, not_collatable},
+    collation::{Collation, DEFAULT, Definition, Provider},
+    ddl::policy::words,
+    functions::collations,
+    oids::{self, object_of},
+    parse::{
+        collate,
+        copy::{CopyOptionValue, option},
+        parsed::{ParsedStatement, not_yet, qualified},
+    },
+    runtime::Runtime,
+};
+
+/// Returns the parts of the dotted name that a statement has as its object.
+fn name_in(object: Option<&Node>) -> Vec<String> {
+    if let Some(Node::List(parts)) = object { words(parts) } else { Vec::new() }
+}
+
+fn invalid(message: impl Into<String>) -> Error {
+    Error::new(SqlState::INVALID_OBJECT_DEFINITION, message.into())
+}
+
+fn literal(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
+
+/// Reads the options of CREATE COLLATION, other than FROM.
+fn definition_in(create: &DefineStmt) -> Result<Definition> {
+    const OPTIONS: [&str; 6] = ["provider", "locale", "lc_collate", "lc_ctype", "deterministic", "version"];
+    let mut values: [Option<String>; 6] = Default::default();
+    for node in create.definition.iter().flatten() {
+        let (Node::DefElem(element), Some(said)) = (node, option(node)) else { continue };
+        let syntax = |message: String| Error::new(SqlState::SYNTAX_ERROR, message).with_position(said.at);
+        let Some(at) = OPTIONS.iter().position(|known| *known == said.name) else {
+            return Err(syntax(format!("collation attribute \"{}\" not recognized", said.name)));
+        };
+        let value = match (&element.arg, &said.said) {
+            (Some(Node::TypeName(name)), _) => words(&name.names).join("."),
+            (_, CopyOptionValue::Text(text)) => text.clone(),
+            _ => "true".to_owned(),
+        };
+        if values[at].replace(value).is_some() {
+            return Err(syntax("conflicting or redundant options".to_owned()));
+        }
+    }
+    let [provider, locale, collate, ctype, deterministic, _] = values;
+    if locale.is_some() && (collate.is_some() || ctype.is_some()) {
+        return Err(Error::new(SqlState::SYNTAX_ERROR, "conflicting or redundant options")
+            .with_detail("LOCALE cannot be specified together with LC_COLLATE or LC_CTYPE."));
+    }
+    let name = provider.unwrap_or_else(|| "libc".to_owned());
+    let provider = Provider::named(&name).ok_or_else(|| invalid(format!("unrecognized collation provider: {name}")))?;
+    let is_deterministic = match deterministic.map(|value| value.to_ascii_lowercase()).as_deref() {
+        None | Some("true" | "on" | "1") => true,
+        Some("false" | "off" | "0") => false,
+        Some(_) => return Err(Error::new(SqlState::SYNTAX_ERROR, "deterministic requires a Boolean value")),
+    };
+    let locale = match (locale, provider, collate, ctype) {
+        (Some(locale), ..) => locale,
+        (_, Provider::Icu, ..) => return Err(invalid("parameter \"locale\" must be specified")),
+        (_, _, None, _) => return Err(invalid("parameter \"lc_collate\" must be specified")),
+        (.., None) => return Err(invalid("parameter \"lc_ctype\" must be specified")),
+        (_, _, Some(collate), Some(ctype)) if collate == ctype => collate,
+        _ => return Err(not_yet("a collation with different LC_COLLATE and LC_CTYPE")),
+    };
+    if !is_deterministic && provider != Provider::Icu {
+        let message = "nondeterministic collations not supported with this provider";
+        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    }
+    Ok(Definition { provider, locale, is_deterministic })
+}
+
+impl AnalyzerCatalog {
+    /// Applies a statement that creates, alters or comments on a collation. A new collation gets the id `id`. Returns
+    /// `None` for any other statement.
+    pub(crate) fn define_collation(
+        &mut self,
+        parsed: &ParsedStatement,
+        id: u32,
+        facts: &SessionSnapshot,
+    ) -> Result<Option<DefinitionOutcome>> {
+        const KIND: ObjectType = ObjectType::OBJECT_COLLATION;
+        let (oid, schema, name) = match &parsed.node {
+            Node::DefineStmt(create) if create.kind == KIND => {
+                return self.create_collation(create, id, facts).map(Some);
+            }
+            Node::RenameStmt(rename) if rename.renameType == KIND => {
+                (self.user_collation(&name_in(rename.object.as_ref()), facts)?, None, rename.newname.as_deref())
+            }
+            Node::AlterObjectSchemaStmt(alter) if alter.objectType == KIND => {
+                (self.user_collation(&name_in(alter.object.as_ref()), facts)?, alter.newschema.as_deref(), None)
+            }
+            Node::CommentStmt(comment) if comment.objtype == KIND => {
+                let oid = self.user_collation(&name_in(comment.object.as_ref()), facts)?;
+                let text = comment.comment.as_deref().filter(|text| !text.is_empty()).map(str::to_owned);
+                self.catalog_mut().set_description(ObjRef::new(PG_COLLATION, oid), text);
+                return Ok(Some(DefinitionOutcome { changed: Vec::from_iter(object_of(oid)), ..Default::default() }));
+            }
+            // REFRESH VERSION has nothing to do, because each index records the version of its keys.
+            Node::AlterCollationStmt(alter) => {
+                self.find_collation(&words(&alter.collname), &facts.schemas)?;
+                let notice = Error::new(SqlState::SUCCESSFUL_COMPLETION, "version has not changed").as_notice();
+                return Ok(Some(DefinitionOutcome { notices: vec![notice], ..Default::default() }));
+            }
+            _ => return Ok(None),
+        };
+        let Some(old) = self.collations.objects.get(&oid).cloned() else { return Ok(None) };
+        let (schema, name) = (schema.unwrap_or(&old.schema).to_owned(), name.unwrap_or(&old.name).to_owned());
+        self.check_schema(&schema)?;
+        let is_in_the_way = |other: Collation| other.oid != oid || matches!(parsed.node, Node::RenameStmt(_));
+        if self.find_collation(&[schema.clone(), name.clone()], &[]).is_ok_and(is_in_the_way) {
+            let message = format!("collation \"{name}\" already exists in schema \"{schema}\"");
+            return Err(Error::new(SqlState::DUPLICATE_OBJECT, message));
+        }
+        self.collations.objects.insert(oid, UserCollation { schema, name, ..old });
+        Ok(Some(DefinitionOutcome { changed: Vec::from_iter(object_of(oid)), ..Default::default() }))
+    }
+
+    /// Resolves the name of a user-defined collation to its oid. Fails with 0A000 for a predefined one.
+    fn user_collation(&self, name: &[String], facts: &SessionSnapshot) -> Result<u32> {
+        let oid = self.find_collation(name, &facts.schemas)?.oid;
+        object_of(oid).map(|_| oid).ok_or_else(|| not_yet("a change of a predefined collation"))
+    }
+
+    /// Returns the oid of the user-defined collation that the object of ALTER COLLATION names.
+    pub(crate) fn altered_collation(&self, object: &Node, facts: &SessionSnapshot) -> Result<u32> {
+        self.user_collation(&name_in(Some(object)), facts)
+    }
+
+    fn check_schema(&self, schema: &str) -> Result<()> {
+        let catalog = self.catalog();
+        let exists = match schema {
+            "pg_catalog" => true,
+            "public" => !catalog.schema_dropped(oids::PUBLIC),
+            _ => catalog.schema_by_name(schema).is_some() && !crate::catalog::aliases::is_schema(schema),
+        };
+        let missing = || Error::new(SqlState::UNDEFINED_SCHEMA, format!("schema \"{schema}\" does not exist"));
+        exists.then_some(()).ok_or_else(missing)
+    }
+
+    fn create_collation(&mut self, create: &DefineStmt, id: u32, facts: &SessionSnapshot) -> Result<DefinitionOutcome> {
+        let mut parts = words(&create.defnames);
+        let name = parts.pop().unwrap_or_default();
+        let first = || facts.schemas.iter().find(|schema| !schema.starts_with("pg_temp_")).cloned();
+        let unselected = || Error::new(SqlState::UNDEFINED_SCHEMA, "no schema has been selected to create in");
+        let schema = parts.pop().or_else(first).ok_or_else(unselected)?;
+        self.check_schema(&schema)?;
+        let definition = match &create.definition[..] {
+            [Some(Node::DefElem(from))] if from.defname.as_deref() == Some("from") => {
+                let name = match &from.arg {
+                    Some(Node::TypeName(name)) => words(&name.names),
+                    other => name_in(other.as_ref()),
+                };
+                let copied = self.collation_definition(self.find_collation(&name, &facts.schemas)?.oid);
+                copied.cloned().ok_or_else(|| invalid("collation \"default\" cannot be copied"))?
+            }
+            _ => definition_in(create)?,
+        };
+        let collation = Collation::new(oids::oid_of_relation(id), &definition)?;
+        if self.find_collation(&[schema.clone(), name.clone()], &[]).is_ok() {
+            let exists = format!("collation \"{name}\" already exists");
+            let notice = Error::new(SqlState::DUPLICATE_OBJECT, format!("{exists}, skipping")).as_notice();
+            let skipped =
+                create.if_not_exists.then(|| DefinitionOutcome { notices: vec![notice], ..Default::default() });
+            return skipped.ok_or_else(|| Error::new(SqlState::DUPLICATE_OBJECT, exists));
+        }
+        self.collations.objects.insert(collation.oid, UserCollation { schema, name, definition, collation });
+        Ok(DefinitionOutcome { made: self.collation_object(id), ..Default::default() })
+    }
+
+    /// Returns the user-defined collation with this id as an object.
+    pub(crate) fn collation_object(&self, id: u32) -> Option<Object> {
+        let UserCollation { schema, name, .. } = self.collations.objects.get(&oids::oid_of_relation(id))?.clone();
+        let objects = Vec::from_iter(self.catalog().schema_by_name(&schema).and_then(|own| object_of(own.oid)));
+        let (others, tables) = (Vec::new(), Vec::new());
+        Some(Object { kind: ObjectKind::Collation, schema, name, others, rule_of: None, tables, objects })
+    }
+
+    /// Returns the statements that recreate the user-defined collation with this id, and its comment.
+    pub fn collation_statements(&self, id: u32) -> Vec<String> {
+        let oid = oids::oid_of_relation(id);
+        let Some(own) = self.collations.objects.get(&oid) else { return Vec::new() };
+        let (name, Definition { provider, locale, is_deterministic }) =
+            (qualified(&own.schema, &own.name), &own.definition);
+        let options = format!("provider = {}, locale = {}", provider.name(), literal(locale));
+        let comment = self.catalog().description(ObjRef::new(PG_COLLATION, oid));
+        let comment = comment.map(|text| format!("COMMENT ON COLLATION {name} IS {}", literal(text)));
+        let create = format!("CREATE COLLATION {name} ({options}, deterministic = {is_deterministic})");
+        [create].into_iter().chain(comment).collect()
+    }
+
+    /// Resolves the names of DROP COLLATION. Returns the addresses, and the notices of IF EXISTS.
+    pub(crate) fn dropped_collations(
+        &self,
+        drop: &DropStmt,
+        facts: &SessionSnapshot,
+    ) -> Result<(Vec<Address>, Vec<Error>)> {
+        let (mut named, mut notices) = (Vec::new(), Vec::new());
+        for name in drop.objects.iter().map(|object| name_in(object.as_ref())) {
+            match self.user_collation(&name, facts) {
+                Ok(oid) => named.push(Address::new(PG_COLLATION, oid)),
+                Err(error) if drop.missing_ok && error.state() == SqlState::UNDEFINED_OBJECT => {
+                    let message = format!("collation \"{}\" does not exist, skipping", name.join("."));
+                    notices.push(Error::new(SqlState::SUCCESSFUL_COMPLETION, message).as_notice());
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok((named, notices))
+    }
+
+    /// Takes the collation out of CREATE DOMAIN, which the rupg library would reject. Fails with 0A000 for a collation
+    /// with a locale in any other definition of a type.
+    pub(crate) fn take_domain_collation(
+        &self,
+        (node, text): (&mut Node, &str),
+        facts: &SessionSnapshot,
+    ) -> Result<Option<Collation>> {
+        let clause = match node {
+            Node::CreateDomainStmt(domain) => domain.collClause.as_deref_mut(),
+            Node::AlterTableStmt(alter) if alter.objtype != ObjectType::OBJECT_TYPE => None,
+            Node::CompositeTypeStmt(_) | Node::AlterTableStmt(_) if collate::names_locale(text) => {
+                return Err(not_yet("a collation with a locale on an attribute of a type"));
+            }
+            _ => None,
+        };
+        let Some(clause) = clause else { return Ok(None) };
+        let found = self.find_collation(&words(&clause.collname), &facts.schemas);
+        let found = found.map_err(|error| error.with_position(usize::try_from(clause.location).ok()))?;
+        clause.collname = vec![Some(Node::String("default".into()))];
+        Ok(Some(found))
+    }
+
+    /// Records the collation of the domain that `changed` has in addition to this catalog.
+    pub(crate) fn set_domain_collation(&mut self, changed: &Catalog, collation: Option<Collation>) {
+        let Some(collation) = collation else { return };
+        let mut domains = changed.types().filter(|row| row.domain.is_some()).map(|row| row.oid);
+        let new = domains.find(|oid| self.catalog().type_by_oid(*oid).is_none());
+        self.collations.domains.extend(new.map(|oid| (oid, collation)));
+    }
+
+    /// Returns the collation of a column of the type `of` with the COLLATE clause `name`, under the search path
+    /// `schemas`. Returns `None` if the type has no collations, and fails with 42804 if there is a clause all the same.
+    pub fn collation_for_column(
+        &self,
+        of: u32,
+        name: Option<&[String]>,
+        schemas: &[String],
+    ) -> Result<Option<Collation>> {
+        crate::catalog::types::use_names(self);
+        let named = name.map(|name| self.find_collation(name, schemas)).transpose()?;
+        match (self.type_collation(of), named) {
+            (None, Some(_)) => Err(not_collatable(of)),
+            (of_type, named) => Ok(named.or(of_type)),
+        }
+    }
+
+    /// Fails with 42P21 or 42P22 if the view with this id has conflicting collations. Does nothing for another object.
+    pub fn check_view_collations(&self, id: u32, facts: &SessionSnapshot) -> Result<()> {
+        let is_about_collations = |error: &Error| matches!(error.state().as_str(), "42P21" | "42P22" | "42804");
+        self.view_collations(id, facts)
+            .err()
+            .filter(is_about_collations)
+            .map_or(Ok(()), |error| Err(error.with_position(None)))
+    }
+
+    /// Returns the oid of the collation of each column of the view with this id, where it is not "default". Fails like
+    /// a query that reads the view, and with 42P22 if a column has conflicting collations.
+    pub fn view_collations(&self, id: u32, facts: &SessionSnapshot) -> Result<Vec<Option<u32>>> {
+        let (runtime, oid) = (Runtime::naming(facts, self), oids::oid_of_relation(id));
+        let view = self.catalog().relation(oid).and_then(|relation| Some((relation, relation.view.as_ref()?)));
+        let view = view.filter(|(_, view)| {
+            self.has_collations() || collate::may_have_clause(&view.text) || !self.collations.objects.is_empty()
+        });
+        let Some((view, _)) = view else { return Ok(Vec::new()) };
+        let Some(mut query) = rupg_analyze::view_query(&runtime, oid)? else { return Ok(Vec::new()) };
+        let targets = collations::put_in(&mut query, self, &runtime, || facts.schemas.clone())?;
+        if let Some((_, column)) = targets.iter().zip(&view.columns).find(|(own, _)| own.is_conflict()) {
+            let message = format!("could not determine which collation to use for view column \"{}\"", column.name);
+            return Err(Error::new(SqlState::INDETERMINATE_COLLATION, message)
+                .with_hint("Use the COLLATE clause to set the collation explicitly."));
+        }
+        Ok(targets.iter().map(|own| own.collation().map(|own| own.oid).filter(|oid| *oid != DEFAULT)).collect())
+    }
+}

@@ -1,0 +1,206 @@
+//! The definition of a collation, and the translation of its locale to the options of `icu_collator` (manual, 24.2.2.3;
+//! Unicode Technical Standard 35, part 5).
+
+use std::fmt;
+
+use icu_collator::{
+    CollatorBorrowed, CollatorPreferences,
+    options::{AlternateHandling, CaseLevel, CollatorOptions, MaxVariable, Strength},
+};
+use icu_locale_core::Locale;
+use rupg_common::{Error, Result, SqlState};
+
+use super::predefined::is_language;
+use crate::parse::parsed::not_yet;
+
+/// ICU's older names of the keywords and values of a locale, as in `@colStrength=secondary`, and their short forms.
+const OLD_SPELLINGS: [(&str, &str); 17] = [
+    ("colstrength", "ks"),
+    ("colalternate", "ka"),
+    ("colcaselevel", "kc"),
+    ("colcasefirst", "kf"),
+    ("colnumeric", "kn"),
+    ("colnormalization", "kk"),
+    ("collation", "co"),
+    ("primary", "level1"),
+    ("secondary", "level2"),
+    ("tertiary", "level3"),
+    ("quaternary", "level4"),
+    ("identical", "identic"),
+    ("non-ignorable", "noignore"),
+    ("yes", "true"),
+    ("no", "false"),
+    ("phonebook", "phonebk"),
+    ("traditional", "trad"),
+];
+
+/// The library whose locale names a collation uses (`pg_collation.collprovider`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Provider {
+    /// Names of the C library, such as `en_US.UTF-8`. ICU's rules for the language stand in for that library's own.
+    Libc,
+    /// Language tags of ICU, such as `de-u-co-phonebk`.
+    Icu,
+}
+
+/// What CREATE COLLATION or CREATE DATABASE says about a collation. It is displayed in its stored form, such as
+/// `icu:nondeterministic:und-u-ks-level2`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Definition {
+    /// How to read `locale`.
+    pub provider: Provider,
+    /// The name of the locale, as written.
+    pub locale: String,
+    /// Whether texts that the locale takes for equal are ordered by their bytes, so that only identical ones are equal.
+    pub is_deterministic: bool,
+}
+
+impl Provider {
+    /// The name that CREATE COLLATION uses.
+    pub fn name(self) -> &'static str {
+        if self == Provider::Icu { "icu" } else { "libc" }
+    }
+
+    /// Looks up a provider by name, in any case.
+    pub fn named(name: &str) -> Option<Provider> {
+        [Provider::Libc, Provider::Icu].into_iter().find(|known| known.name().eq_ignore_ascii_case(name))
+    }
+}
+
+impl fmt::Display for Definition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ties = if self.is_deterministic { "deterministic" } else { "nondeterministic" };
+        write!(f, "{}:{ties}:{}", self.provider.name(), self.locale)
+    }
+}
+
+impl Definition {
+    /// Creates the definition of a deterministic collation.
+    pub fn new(provider: Provider, locale: &str) -> Self {
+        Definition { provider, locale: locale.to_owned(), is_deterministic: true }
+    }
+
+    /// Reads the stored form. Returns `None` for any other text.
+    pub fn parse(stored: &str) -> Option<Self> {
+        let (provider, rest) = stored.split_once(':')?;
+        let (ties, locale) = rest.split_once(':')?;
+        Some(Definition { is_deterministic: ties == "deterministic", ..Self::new(Provider::named(provider)?, locale) })
+    }
+
+    fn is_libc(&self, names: &[&str]) -> bool {
+        self.provider == Provider::Libc && names.iter().any(|name| name.eq_ignore_ascii_case(&self.locale))
+    }
+
+    /// Returns true if texts are ordered by their bytes.
+    pub fn is_bytewise(&self) -> bool {
+        self.is_libc(&["C", "POSIX", "C.utf8", "C.UTF-8", ""])
+    }
+
+    /// Returns true if only ASCII letters have a case.
+    pub(crate) fn is_ascii(&self) -> bool {
+        self.is_libc(&["C", "POSIX"])
+    }
+
+    /// The first part of the locale's name, such as `de`.
+    pub(crate) fn language(&self) -> &str {
+        self.locale.split(['-', '_', '.', '@']).next().unwrap_or_default()
+    }
+
+    /// Creates ICU's collator. Fails with 22023 for an invalid locale, and with 0A000 for an option that `icu_collator`
+    /// would silently ignore.
+    pub(super) fn open(&self) -> Result<CollatorBorrowed<'static>> {
+        let mut options = CollatorOptions::default();
+        let (mut tag, keywords) = match self.provider {
+            Provider::Icu => split(&self.locale),
+            Provider::Libc => {
+                // The GNU C library looks at blanks and punctuation only if the letters are equal.
+                options.strength = Some(Strength::Quaternary);
+                options.alternate_handling = Some(AlternateHandling::Shifted);
+                options.max_variable = Some(MaxVariable::Currency);
+                (self.libc_tag().ok_or_else(|| self.invalid())?, Vec::new())
+            }
+        };
+        if tag.ends_with("-posix") || tag.contains("-x-") {
+            return Err(not_yet(&format!("the locale \"{}\"", self.locale)));
+        }
+        let mut extension = "-u";
+        for (key, value) in &keywords {
+            match (key.as_str(), value.as_str()) {
+                ("kn", "true" | "false")
+                | ("kf", "upper" | "lower" | "false")
+                | ("co", "standard" | "phonebk" | "trad" | "pinyin" | "stroke" | "emoji" | "eor") => {
+                    tag += &format!("{}-{key}-{value}", std::mem::take(&mut extension));
+                }
+                _ => set_option(&mut options, key, value)
+                    .ok_or_else(|| not_yet(&format!("the option {key}-{value} of a collation")))?,
+            }
+        }
+        let locale = Locale::try_from_str(&tag).map_err(|_| self.invalid())?;
+        CollatorBorrowed::try_new(CollatorPreferences::from(&locale), options).map_err(|_| self.invalid())
+    }
+
+    /// Translates a name such as `de_AT.UTF-8` to `de-AT`. Returns `None` for another form, language or encoding.
+    fn libc_tag(&self) -> Option<String> {
+        let (name, encoding) = self.locale.split_once('.').unwrap_or((&self.locale, "utf8"));
+        let (language, region) = name.split_once('_')?;
+        let is_known = is_language(language)
+            && region.len() == 2
+            && ["utf8", "utf-8"].iter().any(|known| known.eq_ignore_ascii_case(encoding));
+        is_known.then(|| format!("{language}-{region}"))
+    }
+
+    fn invalid(&self) -> Error {
+        let locale = &self.locale;
+        let message = match self.provider {
+            Provider::Icu => format!("could not open collator for locale \"{locale}\": U_ILLEGAL_ARGUMENT_ERROR"),
+            Provider::Libc => format!("could not create locale \"{locale}\": No such file or directory"),
+        };
+        Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
+    }
+}
+
+/// Splits the name of an ICU locale into its language tag and its keywords with their values, all in lower case.
+fn split(locale: &str) -> (String, Vec<(String, String)>) {
+    let lower = locale.to_ascii_lowercase();
+    let (name, old) = lower.split_once('@').unwrap_or((&lower, ""));
+    let name = name.split('.').next().unwrap_or_default().replace('_', "-");
+    let (tag, extension) = name.split_once("-u-").unwrap_or((&name, ""));
+    let mut keywords: Vec<(String, String)> = Vec::new();
+    for part in extension.split('-').filter(|part| !part.is_empty()) {
+        match keywords.last_mut() {
+            Some((_, value)) if part.len() > 2 && value.is_empty() => value.push_str(part),
+            Some((_, value)) if part.len() > 2 => value.extend(["-", part]),
+            _ => keywords.push((part.to_owned(), String::new())),
+        }
+    }
+    keywords.iter_mut().filter(|(_, value)| value.is_empty()).for_each(|(_, value)| value.push_str("true"));
+    let short = |word: &str| OLD_SPELLINGS.iter().find(|(old, _)| *old == word).map_or(word, |(_, new)| new).to_owned();
+    for setting in old.split(';').filter(|setting| !setting.is_empty()) {
+        let (key, value) = setting.split_once('=').unwrap_or((setting, ""));
+        keywords.push((short(key), short(value)));
+    }
+    (if matches!(tag, "" | "root") { "und" } else { tag }.to_owned(), keywords)
+}
+
+/// Applies a keyword that `icu_collator` takes only as an option. Returns `None` for any other keyword or value.
+fn set_option(options: &mut CollatorOptions, key: &str, value: &str) -> Option<()> {
+    match (key, value) {
+        ("ks", "level1") => options.strength = Some(Strength::Primary),
+        ("ks", "level2") => options.strength = Some(Strength::Secondary),
+        ("ks", "level3") => options.strength = Some(Strength::Tertiary),
+        ("ks", "level4") => options.strength = Some(Strength::Quaternary),
+        ("ks", "identic") => options.strength = Some(Strength::Identical),
+        ("ka", "shifted") => options.alternate_handling = Some(AlternateHandling::Shifted),
+        ("ka", "noignore") => options.alternate_handling = Some(AlternateHandling::NonIgnorable),
+        ("kc", "true") => options.case_level = Some(CaseLevel::On),
+        ("kc", "false") => options.case_level = Some(CaseLevel::Off),
+        ("kv", "space") => options.max_variable = Some(MaxVariable::Space),
+        ("kv", "punct") => options.max_variable = Some(MaxVariable::Punctuation),
+        ("kv", "symbol") => options.max_variable = Some(MaxVariable::Symbol),
+        ("kv", "currency") => options.max_variable = Some(MaxVariable::Currency),
+        // The collator always normalizes.
+        ("kk", "true") => {}
+        _ => return None,
+    }
+    Some(())
+}

@@ -1,0 +1,64 @@
+//! The collations that every database has in the schema `pg_catalog` (manual, 24.2.2.1 and 24.2.2.2).
+
+use std::sync::LazyLock;
+
+use super::{C, Definition, POSIX, Provider};
+
+/// The oid of "ucs_basic". Those of the collations after it count up from here.
+const FIRST_OID: u32 = 12_340;
+
+/// The language tags that have predefined collations. Columns store the oids, which follow from the positions in this
+/// list, so new tags must go to its end.
+const TAGS: &str = "\
+    und af am ar az be bg bn bs ca cs cy da de el en eo es et eu fa fi fil fr ga gl gu he hi hr hu hy id \
+    is it ja ka kk km kn ko lt lv mk ml mn mr ms mt nb ne nl nn no pa pl pt ro ru sk sl sq sr sv sw ta te th tr uk ur \
+    uz vi zh cs-CZ da-DK de-AT de-CH de-DE el-GR en-AU en-CA en-GB en-IE en-IN en-NZ en-US es-AR es-ES es-MX fi-FI \
+    fr-BE fr-CA fr-CH fr-FR he-IL hu-HU it-IT ja-JP ko-KR nb-NO nl-BE nl-NL pl-PL pt-BR pt-PT ro-RO ru-RU sv-SE tr-TR \
+    uk-UA vi-VN zh-CN zh-TW zh-Hans zh-Hant";
+
+/// A predefined collation other than "default".
+#[derive(Debug)]
+pub struct Predefined {
+    /// `pg_collation.oid`.
+    pub oid: u32,
+    /// The collation's name.
+    pub name: String,
+    /// The collation's provider and locale.
+    pub definition: Definition,
+}
+
+/// Returns all predefined collations except "default", in the order of their oids.
+pub fn predefined() -> &'static [Predefined] {
+    static ALL: LazyLock<Vec<Predefined>> = LazyLock::new(|| {
+        let libc = |name: &str, locale: &str| (name.to_owned(), Definition::new(Provider::Libc, locale));
+        let mut all = vec![libc("C", "C"), libc("POSIX", "POSIX"), libc("ucs_basic", "C"), libc("C.utf8", "C.utf8")];
+        for tag in TAGS.split(' ') {
+            all.push((format!("{tag}-x-icu"), Definition::new(Provider::Icu, tag)));
+            if let Some((language, region)) = tag.split_once('-').filter(|(_, region)| region.len() == 2) {
+                let (name, locale) = (format!("{language}_{region}"), format!("{language}_{region}.utf8"));
+                all.extend([libc(&locale, &locale), libc(&name, &locale)]);
+            }
+        }
+        let oids = [C, POSIX].into_iter().chain(FIRST_OID..);
+        oids.zip(all).map(|(oid, (name, definition))| Predefined { oid, name, definition }).collect()
+    });
+    &ALL
+}
+
+/// Returns true for the code of a language that has a predefined collation.
+pub(super) fn is_language(code: &str) -> bool {
+    TAGS.split(' ').any(|tag| tag == code)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::collation::Collation;
+
+    #[test]
+    fn all_have_collators_and_keep_their_oids() {
+        assert!(predefined().iter().all(|own| Collation::new(own.oid, &own.definition).is_ok()));
+        let oid = |name: &str| predefined().iter().find(|own| own.name == name).map(|own| own.oid);
+        assert_eq!(["ucs_basic", "und-x-icu", "de-x-icu"].map(oid), [12_340, 12_342, 12_355].map(Some));
+    }
+}

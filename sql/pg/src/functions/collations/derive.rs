@@ -1,0 +1,493 @@
+//! Derives the collation of each expression from those of its inputs (manual, 24.2.2), and hands each operation to
+//! `lower` with the collation that it runs under.
+
+use std::collections::BTreeMap;
+
+use rupg_analyze::{
+    Aggref, Case, Env, Expr, ExprKind, Query, Relation, SetOp, SetTree, SortGroup, SubLinkKind, Var, types,
+};
+use rupg_common::{Error, Result, SqlState};
+use rupg_pgcatalog::builtin;
+use rupg_types::{Value, oid};
+
+use super::{COLLATION_FOR, lower::Lowering, merging, runtime};
+use crate::{
+    AnalyzerCatalog,
+    catalog::collations::not_collatable,
+    collation::{Collation, Collator, DEFAULT, is_row},
+    extensions::base_type,
+    oids::OWN_FUNCTIONS,
+    parse::{collate, walk::clauses_mut},
+};
+
+/// The collation of an expression, and how strongly the expression has it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) enum Strength {
+    /// The expression's type has no collations.
+    #[default]
+    None,
+    Implicit(Collation),
+    /// The inputs have two different implicit collations. This is an error only where a collation is needed.
+    Conflict(Collation, Collation),
+    /// A COLLATE clause, at this position of the text.
+    Explicit(Collation, Option<usize>),
+}
+
+/// What is known about the order of an expression's values.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Derived {
+    pub(super) strength: Strength,
+    /// For a row, or an array of rows: the collators of the fields.
+    fields: Option<Collator>,
+}
+
+impl Derived {
+    fn implicit(collation: Option<Collation>) -> Self {
+        Derived { strength: collation.map_or(Strength::None, Strength::Implicit), fields: None }
+    }
+
+    /// Returns the collation, or `None` if there is none or a conflict.
+    pub(crate) fn collation(self) -> Option<Collation> {
+        match self.strength {
+            Strength::Implicit(own) | Strength::Explicit(own, _) => Some(own),
+            Strength::None | Strength::Conflict(..) => None,
+        }
+    }
+
+    /// Returns true if the inputs have two different implicit collations.
+    pub(crate) fn is_conflict(self) -> bool {
+        matches!(self.strength, Strength::Conflict(..))
+    }
+
+    pub(super) fn collator(self) -> Option<Collator> {
+        self.collation().map_or(self.fields, |own| own.collator)
+    }
+
+    /// Returns what a reference to this value has, such as the column of a subquery.
+    fn referenced(self) -> Self {
+        if self.is_conflict() { self } else { Derived { fields: self.fields, ..Derived::implicit(self.collation()) } }
+    }
+}
+
+/// The state of the walk over one statement.
+pub(super) struct Derivation<'a> {
+    names: &'a AnalyzerCatalog,
+    env: Option<&'a dyn Env>,
+    schemas: &'a [String],
+    /// The columns in scope, by query level (innermost last), relation and position.
+    levels: Vec<Vec<Vec<Derived>>>,
+    /// The table that the innermost data-modifying statement writes: its oid and its name.
+    target: Option<(u32, String)>,
+    /// The values that the rows of that statement carry for RETURNING or for the clauses of MERGE.
+    carried: Vec<Derived>,
+    /// The columns of the work table of each recursive query, by its number.
+    work_tables: BTreeMap<usize, Vec<Derived>>,
+    /// The RETURNING list of each data-modifying WITH query, by its number.
+    returned: BTreeMap<usize, Vec<Derived>>,
+    /// The operand of the innermost CASE, or the VALUE of a domain.
+    placeholder: Derived,
+    /// The columns of the subquery of the innermost ANY, ALL or row comparison.
+    compared: Vec<Derived>,
+}
+
+fn has_rows(of: u32) -> bool {
+    let element = types::element(types::base(of));
+    is_row(if element == 0 { of } else { element })
+}
+
+impl<'a> Derivation<'a> {
+    pub(super) fn new(names: &'a AnalyzerCatalog, env: Option<&'a dyn Env>, schemas: &'a [String]) -> Self {
+        Derivation {
+            names,
+            env,
+            schemas,
+            levels: Vec::new(),
+            target: None,
+            carried: Vec::new(),
+            work_tables: BTreeMap::new(),
+            returned: BTreeMap::new(),
+            placeholder: Derived::default(),
+            compared: Vec::new(),
+        }
+    }
+
+    pub(super) fn over_table(mut self, expr: &mut Expr, table: u32) -> Result<()> {
+        self.levels.push(vec![self.table_columns(table); 2]);
+        self.expr(expr).map(drop)
+    }
+
+    pub(super) fn over_value(mut self, expr: &mut Expr, own: Option<Collation>) -> Result<()> {
+        self.placeholder = Derived::implicit(own);
+        self.expr(expr).map(drop)
+    }
+
+    /// Returns what a value has from its type alone.
+    fn of_type(&self, of: u32) -> Derived {
+        if !has_rows(of) {
+            return Derived::implicit(self.names.type_collation(of));
+        }
+        let fields = match self.relation_of(of) {
+            Some(relation) => row_collator(&self.table_columns(relation)),
+            None => self.names.collations.default.collator,
+        };
+        Derived { fields, ..Derived::default() }
+    }
+
+    /// Returns the oid of the table or composite type whose rows a type, or its elements, have.
+    fn relation_of(&self, of: u32) -> Option<u32> {
+        let element = types::element(types::base(of));
+        let row = types::row(types::base(if element == 0 { of } else { element }))?;
+        self.names.catalog().relation(row.relid).map(|relation| relation.oid)
+    }
+
+    fn column(&self, relation: u32, (at, of): (usize, u32)) -> Derived {
+        let own = self.names.column_collation((relation, at), of);
+        if own.is_some() { Derived::implicit(own) } else { self.of_type(of) }
+    }
+
+    fn table_columns(&self, table: u32) -> Vec<Derived> {
+        let columns = self.names.catalog().relation(table).into_iter().flat_map(|relation| &relation.columns);
+        columns.filter(|own| !own.dropped).map(|own| own.ty).enumerate().map(|own| self.column(table, own)).collect()
+    }
+
+    /// Combines the collations of two inputs. Fails with 42P21 for two different COLLATE clauses.
+    fn merge(&self, one: Derived, other: Derived) -> Result<Derived> {
+        use Strength::{Conflict, Explicit, Implicit};
+        let strength = match (one.strength, other.strength) {
+            (Explicit(a, _), Explicit(b, at)) if a.oid != b.oid => {
+                return Err(self.mismatch("explicit", [a, b]).with_position(at));
+            }
+            (own @ Explicit(..), _) | (_, own @ Explicit(..)) => own,
+            (own @ Conflict(..), _) | (_, own @ Conflict(..)) | (own, Strength::None) | (Strength::None, own) => own,
+            (Implicit(a), Implicit(b)) if a.oid == b.oid || b.oid == DEFAULT => Implicit(a),
+            (Implicit(a), Implicit(b)) if a.oid == DEFAULT => Implicit(b),
+            (Implicit(a), Implicit(b)) => Conflict(a, b),
+        };
+        Ok(Derived { strength, fields: one.fields.or(other.fields) })
+    }
+
+    fn merge_all(&self, all: &[Derived]) -> Result<Derived> {
+        all.iter().try_fold(Derived::default(), |merged, own| self.merge(merged, *own))
+    }
+
+    fn mismatch(&self, kind: &str, pair: [Collation; 2]) -> Error {
+        let [one, other] = pair.map(|own| self.names.collation_name(own.oid));
+        let message = format!("collation mismatch between {kind} collations \"{one}\" and \"{other}\"");
+        Error::new(SqlState::COLLATION_MISMATCH, message)
+    }
+
+    /// Returns the collator to sort or group a value by. Fails with 42P21 if its collations conflict.
+    fn sorting(&self, value: Derived, at: Option<usize>) -> Result<Option<Collator>> {
+        let Strength::Conflict(one, other) = value.strength else { return Ok(value.collator()) };
+        let hint = "You can choose the collation by applying the COLLATE clause to one or both expressions.";
+        Err(self.mismatch("implicit", [one, other]).with_hint(hint).with_position(at))
+    }
+
+    /// Gives each item of ORDER BY, GROUP BY, DISTINCT or a window the collator of the value that it refers to.
+    fn items<'i>(
+        &self,
+        items: impl Iterator<Item = &'i mut SortGroup>,
+        values: &[(Derived, Option<usize>)],
+    ) -> Result<()> {
+        for item in items {
+            let Some((value, at)) = values.get(item.target) else { continue };
+            let is_default_order = item.sort < rupg_catalog::FIRST_NORMAL_OID
+                && builtin::operator_by_oid(item.operator).is_some_and(|row| matches!(row.name, "<" | ">"));
+            if let Some(collator) = self.sorting(*value, *at)?.filter(|_| is_default_order) {
+                collator.apply_to(item);
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies the collations of a query. Returns those of its targets, or of RETURNING.
+    pub(super) fn query(&mut self, query: &mut Query) -> Result<Vec<Derived>> {
+        let written = query.write.as_ref().map(|write| (write.table, write.name.clone()));
+        let outer_target = written.map(|own| self.target.replace(own));
+        let level = self.levels.len();
+        self.levels.push(Vec::new());
+        for cte in &mut query.ctes {
+            let columns = self.query(&mut cte.query)?;
+            self.returned.extend(cte.write.map(|number| (number, columns)));
+        }
+        let mut outputs = Vec::new();
+        for relation in &mut query.relations {
+            let columns = self.relation(relation)?;
+            if let Some(work) =
+                query.set_op.as_ref().and_then(|operation| operation.work).filter(|_| outputs.is_empty())
+            {
+                self.work_tables.insert(work, columns.clone());
+            }
+            self.levels[level].push(columns.iter().map(|own| own.referenced()).collect());
+            outputs.push(columns);
+        }
+        if let Some(operation) = &mut query.set_op {
+            let leftmost = operation.left.leftmost();
+            self.levels[level][leftmost] = self.set_operation(operation, &outputs)?;
+        }
+        // The expressions of the relations come last, and are done.
+        let count = query.exprs().len() - query.relations.iter().map(own_expressions).sum::<usize>();
+        let mut values = Vec::new();
+        for expr in query.exprs_mut().into_iter().take(count) {
+            let at = expr.place();
+            values.push((self.expr(expr)?, at));
+        }
+        let windows = query.windows.iter_mut().flat_map(|window| window.partition.iter_mut().chain(&mut window.order));
+        self.items(query.sort.iter_mut().chain(&mut query.group).chain(&mut query.distinct).chain(windows), &values)?;
+        self.levels.pop();
+        let mut targets = Vec::from_iter(values.into_iter().take(query.targets.len()).map(|(own, _)| own));
+        if let Some(outer_target) = outer_target {
+            targets = self.clauses(query, targets)?;
+            self.target = outer_target;
+        }
+        Ok(targets)
+    }
+
+    /// Applies the collations of the clauses of a data-modifying statement, whose rows have the columns `rows`. Returns
+    /// those of RETURNING if there is one, or else `rows`.
+    fn clauses(&mut self, query: &mut Query, rows: Vec<Derived>) -> Result<Vec<Derived>> {
+        let Some(write) = &mut query.write else { return Ok(rows) };
+        let first = match &write.merge {
+            Some(merge) => rows.len().saturating_sub(merge.carried),
+            None => write.width + write.checks.len(),
+        };
+        let outer = std::mem::replace(&mut self.carried, rows.get(first..).unwrap_or_default().to_vec());
+        let has_returning = write.returning.is_some();
+        let all = clauses_mut(write).map(|clause| self.query(clause)).collect::<Result<Vec<_>>>()?;
+        self.carried = outer;
+        Ok(all.into_iter().next().filter(|_| has_returning).unwrap_or(rows))
+    }
+
+    /// Applies the collations within an item of FROM, and returns those of its columns.
+    fn relation(&mut self, relation: &mut Relation) -> Result<Vec<Derived>> {
+        let transition = relation.cte.as_ref().filter(|cte| cte.transition);
+        let table = transition.and_then(|cte| self.env?.transition_table(&cte.name)).unwrap_or(relation.oid);
+        let types = Vec::from_iter(relation.columns.iter().map(|column| column.ty));
+        let mut columns = Vec::from_iter(types.iter().copied().enumerate().map(|own| self.column(table, own)));
+        let mut known = self.computed_columns(relation, &types)?;
+        if let Some(cte) = &relation.cte {
+            let work_table = cte.work.and_then(|number| self.work_tables.get(&number));
+            known.extend(work_table.or(cte.write.and_then(|number| self.returned.get(&number))).into_iter().flatten());
+        } else if let Some((target, name)) = &self.target {
+            let is_given = relation.subquery.is_none() && relation.function.is_none() && relation.values.is_none();
+            let of_target = self.names.catalog().relation(*target).map_or(&[][..], |own| &own.columns[..]);
+            let has_target_row = of_target.len() <= types.len()
+                && of_target.iter().zip(&relation.columns).all(|(a, b)| (&a.name, a.ty) == (&b.name, b.ty));
+            // To compute generated columns and checks, the analyser wraps the new row in a subquery with the table's
+            // name. EXCLUDED and the values that a row carries are relations without a source.
+            let is_new_row = relation.oid == 0 && relation.alias.is_none() && relation.name == *name;
+            if has_target_row && ((is_given && [0, *target].contains(&relation.oid)) || is_new_row) {
+                let rest = if is_given { &self.carried[..] } else { known.get(of_target.len()..).unwrap_or_default() };
+                known = [&self.table_columns(*target)[..], rest].concat();
+            } else if is_given && relation.oid == 0 {
+                known.clone_from(&self.carried);
+            }
+        }
+        for ((column, known), of) in columns.iter_mut().zip(known).zip(types) {
+            if matches!(column.strength, Strength::None) == matches!(known.strength, Strength::None) {
+                *column = if has_rows(of) || column.collation().is_some() { known } else { *column };
+            }
+        }
+        Ok(columns)
+    }
+
+    /// Applies the collations of the subquery, the VALUES or the calls of an item of FROM. Returns those of the first
+    /// columns, as far as they follow from these expressions.
+    fn computed_columns(&mut self, relation: &mut Relation, types: &[u32]) -> Result<Vec<Derived>> {
+        let mut columns = match &mut relation.subquery {
+            Some(inner) => self.query(inner)?,
+            None => Vec::new(),
+        };
+        for (call, count) in relation.function.iter_mut().flat_map(|function| &mut function.calls) {
+            let (result, first) = (self.expr(call)?, columns.len());
+            let table = self.relation_of(call.ty).unwrap_or_default();
+            match has_rows(call.ty) {
+                true => columns.extend(
+                    types.iter().copied().skip(first).take(*count).enumerate().map(|own| self.column(table, own)),
+                ),
+                false => columns.push(result),
+            }
+        }
+        for row in relation.values.iter_mut().flatten() {
+            columns.resize(row.len(), Derived::default());
+            for (column, expr) in columns.iter_mut().zip(row) {
+                let own = self.expr(expr)?;
+                *column = self.merge(*column, own.referenced())?;
+            }
+        }
+        if let Some(sample) = &mut relation.tablesample {
+            sample.args.iter_mut().chain(&mut sample.repeatable).try_for_each(|expr| self.expr(expr).map(drop))?;
+        }
+        Ok(columns)
+    }
+
+    /// Returns the collations of the columns of a UNION, INTERSECT or EXCEPT, whose queries have those in `leaves`.
+    fn set_operation(&self, operation: &mut SetOp, leaves: &[Vec<Derived>]) -> Result<Vec<Derived>> {
+        let side = |part: &mut SetTree| match part {
+            SetTree::Leaf(at) => Ok(leaves.get(*at).cloned().unwrap_or_default()),
+            SetTree::Op(inner) => self.set_operation(inner, leaves),
+        };
+        let (left, right) = (side(&mut operation.left)?, side(&mut operation.right)?);
+        let columns = left.into_iter().zip(right).map(|(one, other)| Ok(self.merge(one, other)?.referenced()));
+        let columns = columns.collect::<Result<Vec<_>>>()?;
+        for item in &mut operation.groups {
+            let column = columns.get(item.target).copied().unwrap_or_default();
+            merging(self.sorting(column, None)?).into_iter().for_each(|collator| collator.apply_to(item));
+        }
+        Ok(columns)
+    }
+
+    /// Applies the collations within an expression, and returns that of its value.
+    fn expr(&mut self, expr: &mut Expr) -> Result<Derived> {
+        let of = expr.ty;
+        let inputs = match &mut expr.kind {
+            ExprKind::Func(call) if call.oid == OWN_FUNCTIONS + runtime::MARKER => return self.marker(expr),
+            ExprKind::Var(var) => return Ok(self.variable(*var).unwrap_or_else(|| self.of_type(of))),
+            ExprKind::CaseTest | ExprKind::DomainValue => self.placeholder,
+            ExprKind::SubColumn(at) => self.compared.get(*at).copied().unwrap_or_default(),
+            ExprKind::SubLink(link) => {
+                let columns = Vec::from_iter(self.query(&mut link.query)?.into_iter().map(Derived::referenced));
+                let at = if let SubLinkKind::Multi { column, .. } = link.kind { column } else { 0 };
+                let outer = std::mem::replace(&mut self.compared, columns);
+                link.test.iter_mut().try_for_each(|test| self.expr(test).map(drop))?;
+                link.alternative = None;
+                std::mem::replace(&mut self.compared, outer).get(at).copied().unwrap_or_default()
+            }
+            ExprKind::Case(case) => self.case(case)?,
+            ExprKind::ArrayCoerce { arg, element, .. } => {
+                let array = self.expr(arg)?;
+                self.with_placeholder(array, element).map(|_| array)?
+            }
+            ExprKind::Row(..) | ExprKind::JoinRow(_) => {
+                let fields = row_collator(&self.children(expr)?);
+                let is_anonymous = self.relation_of(of).is_none();
+                return Ok(if is_anonymous { Derived { fields, ..Derived::default() } } else { self.of_type(of) });
+            }
+            ExprKind::FieldSelect(row, at) => {
+                self.expr(row)?;
+                return Ok(self.column(self.relation_of(row.ty).unwrap_or_default(), (*at, of)));
+            }
+            _ => self.operation(expr)?,
+        };
+        let own = self.of_type(of);
+        Ok(match own.collation() {
+            None if has_rows(of) && self.relation_of(of).is_none() => {
+                Derived { fields: inputs.fields.or(own.fields), ..own }
+            }
+            None => own,
+            Some(domain) if matches!(expr.kind, ExprKind::CoerceToDomain(..)) && domain.oid != DEFAULT => own,
+            Some(_) if !matches!(inputs.strength, Strength::None) => Derived { fields: None, ..inputs },
+            // The sort key of a type of an extension, such as `vector`, is a text in byte order.
+            Some(_) if base_type::keyed(expr).is_some() => Derived::implicit(Some(Collation::BYTEWISE)),
+            Some(_) => own,
+        })
+    }
+
+    fn variable(&self, var: Var) -> Option<Derived> {
+        let columns = self.levels.iter().rev().nth(var.levels_up)?.get(var.relation)?;
+        match var.attnum {
+            0 => Some(Derived { fields: row_collator(columns), ..Derived::default() }),
+            number => columns.get(usize::try_from(number - 1).ok()?).copied(),
+        }
+    }
+
+    fn children(&mut self, expr: &mut Expr) -> Result<Vec<Derived>> {
+        let (mut children, mut is_child) = (Vec::new(), false);
+        expr.each_mut(0, &mut |child, _| {
+            if is_child {
+                children.push(self.expr(child));
+            }
+            std::mem::replace(&mut is_child, true)
+        });
+        children.into_iter().collect()
+    }
+
+    fn with_placeholder(&mut self, value: Derived, expr: &mut Expr) -> Result<Derived> {
+        let outer = std::mem::replace(&mut self.placeholder, value.referenced());
+        let result = self.expr(expr);
+        self.placeholder = outer;
+        result
+    }
+
+    /// Returns the common collation of the results of a CASE.
+    fn case(&mut self, case: &mut Case) -> Result<Derived> {
+        let operand = case.arg.as_deref_mut().map(|operand| self.expr(operand)).transpose()?;
+        let mut results = Vec::new();
+        for (condition, result) in &mut case.whens {
+            self.with_placeholder(operand.unwrap_or(self.placeholder), condition)?;
+            results.push(self.expr(result)?);
+        }
+        results.push(self.expr(&mut case.default)?);
+        self.merge_all(&results)
+    }
+
+    /// Replaces a marker with its operand. A marker with a name is a COLLATE clause, and one with an oid gives the
+    /// parameter of a function its implicit collation.
+    fn marker(&mut self, expr: &mut Expr) -> Result<Derived> {
+        let ExprKind::Func(call) = &mut expr.kind else { return Ok(Derived::default()) };
+        let (Some(name), Some(mut operand)) = (call.args.pop(), call.args.pop()) else {
+            return Err(Error::internal("a COLLATE clause without an operand"));
+        };
+        let (inner, at) = (self.expr(&mut operand)?, name.location);
+        let strength = match name.as_const() {
+            Some(Value::Oid(own)) => self.names.collation(*own).map_or(inner.strength, Strength::Implicit),
+            _ if self.names.type_collation(operand.ty).is_none() => {
+                return Err(not_collatable(operand.ty).with_position(at));
+            }
+            name => {
+                let name = collate::name_parts(name.and_then(Value::as_str).unwrap_or_default());
+                let found = self.names.find_collation(&name, self.schemas);
+                Strength::Explicit(found.map_err(|error| error.with_position(at))?, at)
+            }
+        };
+        *expr = operand;
+        Ok(Derived { strength, fields: None })
+    }
+
+    /// Lowers a call or another operation. Returns the common collation of its inputs.
+    fn operation(&mut self, expr: &mut Expr) -> Result<Derived> {
+        let children = self.children(expr)?;
+        let inputs = match &mut expr.kind {
+            ExprKind::Agg(call) => self.aggregate(call, &children)?,
+            ExprKind::Func(call) if call.oid == COLLATION_FOR => {
+                let (of, own) = (call.args.first().map_or(oid::UNKNOWN, |own| own.ty), self.merge_all(&children)?);
+                if of != oid::UNKNOWN && self.names.type_collation(of).is_none() {
+                    return Err(not_collatable(of));
+                }
+                let name = own.collation().map(|own| self.names.shown_collation(own.oid, self.schemas));
+                expr.kind = ExprKind::Const(name.map_or(Value::Null, Value::Text));
+                return Ok(own);
+            }
+            ExprKind::FieldStore(_) | ExprKind::Grouping(_) => Derived::default(),
+            _ => self.merge_all(&children)?,
+        };
+        Lowering { names: self.names, inputs }.apply(expr)?;
+        Ok(inputs)
+    }
+
+    /// Gives the ORDER BY and DISTINCT of an aggregate their collators, and returns the common collation of its inputs.
+    fn aggregate(&self, call: &mut Aggref, children: &[Derived]) -> Result<Derived> {
+        let (direct, arguments) = children.split_at(call.direct.len().min(children.len()));
+        let mut values = Vec::from_iter(arguments.iter().zip(&call.args).map(|(own, expr)| (*own, expr.place())));
+        // A hypothetical-set aggregate compares each direct argument with a sorted column.
+        for ((sorted, _), hypothetical) in values.iter_mut().zip(direct).filter(|_| call.kind == b'h') {
+            *sorted = self.merge(*hypothetical, *sorted)?;
+        }
+        self.items(call.order.iter_mut().chain(&mut call.distinct), &values)?;
+        match call.kind {
+            b'h' => Ok(Derived::default()),
+            _ => self.merge_all(children.get(..direct.len() + call.nargs).unwrap_or(children)),
+        }
+    }
+}
+
+fn row_collator(fields: &[Derived]) -> Option<Collator> {
+    Collator::of_fields(&Vec::from_iter(fields.iter().map(|field| field.collator())))
+}
+
+/// Returns how many of a query's expressions belong to this item of its FROM.
+fn own_expressions(relation: &Relation) -> usize {
+    let calls = relation.function.as_ref().map_or(0, |function| function.calls.len());
+    let sample = relation.tablesample.as_ref().map_or(0, |own| own.args.len() + usize::from(own.repeatable.is_some()));
+    calls + sample + relation.values.iter().flatten().map(Vec::len).sum::<usize>()
+}

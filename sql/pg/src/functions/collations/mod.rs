@@ -1,0 +1,156 @@
+//! Applies collations to an analysed statement, so that the layers below need only compare bytes.
+//!
+//! ```text
+//!   derive    finds the collation of each expression (manual, 24.2.2), and removes the markers of COLLATE clauses
+//!   lower     rewrites the operations that depend on a collation
+//!   runtime   the functions that the rewritten operations call
+//! ```
+
+mod derive;
+mod lower;
+pub(crate) mod runtime;
+
+use rupg_analyze::{Env, Expr, ExprKind, Func, Query, types};
+use rupg_common::Result;
+use rupg_pgcatalog::builtin;
+use rupg_types::{Value, oid};
+
+use crate::{
+    AnalyzerCatalog,
+    collation::{C, Collation, Collator},
+    functions::overrides,
+    oids::{self, OWN_FUNCTIONS, object_of},
+    parse::walk::{visit, visit_mut},
+};
+use derive::Derivation;
+pub(crate) use derive::Derived;
+
+/// `pg_proc.oid` of `pg_collation_for`, which implements COLLATION FOR.
+const COLLATION_FOR: u32 = 3162;
+/// An SQL function is analysed and cached for the types of its arguments. So a call passes its collation as an extra
+/// argument with a made-up type: this oid plus that of a predefined collation, or plus the id of a user-defined one.
+const PREDEFINED_TYPES: u32 = 3_070_000_000;
+const USER_TYPES: u32 = 3_080_000_000;
+
+fn type_for(collation: u32) -> u32 {
+    object_of(collation).map_or(PREDEFINED_TYPES + collation, |id| USER_TYPES + id)
+}
+
+fn collation_in(of: u32) -> Option<u32> {
+    match of {
+        PREDEFINED_TYPES..USER_TYPES => Some(of - PREDEFINED_TYPES),
+        USER_TYPES.. if !oids::is_system(of) => Some(oids::oid_of_relation(of - USER_TYPES)),
+        _ => None,
+    }
+}
+
+/// For a call of a user-defined function, returns the argument types without the one that [`put_in`] added, and the oid
+/// of the collation that it stands for.
+pub(crate) fn of_routine(declared: usize, types: &[u32]) -> (&[u32], Option<u32>) {
+    match types.get(declared).copied().and_then(collation_in) {
+        Some(collation) => (&types[..declared], Some(collation)),
+        None => (types, None),
+    }
+}
+
+/// Splits the arguments of a built-in function into those that the user wrote and a flag that is true if only ASCII
+/// letters have a case. [`put_in`] passes the collation "C" as an extra last argument then.
+pub(crate) fn of_call(function: u32, arguments: &[Value]) -> (&[Value], bool) {
+    match arguments {
+        [rest @ .., Value::Oid(C)] if overrides::uses_collation(function) => (rest, true),
+        _ => (arguments, false),
+    }
+}
+
+/// Returns the arguments of a call without the one that names a collation.
+pub(crate) fn written_arguments(call: &Func) -> &[Expr] {
+    let Some((last, rest)) = call.args.split_last() else { return &[] };
+    let is_added = collation_in(last.ty).is_some()
+        || (overrides::is_own(call.oid) && runtime::body(overrides::original(call.oid)).is_some())
+        || (overrides::uses_collation(call.oid) && last.as_const() == Some(&Value::Oid(C)));
+    if is_added { rest } else { &call.args }
+}
+
+/// Gives the parameters in the body of an SQL function the collation of the call, by a marker with the collation's oid.
+pub(crate) fn mark_parameters(query: &mut Query, collation: u32) {
+    visit_mut(query, &mut |query| {
+        for expr in query.exprs_mut() {
+            expr.each_mut(0, &mut |expr, depth| {
+                let is_marked = depth == 0 && matches!(expr.kind, ExprKind::Param(_)) && types::collatable(expr.ty);
+                if is_marked {
+                    let args = vec![expr.clone(), Expr::new(ExprKind::Const(Value::Oid(collation)), oid::OID)];
+                    expr.kind = ExprKind::Func(overrides::plain_call(OWN_FUNCTIONS + runtime::MARKER, args));
+                }
+                is_marked || depth > 0
+            });
+        }
+    });
+}
+
+/// Returns true if a statement needs its collations derived although its catalog has none in particular. The type
+/// `name` has the collation "C", which matters to some functions.
+fn is_affected(query: &Query, names: &AnalyzerCatalog) -> bool {
+    let mut is_affected = |expr: &Expr, _| {
+        let ExprKind::Func(call) = &expr.kind else { return None };
+        (call.oid == OWN_FUNCTIONS + runtime::MARKER
+            || call.oid == COLLATION_FOR
+            || overrides::uses_collation(call.oid)
+            || lower::string_body_parameters(call.oid, names).is_some())
+        .then_some(())
+    };
+    let mut found = false;
+    visit(query, &mut |query| {
+        found = found || query.exprs().into_iter().any(|expr| expr.find(0, &mut is_affected).is_some());
+    });
+    found
+}
+
+/// Applies the collations of a statement, whose names are resolved under the search path `schemas`. Must run after
+/// FlareDB's replacement functions have been substituted. Returns what is known about the collations of its targets,
+/// which is nothing if all follow their types.
+///
+/// Fails with 42704 for an unknown collation, with 42P21 or 42P22 for conflicting ones, and with 0A000 for an
+/// operation that a nondeterministic collation does not allow.
+pub(crate) fn put_in(
+    query: &mut Query,
+    names: &AnalyzerCatalog,
+    env: &dyn Env,
+    schemas: impl FnOnce() -> Vec<String>,
+) -> Result<Vec<Derived>> {
+    if !names.has_collations() && !is_affected(query, names) {
+        return Ok(Vec::new());
+    }
+    Derivation::new(names, Some(env), &schemas()).query(query)
+}
+
+/// Applies the collations of a stored expression that may read the old and the new row of the table with this oid.
+/// Errors are as for [`put_in`].
+pub(crate) fn put_into_expression(expr: &mut Expr, table: u32, names: &AnalyzerCatalog) -> Result<()> {
+    Derivation::new(names, None, &[]).over_table(expr, table)
+}
+
+/// Applies the collations of a CHECK constraint of a domain whose values have the collation `own`. An error is put off
+/// until the constraint is checked.
+pub(crate) fn put_into_check(check: &mut Expr, own: Option<Collation>, names: &AnalyzerCatalog) {
+    if let Err(error) = Derivation::new(names, None, &[]).over_value(check, own) {
+        let message = Expr::new(ExprKind::Const(Value::text(error.message())), oid::TEXT);
+        let args = vec![message.clone(), message];
+        check.kind = ExprKind::Func(overrides::plain_call(OWN_FUNCTIONS + runtime::REFUSAL, args));
+    }
+}
+
+/// Returns the name of a built-in function, or of the one that FlareDB's function replaces. Empty for any other.
+fn built_in(function: u32) -> &'static str {
+    let function = Some(overrides::original(function)).filter(|own| *own < rupg_catalog::FIRST_NORMAL_OID);
+    function.and_then(builtin::proc_by_oid).map_or("", |row| row.name)
+}
+
+/// Replaces `expr` with `make(expr)`.
+fn replace(expr: &mut Expr, make: impl FnOnce(Expr) -> Expr) {
+    *expr = make(std::mem::replace(expr, Expr::constant(Value::Null, 0, -1, None)));
+}
+
+/// Returns the collator if different texts can be equal under it.
+fn merging(collator: Option<Collator>) -> Option<Collator> {
+    collator.filter(|own| !own.is_deterministic())
+}

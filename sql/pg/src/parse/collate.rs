@@ -1,0 +1,333 @@
+//! Rewrites COLLATE clauses in SQL text. The rupg library's analyser drops the clause, and rejects most collations. So
+//! each clause of an expression becomes a call, the "marker", before analysis, and a clause again after deparsing.
+//!
+//! ```text
+//!   a || b COLLATE "de-x-icu"      ⇄      a || pg_catalog.flaredb_collate(b, '"de-x-icu"')
+//! ```
+//!
+//! The text is edited rather than the parse tree, because the library parses views, rules and functions itself.
+
+use std::{collections::BTreeMap, ops::Range};
+
+use rupg_analyze::figure_colname;
+use rupg_common::Result;
+use rupg_sql::nodes::{Node, ResTarget};
+
+use crate::parse::{
+    in_lists::children,
+    tokens::{Edits, Tokens},
+};
+
+/// The name of the marker function.
+pub(crate) const MARKER: &str = "flaredb_collate";
+
+/// Returns false if the text certainly has no COLLATE clause and no marker. This only saves work.
+pub(crate) fn may_have_clause(text: &str) -> bool {
+    text.as_bytes().windows(7).any(|word| word.eq_ignore_ascii_case(b"collate"))
+}
+
+/// Returns the tokens of the dotted name that begins at `first`.
+fn name_at(tokens: &Tokens<'_>, first: usize) -> Range<usize> {
+    first..(first..).step_by(2).find(|at| tokens.word(at + 1) != ".").unwrap_or(first) + 1
+}
+
+fn parts_of(tokens: &Tokens<'_>, name: Range<usize>) -> Vec<String> {
+    name.step_by(2).map(|at| tokens.name(at)).collect()
+}
+
+/// Splits a dotted name in SQL into its parts.
+pub(crate) fn name_parts(name: &str) -> Vec<String> {
+    let tokens = Tokens::new(name);
+    parts_of(&tokens, name_at(&tokens, 0))
+}
+
+/// Returns the byte range and the parts of the name in each COLLATE clause of a text, be it of an expression, a column
+/// or a domain.
+fn clause_names(text: &str) -> Vec<(Range<usize>, Vec<String>)> {
+    let tokens = Tokens::new(if may_have_clause(text) { text } else { "" });
+    let is_name = |at: usize| tokens.word(at).starts_with(|first: char| first.is_alphabetic() || "\"_".contains(first));
+    let clauses = (0..tokens.all.len()).filter(|at| tokens.is(*at, &["collate"]) && is_name(at + 1));
+    let names = clauses.map(|at| name_at(&tokens, at + 1));
+    names.map(|name| (tokens.span(name.clone()), parts_of(&tokens, name))).collect()
+}
+
+/// Returns true if a COLLATE clause of the text names a collation other than "default", "C", "POSIX" and "ucs_basic".
+pub fn names_locale(text: &str) -> bool {
+    let is_basic = |name: &String| matches!(name.as_str(), "default" | "C" | "POSIX" | "ucs_basic");
+    clause_names(text).iter().any(|(_, parts)| !parts.last().is_some_and(is_basic))
+}
+
+/// Replaces the name in each COLLATE clause with what `new_name` returns for its parts, or fails with its error.
+pub(crate) fn with_names(text: &str, new_name: impl Fn(&[String]) -> Result<String>) -> Result<String> {
+    let mut edits = Edits::default();
+    for (range, parts) in clause_names(text) {
+        let space = if text[range.end..].starts_with(char::is_alphanumeric) { " " } else { "" };
+        let before = if text[..range.start].ends_with(char::is_alphanumeric) { " " } else { "" };
+        edits.replace(range, format!("{before}{}{space}", new_name(&parts)?));
+    }
+    Ok(edits.apply(text).unwrap_or_else(|| text.to_owned()))
+}
+
+/// Returns the location of the first token of an expression, not counting opening parentheses.
+fn start_of(node: &Node) -> Option<i32> {
+    let (own, inner) = match node {
+        Node::A_Const(it) => (it.location, None),
+        Node::ColumnRef(it) => (it.location, None),
+        Node::ParamRef(it) => (it.location, None),
+        Node::A_ArrayExpr(it) => (it.location, None),
+        Node::CaseExpr(it) => (it.location, None),
+        Node::CoalesceExpr(it) => (it.location, None),
+        Node::MinMaxExpr(it) => (it.location, None),
+        Node::SQLValueFunction(it) => (it.location, None),
+        Node::RowExpr(it) => (it.location, None),
+        Node::XmlSerialize(it) => (it.location, None),
+        Node::SubLink(it) => (it.location, it.testexpr.as_ref()),
+        Node::A_Expr(it) => (it.location, it.lexpr.as_ref()),
+        Node::FuncCall(it) => (it.location, it.args.last().and_then(Option::as_ref)),
+        Node::A_Indirection(it) => (-1, it.arg.as_ref()),
+        Node::CollateClause(it) => (-1, it.arg.as_ref()),
+        // The cast of `text 'a'` has no location of its own.
+        Node::TypeCast(it) if it.location < 0 => (it.typeName.as_ref()?.location, it.arg.as_ref()),
+        Node::TypeCast(it) => (it.location, it.arg.as_ref()),
+        _ => return None,
+    };
+    Some(own).filter(|own| *own >= 0).into_iter().chain(inner.and_then(start_of)).min()
+}
+
+/// Returns true if an output column takes its name from the operand of a COLLATE clause.
+fn is_named_by_operand(value: Option<&Node>) -> bool {
+    match value {
+        Some(Node::CollateClause(_)) => true,
+        Some(Node::TypeCast(cast)) => is_named_by_operand(cast.arg.as_ref()),
+        Some(Node::A_Indirection(element)) => is_named_by_operand(element.arg.as_ref()),
+        Some(Node::CaseExpr(case)) => is_named_by_operand(case.defresult.as_ref()),
+        _ => false,
+    }
+}
+
+/// Appends the children of a parse node that may contain expressions, also for DDL.
+fn parts<'a>(node: &'a mut Node, out: &mut Vec<&'a mut Node>) {
+    match node {
+        Node::RawStmt(it) => out.extend(&mut it.stmt),
+        Node::ViewStmt(it) => out.extend(&mut it.query),
+        Node::CreateTableAsStmt(it) => out.extend(&mut it.query),
+        Node::RuleStmt(it) => out.extend(it.actions.iter_mut().flatten().chain(&mut it.whereClause)),
+        Node::CreateFunctionStmt(it) => out.extend(it.parameters.iter_mut().flatten().chain(&mut it.sql_body)),
+        Node::FunctionParameter(it) => out.extend(&mut it.defexpr),
+        Node::CreateTrigStmt(it) => out.extend(&mut it.whenClause),
+        Node::CreateDomainStmt(it) => out.extend(it.constraints.iter_mut().flatten()),
+        Node::AlterDomainStmt(it) => out.extend(&mut it.def),
+        Node::CreateStmt(it) => {
+            out.extend(it.tableElts.iter_mut().flatten());
+            out.extend(it.partspec.iter_mut().flat_map(|key| key.partParams.iter_mut().flatten()));
+        }
+        Node::PartitionElem(it) => out.extend(&mut it.expr),
+        Node::AlterTableStmt(it) => out.extend(it.cmds.iter_mut().flatten()),
+        Node::AlterTableCmd(it) => out.extend(&mut it.def),
+        Node::ColumnDef(it) => out.extend(it.constraints.iter_mut().flatten()),
+        Node::Constraint(it) => out.extend(&mut it.raw_expr),
+        Node::IndexStmt(it) => out.extend(it.indexParams.iter_mut().flatten().chain(&mut it.whereClause)),
+        Node::IndexElem(it) => out.extend(&mut it.expr),
+        Node::CallStmt(it) => out.extend(it.funccall.iter_mut().flat_map(|call| call.args.iter_mut().flatten())),
+        other => children(other, out),
+    }
+}
+
+/// Collects the edits that turn the COLLATE clauses of a statement into markers.
+struct Marking<'a> {
+    tokens: Tokens<'a>,
+    /// The number of markers that begin at each byte offset.
+    openings: BTreeMap<usize, usize>,
+    edits: Edits,
+}
+
+impl Marking<'_> {
+    fn node(&mut self, node: &mut Node) {
+        match node {
+            Node::CollateClause(clause) => _ = self.clause(clause.location, clause.arg.as_ref()),
+            Node::ResTarget(target) => _ = self.keep_name(target),
+            Node::InsertStmt(insert) => {
+                if let Some(arbiter) = insert.onConflictClause.as_mut().and_then(|clause| clause.infer.as_mut()) {
+                    arbiter.indexElems.iter_mut().flatten().for_each(|key| self.key(key));
+                    arbiter.whereClause.iter_mut().for_each(|condition| self.node(condition));
+                }
+            }
+            _ => {}
+        }
+        let mut inner = Vec::new();
+        parts(node, &mut inner);
+        inner.into_iter().for_each(|inner| self.node(inner));
+    }
+
+    fn clause(&mut self, location: i32, operand: Option<&Node>) -> Option<()> {
+        let (keyword, first) = (self.tokens.at(location)?, self.tokens.at(start_of(operand?)?)?);
+        // The operand also includes the parentheses that were opened before its first token.
+        let (mut depth, mut lowest) = (0_isize, 0);
+        for at in first..keyword {
+            depth += isize::from(self.tokens.word(at) == "(") - isize::from(self.tokens.word(at) == ")");
+            lowest = lowest.min(depth);
+        }
+        let (first, name) = (first.checked_add_signed(lowest)?, name_at(&self.tokens, keyword + 1));
+        let quoted =
+            Vec::from_iter(parts_of(&self.tokens, name.clone()).iter().map(|part| super::parsed::quoted(part)));
+        let literal = quoted.join(".").replace('\'', "''");
+        *self.openings.entry(self.tokens.span(first..first + 1).start).or_default() += 1;
+        self.edits.replace(self.tokens.span(keyword..name.end), format!(",'{literal}')"));
+        Some(())
+    }
+
+    /// Adds an alias to an output column that would otherwise be named after the marker.
+    fn keep_name(&mut self, target: &ResTarget) -> Option<()> {
+        let start = self.tokens.at(target.location)?;
+        if target.name.is_none() && is_named_by_operand(target.val.as_ref()) {
+            let alias = format!(" AS {} ", super::parsed::quoted(&figure_colname(target.val.as_ref())));
+            self.edits.append(&self.tokens, self.tokens.target_end(start) - 1, alias);
+        }
+        Some(())
+    }
+
+    /// Handles a key of a unique index or of ON CONFLICT. Its own collation is removed, so that the two match by their
+    /// expressions alone.
+    fn key(&mut self, key: &mut Node) {
+        let Node::IndexElem(key) = key else { return };
+        let clause = match &mut key.expr {
+            Some(Node::CollateClause(clause)) => {
+                clause.arg.iter_mut().for_each(|operand| self.node(operand));
+                self.tokens.at(clause.location)
+            }
+            expr => {
+                expr.iter_mut().for_each(|expr| self.node(expr));
+                let first = self.tokens.at(key.location).filter(|_| !key.collation.is_empty());
+                first.map(|first| self.tokens.until(first, &["collate"]))
+            }
+        };
+        if let Some(keyword) = clause {
+            self.edits.replace(self.tokens.span(keyword..name_at(&self.tokens, keyword + 1).end), " ".to_owned());
+        }
+    }
+
+    fn finish(mut self) -> Edits {
+        for (at, count) in self.openings {
+            let is_apart = self.tokens.text[..at].ends_with([' ', '\n', '(', ',']);
+            let opening = format!("pg_catalog.{MARKER}(").repeat(count);
+            self.edits.replace(at..at, if is_apart { opening } else { format!(" {opening}") });
+        }
+        self.edits
+    }
+}
+
+fn marking(text: &str) -> Marking<'_> {
+    Marking { tokens: Tokens::new(text), openings: BTreeMap::new(), edits: Edits::default() }
+}
+
+/// Returns the edits that turn the COLLATE clauses into markers, for a statement that was parsed from `text`.
+pub(crate) fn edits(text: &str, statement: &mut Node) -> Edits {
+    let mut marking = marking(text);
+    marking.node(statement);
+    marking.finish()
+}
+
+fn statements(text: &str) -> Vec<Node> {
+    let parsed = Some(text).filter(|text| may_have_clause(text)).and_then(|text| rupg_sql::parse(text).ok());
+    parsed.into_iter().flat_map(|(list, _)| list).flatten().collect()
+}
+
+/// Returns the statements of `text` with markers for their COLLATE clauses. `None` if there is no such clause, or if
+/// the text does not parse.
+pub(crate) fn marked(text: &str) -> Option<String> {
+    let mut statements = statements(text);
+    let mut marking = marking(if statements.is_empty() { "" } else { text });
+    statements.iter_mut().for_each(|statement| marking.node(statement));
+    marking.finish().apply(text)
+}
+
+/// Returns a CREATE INDEX statement without the collations of its keys, so that ON CONFLICT can infer the index.
+pub(crate) fn without_key_collations(definition: &str) -> Option<String> {
+    let Node::RawStmt(raw) = statements(definition).pop()? else { return None };
+    let Some(Node::IndexStmt(mut index)) = raw.stmt else { return None };
+    let mut marking = marking(definition);
+    index.indexParams.iter_mut().flatten().for_each(|key| marking.key(key));
+    marking.finish().apply(definition)
+}
+
+/// Which of the clauses that [`unmarked`] writes get parentheses.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Parentheses {
+    /// All, as PostgreSQL shows an expression.
+    All,
+    /// All but the keys of a CREATE INDEX statement.
+    ExceptKeys,
+    /// None, for a text that had the clauses in the same places.
+    None,
+}
+
+/// Turns the markers of a text into COLLATE clauses. `shown` maps the name in a marker to the name to write.
+pub(crate) fn unmarked(text: &str, parentheses: Parentheses, shown: &dyn Fn(&str) -> String) -> String {
+    let mut text = text.to_owned();
+    while let Some((range, clause)) = text.contains(MARKER).then(|| last_clause(&text, parentheses, shown)).flatten() {
+        text.replace_range(range, &clause);
+    }
+    text
+}
+
+/// Returns the byte range of the last marker, which has no other within it, and the COLLATE clause that it stands for.
+fn last_clause(text: &str, parentheses: Parentheses, shown: &dyn Fn(&str) -> String) -> Option<(Range<usize>, String)> {
+    let tokens = Tokens::new(text);
+    let name = (0..tokens.all.len()).rfind(|at| tokens.word(*at) == MARKER && tokens.word(at + 1) == "(")?;
+    let first = if tokens.word(name.wrapping_sub(1)) == "." { name.checked_sub(2)? } else { name };
+    let (comma, close) = (tokens.until(name + 2, &[","]), tokens.until(name + 2, &[]));
+    let collation = shown(tokens.all.get(comma + 1)?.text()?);
+    let operand = &text[tokens.span(name + 2..comma)];
+    let clause = match binds_tighter(operand) {
+        true => format!("{operand} COLLATE {collation}"),
+        false => format!("({operand}) COLLATE {collation}"),
+    };
+    let is_key = || {
+        let keys = (0..first).find(|at| tokens.word(*at) == "(").map_or(first, |open| open + 1);
+        let mut starts = std::iter::successors(Some(keys), |start| {
+            Some(tokens.until(*start, &[","])).filter(|end| tokens.word(*end) == ",").map(|end| end + 1)
+        });
+        starts.any(|start| start == first)
+    };
+    let is_bare = parentheses == Parentheses::None || (parentheses == Parentheses::ExceptKeys && is_key());
+    let range = tokens.span(first..close + 1);
+    let space = if text[range.end..].starts_with(char::is_alphanumeric) { " " } else { "" };
+    Some((range, if is_bare { clause + space } else { format!("({clause})") }))
+}
+
+/// Returns true if a COLLATE clause after this expression applies to all of it.
+fn binds_tighter(expression: &str) -> bool {
+    let Some(Node::RawStmt(raw)) = statements(&format!("SELECT {expression} COLLATE c")).pop() else { return false };
+    let Some(Node::SelectStmt(select)) = raw.stmt else { return false };
+    let Some(Some(Node::ResTarget(target))) = select.targetList.first() else { return false };
+    matches!(target.val, Some(Node::CollateClause(_)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn compact(text: &str) -> String {
+        text.replace("pg_catalog.flaredb_collate", "m").replace(' ', "")
+    }
+
+    #[test]
+    fn a_marker_encloses_the_whole_operand() {
+        for (condition, expected) in [
+            ("a || b COLLATE \"C\" < c", "a||m(b,'\"C\"')<c"),
+            ("((a) || b) COLLATE s.x < c", "m(((a)||b),'s.x')<c"),
+            ("text 'a' COLLATE x COLLATE y < c", "m(m(text'a','x'),'y')<c"),
+            ("f((a)[1] COLLATE x)", "f(m((a)[1],'x'))"),
+        ] {
+            let text = format!("SELECT WHERE {condition}");
+            let marked = marked(&text).unwrap();
+            assert_eq!(compact(&marked), format!("SELECTWHERE{expected}"));
+            assert_eq!(compact(&unmarked(&marked, Parentheses::None, &str::to_owned)), compact(&text));
+        }
+    }
+
+    #[test]
+    fn an_output_column_keeps_its_name() {
+        assert_eq!(compact(&marked("SELECT a COLLATE x FROM t").unwrap()), "SELECTm(a,'x')ASaFROMt");
+    }
+}

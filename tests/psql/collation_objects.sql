@@ -1,0 +1,68 @@
+-- CREATE, ALTER and DROP COLLATION.
+\set VERBOSITY terse
+\pset format unaligned
+\pset tuples_only on
+create schema s;
+create collation phonebook (provider = icu, locale = 'de-u-co-phonebk');
+create collation s.upper_first (provider = icu, locale = 'en@colCaseFirst=upper');
+create collation "Bytes" (locale = 'C');
+create collation copied from "sv-x-icu";
+create collation if not exists copied from "C";
+create collation copied from "C";
+create collation wrong (provider = icu);
+create collation wrong (provider = other, locale = 'C');
+create collation wrong (locale = 'C', deterministic = false);
+create collation wrong from "default";
+comment on collation phonebook is 'it''s German';
+select collname, collnamespace::regnamespace, collprovider, collisdeterministic, collcollate, colliculocale,
+  obj_description(oid, 'pg_collation'), pg_collation_is_visible(oid)
+  from pg_collation where collnamespace <> 'pg_catalog'::regnamespace order by 1;
+select 'äb' collate phonebook < 'ad', 'äb' collate "de-x-icu" < 'ad', 'A' collate s.upper_first < 'a';
+select 'A' collate upper_first < 'a';
+
+create table t (a text collate phonebook, b text check (b collate s.upper_first < 'b'), c int);
+create index i on t (b collate phonebook);
+create view v as select b collate phonebook as b from t;
+create domain d as text collate phonebook;
+insert into t values ('äb', 'B'), ('ad', 'a');
+alter collation phonebook rename to copied;
+alter collation phonebook rename to book;
+alter collation book set schema s;
+select a from t order by a;
+select b from v order by b;
+select 'äb'::d < 'ad', pg_get_viewdef('v'), pg_get_indexdef('i'::regclass);
+select pg_get_constraintdef(oid) from pg_constraint where conrelid = 't'::regclass;
+set search_path = s, public;
+select collation for (a), pg_get_indexdef('i'::regclass) from t limit 1;
+reset search_path;
+alter schema s rename to other;
+insert into t values ('x', 'b');
+select collation for (a) from t limit 1;
+
+create role collation_owner;
+set role collation_owner;
+drop collation copied;
+alter collation copied rename to mine;
+reset role;
+alter collation copied owner to collation_owner;
+select collowner::regrole from pg_collation where collname = 'copied';
+drop role collation_owner;
+drop owned by collation_owner;
+drop role collation_owner;
+
+begin;
+create collation brief from "de-x-icu";
+create table brief (a text collate brief primary key);
+insert into brief values ('B'), ('a');
+select * from brief order by a;
+rollback;
+drop collation brief;
+drop collation if exists brief, "Bytes";
+select pg_describe_object(classid, objid, objsubid) from pg_depend
+  where refobjid = (select oid from pg_collation where collname = 'book') and classid <> 'pg_rewrite'::regclass
+  and objid <> 'v'::regclass order by 1;
+drop collation other.book;
+drop collation other.book cascade;
+select * from t order by b;
+drop schema other cascade;
+insert into t values ('z');
