@@ -637,7 +637,7 @@ impl AnalyzerCatalogBuilder<'_> {
                 )?;
             }
             let btree = |index: &&ExpressionIndex| !index.unique && index.definition.contains(" USING btree ");
-            for index in table.expression_indexes.iter().filter(btree) {
+            for index in table.expression_indexes.iter().filter(btree).filter(|index| index.exclusion.is_none()) {
                 self.names.add_index(oids::of(index.id), &index.statement(table))?;
             }
         }
@@ -795,6 +795,9 @@ pub fn add(names: &mut AnalyzerCatalog, table: &TableDescriptor, snapshot: &Cata
         Some(by) => names.add_partitioned(table.id, name, &columns, &uniques, by)?,
     }
     add_collations(names, table);
+    for (index, _) in table.exclusions() {
+        names.add_exclusion(table.id, oids::of(index.id), &index.name)?;
+    }
     for (number, at) in (1..).zip(&visible) {
         let column = &table.columns[*at];
         let drawn = column.sequence.and_then(|id| snapshot.sequence(id));

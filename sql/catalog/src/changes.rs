@@ -67,10 +67,17 @@ impl CatalogChanges {
         use proto::version::Feature;
         let is_sharded =
             |table: &Table| table.hash_shards > 0 || table.indexes.iter().any(|index| index.hash_shards > 0);
+        let has_class_terms = |table: &Table| {
+            table.expression_indexes.iter().any(|index| index.entries == crate::descriptor::IndexEntryKind::ClassTerms)
+        };
         let roles = self.roles.as_deref();
         let uses = [
             (Feature::HashShardedIndexes, self.put.iter().any(is_sharded)),
             (Feature::RowTypeColumns, self.put.iter().any(|table| table.row_types().next().is_some())),
+            (
+                Feature::ExclusionConstraints,
+                self.put.iter().any(|table| table.has_exclusion() || has_class_terms(table)),
+            ),
             (Feature::SystemSettings, roles.is_some_and(|roles| !roles.system_settings.is_empty())),
             (Feature::NamespaceGrants, roles.is_some_and(|roles| !roles.namespace_grants.is_empty())),
             (Feature::ExtendedObjects, self.put_objects.iter().any(|object| object.kind.has_generated_definition())),

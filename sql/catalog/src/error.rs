@@ -66,6 +66,8 @@ sqlstates! {
     FOREIGN_KEY_VIOLATION = "23503";
     /// unique_violation: a row duplicates a primary key or a unique value.
     UNIQUE_VIOLATION = "23505";
+    /// exclusion_violation: a row conflicts with another under an exclusion constraint.
+    EXCLUSION_VIOLATION = "23P01";
     /// invalid_cursor_state: the cursor's current state does not allow the operation.
     INVALID_CURSOR_STATE = "24000";
     /// active_sql_transaction: the command is not allowed in a transaction that is in progress.

@@ -42,6 +42,13 @@ pub struct IndexClauses {
 }
 
 impl ExpressionIndex {
+    /// Returns the index's exclusion constraint as a clause of CREATE TABLE has it.
+    pub fn exclusion_clause(&self) -> Option<pg::ddl::ExclusionClause> {
+        let exclusion = self.exclusion.as_ref()?;
+        let operators = exclusion.operators.iter().map(|name| RelationName { schema: None, name: name.clone() });
+        Some(pg::ddl::ExclusionClause { operators: operators.collect(), deferral: exclusion.deferral })
+    }
+
     /// Parses the clauses out of the index's stored CREATE INDEX statement.
     pub fn clauses(&self) -> IndexClauses {
         let Ok(create) = pg::ddl::CreateIndex::parse(&self.definition) else {

@@ -6,7 +6,7 @@ use pg::ObjectKind;
 
 use crate::{
     CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
-    descriptor::{IndexDescriptor, PRIMARY_INDEX, TEMPORARY},
+    descriptor::{ExpressionIndex, IndexDescriptor, PRIMARY_INDEX, TEMPORARY},
     error::{SqlError, SqlResult, SqlState},
     name::PUBLIC_SCHEMA,
     types::PgType,
@@ -73,6 +73,11 @@ pub fn unique_constraint(index: &IndexDescriptor) -> u32 {
     pg::oids::oid_of(index.id) + 1
 }
 
+/// Returns the oid of the exclusion constraint that an index belongs to.
+pub fn exclusion_constraint(index: &ExpressionIndex) -> u32 {
+    pg::oids::oid_of(index.id) + 1
+}
+
 /// The oids and names of a table's indexes.
 pub fn indexes(table: &TableDescriptor) -> impl Iterator<Item = (u32, &String)> {
     (table.primary_key.iter().map(|name| (primary_index(table), name)))
@@ -86,6 +91,7 @@ pub fn constraints(table: &TableDescriptor) -> impl Iterator<Item = (u32, &Strin
         .chain(
             table.indexes.iter().filter(|index| index.constraint).map(|index| (unique_constraint(index), &index.name)),
         )
+        .chain(table.exclusions().map(|(index, _)| (exclusion_constraint(index), &index.name)))
         .chain(table.checks.iter().map(|check| (of(check.id), &check.name)))
         .chain(table.foreign_keys.iter().map(|key| (of(key.id), &key.name)))
 }

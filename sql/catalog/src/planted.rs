@@ -32,6 +32,9 @@ pub enum Planted {
     /// Injected bug: the check of a deferrable unique constraint does not lock the value, so two concurrent checks can
     /// miss each other's row.
     UniqueCheckWithoutLock,
+    /// Injected bug: the check of an exclusion constraint locks no guard keys, so two concurrent checks can miss each
+    /// other's row.
+    ExclusionCheckWithoutLock,
     /// Injected bug: CREATE INDEX CONCURRENTLY does not wait for transactions that wrote to the table before the new
     /// index was visible to them.
     IgnoreWriters,

@@ -158,6 +158,16 @@ struct ExpressionIndexRecord {
     building: bool,
     #[prost(bool, tag = "10")]
     only_pruned: bool,
+    #[prost(message, optional, tag = "45")]
+    exclusion: Option<ExclusionRecord>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct ExclusionRecord {
+    #[prost(string, repeated, tag = "1")]
+    operators: Vec<String>,
+    #[prost(uint32, tag = "2")]
+    deferral: u32,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -191,6 +201,7 @@ impl From<&ExpressionIndex> for ExpressionIndexRecord {
             entries,
             public,
             only_pruned,
+            exclusion,
         } = index.clone();
         ExpressionIndexRecord {
             id,
@@ -203,6 +214,8 @@ impl From<&ExpressionIndex> for ExpressionIndexRecord {
             entries: entries.into(),
             building: !public,
             only_pruned,
+            exclusion: exclusion
+                .map(|own| ExclusionRecord { operators: own.operators, deferral: own.deferral.number() }),
         }
     }
 }
@@ -221,7 +234,15 @@ impl TryFrom<ExpressionIndexRecord> for ExpressionIndex {
             entries,
             building,
             only_pruned,
+            exclusion,
         } = record;
+        let exclusion = exclusion.map(|ExclusionRecord { operators, deferral }| {
+            let deferral = Deferral::numbered(deferral).filter(|_| operators.len() == keys.len());
+            let deferral =
+                deferral.ok_or_else(|| corrupt(format!("index {name} has an invalid exclusion constraint")))?;
+            SqlResult::Ok(crate::descriptor::Exclusion { operators, deferral })
+        });
+        let exclusion = exclusion.transpose()?;
         let key = |IndexExpressionRecord { expr, type_oid, type_mod, order }: IndexExpressionRecord| {
             let pg_type = PgType::of_column(type_oid);
             let pg_type = pg_type.ok_or_else(|| corrupt(format!("index {name} has type oid {type_oid}")))?;
@@ -243,6 +264,7 @@ impl TryFrom<ExpressionIndexRecord> for ExpressionIndex {
             entries,
             public: !building,
             only_pruned,
+            exclusion,
         })
     }
 }
@@ -558,6 +580,7 @@ mod tests {
             entries: IndexEntryKind::Values,
             public: false,
             only_pruned: true,
+            exclusion: Some(crate::descriptor::Exclusion { operators: vec!["=".into()], deferral: Deferral::Deferred }),
         }
     }
 

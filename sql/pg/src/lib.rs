@@ -128,6 +128,7 @@ pub use values::{
     builtin::{Builtin, CastContext},
     embedded_oids, io, keys, spatial_terms, terms,
 };
+pub use values::{exclusion, extents};
 
 /// A compile-time check that these types can be shared between threads.
 const _: () = {

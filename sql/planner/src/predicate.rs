@@ -33,7 +33,7 @@ pub(crate) enum Test<'a> {
     /// The subject equals an element of this array: `subject = ANY (array)`.
     ElementOf(&'a Expr),
     IsNull(bool),
-    /// Any other built-in operator, by its name, with its right operand.
+    /// Any other built-in operator or a similarity operator of `pg_trgm`, by its name, with its right operand.
     Operator(&'static str, &'a Expr),
 }
 
@@ -126,6 +126,13 @@ impl<'a> Predicate<'a> {
                     None => Test::Operator(operator.name(), value),
                 };
                 new(subject, class, test)
+            }
+            _ if let Some(([name, commuted], left, right)) = pg::eval::class_terms::similarity_call(condition) => {
+                match reads_row(right) {
+                    true if reads_row(left) => None,
+                    true => new(right, oid::TEXT, Test::Operator(commuted, left)),
+                    false => new(left, oid::TEXT, Test::Operator(name, right)),
+                }
             }
             ExprKind::Var(_) | ExprKind::Func(_) | ExprKind::Relabel(..) | ExprKind::CoerceViaIo(..) => {
                 truth(condition, &TRUE)

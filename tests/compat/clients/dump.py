@@ -6,6 +6,7 @@ import subprocess
 
 OBJECTS = """
 CREATE EXTENSION pg_trgm;
+CREATE EXTENSION btree_gist;
 CREATE SCHEMA shop;
 CREATE TYPE shop.kind AS ENUM ('prose', 'verse');
 CREATE TYPE shop.place AS (shelf int, "at" text);
@@ -38,6 +39,8 @@ CREATE TABLE visit_2024 PARTITION OF visit FOR VALUES FROM ('2024-01-01') TO ('2
 CREATE TABLE visit_other PARTITION OF visit DEFAULT;
 CREATE TABLE base (a int);
 CREATE TABLE heir (b int) INHERITS (base);
+CREATE TABLE shop.stay (room int, first date, last date, gone bool, EXCLUDE (last WITH =) DEFERRABLE,
+    EXCLUDE USING gist (room WITH =, daterange(first, last) WITH &&) WHERE (NOT gone));
 CREATE RULE kept AS ON DELETE TO base DO INSTEAD NOTHING;
 CREATE FUNCTION skipped() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = public AS $$BEGIN RETURN NULL; END$$;
 CREATE TRIGGER skipped INSTEAD OF DELETE ON shop.sold FOR EACH ROW EXECUTE FUNCTION skipped();

@@ -101,6 +101,9 @@ pub enum Kind {
     /// SQL unique constraints whose checks are deferred.
     #[cfg(feature = "sql")]
     DeferredUnique,
+    /// SQL exclusion constraints.
+    #[cfg(feature = "sql")]
+    Exclusion,
     /// Advisory locks of SQL sessions.
     #[cfg(feature = "sql")]
     Advisory,
@@ -155,6 +158,8 @@ pub const KINDS: &[Kind] = &[
     #[cfg(feature = "sql")]
     Kind::DeferredUnique,
     #[cfg(feature = "sql")]
+    Kind::Exclusion,
+    #[cfg(feature = "sql")]
     Kind::Advisory,
     Kind::FollowerRead,
     Kind::LargeTxn,
@@ -188,6 +193,7 @@ impl Kind {
             | Kind::Schema
             | Kind::ForeignKey
             | Kind::DeferredUnique
+            | Kind::Exclusion
             | Kind::Migrations
             | Kind::Placement => ([faults::USUAL, &[Fault::Exile]].concat(), LONG_TORMENT),
             #[cfg(feature = "sql")]
@@ -304,6 +310,10 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
         #[cfg(feature = "sql")]
         Kind::DeferredUnique => {
             perform(kind, world.clone(), gateways(&world), sql::checked::<Sessions<DeferredConstraintWorkload>>())
+        }
+        #[cfg(feature = "sql")]
+        Kind::Exclusion => {
+            perform(kind, world.clone(), gateways(&world), sql::checked::<Sessions<sql::ExclusionWorkload>>())
         }
         #[cfg(feature = "sql")]
         Kind::Advisory => perform(kind, world.clone(), gateways(&world), sql::checked::<Sessions<AdvisoryLocks>>()),

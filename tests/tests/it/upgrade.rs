@@ -18,6 +18,7 @@ const NEXT: &str = "--cluster-versions=2-2";
 const GATED: &[&str] = &[
     "CREATE INDEX ON t (v) WITH (hash_shards = 4)",
     "CREATE TABLE history (was t)",
+    "CREATE TABLE stay (days daterange, EXCLUDE USING gist (days WITH &&))",
     "ALTER SYSTEM SET log_statement = 'ddl'",
     "CREATE TEXT SEARCH CONFIGURATION words (COPY = english)",
     "SELECT lo_create(0)",

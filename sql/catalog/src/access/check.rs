@@ -220,6 +220,9 @@ impl CatalogSnapshot {
         if source.is_some_and(|table| self.has_whole(table, acl::SELECT)) {
             return error;
         }
+        if error.sqlstate == SqlState::EXCLUSION_VIOLATION {
+            return error.with_detail("Key conflicts with existing key.");
+        }
         let rest = detail.rsplit_once(") is ").filter(|_| error.sqlstate == SqlState::FOREIGN_KEY_VIOLATION);
         match rest.map(|(_, rest)| format!("Key is {rest}")) {
             Some(detail) => error.with_detail(detail),

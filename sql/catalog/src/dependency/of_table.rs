@@ -105,10 +105,20 @@ impl DependencyCollector<'_> {
         let texts = || index.keys.iter().map(|key| &key.expr).chain(&index.predicate);
         let clauses = index.clauses();
         let included = clauses.included.iter().filter_map(|name| table.position(name));
-        self.over(own, texts().flat_map(|text| table.read_by(text)).chain(included));
+        if index.exclusion.is_some() {
+            let constraint = Address::new(PG_CONSTRAINT, oids::exclusion_constraint(index));
+            self.over(constraint, index.keys.iter().filter_map(|key| table.key_column(key)).chain(included));
+            self.rows.add(own, Internal, [constraint]);
+            let computed = index.keys.iter().filter(|key| table.key_column(key).is_none()).map(|key| &key.expr);
+            let read = computed.chain(&index.predicate).flat_map(|text| table.read_by(text));
+            self.rows.add(own, Auto, columns(table, read));
+        } else {
+            self.over(own, texts().flat_map(|text| table.read_by(text)).chain(included));
+        }
         texts().for_each(|text| self.named_in(own, TextKind::Expression, text));
-        let classes =
-            clauses.keys.iter().filter_map(|key| self.catalog.operator_class(index.method(), key.class.as_ref()?));
+        let classes = index.keys.iter().zip(&clauses.keys).filter_map(|(key, clauses)| {
+            self.catalog.class_of_key(index.method(), key.column_type.pg_type.oid(), clauses.class.as_ref())
+        });
         let classes = classes.flat_map(|class| self.catalog.addresses(class.id).unwrap_or_default());
         self.rows.add(own, Normal, classes.filter(|address| address.class == PG_OPCLASS));
     }

@@ -233,6 +233,9 @@ pub enum IndexEntryKind {
     Terms = 2,
     /// An inverted index like `Terms`, which also indexes points and network addresses ([`pg::spatial_terms`]).
     SpatialTerms = 3,
+    /// An inverted index whose terms depend on each key's operator class. Besides those of `SpatialTerms`, it has terms
+    /// for ranges ([`pg::extents`]), for trigram similarity and for scalars ([`pg::eval::class_terms`]).
+    ClassTerms = 45,
 }
 
 /// An expression index, a partial index, or a non-btree index. Only the general executor reads such an index; the fast
@@ -260,6 +263,17 @@ pub struct ExpressionIndex {
     /// The index is in the first phase of its build, in which writers remove entries but add none; see
     /// [`IndexDescriptor::only_pruned`].
     pub only_pruned: bool,
+    /// Set if the index belongs to an exclusion constraint, which has the index's name.
+    pub exclusion: Option<Exclusion>,
+}
+
+/// An exclusion constraint: for no two rows of its index may all operators be true.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Exclusion {
+    /// For each key of the index, the name of the operator that compares its values.
+    pub operators: Vec<String>,
+    /// When the constraint is checked.
+    pub deferral: Deferral,
 }
 
 impl ExpressionIndex {
@@ -274,6 +288,7 @@ impl ExpressionIndex {
             |index: &ExpressionIndex| (index.unique, index.entries, index.keys.len(), index.predicate.is_some());
         let same = pg::binding::same_expression;
         shape(self) == shape(other)
+            && self.exclusion == other.exclusion
             && self.keys.iter().zip(&other.keys).all(|(a, b)| a.column_type == b.column_type && same(&a.expr, &b.expr))
             && self.predicate.iter().zip(&other.predicate).all(|(a, b)| same(a, b))
     }
@@ -444,7 +459,24 @@ impl TableDescriptor {
     }
     /// Returns true if new rows need constraint checks at the end of the statement or transaction.
     pub fn checks_new_rows(&self) -> bool {
-        !self.foreign_keys.is_empty() || self.indexes.iter().any(IndexDescriptor::is_deferrable)
+        !self.foreign_keys.is_empty() || self.has_deferrable_index() || self.has_exclusion()
+    }
+    /// Returns true if the table has a deferrable unique or exclusion constraint.
+    pub fn has_deferrable_index(&self) -> bool {
+        self.indexes.iter().any(IndexDescriptor::is_deferrable)
+            || self.exclusions().any(|(_, exclusion)| exclusion.deferral != Deferral::Never)
+    }
+    /// Returns the table's exclusion constraints, each with its index.
+    pub fn exclusions(&self) -> impl Iterator<Item = (&ExpressionIndex, &Exclusion)> {
+        self.expression_indexes.iter().filter_map(|index| Some((index, index.exclusion.as_ref()?)))
+    }
+    /// Returns true if the table has an exclusion constraint.
+    pub fn has_exclusion(&self) -> bool {
+        self.exclusions().next().is_some()
+    }
+    /// If a key of one of the table's expression indexes is a plain column, returns that column's position.
+    pub fn key_column(&self, key: &IndexExpression) -> Option<usize> {
+        self.visible().find(|(_, column)| quoted(&column.name) == key.expr).map(|(at, _)| at)
     }
     /// Returns the id of a non-deferrable unique index on exactly these columns.
     pub fn unique_index(&self, columns: &[usize]) -> Option<u32> {
@@ -485,6 +517,7 @@ impl TableDescriptor {
     pub fn has_constraint(&self, name: &str) -> bool {
         self.primary_key.as_deref() == Some(name)
             || self.indexes.iter().any(|index| index.constraint && index.name == name)
+            || self.exclusions().any(|(index, _)| index.name == name)
             || self.checks.iter().any(|check| check.name == name)
             || self.foreign_keys.iter().any(|key| key.name == name)
     }

@@ -478,6 +478,20 @@ impl CatalogSnapshot {
         self.of_kind(ObjectKind::OperatorClass)
             .find(|class| class.name == name.name && class.access_method() == method && is_here(class))
     }
+    /// Returns the operator class of an index key of the type `of`, if an extension has created it: the class that the
+    /// key names, or else the default class of `btree_gist`.
+    pub fn class_of_key(&self, method: &str, of: u32, named: Option<&RelationName>) -> Option<&Object> {
+        if named.is_some() || method != "gist" || pg::exclusion::has_default_class(method, of) {
+            return self.operator_class(method, named?);
+        }
+        let classes = self.of_kind(ObjectKind::OperatorClass).filter(|class| class.access_method() == method);
+        let defaults = Vec::from_iter(classes.filter_map(|class| {
+            let declared = pg::exclusion::ExtensionClass::parse(class.statements.first()?)?;
+            declared.is_default.then_some((declared.input, class))
+        }));
+        let default_for = |input: u32| defaults.iter().find(|(own, _)| *own == input).map(|(_, class)| *class);
+        pg::exclusion::input_types(of).into_iter().find_map(default_for)
+    }
     /// Looks up a user-defined schema.
     pub fn schema(&self, name: &str) -> Option<&Object> {
         self.named(ObjectKind::Schema, name, name).filter(|schema| !schema.is_gone())

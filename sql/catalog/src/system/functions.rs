@@ -507,6 +507,11 @@ impl FunctionCatalog {
                 (if check.no_inherit { " NO INHERIT" } else { "" }, if check.not_valid { " NOT VALID" } else { "" });
             return Datum::text(format!("CHECK ({shown}){no_inherit}{not_valid}"));
         }
+        if let Some((table, oid)) = self.holder(datum).zip(number(datum))
+            && let Some(definition) = super::exclusions::definition(&self.0, table, oid, is_true(pretty))
+        {
+            return definition;
+        }
         if let Some(definition) = self.foreign_key_definition(datum) {
             return definition;
         }

@@ -112,6 +112,7 @@ fn on_expressions<'a>(table: &TableDescriptor, index: &'a ExpressionIndex) -> In
         nulls_distinct: index.nulls_distinct,
         valid: index.public,
         on_expressions: Some(index),
+        immediate: index.exclusion.as_ref().is_none_or(|own| own.deferral == pg::ddl::Deferral::Never),
         ..primary(oids::of(index.id), &index.name, columns)
     }
 }
@@ -119,6 +120,16 @@ fn on_expressions<'a>(table: &TableDescriptor, index: &'a ExpressionIndex) -> In
 /// Returns the definition of an `ExpressionIndex` (an expression index, a partial index or a non-btree index),
 /// formatted as PostgreSQL shows it.
 pub fn shown(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &ExpressionIndex) -> ShownIndex {
+    if index.exclusion.is_some() {
+        // The analyser has a stand-in under the name of an exclusion constraint, so deparse the index under another.
+        const NAME: &str = "index of an exclusion constraint";
+        let mut own =
+            shown(snapshot, table, &ExpressionIndex { name: NAME.to_owned(), exclusion: None, ..index.clone() });
+        for text in [&mut own.definition.plain, &mut own.definition.pretty] {
+            *text = text.replacen(&quoted(NAME), &quoted(&index.name), 1);
+        }
+        return own;
+    }
     let schemas = Vec::from_iter(snapshot.searched().schemas().map(ToOwned::to_owned));
     let (definition, names) = (index.statement(table), analyzer_catalog::of_table(table, snapshot).ok());
     // Try to deparse the whole CREATE INDEX statement. That works only for btree and hash indexes; for other methods,

@@ -9,6 +9,7 @@
 
 pub mod builtin;
 mod cache;
+pub mod exclusions;
 pub mod functions;
 mod indexes;
 pub mod opclasses;

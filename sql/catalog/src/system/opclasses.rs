@@ -57,5 +57,13 @@ pub(super) fn of_key(snapshot: &CatalogSnapshot, index: &Index<'_>, pg_type: PgT
             .chain(builtin.map(|own| own.oid))
             .next()
     });
-    named.or_else(|| default(index.method, pg_type)).or_else(|| default(oids::BTREE, pg_type)).unwrap_or(0)
+    let created = || {
+        let class = snapshot.class_of_key(index.on_expressions?.method(), pg_type.oid(), None)?;
+        snapshot.addresses(class.id).ok()?.into_iter().find(|own| own.class == PG_OPCLASS).map(|own| own.oid)
+    };
+    named
+        .or_else(|| default(index.method, pg_type))
+        .or_else(created)
+        .or_else(|| default(oids::BTREE, pg_type))
+        .unwrap_or(0)
 }

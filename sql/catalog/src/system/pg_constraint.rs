@@ -1,6 +1,7 @@
 //! `pg_constraint`: the constraints of tables and domains.
 
 use super::{
+    exclusions,
     functions::expression_of,
     table::{SystemTable, int4, oid, text, truth},
     user_objects,
@@ -45,6 +46,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ("connoinherit", truth(check.is_none_or(|check| check.no_inherit))),
             ("conkey", columns),
             ("conbin", check.map_or(Datum::Null, |_| text(expression_of(id)))),
+            ("conexclop", exclusions::operators(table, id)),
         ]);
     };
     for table in snapshot.tables() {
@@ -57,6 +59,10 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             let columns = numbers(table, index.columns.iter().map(|column| column.at));
             let how = (if index.primary { "p" } else { "u" }, index.deferral);
             push(table, oids::unique_constraint(index), &index.name, how, oids::of(index.id), columns);
+        }
+        for (index, exclusion) in table.exclusions() {
+            let (how, columns) = (("x", exclusion.deferral), exclusions::column_numbers(table, index));
+            push(table, oids::exclusion_constraint(index), &index.name, how, oids::of(index.id), columns);
         }
         for check in &table.checks {
             let columns = numbers(table, table.read_by(&check.expr).into_iter());

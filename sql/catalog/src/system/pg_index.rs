@@ -68,7 +68,7 @@ fn push(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescrip
         ("indisunique", truth(index.unique)),
         ("indnullsnotdistinct", truth(!index.nulls_distinct)),
         ("indisprimary", truth(index.primary)),
-        ("indisexclusion", truth(false)),
+        ("indisexclusion", truth(index.on_expressions.is_some_and(|own| own.exclusion.is_some()))),
         ("indimmediate", truth(index.immediate)),
         ("indisclustered", is_chosen(AnnotationKind::Cluster)),
         ("indisvalid", truth(index.valid)),

@@ -162,8 +162,14 @@ impl Execution<'_> {
                 Ok(Some(Step::LockTables(tables))) => _ = self.lock_tables(&tables)?,
                 Ok(Some(Step::Trigger(event))) => queue.fire(event, runtime)?,
                 Ok(Some(Step::Action(statement))) => backend.run_action(statement, &mut self.state.writes.queue)?,
-                // PostgreSQL would report a duplicate key before a foreign key violation, so run the postponed
-                // duplicate checks first.
+                Ok(Some(Step::Exclusions(events))) => {
+                    let checked = backend.wait(session.integrity().check_exclusions(events, &settings, runtime))?;
+                    if checked.as_ref().is_err_and(|error| error.sqlstate == SqlState::EXCLUSION_VIOLATION) {
+                        self.verify_keys(false)?;
+                    }
+                    checked?
+                }
+                // A duplicate key whose check was left to the commit takes precedence over this error.
                 Err(error) if error.sqlstate == SqlState::FOREIGN_KEY_VIOLATION => {
                     return self.verify_keys(false).and(Err(error));
                 }

@@ -148,6 +148,33 @@ impl AnalyzerCatalog {
         Ok(())
     }
 
+    /// Adds the exclusion constraint whose index has this oid to the table with this catalog id, so that ON CONFLICT ON
+    /// CONSTRAINT can name it. The rupg library has no such constraints. So it gets a unique constraint without
+    /// columns, which no list of columns can infer.
+    pub fn add_exclusion(&mut self, table: u32, oid: u32, name: &str) -> Result<()> {
+        let others = self.catalog().next_oid();
+        let catalog = self.catalog_mut();
+        catalog.set_next_oid(oid);
+        catalog.create_index(rupg_catalog::NewIndex {
+            table: oid_of(table),
+            name: Some(name.to_owned()),
+            columns: Vec::new(),
+            key_count: 0,
+            method: 0,
+            unique: true,
+            nulls_not_distinct: false,
+            constraint: Some(rupg_catalog::ConKind::Unique),
+            deferrable: false,
+            deferred: false,
+            exprs: None,
+            predicate: None,
+            refs: Vec::new(),
+            pages: 0,
+        })?;
+        catalog.set_next_oid(others);
+        Ok(())
+    }
+
     /// Adds an index with this oid by running its CREATE INDEX `statement`.
     pub fn add_index(&mut self, oid: u32, statement: &str) -> Result<()> {
         let others = self.catalog().next_oid();

@@ -4,6 +4,7 @@ use rupg_common::Result;
 use rupg_sql::nodes::{self, ConstrType};
 
 use super::{
+    create_index::CreateIndex,
     name::RelationName,
     source::{Source, owned, required},
     storage,
@@ -20,6 +21,8 @@ pub enum Constraint {
     Check(CheckClause),
     /// FOREIGN KEY or REFERENCES.
     ForeignKey(ForeignKeyClause),
+    /// EXCLUDE, as the index that enforces it. That has [`CreateIndex::exclusion`], and does not name its table.
+    Exclusion(Box<CreateIndex>),
 }
 
 /// A PRIMARY KEY or UNIQUE constraint.
@@ -188,7 +191,7 @@ impl Constraint {
                 set_on_delete: words(&node.fk_del_set_cols),
                 deferral,
             }),
-            ConstrType::CONSTR_EXCLUSION => return Err(not_yet("an EXCLUDE constraint")),
+            ConstrType::CONSTR_EXCLUSION => Constraint::Exclusion(Box::new(CreateIndex::of_exclusion(node, source)?)),
             ConstrType::CONSTR_NOTNULL => return Err(not_yet("NOT NULL as a table constraint")),
             _ => return Err(not_yet("ENFORCED or NOT ENFORCED")),
         })

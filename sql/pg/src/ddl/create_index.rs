@@ -4,18 +4,19 @@ use std::ops::Range;
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::{
-    nodes::{IndexElem, IndexStmt, List, Node, SortByDir, SortByNulls},
+    nodes::{Constraint, IndexElem, IndexStmt, List, Node, SortByDir, SortByNulls},
     token,
 };
 
 use super::{
+    constraint::Deferral,
     expression::{Expression, ExpressionForm},
     name::RelationName,
     source::{Source, owned, required},
     storage,
     storage::Parameter,
 };
-use crate::parse::parsed::parse;
+use crate::{ddl::policy::words, parse::parsed::parse};
 
 /// A CREATE INDEX statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,6 +45,17 @@ pub struct CreateIndex {
     pub parameters: Vec<Parameter>,
     /// The source text of the WHERE condition.
     pub predicate: Option<String>,
+    /// Set if the index is to enforce an exclusion constraint of the same name.
+    pub exclusion: Option<ExclusionClause>,
+}
+
+/// The parts of an EXCLUDE constraint that its index does not have.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExclusionClause {
+    /// For each key of the index, the operator after WITH.
+    pub operators: Vec<RelationName>,
+    /// When the constraint is checked.
+    pub deferral: Deferral,
 }
 
 /// A key of an index.
@@ -87,8 +99,55 @@ impl CreateIndex {
             nulls_not_distinct: node.nulls_not_distinct,
             parameters: storage::parameters(&node.options),
             predicate: node.whereClause.is_some().then(|| predicate.to_owned()),
+            exclusion: None,
         })
     }
+
+    /// Converts an EXCLUDE constraint.
+    pub(super) fn of_exclusion(node: &Constraint, source: &Source<'_>) -> Result<Self> {
+        let list = source.parenthesized(source.at(node.location));
+        let (mut keys, mut operators) = (Vec::new(), Vec::new());
+        for (element, tokens) in node.exclusions.iter().zip(source.items(list.start)) {
+            let Some(Node::List(pair)) = element else { return required(None) };
+            let [Some(Node::IndexElem(key)), Some(Node::List(operator))] = &pair[..] else { return required(None) };
+            keys.push(IndexKey::read(key, tokens, source)?);
+            operators.push(source.name(operator)?);
+        }
+        let predicate = || source.text(source.parenthesized(source.behind(list.end, token::WHERE))).to_owned();
+        Ok(CreateIndex {
+            name: owned(&node.conname),
+            table: RelationName::default(),
+            only: false,
+            unique: false,
+            concurrently: false,
+            if_not_exists: false,
+            method: required(owned(&node.access_method))?,
+            keys,
+            included: words(&node.including),
+            nulls_not_distinct: false,
+            parameters: storage::parameters(&node.options),
+            predicate: node.where_clause.is_some().then(predicate),
+            exclusion: Some(ExclusionClause { operators, deferral: Deferral::new(node.deferrable, node.initdeferred) }),
+        })
+    }
+}
+
+/// Converts the CREATE INDEX statement of an exclusion constraint's index to the constraint's EXCLUDE clause, with one
+/// of `operators` for each key. Fails with 42601 for a syntax error.
+pub fn exclusion_definition(statement: &str, operators: &[String]) -> Result<String> {
+    let parsed = required(parse(statement)?.pop())?;
+    let source = Source::new(&parsed, "")?;
+    let (method, predicate) = (source.behind(0, token::USING), source.behind(0, token::WHERE));
+    let list = source.parenthesized(method);
+    let keys = source.items(list.start).zip(operators).map(|(key, name)| format!("{} WITH {name}", source.text(key)));
+    let mut clause = format!("EXCLUDE USING {} ({})", source.text(method..method + 1), Vec::from_iter(keys).join(", "));
+    if list.end + 2 < predicate {
+        clause += &format!(" {}", source.text(list.end + 1..predicate - 1));
+    }
+    if predicate < source.end() {
+        clause += &format!(" WHERE ({})", source.text(predicate..source.end()));
+    }
+    Ok(clause)
 }
 
 impl IndexKey {

@@ -8,6 +8,7 @@
 //! node reads the result of a planned subquery.
 
 mod array_test;
+pub mod class_terms;
 mod coercion;
 mod compiler;
 mod conditional;

@@ -1,5 +1,5 @@
-//! The extension `btree_gist`: the distance operator `<->` and GiST operator classes for scalar types. Indexes that use
-//! these classes are recorded in the catalog, but store no entries.
+//! `btree_gist`: the distance operator `<->` for scalar types, and GiST operator classes for them, which let
+//! an exclusion constraint combine `=` and `<>` with the operators of ranges.
 
 use rupg_common::Result;
 use rupg_func::Call;

@@ -19,7 +19,7 @@ mod fuzzystrmatch;
 mod hstore;
 mod ltree;
 mod pg_stat_statements;
-mod pg_trgm;
+pub(crate) mod pg_trgm;
 mod pgcrypto;
 pub(crate) mod unaccent;
 mod uuid_ossp;

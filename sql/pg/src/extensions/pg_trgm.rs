@@ -6,15 +6,15 @@
 use std::collections::BTreeSet;
 
 use rupg_common::{Error, Result, SqlState};
-use rupg_func::Call;
+use rupg_func::{Call, Session};
 use rupg_types::{Array, Value};
 
 use super::{Extension, text};
 use crate::parse::parsed::not_yet;
 
-const SIMILARITY: &str = "pg_trgm.similarity_threshold";
-const WORD: &str = "pg_trgm.word_similarity_threshold";
-const STRICT_WORD: &str = "pg_trgm.strict_word_similarity_threshold";
+pub(crate) const SIMILARITY: &str = "pg_trgm.similarity_threshold";
+pub(crate) const WORD: &str = "pg_trgm.word_similarity_threshold";
+pub(crate) const STRICT_WORD: &str = "pg_trgm.strict_word_similarity_threshold";
 
 pub(super) const EXTENSION: Extension = Extension {
     name: "pg_trgm",
@@ -72,7 +72,12 @@ struct PositionedTrigram {
 }
 
 fn threshold(call: &Call<'_>, name: &str) -> Result<f32> {
-    let said = call.session.setting(name);
+    threshold_in(call.session, name)
+}
+
+/// Returns the value of one of the extension's settings in a session.
+pub(crate) fn threshold_in(session: &dyn Session, name: &str) -> Result<f32> {
+    let said = session.setting(name);
     let said = said.as_deref().or_else(|| super::default_setting(name)).and_then(|said| said.parse().ok());
     said.ok_or_else(|| Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("invalid value for parameter \"{name}\"")))
 }
@@ -116,6 +121,11 @@ fn set(text: &str) -> BTreeSet<[i8; 3]> {
     placed(text).into_iter().map(|placed| placed.trigram.map(|byte| byte as i8)).collect()
 }
 
+/// Returns the distinct trigrams of a text as the terms of an index.
+pub(crate) fn trigrams(text: &str) -> BTreeSet<Vec<u8>> {
+    placed(text).into_iter().map(|placed| placed.trigram.to_vec()).collect()
+}
+
 /// Formats a trigram for `show_trgm`: as text if it is printable, otherwise in hexadecimal.
 fn shown(trigram: [i8; 3]) -> String {
     let bytes = trigram.map(|byte| byte as u8);
@@ -127,7 +137,7 @@ fn shown(trigram: [i8; 3]) -> String {
 }
 
 /// Returns the similarity of two trigram sets: the size of their intersection divided by that of their union.
-fn share(common: usize, one: usize, other: usize) -> f32 {
+pub(crate) fn share(common: usize, one: usize, other: usize) -> f32 {
     if one == 0 || other == 0 { 0.0 } else { common as f32 / (one + other - common) as f32 }
 }
 

@@ -4,6 +4,8 @@
 pub(crate) mod builtin;
 pub mod embedded_oids;
 pub mod embedded_text;
+pub mod exclusion;
+pub mod extents;
 pub mod io;
 pub mod keys;
 pub mod spatial_terms;

@@ -37,12 +37,19 @@ pub enum TermQuery {
     All(Vec<TermQuery>),
     /// Matches the values that satisfy at least one of these conditions.
     Any(Vec<TermQuery>),
+    /// The value has at least this many of these distinct terms. The number is not 0.
+    AtLeast(usize, Vec<Vec<u8>>),
 }
 
 /// Returns whether an inverted index can extract terms (keys) from values of the type.
 pub fn has(of: u32) -> bool {
     matches!(of, oid::JSONB | oid::TSVECTOR | oid::TEXT | oid::VARCHAR)
         || (crate::catalog::types::is_array(of) && keys::is_bytewise(of))
+}
+
+/// Returns whether an operator class with this name indexes trigrams.
+pub fn is_trigram_class(name: &str) -> bool {
+    matches!(name, "gin_trgm_ops" | "gist_trgm_ops")
 }
 
 fn cut(parts: &[&[u8]]) -> Vec<u8> {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use pg::{
     eval::as_column,
-    oid,
     operators::Strategy,
     spatial_terms, terms,
     tree::{BoolOp, Expr, ExprKind},
@@ -105,15 +104,16 @@ impl<'a> ScanPlanner<'a> {
         let predicate = clause.predicate.as_ref()?;
         let (operator, operand) = match predicate.test {
             Test::Operator(name, operand) => (name, operand),
-            Test::Compare(Strategy::Equal, operand) if matches!(predicate.class, oid::TEXT | oid::INET) => {
-                ("=", operand)
-            }
+            Test::Compare(Strategy::Equal, operand) => ("=", operand),
             _ => return None,
         };
         let key = index.keys.iter().position(|key| predicate.is_about(key))?;
         let kind = index.terms[key].filter(|kind| match kind {
             TermKind::Parts => terms::serves(index.keys[key].ty, operator),
             TermKind::Spatial => spatial_terms::serves(index.keys[key].ty, operator, operand.ty),
+            TermKind::Ranges => pg::extents::serves(operator),
+            TermKind::Trigrams => pg::eval::class_terms::serves_trigrams(operator),
+            TermKind::Scalar => matches!(predicate.test, Test::Compare(Strategy::Equal, _)),
         })?;
         let search = TermSearch {
             index: Arc::clone(&index.codec),

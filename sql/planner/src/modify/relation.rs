@@ -49,6 +49,12 @@ pub(super) fn resolve(state: &PlannerState<'_>, query: &Query, write: &WriteClau
         updated: updated.clone(),
     });
     let inferred = write.on_conflict.as_ref().filter(|conflict| !conflict.all);
+    if let Some((conflict, table)) = inferred.filter(|conflict| conflict.update.is_some()).zip(table.as_ref())
+        && table.exclusions().any(|(index, _)| conflict.arbiters.iter().any(|at| write.unique[*at].name == index.name))
+    {
+        let message = "ON CONFLICT DO UPDATE not supported with exclusion constraints";
+        return Err(SqlError::new(catalog::error::SqlState::WRONG_OBJECT_TYPE, message));
+    }
     let mut scanned =
         std::iter::successors(query.relations.first(), |outer| outer.subquery.as_ref()?.relations.first());
     let scanned = scanned.find(|relation| relation.oid == write.table && write.kind != WriteKind::Insert);
@@ -110,6 +116,7 @@ pub(super) fn effects(state: &PlannerState<'_>, relation: &ResultRelation) -> Sq
         effects.queues_events |= does(Operation::Delete) && !table.family.referrers.is_empty();
         effects.queues_events |=
             does(Operation::Update) && changes_keys && (table.is_linked() || table.checks_new_rows());
+        effects.queues_events |= does(Operation::Update) && table.has_exclusion();
         if !state.request.catalog.has_triggers(table.id) && !table.family.callable.has_session_expression() {
             continue;
         }

@@ -543,6 +543,8 @@ fn rename_constraint(pending: &mut PendingDdl, table: &Table, old: &str, name: S
     let checks = new.checks.iter_mut().map(|check| &mut check.name);
     let keys = new.foreign_keys.iter_mut().map(|key| &mut key.name);
     let indexes = new.indexes.iter_mut().filter(|index| index.constraint).map(|index| &mut index.name);
+    let exclusions = new.expression_indexes.iter_mut().filter(|index| index.exclusion.is_some());
+    let indexes = indexes.chain(exclusions.map(|index| &mut index.name));
     let found = checks.chain(keys).chain(indexes).chain(&mut new.primary_key).find(|known| *known == old);
     let found = found.ok_or_else(|| {
         let message = format!("constraint \"{old}\" for table \"{}\" does not exist", table.name);

@@ -66,7 +66,7 @@ impl Pass {
     fn of_constraint(constraint: &Constraint) -> Self {
         match constraint {
             Constraint::Key(key) if key.using_index.is_some() => Pass::UsingIndex,
-            Constraint::Key(_) => Pass::AddIndex,
+            Constraint::Key(_) | Constraint::Exclusion(_) => Pass::AddIndex,
             Constraint::Check(_) | Constraint::ForeignKey(_) => Pass::OtherConstraint,
         }
     }

@@ -60,7 +60,7 @@ impl DdlTransaction<'_> {
     }
 }
 
-/// Runs ALTER TABLE … ADD CONSTRAINT for a primary key, a unique constraint, a foreign key or a CHECK.
+/// Runs ALTER TABLE … ADD CONSTRAINT for a primary key, a unique or exclusion constraint, a foreign key or a CHECK.
 pub async fn add(
     gateway: &Arc<Gateway>,
     pending: &mut PendingDdl,
@@ -79,6 +79,7 @@ pub async fn add(
         Constraint::Key(key) => {
             index::add(gateway, pending, table, index::read_unique(key, &table.columns)?, transaction).await
         }
+        Constraint::Exclusion(create) => super::exclusion::add(gateway, pending, table, create, transaction).await,
         Constraint::ForeignKey(key) => foreign_key::add(gateway, pending, table, key, (not_valid, transaction)).await,
         Constraint::Check(check) => add_check(gateway, pending, table, check.clone(), (not_valid, transaction)).await,
     }
@@ -197,6 +198,7 @@ pub(super) fn names_of(table: &TableDescriptor) -> Vec<String> {
     let checks = table.checks.iter().map(|check| &check.name);
     let keys = table.foreign_keys.iter().map(|key| &key.name);
     let indexes = table.indexes.iter().filter(|index| index.constraint).map(|index| &index.name);
+    let indexes = indexes.chain(table.exclusions().map(|(index, _)| &index.name));
     checks.chain(keys).chain(indexes).chain(&table.primary_key).cloned().collect()
 }
 

@@ -240,6 +240,8 @@ fn describe(
             Constraint::Key(unique) => uniques.push(index::read_unique(unique, &columns)?),
             Constraint::ForeignKey(key) => references.push(key.clone()),
             Constraint::Check(check) => checks.push(check.clone()),
+            // An exclusion constraint is added once the table exists, like the indexes that a partition inherits.
+            Constraint::Exclusion(_) => {}
         }
     }
     let mut uniques = without_repeats(&mut key, uniques);

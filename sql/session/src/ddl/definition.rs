@@ -28,7 +28,7 @@ pub struct Definitions {
     pub columns: Vec<ColumnDefinition>,
     /// The table constraints to copy.
     pub constraints: Vec<Constraint>,
-    /// The indexes that belong to no constraint.
+    /// The indexes that belong to no PRIMARY KEY or UNIQUE constraint.
     pub indexes: Vec<CreateIndex>,
     /// A COMMENT statement for each column with a comment.
     pub comments: Vec<String>,
@@ -247,14 +247,17 @@ pub fn foreign_keys(catalog: &CatalogSnapshot, table: &TableDescriptor) -> Vec<C
     table.foreign_keys.iter().filter_map(clause).collect()
 }
 
-/// Returns CREATE INDEX statements that recreate the indexes of `table` on the table `new`, with generated names.
-/// Indexes that belong to a constraint are left out.
+/// Returns CREATE INDEX statements that copy to the table `new` those indexes of `table` that back no key constraint.
+/// The copies get new names.
 pub fn indexes(table: &TableDescriptor, new: &RelationName) -> SqlResult<Vec<CreateIndex>> {
     let plain =
         table.indexes.iter().filter(|index| !index.constraint).map(|index| functions::index_definition(table, index));
-    let definitions = plain.chain(table.expression_indexes.iter().map(|index| index.definition.clone()));
-    let statement = |text: String| {
+    let on_expressions =
+        table.expression_indexes.iter().map(|index| (index.definition.clone(), index.exclusion_clause()));
+    let definitions = plain.map(|text| (text, None)).chain(on_expressions);
+    let statement = |(text, exclusion): (String, _)| {
         let mut create = CreateIndex { name: None, table: new.clone(), only: false, ..CreateIndex::parse(&text)? };
+        create.exclusion = exclusion;
         let keys = create.keys.iter_mut().filter(|key| key.column().is_none()).map(|key| &mut key.expr.text);
         keys.chain(&mut create.predicate).for_each(|text| *text = copied(text));
         Ok(create)

@@ -5,6 +5,7 @@
 //! | btree, hash, brin | the values of the keys |
 //! | gin, gist over a type that splits into search terms | one for each term ([`pg::terms`]) |
 //! | gist, spgist over a point or a network address | one for each spatial term ([`pg::spatial_terms`]) |
+//! | gist, spgist over a range; trigram classes; exclusion constraints other than btree | terms by operator class |
 //! | any other | none: the index exists only in the catalog, and a notice says so |
 
 use std::sync::Arc;
@@ -46,7 +47,7 @@ pub fn is_expression_index(create: &CreateIndex, table: &TableDescriptor) -> boo
 }
 
 /// Returns the index's access method. Fails with 42704 if neither PostgreSQL nor an installed extension has it.
-fn access_method(catalog: &CatalogSnapshot, create: &CreateIndex) -> SqlResult<String> {
+pub(super) fn access_method(catalog: &CatalogSnapshot, create: &CreateIndex) -> SqlResult<String> {
     let method = create.method.clone();
     let installed = catalog.of_kind(pg::ObjectKind::Extension).filter_map(|known| pg::extensions::named(&known.name));
     if let Some(added) = installed.flat_map(|known| known.methods).find(|known| known.name == method) {
@@ -116,6 +117,7 @@ pub(super) fn retype(catalog: &CatalogSnapshot, table: &mut TableDescriptor) -> 
         for key in &mut index.keys {
             key.column_type = immutable_type(&catalog, &bare, &key.expr, "expression")?;
         }
+        super::exclusion::check_retyped(&catalog, index)?;
     }
     Ok(())
 }
@@ -162,6 +164,9 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
     predicate.as_deref().map(|text| immutable(text, "predicate")).transpose()?;
     let name = match &create.name {
         Some(name) => name.clone(),
+        None if create.exclusion.is_some() => {
+            catalog.free_name(&table.schema, [&table.name, &parts.join("_")], "excl", &[])
+        }
         None => catalog.free_name(&table.schema, [&table.name, &parts.join("_")], "idx", &[]),
     };
     let definition = definition(table, create, [&name, &method, &shown.join(", ")]);
@@ -181,6 +186,10 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
         entries,
         public: true,
         only_pruned: false,
+        exclusion: create.exclusion.as_ref().map(|clause| catalog::descriptor::Exclusion {
+            operators: clause.operators.iter().map(|operator| operator.name.clone()).collect(),
+            deferral: clause.deferral,
+        }),
     })
 }
 
@@ -192,6 +201,23 @@ fn entries(method: &str, keys: &[IndexExpression]) -> IndexEntryKind {
         "btree" | "hash" | "brin" if types.all(pg::keys::is_ordered) => IndexEntryKind::Values,
         _ => IndexEntryKind::None,
     }
+}
+
+/// Returns whether a new index gets [`IndexEntryKind::ClassTerms`]. While the cluster version does not allow them, only
+/// an exclusion constraint does, and is refused at its commit. Any other index then gets the older kind of entries.
+async fn has_class_terms(gateway: &Gateway, create: &CreateIndex, index: &ExpressionIndex) -> SqlResult<bool> {
+    if create.exclusion.is_some() {
+        return Ok(create.method != "btree");
+    }
+    let has_range = index.keys.iter().any(|key| pg::extents::is_range(key.column_type.pg_type.oid()));
+    let is_useful = (has_range && matches!(create.method.as_str(), "gist" | "spgist"))
+        || create
+            .keys
+            .iter()
+            .filter_map(|key| key.class.as_ref())
+            .any(|class| pg::terms::is_trigram_class(&class.name));
+    let feature = proto::version::Feature::ExclusionConstraints;
+    Ok(is_useful && !create.unique && gateway.config().pd.cluster_version().await?.allows(feature))
 }
 
 /// Returns the index's CREATE INDEX statement as `pg_get_indexdef` shows it.
@@ -228,11 +254,17 @@ pub async fn create(
         *text = pending.bind(table, pg::binding::TextKind::Expression, text)?;
         super::authorize::index_expression(&pending.catalog, table, text)?;
     }
+    super::exclusion::resolve(&pending.catalog, table, &mut bound)?;
     let create = &bound;
     let mut on_expressions = ExpressionIndex { id, ..described(&pending.catalog, table, create)? };
+    if has_class_terms(gateway, create, &on_expressions).await? {
+        on_expressions.entries = IndexEntryKind::ClassTerms;
+    }
     let calling = Arc::new(pending.catalog.saying(table, &on_expressions.definition));
     let codec = IndexCodec::of_expressions(&calling, &on_expressions);
-    if !on_expressions.unique && codec.definition().is_none() {
+    if on_expressions.exclusion.is_some() {
+        codec.check()?;
+    } else if !on_expressions.unique && codec.definition().is_none() {
         on_expressions.entries = IndexEntryKind::None;
     }
     let mut new = super::foreign_key::next(&calling);

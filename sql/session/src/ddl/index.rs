@@ -202,6 +202,9 @@ pub async fn create(
         return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
     }
     let table = pending.catalog.relation(&create.table)?.clone();
+    if create.exclusion.is_some() {
+        return Box::pin(super::exclusion::add(gateway, pending, &table, create, transaction)).await.map(|()| None);
+    }
     let tuned = create.keys.iter().find(|key| create.method == "btree" && !key.class_parameters.is_empty());
     if let Some(class) = tuned.and_then(|key| key.class.as_ref()) {
         return Err(SqlError::new(

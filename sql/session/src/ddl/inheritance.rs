@@ -150,6 +150,7 @@ fn inherited_constraint(
             return None;
         }
         Constraint::Key(key) => key.name = None,
+        Constraint::Exclusion(_) => return None,
         Constraint::ForeignKey(key) => {
             let new = now.foreign_keys.last()?;
             let alike = |table: &TableDescriptor| {

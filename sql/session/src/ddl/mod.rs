@@ -33,6 +33,7 @@ pub mod definition;
 mod detach;
 pub mod domain;
 pub mod drop;
+mod exclusion;
 pub mod expression_index;
 mod expressions;
 pub mod extension;

@@ -312,6 +312,9 @@ fn alteration(before: &Table, now: &Table) -> pg::AlteredNames {
         .iter()
         .filter(|old| old.constraint)
         .filter_map(|old| Some((old.name.clone(), now.indexes.iter().find(|new| new.id == old.id)?.name.clone())));
+    let indexes = indexes.chain(before.exclusions().filter_map(|(old, _)| {
+        Some((old.name.clone(), now.exclusions().find(|(new, _)| new.id == old.id)?.0.name.clone()))
+    }));
     let constraints = indexes.chain(before.primary_key.clone().zip(now.primary_key.clone()));
     pg::AlteredNames {
         table: before.id,

@@ -74,6 +74,8 @@ pub async fn create(place: DdlScope<'_>, pending: &mut PendingDdl, create: &Crea
         }
         Box::pin(enter(place, pending, (&table, true), &parents, create.bound.as_deref())).await?;
     }
+    let declared = (table.id, &whole.constraints[..]);
+    Box::pin(super::exclusion::add_declared(place.gateway, pending, declared, place.transaction)).await?;
     notices.extend(Box::pin(create_indexes(place, pending, &all.indexes)).await?);
     Ok(notices)
 }

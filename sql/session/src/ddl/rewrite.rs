@@ -130,6 +130,10 @@ pub async fn rewrite(
         for index in &copier.target.table.indexes {
             super::validate::unique(gateway, &copier.target.table, index).await?;
         }
+        if copier.target.table.has_exclusion() {
+            let txn = gateway.client().begin().await?;
+            super::exclusion::validate(&txn, &pending.catalog, (&copier.target, None), transaction).await?;
+        }
         Ok(())
     };
     let copied = transaction.guard.run(Box::pin(copied)).await;

@@ -25,6 +25,7 @@ use index::{Batches, ExpectedEntry, IndexComparison};
 use table::{
     codec::IndexCodec,
     constraint::{
+        exclusion::ExclusionSearch,
         foreign::{orphan, orphans},
         unique,
     },
@@ -50,6 +51,8 @@ pub enum FaultKind {
     DanglingEntry,
     /// Several rows have the same value in a unique index.
     Unique,
+    /// Two rows violate an exclusion constraint. Only one such pair is reported for each constraint.
+    Exclusion,
     /// A NOT NULL column holds NULL.
     NotNull,
     /// A value violates a constraint of its domain.
@@ -70,6 +73,7 @@ impl FaultKind {
             FaultKind::MissingEntry => "missing_entry",
             FaultKind::DanglingEntry => "dangling_entry",
             FaultKind::Unique => "unique",
+            FaultKind::Exclusion => "exclusion",
             FaultKind::NotNull => "not_null",
             FaultKind::Domain => "domain",
             FaultKind::Check => "check",
@@ -245,6 +249,15 @@ impl TableCheck<'_> {
                 for key in comparison.dangling(batch).await? {
                     self.report(FaultKind::DanglingEntry, name, format!("No row has the entry at key {key:x}."));
                 }
+            }
+        } else if index.exclusion().is_some() {
+            let evaluator = self.evaluator;
+            let search = ExclusionSearch { target, index, evaluator: &evaluator };
+            match search.validate(txn, self.catalog, self.settings).await {
+                Err(error) if error.sqlstate == SqlState::EXCLUSION_VIOLATION => {
+                    self.report(FaultKind::Exclusion, name, error.detail.clone().unwrap_or_default())
+                }
+                other => other?,
             }
         } else if index.descriptor.is_deferrable() {
             let report = |error: SqlError| {

@@ -126,7 +126,7 @@ impl ConstraintChecks {
         let shared = table.indexes.iter().filter(|index| index.is_deferrable());
         let shared = shared.flat_map(|index| &index.columns).any(|column| assigned.contains(&column.at));
         let linked = own || shared || (table.is_linked() && keys.into_iter().any(|at| assigned.contains(&at)));
-        if linked { ConstraintChecks::Keys } else { ConstraintChecks::No }
+        if linked || table.has_exclusion() { ConstraintChecks::Keys } else { ConstraintChecks::No }
     }
     fn inserting(table: &TableDescriptor) -> Self {
         if table.checks_new_rows() { ConstraintChecks::NewRows } else { ConstraintChecks::No }

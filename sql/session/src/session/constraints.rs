@@ -9,10 +9,10 @@ use catalog::{
     table_locks::Mode,
 };
 use futures::FutureExt;
-use pg::ddl::SetConstraints;
+use pg::ddl::{Deferral, SetConstraints};
 use table::constraint::{ConstraintEnforcer, ConstraintState, EventQueue, Step};
 
-use super::{Session, portal::RunningStatement, run::guarded};
+use super::{Session, evaluator::SessionEvaluator, portal::RunningStatement, run::guarded};
 
 impl Session {
     /// Returns the state that a statement needs to enforce foreign keys and deferrable constraints.
@@ -91,6 +91,12 @@ impl Session {
             {
                 Some(Step::LockTables(tables)) => self.lock_reached(&tables, sql).await?,
                 Some(Step::Trigger(event)) => self.fire_deferred(event, &mut triggers).await?,
+                Some(Step::Exclusions(events)) => {
+                    crate::thread::enter().await?;
+                    let enforcer = ConstraintEnforcer { reader: &reader, state: &state };
+                    let (guard, evaluator) = (self.guard(), SessionEvaluator::new(self));
+                    guard.run(Box::pin(enforcer.check_exclusions(events, &settings, &evaluator))).await?
+                }
                 Some(Step::Action(_)) => return Err(SqlError::internal("the action of a foreign key was deferred")),
                 None => {}
             }
@@ -137,7 +143,8 @@ fn constraints_named(catalog: &CatalogSnapshot, schema: &str, name: &str) -> Sql
     for table in catalog.tables().filter(|table| table.schema == schema && table.has_constraint(name)) {
         let key = table.foreign_keys.iter().find(|key| key.name == name && key.is_deferrable());
         let index = table.indexes.iter().find(|index| index.constraint && index.name == name && index.is_deferrable());
-        ids.push(key.map(|key| key.id).or(index.map(|index| index.id)));
+        let exclusion = table.exclusions().find(|(index, own)| index.name == name && own.deferral != Deferral::Never);
+        ids.push(key.map(|key| key.id).or(index.map(|index| index.id)).or(exclusion.map(|(index, _)| index.id)));
         let Some(index) = index else { continue };
         // Also include the corresponding index of each partition, although it has a different name.
         for partition in catalog.referenced_partitions(table.id).into_iter().skip(1) {

@@ -301,6 +301,10 @@ impl Session {
             // An UPDATE, DELETE or SELECT … FOR UPDATE by key always takes row locks. That costs no extra round trip,
             // because one request both reads and locks a row.
             PlanKind::Key(key_plan) if key_plan.reads_for_write() => Some(self.locking(&portal.prepared.sql)?),
+            // Locking the unique keys reports a duplicate before the violation of an exclusion constraint.
+            PlanKind::Key(key_plan) if key_plan.writes() && key_plan.target().table.has_exclusion() => {
+                Some(self.locking(&portal.prepared.sql)?)
+            }
             _ if !single || again || plan.linked == ConstraintChecks::Keys => Some(self.locking(&portal.prepared.sql)?),
             _ => None,
         };

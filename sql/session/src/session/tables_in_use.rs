@@ -1,17 +1,21 @@
 //! Refuses DDL on a table that the same transaction still uses in a cursor, a deferred check or a deferred trigger.
 
 use catalog::{
-    CatalogSnapshot,
+    CatalogSnapshot, Table,
     error::{SqlError, SqlResult, SqlState},
 };
-use pg::ddl::{AlterAction, Ddl};
+use pg::ddl::{AlterAction, Ddl, Deferral};
 
 use super::{
     Session,
+    evaluator::SessionEvaluator,
     portal::{HoldState, Portal, Progress},
 };
 use crate::ddl::PendingDdl;
-use table::constraint::unique::has_duplicate;
+use table::{
+    constraint::{exclusion::ExclusionSearch, unique::has_duplicate},
+    write::Target,
+};
 
 impl Session {
     /// Fails with 55006 if a statement drops, truncates, rewrites, alters or indexes a table that the transaction's own
@@ -23,9 +27,9 @@ impl Session {
         tag: &str,
     ) -> SqlResult<()> {
         let named = statement.map_or_else(Vec::new, |statement| named_tables(statement, before));
+        let storage = |catalog: &CatalogSnapshot, id: u32| catalog.by_id(id).map(|table| table.storage_id);
+        let is_changed = |id: u32| named.contains(&id) || storage(before, id) != storage(&after.catalog, id);
         let (firings, mut checks, unique_values) = {
-            let storage = |catalog: &CatalogSnapshot, id: u32| catalog.by_id(id).map(|table| table.storage_id);
-            let is_changed = |id: u32| named.contains(&id) || storage(before, id) != storage(&after.catalog, id);
             let mut deferred = self.open(false)?.deferred.lock();
             (deferred.firing_tables(), deferred.foreign_key_tables(), deferred.unique_values(is_changed)?)
         };
@@ -38,6 +42,14 @@ impl Session {
             let reader = reader.at_fresh_snapshot();
             if self.guard().run(has_duplicate(reader.txn(table.storage_id), table, index, values)).await? {
                 checks.insert(table.id);
+            }
+        }
+        let excluding = self.open(false)?.deferred.lock().exclusion_tables();
+        for id in excluding {
+            if let Some(table) = before.by_id(id).filter(|_| is_changed(id))
+                && Box::pin(self.has_exclusion_conflict(table)).await?
+            {
+                checks.insert(id);
             }
         }
         let is_open = |name: &str, portal: &Portal| match portal.cursor {
@@ -66,6 +78,22 @@ impl Session {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether two rows of a table violate one of its deferrable exclusion constraints.
+    async fn has_exclusion_conflict(&mut self, table: &Table) -> SqlResult<bool> {
+        crate::thread::enter().await?;
+        let (target, reader) = (&Target::of(table), self.reader().await?.0.at_fresh_snapshot());
+        let (guard, evaluator) = (self.guard(), &SessionEvaluator::new(self));
+        for index in &target.indexes {
+            let search = ExclusionSearch { target, index, evaluator };
+            if index.exclusion().is_some_and(|deferral| deferral != Deferral::Never)
+                && guard.run(search.any_conflict(reader.txn(table.storage_id))).await?.is_some()
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 }
 

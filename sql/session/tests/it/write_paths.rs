@@ -32,7 +32,7 @@ enum Class {
 type Constraint = (&'static str, &'static str, Option<&'static str>, &'static str, Class);
 
 #[rustfmt::skip]
-const CONSTRAINTS: [Constraint; 18] = [
+const CONSTRAINTS: [Constraint; 21] = [
     ("t (id int PRIMARY KEY, v int NOT NULL)", "int", None, "23502", Class::Row),
     ("t (id int PRIMARY KEY, v int CHECK (v > 0))", "int", Some("0"), "23514", Class::Row),
     ("t (id int UNIQUE, v int PRIMARY KEY)", "int", Some("1"), "23505", Class::Row),
@@ -41,6 +41,9 @@ const CONSTRAINTS: [Constraint; 18] = [
     ("whole (id int, v int) PARTITION BY RANGE (v); CREATE TABLE t PARTITION OF whole (PRIMARY KEY (id)) FOR VALUES FROM (1) TO (MAXVALUE)", "int", Some("0"), "23514", Class::Row),
     ("t (id int PRIMARY KEY, v int UNIQUE DEFERRABLE)", "int", Some("1"), "23505", Class::Linked),
     ("t (id int PRIMARY KEY, v int UNIQUE INITIALLY DEFERRED)", "int", Some("1"), "23505", Class::Linked),
+    ("t (id int PRIMARY KEY, v int, EXCLUDE (v WITH =))", "int", Some("1"), "23P01", Class::Linked),
+    ("t (id int PRIMARY KEY, v int, EXCLUDE USING gist (int4range(v, 2 * v) WITH &&) WHERE (v > 0))", "int", Some("1"), "23P01", Class::Linked),
+    ("t (id int PRIMARY KEY, v int, EXCLUDE USING hash (abs(v) WITH =) INITIALLY DEFERRED)", "int", Some("-1"), "23P01", Class::Linked),
     ("t (id int PRIMARY KEY, v int REFERENCES parent)", "int", Some("0"), "23503", Class::Linked),
     ("t (id int PRIMARY KEY, v int REFERENCES parent INITIALLY DEFERRED)", "int", Some("0"), "23503", Class::Linked),
     ("t (id int PRIMARY KEY, v int REFERENCES t)", "int", Some("0"), "23503", Class::Linked),

@@ -21,6 +21,8 @@
 //! The columns of an expression or partial index are the values of its expressions, or their sort keys as bytea
 //! ([`KeyOrder`]). An inverted index has two columns: the number of the index key, and one of that key's search terms.
 
+mod exclusion;
+
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -40,6 +42,7 @@ use proto::{
     keyspace::{PREFIX_LEN, SQL_KEYSPACE, index_prefix, index_range},
 };
 
+pub use self::exclusion::{ExclusionKey, GuardKeys};
 use super::{
     Shards,
     key::{self, KeyColumn},
@@ -168,9 +171,35 @@ pub enum TermKind {
     Parts,
     /// The terms are derived from a point or a network address ([`pg::spatial_terms`]).
     Spatial,
+    /// The terms are the extents of a range or multirange ([`pg::extents`]).
+    Ranges,
+    /// The terms are the trigrams of a text, including those that similarity counts ([`pg::eval::class_terms`]).
+    Trigrams,
+    /// The only term is derived from the whole value ([`pg::eval::class_terms`]).
+    Scalar,
 }
 
 impl TermKind {
+    /// Returns the kind of terms for each key of an index.
+    fn of_keys(index: &ExpressionIndex, keys: &[Expression]) -> Vec<Option<Self>> {
+        let types = keys.iter().map(|key| key.gives().pg_type.oid());
+        if index.entries != IndexEntryKind::ClassTerms {
+            return types.map(|of| TermKind::of(index.entries, of)).collect();
+        }
+        let kind = |(of, clauses): (u32, catalog::expression::KeyClauses)| {
+            let has_trigrams = clauses.class.is_some_and(|class| pg::terms::is_trigram_class(&class.name));
+            let scalar = pg::eval::class_terms::has_scalar(of).then_some(TermKind::Scalar);
+            match of {
+                pg::oid::TEXT | pg::oid::VARCHAR if has_trigrams => Some(TermKind::Trigrams),
+                pg::oid::TEXT | pg::oid::VARCHAR => scalar,
+                _ if index.method() == "hash" => scalar,
+                _ if pg::extents::is_range(of) => Some(TermKind::Ranges),
+                _ => TermKind::of(IndexEntryKind::SpatialTerms, of).or(scalar),
+            }
+        };
+        types.zip(index.clauses().keys).map(kind).collect()
+    }
+
     fn of(entries: IndexEntryKind, type_oid: u32) -> Option<Self> {
         match entries {
             IndexEntryKind::SpatialTerms if pg::spatial_terms::has(type_oid) => Some(TermKind::Spatial),
@@ -193,6 +222,8 @@ struct IndexExpressions {
     terms: Vec<Option<TermKind>>,
     /// The definition that the planner matches against queries. `None` if an expression is not immutable.
     definition: Option<IndexDefinition>,
+    /// The operators of the exclusion constraint that the index belongs to.
+    exclusion: Option<exclusion::Comparisons>,
 }
 
 fn sort_type(of: ColumnType, order: KeyOrder) -> Option<u32> {
@@ -208,8 +239,10 @@ impl IndexExpressions {
         let keys =
             index.keys.iter().map(|key| Expression::computed(&key.expr, table)).collect::<SqlResult<Vec<_>>>()?;
         let predicate = index.predicate.as_ref().map(|text| Expression::check(text, table)).transpose()?;
-        let inverted = matches!(index.entries, IndexEntryKind::Terms | IndexEntryKind::SpatialTerms);
-        let terms = Vec::from_iter(keys.iter().map(|key| TermKind::of(index.entries, key.gives().pg_type.oid())));
+        let inverted =
+            matches!(index.entries, IndexEntryKind::Terms | IndexEntryKind::SpatialTerms | IndexEntryKind::ClassTerms);
+        let terms = TermKind::of_keys(index, &keys);
+        let exclusion = index.exclusion.as_ref().map(|own| exclusion::Comparisons::new(own, &keys)).transpose()?;
         let definition = keys.iter().chain(&predicate).all(Expression::is_immutable).then(|| IndexDefinition {
             keys: keys.iter().map(|key| key.folded(pg::fold::expression)).collect(),
             predicate: predicate.as_ref().map(|predicate| predicate.folded(pg::fold::condition)),
@@ -219,7 +252,7 @@ impl IndexExpressions {
         let labels = index.keys.iter().map(|key| label(&key.expr, table)).collect();
         let sort_types =
             keys.iter().zip(&index.keys).map(|(key, stored)| sort_type(key.gives(), stored.order)).collect();
-        Ok(IndexExpressions { keys, sort_types, predicate, labels, inverted, terms, definition })
+        Ok(IndexExpressions { keys, sort_types, predicate, labels, inverted, terms, definition, exclusion })
     }
 
     fn expressions(&self) -> impl Iterator<Item = &Expression> {
@@ -245,13 +278,18 @@ impl IndexExpressions {
             let columns = self.keys.iter().enumerate().map(|(at, key)| self.stored(at, key.eval(row, evaluator)?));
             return Ok(vec![columns.collect::<SqlResult<_>>()?]);
         }
-        let mut all = Vec::new();
+        let mut all = self.check_entries(row, evaluator)?;
         for (at, key) in self.keys.iter().enumerate() {
             let Some(kind) = self.terms[at] else { continue };
             let value = values::value(&key.eval(row, evaluator)?, key.gives())?;
             let terms = match kind {
                 TermKind::Parts => pg::terms::of(key.gives().pg_type.oid(), &value)?,
                 TermKind::Spatial => pg::spatial_terms::of(&value),
+                TermKind::Ranges => pg::extents::terms(key.gives().pg_type.oid(), &value),
+                TermKind::Trigrams => pg::eval::class_terms::trigrams(&value)?,
+                TermKind::Scalar => {
+                    pg::eval::class_terms::scalar(key.gives().pg_type.oid(), &value)?.into_iter().collect()
+                }
             };
             all.extend(terms.iter().map(|term| IndexCodec::term(at, term)));
         }

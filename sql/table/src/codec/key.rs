@@ -92,6 +92,19 @@ impl KeyColumn {
     }
 }
 
+/// Returns the first key after all keys that start with `prefix`, or an empty key if there is none.
+pub fn prefix_end(prefix: &[u8]) -> Bytes {
+    let mut end = BytesMut::from(prefix);
+    while let Some(last) = end.last_mut() {
+        if *last < u8::MAX {
+            *last += 1;
+            return end.freeze();
+        }
+        end.truncate(end.len() - 1);
+    }
+    Bytes::new()
+}
+
 fn corrupt() -> SqlError {
     SqlError::new(SqlState::DATA_CORRUPTED, "a key does not decode by its table's descriptor")
 }

@@ -21,7 +21,7 @@ pub mod table;
 mod xmin;
 
 pub use decoder::{KeyDecoder, RowDecoder};
-pub use index::{Entry, IndexCodec, IndexDefinition, KeyForm, TermKind};
+pub use index::{Entry, ExclusionKey, GuardKeys, IndexCodec, IndexDefinition, KeyForm, TermKind};
 pub use shards::Shards;
 pub use table::TableCodec;
 pub use xmin::Xmin;

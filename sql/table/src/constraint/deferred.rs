@@ -49,6 +49,7 @@ struct PendingEvents {
 enum Source {
     ForeignKey,
     Unique,
+    Exclusion,
     Trigger,
 }
 
@@ -72,6 +73,7 @@ impl DeferredEvents {
         let source = match event.kind {
             EventKind::Reference { .. } | EventKind::Removal { .. } => Source::ForeignKey,
             EventKind::Unique(_) => Source::Unique,
+            EventKind::Exclusion(_) => Source::Exclusion,
             EventKind::Trigger(_) => Source::Trigger,
         };
         let log = self.log.get_or_insert_with(|| RecordStore::new(spill));
@@ -126,6 +128,11 @@ impl DeferredEvents {
     /// Returns the ids of the tables that have pending foreign key events.
     pub fn foreign_key_tables(&self) -> BTreeSet<u32> {
         self.tables(Source::ForeignKey)
+    }
+
+    /// Returns the ids of the tables that have pending checks of exclusion constraints.
+    pub fn exclusion_tables(&self) -> BTreeSet<u32> {
+        self.tables(Source::Exclusion)
     }
 
     /// Returns the ids of the tables that have pending trigger events.

@@ -47,6 +47,8 @@ pub enum EventKind {
     /// A deferrable uniqueness check: at most one row may have these values in the index's columns. With no values, the
     /// whole index is checked.
     Unique(Vec<Datum>),
+    /// Check that the row with this key, if it still exists, conflicts with no other under an exclusion constraint.
+    Exclusion(Bytes),
     /// Fire an AFTER trigger whose WHEN condition was true.
     Trigger(TriggerEvent),
 }
@@ -71,6 +73,7 @@ pub(super) const REFERENCE: u8 = 0;
 const REMOVAL: u8 = 1;
 const UNIQUE: u8 = 2;
 const TRIGGER: u8 = 3;
+const EXCLUSION: u8 = 4;
 
 impl Event {
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
@@ -95,6 +98,10 @@ impl Event {
             EventKind::Unique(values) => {
                 header(UNIQUE);
                 put_datums(values, out);
+            }
+            EventKind::Exclusion(row_key) => {
+                header(EXCLUSION);
+                put_bytes(row_key, out);
             }
             EventKind::Trigger(TriggerEvent { operation, slot, old, new }) => {
                 header(TRIGGER);
@@ -125,6 +132,7 @@ fn take_event(bytes: &mut &[u8]) -> Option<Event> {
             new: take_datums(bytes)?,
         },
         UNIQUE => EventKind::Unique(take_datums(bytes)?),
+        EXCLUSION => EventKind::Exclusion(take_bytes(bytes)?),
         _ => {
             let (operation, slot) =
                 (*OPERATIONS.get(usize::from(bytes.try_get_u8().ok()?))?, bytes.try_get_u32().ok()?);
@@ -223,6 +231,7 @@ mod tests {
             EventKind::Reference { row_key: Bytes::from_static(b"key"), values: values.clone() },
             EventKind::Removal { child: 9, action: Action::SetNull, old: numbers, new: values },
             EventKind::Unique(Vec::new()),
+            EventKind::Exclusion(Bytes::from_static(b"key")),
             EventKind::Trigger(trigger),
         ] {
             let (event, mut record) =

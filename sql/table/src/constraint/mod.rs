@@ -1,4 +1,4 @@
-//! Foreign keys and deferrable unique constraints. As in PostgreSQL, they share one queue with the AFTER triggers.
+//! Foreign keys, deferrable unique constraints and exclusion constraints. They share one queue with the AFTER triggers.
 //!
 //! ```text
 //!   written row ── queue_row ─► EventQueue ── end of the statement ─► checks, in batches
@@ -11,6 +11,7 @@
 
 mod deferred;
 mod event;
+pub mod exclusion;
 pub mod foreign;
 mod queue;
 pub mod unique;
@@ -42,7 +43,7 @@ pub struct ConstraintState {
     pub plant: PlantedSlot,
 }
 
-/// Enforces foreign keys and deferrable unique constraints, for one statement or at COMMIT.
+/// Enforces foreign keys, deferrable unique constraints and exclusion constraints, for one statement or at COMMIT.
 pub struct ConstraintEnforcer<'a> {
     /// The reader for the constraint checks. It sees all of the transaction's writes so far.
     pub reader: &'a Reader,

@@ -55,6 +55,8 @@ pub enum Step {
     /// The caller must run this SQL statement for a foreign key's action, and add the events that it causes to the same
     /// queue.
     Action(Statement),
+    /// The caller must pass these events to [`ConstraintEnforcer::check_exclusions`], with an evaluator for index keys.
+    Exclusions(Vec<Event>),
 }
 
 /// A table that the statement has written. `referrers` lists the foreign keys that reference it, oldest first, each
@@ -83,14 +85,27 @@ pub struct EventQueue {
     /// The table locks that the queue has already asked its caller to take.
     locks: Vec<(u32, Mode)>,
     is_bulk_load: bool,
+    /// The events of exclusion constraints that are not deferrable, and the index of the next one to run. They run
+    /// before all other events, because PostgreSQL checks such a constraint when it writes the row.
+    exclusions: Option<(RecordStore, usize)>,
 }
 
 impl EventQueue {
     /// Creates an empty queue, which takes its memory and temporary files from `spill`.
     pub fn new(spill: &SpillSpace) -> Self {
         let (groups, actions, tables, locks) = Default::default();
-        let records = RecordStore::new(spill);
-        EventQueue { records, position: 0, prefetched_to: 0, groups, actions, tables, locks, is_bulk_load: false }
+        let (records, exclusions) = (RecordStore::new(spill), None);
+        EventQueue {
+            records,
+            position: 0,
+            prefetched_to: 0,
+            groups,
+            actions,
+            tables,
+            locks,
+            is_bulk_load: false,
+            exclusions,
+        }
     }
 
     /// Creates a queue for a bulk load, in which each deferrable unique constraint is checked by one index scan.
@@ -105,7 +120,26 @@ impl EventQueue {
 
     /// Whether no event is left to run.
     pub fn is_empty(&self) -> bool {
-        self.position == self.records.len() && self.groups.is_empty() && self.actions.is_empty()
+        self.position == self.records.len()
+            && self.groups.is_empty()
+            && self.actions.is_empty()
+            && self.exclusions.is_none()
+    }
+
+    /// Takes the next batch of the events that run before all others.
+    fn next_exclusions(&mut self) -> SqlResult<Option<Vec<Event>>> {
+        let Some((records, position)) = &mut self.exclusions else { return Ok(None) };
+        let mut batch = Vec::new();
+        while batch.len() < BATCH_EVENTS
+            && let Some(record) = records.get(*position)?
+        {
+            batch.push(Event::decode(record)?);
+            *position += 1;
+        }
+        if *position == records.len() {
+            self.exclusions = None;
+        }
+        Ok(Some(batch))
     }
 }
 
@@ -146,6 +180,36 @@ impl ConstraintEnforcer<'_> {
                 queue.push(&event(index.descriptor.id, index.descriptor.deferral, EventKind::Unique(values)))?;
             }
         }
+        self.queue_exclusions(queue, &written.target, old, new)
+    }
+
+    /// Queues the checks of the exclusion constraints whose values a row has received. A row that has moved to another
+    /// key is queued again, because a check finds its row by the key.
+    fn queue_exclusions(
+        &self,
+        queue: &mut EventQueue,
+        target: &Target,
+        old: Option<&[Datum]>,
+        new: &[Datum],
+    ) -> SqlResult<()> {
+        for index in &target.indexes {
+            let Some(deferral) = index.exclusion() else { continue };
+            let row_key = target.codec.key(new)?;
+            if let Some(old) = old
+                && !index.is_affected(old, new)
+                && target.codec.key(old)? == row_key
+            {
+                continue;
+            }
+            let kind = EventKind::Exclusion(row_key);
+            let event = Event { table: target.table.id, constraint: index.descriptor.id, deferral, kind };
+            if deferral == Deferral::Never {
+                let (records, _) = queue.exclusions.get_or_insert_with(|| (RecordStore::new(&self.state.spill), 0));
+                records.push_with(|record| event.encode(record))?;
+            } else {
+                queue.push(&event)?;
+            }
+        }
         Ok(())
     }
 
@@ -172,26 +236,34 @@ impl ConstraintEnforcer<'_> {
     }
 
     /// Runs all queued events. The caller must have locked every table that the events read or write, and must know
-    /// that no trigger fires on those tables. Fails with 23503 or 23505 on a violation.
+    /// that no trigger fires on those tables. Fails with 23503, 23505 or 23P01 on a violation.
     pub async fn enforce(&self, queue: &mut EventQueue, settings: &FormatSettings) -> SqlResult<()> {
         while let Some(step) = self.advance(queue, settings).await? {
-            if !matches!(step, Step::LockTables(_)) {
-                return Err(SqlError::internal("a foreign key's action needs the executor"));
+            match step {
+                Step::LockTables(_) => {}
+                Step::Exclusions(events) => Box::pin(self.check_exclusions(events, settings, settings)).await?,
+                _ => return Err(SqlError::internal("a foreign key's action needs the executor")),
             }
         }
         Ok(())
     }
 
-    /// Runs or defers queued constraint events, until the caller has to take a table lock, fire a trigger or run a
-    /// referential action's SQL. Returns `None` when the queue is empty. Fails with 23503 or 23505 on a violation.
+    /// Runs or defers constraint events until one needs the caller: a table lock, a trigger, an action's SQL or an
+    /// exclusion check. Returns `None` when the queue is empty. Fails with 23503 or 23505 on a violation.
     pub async fn advance(&self, queue: &mut EventQueue, settings: &FormatSettings) -> SqlResult<Option<Step>> {
         loop {
+            if let Some(events) = queue.next_exclusions()? {
+                return Ok(Some(Step::Exclusions(events)));
+            }
             if let Some(statement) = queue.actions.pop_front() {
                 return Ok(Some(Step::Action(statement)));
             }
             if let Some(first) = queue.groups.front().and_then(|group| group.first()) {
                 if matches!(first.kind, EventKind::Trigger(_)) {
                     return Ok(queue.groups.pop_front().and_then(|mut group| group.pop()).map(Step::Trigger));
+                }
+                if matches!(first.kind, EventKind::Exclusion(_)) {
+                    return Ok(queue.groups.pop_front().map(Step::Exclusions));
                 }
                 if queue.prefetched_to < queue.position && matches!(first.kind, EventKind::Reference { .. }) {
                     Box::pin(self.prefetch(queue)).await?;

@@ -5,6 +5,7 @@ use catalog::types::Datum;
 use proto::KeyRange;
 
 use crate::codec::key::KeyColumn;
+pub use crate::codec::key::prefix_end;
 
 /// Maximum number of points or ranges in the cross product of IN lists. A list that would exceed it is not used as a
 /// bound.
@@ -71,19 +72,6 @@ pub fn range(
         Some(_) => return None,
     };
     (end.is_empty() || start < end).then(|| KeyRange::new(start, end))
-}
-
-/// Returns the first key after all keys that start with `prefix`, or an empty key if there is none.
-pub fn prefix_end(prefix: &[u8]) -> Bytes {
-    let mut end = BytesMut::from(prefix);
-    while let Some(last) = end.last_mut() {
-        if *last < u8::MAX {
-            *last += 1;
-            return end.freeze();
-        }
-        end.truncate(end.len() - 1);
-    }
-    Bytes::new()
 }
 
 #[cfg(test)]

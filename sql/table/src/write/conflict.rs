@@ -9,6 +9,7 @@ use bytes::Bytes;
 use catalog::{
     TableDescriptor,
     error::{SqlError, SqlResult, SqlState},
+    foreign_key::Deferral,
     types::Datum,
 };
 use kv::{LockedRow, OnLocked, OwnChange, RowLock, RowLockMode, Txn};
@@ -16,14 +17,17 @@ use kv::{LockedRow, OnLocked, OwnChange, RowLock, RowLockMode, Txn};
 use super::{RowLocking, Target};
 use crate::expression::Evaluator;
 
-/// The unique constraints whose violations ON CONFLICT handles. Violating any other constraint is an error.
+/// The unique and exclusion constraints whose violations ON CONFLICT handles. Violating any other constraint is an
+/// error.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Arbiters {
     key: bool,
     /// The ids of the unique secondary indexes on which conflicts are handled.
     indexes: Vec<u32>,
-    /// Whether ON CONFLICT also targets a deferrable constraint. That is an error once a row's check reaches the
-    /// constraint, so `indexes` then holds only the indexes that precede it in id order.
+    /// The index ids of the exclusion constraints on which conflicts are handled.
+    exclusions: Vec<u32>,
+    /// Whether a deferrable constraint is among the arbiters. If so, `indexes` holds only the indexes with lower ids
+    /// than that constraint's.
     has_deferrable: bool,
 }
 
@@ -60,17 +64,27 @@ impl Arbiters {
             true => index.unique && is_named(&index.name),
             false => named.expression_indexes.iter().any(|other| is_named(&other.name) && other.is_like(index)),
         });
-        let deferrable = plain.clone().filter(|index| index.is_deferrable()).map(|index| index.id).min();
+        let exclusions = || table.exclusions().filter(|(index, _)| by_name && is_named(&index.name));
+        let deferrable = exclusions().filter(|(_, own)| own.deferral != Deferral::Never).map(|(index, _)| index.id);
+        let deferrable =
+            plain.clone().filter(|index| index.is_deferrable()).map(|index| index.id).chain(deferrable).min();
+        let is_earlier = |id: &u32| deferrable.is_none_or(|first| *id < first);
         let ids = plain.map(|index| index.id).chain(on_expressions.map(|index| index.id));
         Arbiters {
             key: table.primary_key.as_ref().is_some_and(|name| matches(name, &mut table.key.iter().copied())),
-            indexes: ids.filter(|id| deferrable.is_none_or(|first| *id < first)).collect(),
+            indexes: ids.filter(is_earlier).collect(),
+            exclusions: exclusions().map(|(index, _)| index.id).filter(is_earlier).collect(),
             has_deferrable: deferrable.is_some(),
         }
     }
 
-    /// Returns the row's keys in the unique indexes that ON CONFLICT targets. Omits the indexes in which the row cannot
-    /// conflict: it fails a partial index's predicate, or has a NULL under NULLS DISTINCT.
+    /// Returns the index ids of the exclusion constraints among the arbiters.
+    pub fn exclusions(&self) -> &[u32] {
+        &self.exclusions
+    }
+
+    /// Returns the unique keys on which a row can conflict. A row has none in a partial index that excludes it, or if
+    /// it has a NULL and NULLs are distinct.
     pub fn keys(&self, target: &Target, row: &[Datum], evaluator: &dyn Evaluator) -> SqlResult<Vec<Bytes>> {
         let has_key = self.key && !target.table.key.iter().any(|at| row[*at].is_null());
         let mut keys = Vec::from_iter(has_key.then(|| target.codec.key(row)).transpose()?);

@@ -189,6 +189,8 @@ pub const BUGS: &[Bug] = &[
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
     Bug::Sql(session::planted::Planted::UniqueCheckWithoutLock),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
+    Bug::Sql(session::planted::Planted::ExclusionCheckWithoutLock),
+    #[cfg(all(feature = "planted-bugs", feature = "sql"))]
     Bug::Sql(session::planted::Planted::UnguardedParent),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
     Bug::Sql(session::planted::Planted::TrustQueue),

@@ -323,6 +323,11 @@ mod gateways {
     }
 
     #[test]
+    fn looking_for_an_overlap_without_a_lock_is_found() {
+        must_be_found(Kind::Exclusion, 10, Bug::Sql(Sql::ExclusionCheckWithoutLock));
+    }
+
+    #[test]
     fn a_trigger_that_waits_for_no_writer_is_found() {
         must_be_found(Kind::Migrations, 20, Bug::Sql(Sql::TriggerWithoutLock));
     }

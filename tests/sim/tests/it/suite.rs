@@ -394,6 +394,21 @@ fn values_are_not_shared() {
     );
 }
 
+#[cfg(feature = "sql")]
+#[test]
+fn bookings_do_not_overlap() {
+    suite(
+        Kind::Exclusion,
+        &[
+            "bookings written",
+            "bookings written in transactions",
+            "bookings removed",
+            "bookings seen",
+            "overlaps refused",
+        ],
+    );
+}
+
 #[test]
 fn the_past_is_the_same_on_every_replica() {
     suite(

@@ -10,6 +10,7 @@ use catalog::{
 use kv::RowLockMode;
 use pg::RowCheck;
 use planner::plan::{OnConflict, ResultTable, WriteCommand};
+use table::constraint::exclusion::ExclusionSearch;
 use table::write::{
     conflict::{ConflictCache, ConflictSearch, ConflictingRow},
     locking::{MAX_ROUNDS, RowVersion, restless},
@@ -39,6 +40,10 @@ impl<'a> ModifyTableCall<'a, '_> {
         self.state.locks.ahead.resize_with(count, LockState::default);
         // Stop at the first row whose keys cannot be computed. Its error is raised later, when the row is inserted.
         let rows = Vec::from_iter((0..count).map_while(|at| self.expected_keys(at).ok()));
+        // A row that an exclusion constraint skips must not keep unique keys reserved.
+        if rows.iter().any(|(table, _)| !table.arbiters.exclusions().is_empty()) {
+            return Ok(());
+        }
         let Some(search) = rows.first().map(|(table, _)| self.search(table)) else { return Ok(()) };
         let is_alike = |other: ConflictSearch<'_>| std::ptr::eq(other.txn, search.txn) && other.mode == search.mode;
         let alike = rows.iter().filter(|(table, _)| is_alike(self.search(table)));
@@ -63,6 +68,38 @@ impl<'a> ModifyTableCall<'a, '_> {
     /// Inserts `row`, which has passed its constraint checks. On a conflict, performs the ON CONFLICT action instead.
     /// Returns whether a row was written.
     pub(super) fn upsert(&mut self, table: &Arc<ResultTable>, row: Vec<Datum>, clause: &OnConflict) -> SqlResult<bool> {
+        if table.arbiters.exclusions().is_empty() {
+            return self.upsert_by_unique_keys(table, row, clause);
+        }
+        // Only DO NOTHING has exclusion constraints as arbiters. A skipped row keeps none of the locks taken for it.
+        self.settle()?;
+        let txn = self.search(table).txn;
+        let place = txn.lock_place();
+        let is_written = !self.is_excluded(table, &row)? && self.upsert_by_unique_keys(table, row, clause)?;
+        if !is_written {
+            self.execution.backend.wait(txn.restore_locks(place))?;
+        }
+        Ok(is_written)
+    }
+
+    /// Returns whether a new row conflicts with an existing one under an exclusion constraint that is an arbiter.
+    fn is_excluded(&self, table: &ResultTable, row: &[Datum]) -> SqlResult<bool> {
+        let (target, evaluator) = (&*table.target, self.execution.runtime);
+        for index in target.indexes.iter().filter(|index| table.arbiters.exclusions().contains(&index.descriptor.id)) {
+            let search = ExclusionSearch { target, index, evaluator };
+            if self.execution.wait(self.session.integrity().is_excluded(&search, row))? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn upsert_by_unique_keys(
+        &mut self,
+        table: &Arc<ResultTable>,
+        row: Vec<Datum>,
+        clause: &OnConflict,
+    ) -> SqlResult<bool> {
         let keys = table.arbiters.keys(&table.target, &row, self.execution.runtime)?;
         let Some((ConflictingRow { key, is_own, .. }, old)) = self.find_conflict(table, &keys)? else {
             table.arbiters.check_immediate()?;

@@ -80,6 +80,7 @@ fn count_scans(node: &Scan, spans: &KeySpans, counted: &mut Vec<Option<u32>>, ex
             }
         }
         KeySpans::Locators(_) => {}
+        KeySpans::AtLeast(_, part) => count_scans(node, part, counted, execution),
         KeySpans::And(parts) | KeySpans::Or(parts) => {
             parts.iter().for_each(|part| count_scans(node, part, counted, execution))
         }
@@ -93,6 +94,7 @@ fn visit(node: NodeRef<Scan>, spans: &KeySpans, execution: &mut Execution, sink:
         KeySpans::Index(None, Spans::Keys(keys)) => all(keys, |key| sink(key)),
         KeySpans::Index(index, spans) => visit_index(node, index.as_deref(), spans.clone(), execution, sink),
         KeySpans::Locators(locators) => visit_locators(node, locators, execution, sink),
+        KeySpans::AtLeast(count, part) => visit_repeated(node, (*count, &**part), execution, sink),
         KeySpans::Or(parts) => all(parts, |part| visit(node, part, execution, sink)),
         KeySpans::And(parts) => match intersect(node, parts, execution)? {
             Some(keys) => all(keys, |key| sink(&key)),
@@ -103,6 +105,30 @@ fn visit(node: NodeRef<Scan>, spans: &KeySpans, execution: &mut Execution, sink:
 
 fn all<T>(items: impl IntoIterator<Item = T>, test: impl FnMut(T) -> SqlResult<bool>) -> SqlResult<bool> {
     items.into_iter().map(test).find(|result| !matches!(result, Ok(true))).unwrap_or(Ok(true))
+}
+
+/// Passes the row keys that occur at least `count` times in `part` to `sink`.
+fn visit_repeated(
+    node: NodeRef<Scan>,
+    (count, part): (usize, &KeySpans),
+    execution: &mut Execution,
+    sink: KeySink<'_>,
+) -> SqlResult<bool> {
+    let mut sorter = Sorter::new(&execution.state.spill, None);
+    visit(node, part, execution, &mut |key| sorter.push(key, |_| {}).map(|()| true))?;
+    let (mut last, mut seen) = (Vec::new(), 0);
+    while let Some((key, _)) = sorter.next()? {
+        execution.tick()?;
+        if *key != *last {
+            key.clone_into(&mut last);
+            seen = 0;
+        }
+        seen += 1;
+        if seen == count && !sink(key)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 fn visit_index(

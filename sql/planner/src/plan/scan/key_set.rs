@@ -77,6 +77,8 @@ pub enum KeySpans {
     And(Vec<KeySpans>),
     /// The union of the parts.
     Or(Vec<KeySpans>),
+    /// The rows that have at least this many index entries in the part.
+    AtLeast(usize, Box<KeySpans>),
 }
 
 impl KeySet {
@@ -112,7 +114,7 @@ impl KeySet {
             }
             KeySet::Terms(search) => match search.operand.eval(environment)? {
                 Value::Null => Some(KeySpans::Or(Vec::new())),
-                value => search.terms(&value).and_then(|terms| search.spans(&terms)),
+                value => search.terms(&value, environment.runtime()).and_then(|terms| search.spans(&terms)),
             },
             KeySet::RowKey(key) => {
                 let key = if let Value::Bytea(key) = key.eval(environment)? { Some(key.into()) } else { None };
@@ -141,10 +143,13 @@ impl KeySet {
 }
 
 impl TermSearch {
-    fn terms(&self, operand: &Value) -> Option<TermQuery> {
+    fn terms(&self, operand: &Value, runtime: &pg::Runtime<'_>) -> Option<TermQuery> {
         match self.kind {
             TermKind::Parts => terms::search(self.key_type, self.operator, operand),
             TermKind::Spatial => spatial_terms::search(self.operator, operand),
+            TermKind::Ranges => pg::extents::search(self.key_type, self.operator, operand),
+            TermKind::Trigrams => pg::eval::class_terms::search_trigrams(self.operator, operand, runtime),
+            TermKind::Scalar => pg::eval::class_terms::scalar(self.key_type, operand).ok()?.map(TermQuery::Term),
         }
     }
 
@@ -162,6 +167,10 @@ impl TermSearch {
             TermQuery::Prefix(prefix) => between(prefix, &[prefix, &[u8::MAX][..]].concat()),
             TermQuery::All(parts) => intersection(parts.iter().take(MAX_TERMS).map(|part| self.spans(part)).collect()),
             TermQuery::Any(parts) => union(parts.iter().map(|part| self.spans(part)).collect()),
+            TermQuery::AtLeast(count, terms) => {
+                let entries = union(terms.iter().map(|term| between(term, term)).collect())?;
+                Some(KeySpans::AtLeast(*count, Box::new(entries)))
+            }
         }
     }
 }

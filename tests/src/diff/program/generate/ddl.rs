@@ -143,6 +143,7 @@ impl Generator {
             3 => sql!("ADD {}{}", self.check(), self.maybe(25, || " NOT VALID")),
             1 => sql!("DROP CONSTRAINT IF EXISTS valid"),
             1 => sql!("ADD UNIQUE (id, n)"),
+            1 => sql!("ADD EXCLUDE USING gist (numrange(id, id + 1.5) WITH &&) WHERE (n = {}) DEFERRABLE", self.constant("n")),
             2 if self.has(Feature::Triggers) => sql!("{} TRIGGER USER", self.pick(&["DISABLE", "ENABLE"])),
             2 if self.has(Feature::Roles) => sql!(self.pick(&["OWNER TO alice", "FORCE ROW LEVEL SECURITY"])),
         )

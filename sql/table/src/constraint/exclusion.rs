@@ -1,0 +1,322 @@
+//! Exclusion constraints. A row is checked after it was written, by a search of the constraint's index.
+//!
+//! ```text
+//!   lock the row's guard keys ─► search at a fresh snapshot ─► no conflict: keep the locks until the commit
+//!            ▲                              └─► conflict: release them, and wait for the other row's writer
+//!            └───────────────── that row is gone or has changed ◄──┴──► it still conflicts: 23P01
+//! ```
+//!
+//! Uncommitted rows are in their gateway's buffer, where no search finds them. So two writers whose rows may conflict
+//! meet at their guard keys ([`GuardKeys`]) instead: the second waits until the first has ended, and then searches at a
+//! snapshot that has its rows. A commit verifies that its locks were never lost, so after a leader change it fails with
+//! 40001 rather than let both rows in.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use catalog::{
+    CatalogSnapshot,
+    error::{SqlError, SqlResult, SqlState},
+    planted::Planted,
+    system::exclusions::key_list,
+    types::{Datum, FormatSettings, text},
+};
+use kv::{LockedRow, OnLocked, RowLock, RowLockMode, ScanOptions, SpanOptions, Txn};
+use proto::KeyRange;
+
+use super::{ConstraintEnforcer, Event, EventKind};
+use crate::{
+    codec::{ExclusionKey, GuardKeys, IndexCodec},
+    expression::Evaluator,
+    write::{
+        Target,
+        locking::{MAX_ROUNDS, check_duplicate, restless},
+    },
+};
+
+/// Maximum number of rows that are locked and searched for together. Each may need a hundred guard keys.
+const ROWS_AT_ONCE: usize = 256;
+/// Maximum number of key ranges in one request of a search.
+const SPANS_AT_ONCE: usize = 512;
+/// Maximum number of entries that one request reads from each key range. Their rows may all be fetched.
+const ENTRIES_PER_SPAN: usize = 32;
+/// A transaction that has written more keys than this tries to lock whole groups, which takes one lock for each.
+const ESCALATION_WRITES: usize = 1000;
+/// How often a writer gives up its guard keys in order to wait for one. After that it keeps them while it waits, so
+/// that a stream of other writers cannot starve it.
+const POLITE_WAITS: usize = 8;
+
+/// A row whose conflicts are searched for.
+struct Probe {
+    /// The row's position in the order of writing.
+    position: usize,
+    key: ExclusionKey,
+}
+
+/// Two rows that violate an exclusion constraint.
+pub struct Conflict {
+    /// The index of the first row in the list of probes.
+    probe: usize,
+    /// The exclusion keys of the two rows.
+    keys: [ExclusionKey; 2],
+    /// The second row's key in the table.
+    row_key: Bytes,
+}
+
+/// Searches the index of one exclusion constraint.
+pub struct ExclusionSearch<'a, E> {
+    /// The table of the constraint.
+    pub target: &'a Target,
+    /// The index of the constraint.
+    pub index: &'a IndexCodec,
+    /// Computes the index's keys and predicate.
+    pub evaluator: &'a E,
+}
+
+impl<E: Evaluator> ExclusionSearch<'_, E> {
+    fn key_of(&self, row_key: &[u8], value: &Bytes) -> SqlResult<Option<ExclusionKey>> {
+        self.index.exclusion_key(&self.target.codec.decode(row_key, value)?, self.evaluator)
+    }
+
+    /// Returns the conflict between `probes[probe]` and a stored row, if there is one.
+    fn compare(&self, probes: &[Probe], probe: usize, row_key: Bytes, value: &Bytes) -> SqlResult<Option<Conflict>> {
+        let (own, Some(other)) = (&probes[probe].key, self.key_of(&row_key, value)?) else { return Ok(None) };
+        Ok(self.index.conflicts(own, &other)?.then(|| Conflict { probe, keys: [own.clone(), other], row_key }))
+    }
+
+    /// Returns a conflict of the first probe that has one. `positions` has the rows that are being checked, by key. A
+    /// probe ignores those written after it, as if each row were checked when it is written.
+    async fn first_conflict(
+        &self,
+        txn: &Txn,
+        probes: &[Probe],
+        positions: &BTreeMap<Bytes, usize>,
+    ) -> SqlResult<Option<Conflict>> {
+        let (mut open, mut first) = (VecDeque::new(), None::<Conflict>);
+        for (at, probe) in probes.iter().enumerate() {
+            open.extend(self.index.conflict_spans(&probe.key)?.into_iter().map(|span| (at, span)));
+        }
+        while !open.is_empty() {
+            let (asked, spans): (Vec<usize>, Vec<KeyRange>) = open.drain(..open.len().min(SPANS_AT_ONCE)).unzip();
+            let pages = txn.scan_spans(&spans, SpanOptions { limit: ENTRIES_PER_SPAN, reverse: false }).await?;
+            let (mut finders, mut row_keys) = (Vec::new(), Vec::new());
+            for (at, page) in asked.into_iter().zip(pages) {
+                for (entry, value) in page.rows.iter() {
+                    let row_key = self.index.row_key(entry, value)?;
+                    if positions.get(&row_key).is_none_or(|position| *position < probes[at].position)
+                        && self.index.may_conflict(&probes[at].key, entry)?
+                    {
+                        finders.push(at);
+                        row_keys.push(row_key);
+                    }
+                }
+                open.extend(page.rest.map(|rest| (at, rest)));
+            }
+            let values = txn.get_many(&row_keys).await?;
+            for ((at, row_key), value) in finders.into_iter().zip(row_keys).zip(values) {
+                if let Some(value) = value.filter(|_| first.as_ref().is_none_or(|known| at < known.probe)) {
+                    first = self.compare(probes, at, row_key, &value)?.or(first);
+                }
+            }
+            open.retain(|(at, _)| first.as_ref().is_none_or(|known| *at < known.probe));
+        }
+        Ok(first)
+    }
+
+    /// Searches the whole table for two rows that conflict. Takes no locks.
+    pub async fn any_conflict(&self, txn: &Txn) -> SqlResult<Option<Conflict>> {
+        let mut scan = txn.scan(ScanOptions { range: self.target.table.rows(), ..Default::default() });
+        while let Some(page) = scan.next_page().await? {
+            for rows in page.rows.chunks(ROWS_AT_ONCE) {
+                let (mut probes, mut positions) = (Vec::new(), BTreeMap::new());
+                for (position, (row_key, value)) in rows.iter().enumerate() {
+                    probes.extend(self.key_of(row_key, value)?.map(|key| Probe { position, key }));
+                    positions.insert(row_key.clone(), position);
+                }
+                if let Some(mut conflict) = self.first_conflict(txn, &probes, &positions).await? {
+                    // Name the earlier row first, as a scan that checks one row at a time would.
+                    if positions.contains_key(&conflict.row_key) {
+                        conflict.keys.reverse();
+                    }
+                    return Ok(Some(conflict));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Validates the table's rows, as after building the index. Fails with 23P01 if two of them conflict.
+    pub async fn validate(&self, txn: &Txn, catalog: &CatalogSnapshot, settings: &FormatSettings) -> SqlResult<()> {
+        let Some(conflict) = self.any_conflict(txn).await? else { return Ok(()) };
+        Err(self.violation(&conflict, ("could not create exclusion constraint", "key"), catalog, settings))
+    }
+
+    /// Builds error 23P01. `message` precedes the constraint's name, and `other` is the detail's word for the second
+    /// key.
+    fn violation(
+        &self,
+        conflict: &Conflict,
+        (message, other): (&str, &str),
+        catalog: &CatalogSnapshot,
+        settings: &FormatSettings,
+    ) -> SqlError {
+        let (table, index) = (&self.target.table, &self.index.descriptor);
+        let shown = |(at, value): (usize, &Datum)| {
+            let mut out = String::new();
+            self.index.key_type(at).into_iter().for_each(|of| text::format(value, of, settings, &mut out));
+            out
+        };
+        let [first, second] =
+            conflict.keys.each_ref().map(|key| Vec::from_iter(key.values.iter().enumerate().map(shown)).join(", "));
+        let keys = key_list(catalog, table, index.id);
+        SqlError::new(SqlState::EXCLUSION_VIOLATION, format!("{message} \"{}\"", index.name))
+            .with_detail(format!("Key ({keys})=({first}) conflicts with {other} ({keys})=({second})."))
+            .with_table(&table.schema, &table.name)
+            .with_constraint(&index.name)
+    }
+
+    /// Fails with 40001 if a serializable transaction has read the place where another has since put the row `found`.
+    fn check_unread(&self, txn: &Txn, row_key: &Bytes, found: &LockedRow) -> SqlResult<()> {
+        let Some(value) = found.value.as_ref().filter(|_| txn.is_serializable()) else { return Ok(()) };
+        let entries = self.index.entries(&self.target.codec.decode(row_key, value)?, row_key, self.evaluator)?;
+        entries.iter().map(|entry| &entry.key).chain([row_key]).try_for_each(|key| check_duplicate(txn, key, found))
+    }
+}
+
+impl ConstraintEnforcer<'_> {
+    /// Checks the rows of [`EventKind::Exclusion`] events, as they are now. Fails with 23P01 for a conflict. Events of
+    /// dropped constraints and of removed rows do nothing.
+    pub async fn check_exclusions(
+        &self,
+        events: Vec<Event>,
+        settings: &FormatSettings,
+        evaluator: &impl Evaluator,
+    ) -> SqlResult<()> {
+        let mut by_constraint = BTreeMap::<(u32, u32), Vec<Bytes>>::new();
+        for Event { table, constraint, kind, .. } in events {
+            if let EventKind::Exclusion(row_key) = kind {
+                by_constraint.entry((table, constraint)).or_default().push(row_key);
+            }
+        }
+        for ((table, constraint), row_keys) in by_constraint {
+            let Some(target) = self.state.catalog.by_id(table).map(Target::of) else { continue };
+            let Some(index) = target.indexes.iter().find(|index| index.descriptor.id == constraint) else { continue };
+            self.check_rows(&ExclusionSearch { target: &target, index, evaluator }, row_keys, settings).await?;
+        }
+        Ok(())
+    }
+
+    async fn check_rows<E: Evaluator>(
+        &self,
+        search: &ExclusionSearch<'_, E>,
+        mut row_keys: Vec<Bytes>,
+        settings: &FormatSettings,
+    ) -> SqlResult<()> {
+        let (table, fresh) = (&search.target.table, self.reader.at_fresh_snapshot());
+        // A key outside of the table's range predates a rewrite, which has validated all rows.
+        let range = table.rows();
+        row_keys.retain(|row_key| range.contains(row_key));
+        // A row that was written several times is checked at its last position.
+        let positions = BTreeMap::<Bytes, usize>::from_iter(row_keys.iter().cloned().zip(0..));
+        let row_keys = Vec::from_iter((0..).zip(row_keys).filter(|(at, row_key)| positions.get(row_key) == Some(at)));
+        for some in row_keys.chunks(ROWS_AT_ONCE) {
+            let wanted = Vec::from_iter(some.iter().map(|(_, row_key)| row_key.clone()));
+            let (values, mut probes) = (fresh.txn(table.storage_id).get_many(&wanted).await?, Vec::new());
+            for ((position, row_key), value) in some.iter().zip(values) {
+                let Some(value) = value else { continue };
+                probes.extend(search.key_of(row_key, &value)?.map(|key| Probe { position: *position, key }));
+            }
+            if let Some((conflict, found)) = self.find_conflict(search, &probes, &positions).await? {
+                search.check_unread(self.reader.txn(table.storage_id), &conflict.row_key, &found)?;
+                let words = ("conflicting key value violates exclusion constraint", "existing key");
+                return Err(search.violation(&conflict, words, &self.state.catalog, settings));
+            }
+        }
+        Ok(())
+    }
+
+    /// For ON CONFLICT DO NOTHING: returns whether a row that is not written yet would violate the constraint. If not,
+    /// its guard keys stay locked. At REPEATABLE READ and above, fails with 40001 for a conflict with a row that is
+    /// newer than the snapshot.
+    pub async fn is_excluded<E: Evaluator>(&self, search: &ExclusionSearch<'_, E>, row: &[Datum]) -> SqlResult<bool> {
+        let key = search.index.exclusion_key(row, search.evaluator)?;
+        let probes = Vec::from_iter(key.map(|key| Probe { position: 0, key }));
+        let Some((_, found)) = self.find_conflict(search, &probes, &BTreeMap::new()).await? else { return Ok(false) };
+        self.state.locking.check(self.reader.txn(search.target.table.storage_id), &[found]).map(|()| true)
+    }
+
+    /// Like [`ExclusionSearch::first_conflict`], but waits for concurrent writers, and keeps later ones away if there
+    /// is no conflict. Also returns the newest version of the conflicting row, unless only this transaction knows it.
+    async fn find_conflict<E: Evaluator>(
+        &self,
+        search: &ExclusionSearch<'_, E>,
+        probes: &[Probe],
+        positions: &BTreeMap<Bytes, usize>,
+    ) -> SqlResult<Option<(Conflict, LockedRow)>> {
+        let storage_id = search.target.table.storage_id;
+        let txn = self.reader.txn(storage_id);
+        if self.reader.is_unpublished(storage_id) || probes.is_empty() {
+            let conflict = search.first_conflict(txn, probes, positions).await?;
+            return Ok(conflict.map(|conflict| (conflict, LockedRow::default())));
+        }
+        for _ in 0..MAX_ROUNDS {
+            let place = txn.lock_place();
+            let exclusive = self.lock_guards(txn, search.index, probes).await?;
+            let fresh = self.reader.at_fresh_snapshot();
+            let Some(conflict) = search.first_conflict(fresh.txn(storage_id), probes, positions).await? else {
+                // A large transaction turns its exclusive locks into stored ones. It must verify them at that time.
+                txn.guard_rows(exclusive);
+                return Ok(None);
+            };
+            txn.restore_locks(place).await;
+            if txn.own(&conflict.row_key).is_some() {
+                return Ok(Some((conflict, LockedRow::default())));
+            }
+            let wait = self.state.locking.request(RowLockMode::Probe, OnLocked::Wait);
+            let found = txn.lock_rows(std::slice::from_ref(&conflict.row_key), &wait).await?.pop().unwrap_or_default();
+            if let Some(value) = &found.value
+                && let Some(conflict) = search.compare(probes, conflict.probe, conflict.row_key, value)?
+            {
+                return Ok(Some((conflict, found)));
+            }
+        }
+        Err(restless())
+    }
+
+    /// Locks the guard keys of the probes, and returns those that it has locked exclusively.
+    ///
+    /// A writer that finds a key taken releases the others before it waits. So two writers of one row each never
+    /// deadlock.
+    async fn lock_guards(&self, txn: &Txn, index: &IndexCodec, probes: &[Probe]) -> SqlResult<Vec<Bytes>> {
+        if self.state.plant.has(Planted::ExclusionCheckWithoutLock) {
+            return Ok(Vec::new());
+        }
+        let request = |mode, on_locked| RowLock { absent: true, ..self.state.locking.request(mode, on_locked) };
+        let (mut groups, mut whole) = (index.guard_groups(probes.iter().map(|probe| &probe.key))?, Vec::new());
+        groups.retain(|root, _| !txn.holds_row(root, RowLockMode::Update));
+        if txn.write_count() > ESCALATION_WRITES {
+            let roots = Vec::from_iter(groups.keys().cloned());
+            let rows = txn.lock_rows(&roots, &request(RowLockMode::Update, OnLocked::Skip)).await?;
+            whole.extend(roots.into_iter().zip(rows).filter(|(_, row)| !row.skipped).map(|(root, _)| root));
+            groups.retain(|root, _| whole.binary_search(root).is_err());
+        }
+        let GuardKeys { mut exclusive, mut shared } = GuardKeys::new(groups);
+        exclusive.retain(|key| !txn.holds_row(key, RowLockMode::Update));
+        shared.retain(|key| !txn.holds_row(key, RowLockMode::Share));
+        let place = txn.lock_place();
+        'attempts: for attempt in 0..=POLITE_WAITS {
+            let on_locked = if attempt < POLITE_WAITS { OnLocked::Skip } else { OnLocked::Wait };
+            for (keys, mode) in [(&exclusive, RowLockMode::Update), (&shared, RowLockMode::Share)] {
+                let rows = txn.lock_rows(keys, &request(mode, on_locked)).await?;
+                if let Some(taken) = rows.iter().position(|row| row.skipped) {
+                    txn.restore_locks(place).await;
+                    txn.lock_rows(&keys[taken..=taken], &request(mode, OnLocked::Wait)).await?;
+                    continue 'attempts;
+                }
+            }
+            break;
+        }
+        whole.append(&mut exclusive);
+        Ok(whole)
+    }
+}
