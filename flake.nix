@@ -8,7 +8,7 @@
       manifest = builtins.fromTOML (builtins.readFile ./Cargo.toml);
       systems = [ "x86_64-linux" "aarch64-linux" ];
       forEach = make: nixpkgs.lib.genAttrs systems (system: make nixpkgs.legacyPackages.${system});
-      # bindgen reads RocksDB's C header through libclang; RocksDB itself is compiled from the crate's own sources.
+      # bindgen reads RocksDB's C header through libclang; RocksDB and USearch are compiled from their crates' own sources, by stdenv's C++ compiler.
       environment = pkgs: {
         LIBCLANG_PATH = "${pkgs.libclang.lib}/lib";
         BINDGEN_EXTRA_CLANG_ARGS = "-isystem ${pkgs.libclang.lib}/lib/clang/${pkgs.lib.versions.major pkgs.libclang.version}/include -isystem ${pkgs.glibc.dev}/include";

@@ -9,6 +9,7 @@ fn main() {
         .bytes(["."])
         .boxed(".flaredb.v1.Mutation.row_end")
         .boxed(".flaredb.v1.LockedRow.row_end")
+        .boxed(".flaredb.v1.ScanRequest.nearest")
         .boxed(".flaredb.v1.RegionStatus.placement")
         .compile_fds(descriptors)
         .expect("messages are generated");

@@ -55,9 +55,9 @@
 //! - **Lost responses**: requests are idempotent, so the client sends them again. If the outcome of a commit can't be
 //!   learnt before the deadline, it is reported as unknown, never as a failure ([`client::committer`]).
 //!
-//! These modules are pure (no clock, no lock, no `async`): [`blocks`], [`row_cache`], [`codec`], [`mvcc`], [`txn`],
-//! [`gc`], [`latch`], [`row_locks`], [`deadlock`], [`client::region_map`], [`client::committer`], `client::read_set`.
-//! [`Service`] and [`Client`] do the waiting and sending for them.
+//! These modules are pure (no clock, no lock, no `async`): [`blocks`], [`graphs`], [`row_cache`], [`codec`], [`mvcc`],
+//! [`txn`], [`gc`], [`latch`], [`row_locks`], [`deadlock`], [`client::region_map`], [`client::committer`],
+//! `client::read_set`. [`Service`] and [`Client`] do the waiting and sending for them.
 //!
 //! This crate knows nothing of SQL rows or tables, and opens no sockets.
 
@@ -72,6 +72,7 @@ mod flow_control;
 pub mod gc;
 #[cfg(test)]
 mod golden;
+pub mod graphs;
 pub mod jobs;
 pub mod latch;
 pub mod local;
@@ -97,6 +98,7 @@ pub use client::{
 pub use driver::{Clock, GatewayService, Pd, PdError, Reply, Rpc, RpcError, ScanChunk, ScanSink, Spawn, StoreScan};
 pub use error::Error;
 pub use flow_control::Replication;
+pub use graphs::{DistanceToQuery, VectorGraph, VectorSearch};
 pub use jobs::{Job, JobKind, JobScheduler};
 pub use packed::PackedRows;
 pub use proto::wire::RowLockMode;

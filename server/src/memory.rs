@@ -3,8 +3,8 @@
 //! | use | share of the limit | when exceeded |
 //! |---|---|---|
 //! | sorts, aggregates, joins, cursors, trigger queues | 1/4 | spill to disk |
-//! | column blocks | 1/4 | scans read the row store |
-//! | row cache | 1/16, and what the column blocks do not use | eviction |
+//! | graphs of vector indexes, then column blocks | 1/4 | searches and scans read the row store |
+//! | row cache | 1/16, and what graphs and column blocks do not use | eviction |
 //! | RocksDB's block cache | 1/8 | eviction |
 //! | RocksDB's memtables | 3/32, 192 MiB at most | flush |
 //! | long messages of clients | 1/8 | 53200 |
@@ -124,9 +124,8 @@ impl Budget {
         self.bytes / 8 / self.nodes
     }
 
-    /// Starts enforcing the process's memory limit. Under memory pressure, large statements wait for each other before
-    /// they allocate more. Near the limit, `node` drops its columnar cache and row cache; if that is not enough, large
-    /// statements fail with 53200 (out of memory).
+    /// Starts enforcing the limit. Under memory pressure, large statements take turns to allocate. Near the limit they
+    /// fail with SQLSTATE 53200, after `node` has dropped its caches.
     pub fn enforce(self, node: &Arc<Node>) {
         PROCESS.limit.store(self.bytes, Ordering::Relaxed);
         PROCESS.nodes.lock().push(Arc::downgrade(node));
@@ -171,7 +170,8 @@ impl Process {
 
 impl table::memory::Meter for Process {
     fn pressure(&self, more: usize) -> (MemoryPressure, usize) {
-        let caches = self.services().iter().map(|service| service.block_bytes() + service.row_cache_bytes()).sum();
+        let cached = |service: &kv::Service| service.block_bytes() + service.graph_bytes() + service.row_cache_bytes();
+        let caches = self.services().iter().map(cached).sum();
         let used = resident_bytes().saturating_sub(caches);
         let pressure = match used.saturating_add(more) {
             after if after >= self.eighths(PRESSURE_AT_EIGHTHS.1) => MemoryPressure::Critical,

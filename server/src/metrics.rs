@@ -62,6 +62,11 @@ fn process(look: &Scrape, server: &Server) {
         server.node.kv_service().map_or(0, kv::Service::block_bytes) as u64,
     );
     look.gauge(
+        "vector_graph_bytes",
+        "Memory of the graphs of vector indexes.",
+        server.node.kv_service().map_or(0, kv::Service::graph_bytes) as u64,
+    );
+    look.gauge(
         "row_cache_bytes",
         "Memory of the row cache.",
         server.node.kv_service().map_or(0, kv::Service::row_cache_bytes) as u64,

@@ -194,6 +194,9 @@ impl Server {
     /// Joins an existing cluster or bootstraps a new one, and loads the catalog. Returns once the node serves SQL.
     pub async fn start(&self) -> anyhow::Result<()> {
         self.node.start().await?;
+        if let Some(service) = self.node.kv_service() {
+            service.serve_vectors(Arc::new(hnsw::Hnsw));
+        }
         let gateway = Gateway::new(GatewayConfig {
             client: self.node.client(),
             pd: Arc::new(self.node.pd_client()),

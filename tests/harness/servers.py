@@ -204,6 +204,7 @@ class Postgres:
     """A primary and its standbys."""
 
     name = "PostgreSQL"
+    bin = None  # The folder of the server's programs. The default is that of the newest system package.
 
     def __init__(self, folder, standbys=2, connections=100):
         self.folder, self.standbys, self.connections = folder, range(1, standbys + 1), connections
@@ -213,7 +214,7 @@ class Postgres:
         self.folder.mkdir()
         if os.getuid() == 0:
             shutil.chown(self.folder, "postgres", "postgres")
-        self.bin = max(glob.glob("/usr/lib/postgresql/*/bin"), default=None, key=lambda p: int(p.split("/")[-2]))
+        self.bin = self.bin or max(glob.glob("/usr/lib/postgresql/*/bin"), default=None, key=lambda p: int(p.split("/")[-2]))
         if self.bin is None:
             raise SystemExit("PostgreSQL's server is missing: apt-get install postgresql")
         self.ports = free_ports(1 + len(self.standbys))

@@ -42,8 +42,10 @@ pub struct BlockCache {
     limits: BlockLimits,
     entries: BTreeMap<Bytes, Entry>,
     bytes: usize,
-    /// For each scan that may build a block: its key range, and the keys written there since the scan began. Indexed by
-    /// the id from `watch`. An entry is dropped if it collects too many keys.
+    /// The part of the memory limit that the graphs of vector indexes use.
+    lent_bytes: usize,
+    /// The watches by id. A watch collects the keys written in a range during a scan, and is removed if they are too
+    /// many.
     watches: BTreeMap<u64, (KeyRange, Vec<Bytes>)>,
     last_watch: u64,
 }
@@ -69,7 +71,22 @@ impl BlockCache {
     /// Returns whether blocks may be built ahead of queries. Such blocks fill at most three quarters of the memory, so
     /// they cause no eviction.
     pub fn has_spare_room(&self) -> bool {
-        self.bytes < self.limits.memory_bytes / 4 * 3
+        self.bytes < self.own_bytes() / 4 * 3
+    }
+
+    fn own_bytes(&self) -> usize {
+        self.limits.memory_bytes.saturating_sub(self.lent_bytes)
+    }
+
+    /// Leaves `bytes` of the memory limit to the graphs of vector indexes. Evicts the least recently used blocks until
+    /// the others fit into the rest.
+    pub fn lend(&mut self, bytes: usize) {
+        self.lent_bytes = bytes;
+        while self.bytes > self.own_bytes()
+            && let Some(start) = self.entries.iter().min_by_key(|(_, entry)| entry.used).map(|(start, _)| start.clone())
+        {
+            self.remove(&start);
+        }
     }
 
     /// Starts to record concurrent writes for a scan of `range` that may build a block. Returns the recording's id. If
@@ -164,7 +181,7 @@ impl BlockCache {
 
     fn mark(&mut self, key: &[u8]) {
         let (most, bytes) = (self.limits.most_changed(), key.len() + KEY_OVERHEAD_BYTES);
-        let has_room = self.bytes + bytes <= self.limits.memory_bytes;
+        let has_room = self.bytes + bytes <= self.own_bytes();
         let Some(entry) = self.holding(key) else { return };
         if !entry.changed.insert(Bytes::copy_from_slice(key)) {
             return;
@@ -198,7 +215,7 @@ impl BlockCache {
 
     /// Evicts the least recently used blocks until `bytes` more fit.
     fn make_room(&mut self, bytes: usize, now: Instant) -> bool {
-        let fits = |cache: &Self| cache.bytes + bytes <= cache.limits.memory_bytes;
+        let fits = |cache: &Self| cache.bytes + bytes <= cache.own_bytes();
         if !fits(self) {
             let idle = self.entries.iter().filter(|(_, entry)| now.since(entry.used) >= PROTECTED_FOR);
             let mut idle = BTreeSet::from_iter(idle.map(|(start, entry)| (entry.used, start.clone())));

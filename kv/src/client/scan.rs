@@ -1,12 +1,12 @@
 //! A scan over regions that returns its rows in pages, with the transaction's uncommitted writes merged in.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{FutureExt, channel::oneshot};
 use proto::{
     KeyRange, Timestamp,
-    wire::{ScanRequest, ScanResponse, kv_request::Body, kv_response},
+    wire::{NearestSearch, ScanRequest, ScanResponse, kv_request::Body, kv_response},
 };
 
 use crate::{Error, ScanChunk, error::KeyErrorClass};
@@ -21,6 +21,9 @@ use super::{
     spill::SpillReadView,
     txn,
 };
+
+/// The pause between two requests that ask whether the graphs of a vector index are built.
+const GRAPH_POLL: Duration = Duration::from_millis(20);
 
 /// The key range and the options of a scan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -75,6 +78,7 @@ pub struct Scan {
     rest: Option<KeyRange>,
     left: Option<u64>,
     changed_after: Timestamp,
+    nearest: Option<Box<NearestSearch>>,
     fetching: Option<oneshot::Receiver<Result<FetchedPage, Error>>>,
 }
 
@@ -110,6 +114,7 @@ impl Scan {
             rest,
             left,
             changed_after: Timestamp::ZERO,
+            nearest: None,
             fetching: None,
         }
     }
@@ -117,6 +122,15 @@ impl Scan {
     /// Restricts the scan to keys that were written or deleted after `ts`.
     pub(crate) fn changed_after(self, ts: Timestamp) -> Self {
         Scan { changed_after: ts, ..self }
+    }
+
+    /// Lets the stores leave out all but about the `search.count` nearest entries of each page, in a forward scan of a
+    /// vector index without a limit. The transaction's buffered writes are all returned.
+    #[must_use]
+    pub fn nearest(self, search: NearestSearch) -> Self {
+        // Each buffered write may replace an entry that the store returns.
+        let count = search.count.saturating_add(u32::try_from(self.own.len()).unwrap_or(u32::MAX));
+        Scan { nearest: Some(Box::new(NearestSearch { count, ..search })), ..self }
     }
 
     /// Excludes the scan from a serializable transaction's read set. For rows that are never shown to the user.
@@ -174,11 +188,12 @@ impl Scan {
             passed: Vec::new(),
             changed_after: self.changed_after.0,
             is_bulk: self.options.on_demand,
+            nearest: self.nearest.clone(),
         }
     }
 
     fn prefetch(&mut self) {
-        if self.left == Some(0) || self.options.on_demand {
+        if self.left == Some(0) || self.options.on_demand || self.nearest.is_some() {
             return;
         }
         let (Some(rest), Some(read_ts)) = (self.rest.take(), self.snapshot.taken()) else { return };
@@ -236,6 +251,28 @@ impl Scan {
         }
         own.for_each(|write| push_own(&mut merged, write));
         merged
+    }
+}
+
+impl Client {
+    /// Makes the leaders build the graphs for the vector index in `range`, and waits until they are ready. `index` is
+    /// `NearestSearch.index`. Small regions get no graph, and neither do stores without memory for it.
+    pub async fn build_graphs(&self, range: KeyRange, index: Bytes) -> Result<(), Error> {
+        let nearest = Some(Box::new(NearestSearch { index, ..NearestSearch::default() }));
+        loop {
+            let (read_ts, mut rest, mut is_building) = (self.timestamp().await?.0, Some(range.clone()), false);
+            while let Some(part) = rest {
+                let (range, nearest) = (Some((&part).into()), nearest.clone());
+                let request = ScanRequest { range, read_ts, nearest, ..ScanRequest::default() };
+                let page = fetch(self, request, ReadSource::Leader).await?;
+                is_building |= page.response.rows > 0;
+                rest = page.rest;
+            }
+            if !is_building {
+                return Ok(());
+            }
+            self.inner.clock.sleep(GRAPH_POLL).await;
+        }
     }
 }
 

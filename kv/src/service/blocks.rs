@@ -67,8 +67,8 @@ impl Call<'_> {
         Ok(Reply { chunk: None, ..self.page_through_blocks(watch, &snapshot, range, request) })
     }
 
-    /// Returns the first page of scan results for `range`. Tries the cache of column blocks first, and otherwise reads
-    /// the engine. `watch` is `None` if the scan cannot use that cache.
+    /// Returns the first page of scan results for `range`. Uses the cache of column blocks if `watch` is set (see
+    /// `watch`), and otherwise scans the engine. A nearest-neighbour search uses the cache of graphs instead.
     pub(super) fn page_through_blocks(
         &self,
         watch: Option<Watch<'_>>,
@@ -76,6 +76,9 @@ impl Call<'_> {
         range: &KeyRange,
         request: &ScanRequest,
     ) -> Reply {
+        if let Some(search) = &request.nearest {
+            return self.nearest_page(snapshot, range, request, search);
+        }
         match watch.map_or(Ok(None), |watch| self.block_page(&watch, snapshot, range, request)) {
             Ok(Some(page)) => page,
             // Fall back to the engine, even after a decoding error. That may be in a column that this request does not

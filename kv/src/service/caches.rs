@@ -1,4 +1,6 @@
-//! A store's row cache and column block cache, and the reads that use the row cache ([`crate::row_cache`]).
+//! A store's caches of rows, column blocks and graphs, and the reads that use the row cache ([`crate::row_cache`]).
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -10,26 +12,46 @@ use raftstore::{
 use smallvec::SmallVec;
 
 use super::{Call, cache_fill::FillQueue};
-use crate::{blocks::BlockCache, mvcc::Reader, planted::Planted, row_cache::RowCache, tickets::TicketTable};
+use crate::{
+    VectorGraph,
+    blocks::BlockCache,
+    graphs::{GraphCache, RecentVersions},
+    mvcc::Reader,
+    planted::Planted,
+    row_cache::RowCache,
+    tickets::TicketTable,
+};
 
 /// The number of write operations that are checked against the caches together. Large batches are mostly sorted, so a
 /// cache can skip a whole group whose key range it does not hold.
 const RUN_OPS: usize = 64;
 
-/// A store's volatile caches. The column blocks and the row cache are updated from the engine's writes.
+/// The graph of one range of a vector index, with the versions that it has taken in last.
+pub(super) struct Graph {
+    pub(super) vectors: Box<dyn VectorGraph>,
+    pub(super) recent: RecentVersions,
+}
+
+/// A graph that searches and a background task share. Lock it before the cache of graphs, never after.
+pub(super) type SharedGraph = Arc<RwLock<Graph>>;
+
+/// A store's volatile caches. The column blocks, the graphs and the row cache are updated from the engine's writes.
 #[derive(Default)]
 pub(super) struct Caches {
     pub(super) blocks: Mutex<BlockCache>,
+    pub(super) graphs: Mutex<GraphCache<SharedGraph>>,
     pub(super) rows: RwLock<RowCache>,
     pub(super) fills: Mutex<FillQueue>,
     pub(super) tickets: Mutex<TicketTable>,
 }
 
 impl Caches {
-    /// Lends the row cache the memory that the column blocks do not use now.
+    /// Takes the memory of the graphs from the column blocks, and lends the row cache what neither uses now.
     pub(super) fn rebalance(&self) {
-        let blocks = self.blocks.lock();
-        let unused = blocks.limits().memory_bytes.saturating_sub(blocks.bytes());
+        let graph_bytes = self.graphs.lock().bytes();
+        let mut blocks = self.blocks.lock();
+        blocks.lend(graph_bytes);
+        let unused = blocks.limits().memory_bytes.saturating_sub(blocks.bytes() + graph_bytes);
         drop(blocks);
         self.rows.write().borrow(unused);
     }
@@ -46,6 +68,7 @@ impl Observer for Caches {
             }
         }
         drop(blocks);
+        self.graphs.lock().written(ops);
         let mut rows = self.rows.write();
         for (run, extent) in &runs {
             if extent.is_none_or(|(first, last)| rows.follows(first, last)) {
@@ -56,6 +79,7 @@ impl Observer for Caches {
 
     fn ingested(&self, range: &KeyRange) {
         self.blocks.lock().forget(range);
+        self.graphs.lock().forget(range);
         self.rows.write().forget(range);
     }
 }

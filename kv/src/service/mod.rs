@@ -26,11 +26,13 @@ mod cache_fill;
 mod caches;
 mod callers;
 mod follower_read;
+mod graph_tasks;
 mod hibernated_regions;
 mod latch_table;
 mod load;
 mod lock_table;
 mod locking;
+mod nearest;
 mod pd_time;
 mod proposal;
 mod quiesce;
@@ -63,10 +65,11 @@ use proto::{
 use raftstore::{Instant, RegionSnapshot, Target};
 
 use crate::{
-    Clock, GatewayService, Pd, RegionStore, Reply, Spawn, StoreScan,
+    Clock, GatewayService, Pd, RegionStore, Reply, Spawn, StoreScan, VectorSearch,
     blocks::{BlockCache, BlockLimits},
     client::{Client, conflicts::ConflictTracker},
     concurrency::ConcurrencyManager,
+    graphs::GraphCache,
     planted::PlantedSlot,
     row_cache::{RowCache, RowCacheLimits},
     row_locks::{LockScope, WaitEdge},
@@ -96,7 +99,7 @@ const MAX_DEADLINE: Duration = Duration::from_secs(120);
 /// The limits of a store's read caches.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CacheLimits {
-    /// The limits of the column blocks.
+    /// The limits of the column blocks. The graphs of vector indexes take their memory from the same limit.
     pub blocks: BlockLimits,
     /// The limits of the row cache.
     pub rows: RowCacheLimits,
@@ -126,11 +129,12 @@ struct Inner {
     plant: PlantedSlot,
 }
 
-/// The handlers of requests that address the store's node instead of a region.
+/// What the store's node registers after the service was created.
 #[derive(Default)]
 struct NodeServices {
     gateway: OnceLock<Arc<dyn GatewayService>>,
     conflicts: OnceLock<Arc<ConflictTracker>>,
+    vectors: OnceLock<Arc<dyn VectorSearch>>,
 }
 
 /// The context of one request.
@@ -184,6 +188,7 @@ impl Service {
     /// Sets the limits of the caches. Call it before the service is used.
     pub fn with_caches(self, limits: CacheLimits) -> Self {
         *self.inner.caches.blocks.lock() = BlockCache::new(limits.blocks);
+        *self.inner.caches.graphs.lock() = GraphCache::new(limits.blocks.memory_bytes);
         *self.inner.caches.rows.write() = RowCache::new(limits.rows);
         self
     }
@@ -199,13 +204,19 @@ impl Service {
         blocks.iter().filter_map(|block| Some((block.range.intersect(range)?, block.spec.clone()))).collect()
     }
 
+    /// Memory of the graphs of vector indexes, in bytes.
+    pub fn graph_bytes(&self) -> usize {
+        self.inner.caches.graphs.lock().bytes()
+    }
+
     /// Memory of the row cache, in bytes.
     pub fn row_cache_bytes(&self) -> usize {
         self.inner.caches.rows.read().bytes()
     }
 
-    /// Frees the memory of the column blocks and the row cache.
+    /// Frees the memory of the graphs, the column blocks and the row cache.
     pub fn drop_caches(&self) {
+        self.inner.caches.graphs.lock().forget(&KeyRange::default());
         self.inner.caches.blocks.lock().forget(&KeyRange::default());
         self.inner.caches.rows.write().forget(&KeyRange::default());
     }
@@ -228,6 +239,11 @@ impl Service {
     /// Registers the node's SQL gateway. Only the first call counts.
     pub fn serve_gateway(&self, gateway: Arc<dyn GatewayService>) {
         let _ = self.inner.node.gateway.set(gateway);
+    }
+
+    /// Registers the implementation of nearest-neighbour searches. Only the first call counts.
+    pub fn serve_vectors(&self, vectors: Arc<dyn VectorSearch>) {
+        let _ = self.inner.node.vectors.set(vectors);
     }
 
     /// Records that `child` was split off `parent`, so that row locks granted before the split can still be verified.

@@ -25,7 +25,7 @@ use super::{Call, cache_fill::MISSES_OF_A_REQUEST, caches::CachedValues, check_k
 /// The default size of one scan response, in bytes.
 const DEFAULT_PAGE_BYTES: u64 = 1 << 20;
 /// The maximum size of one scan response, in bytes. Even with its encoding overhead it is below the message size limit.
-const MAX_PAGE_BYTES: u64 = 4 << 20;
+pub(super) const MAX_PAGE_BYTES: u64 = 4 << 20;
 /// Maximum number of keys in a get.
 const MAX_GET_KEYS: usize = 4096;
 /// Maximum number of records of the lock column family that one request examines.
@@ -126,7 +126,7 @@ impl Call<'_> {
         {
             return Ok(reply);
         }
-        if request.pushdown.is_empty() && request.changed_after == 0 {
+        if request.pushdown.is_empty() && request.changed_after == 0 && request.nearest.is_none() {
             return self.plain_scan(range, request).await;
         }
         let announced = self.announce_read(read_ts, |c, ts| c.in_flight_in(&range, ts)).await?;

@@ -65,6 +65,9 @@ impl CatalogChanges {
     /// cluster version.
     pub fn gated_features(&self) -> Vec<proto::version::Feature> {
         use proto::version::Feature;
+        let has_vector_index = |table: &Table| {
+            table.expression_indexes.iter().any(|index| index.entries == crate::descriptor::IndexEntryKind::Vectors)
+        };
         let is_sharded =
             |table: &Table| table.hash_shards > 0 || table.indexes.iter().any(|index| index.hash_shards > 0);
         let has_class_terms = |table: &Table| {
@@ -78,6 +81,7 @@ impl CatalogChanges {
                 Feature::ExclusionConstraints,
                 self.put.iter().any(|table| table.has_exclusion() || has_class_terms(table)),
             ),
+            (Feature::VectorIndexes, self.put.iter().any(has_vector_index)),
             (Feature::SystemSettings, roles.is_some_and(|roles| !roles.system_settings.is_empty())),
             (Feature::NamespaceGrants, roles.is_some_and(|roles| !roles.namespace_grants.is_empty())),
             (Feature::ExtendedObjects, self.put_objects.iter().any(|object| object.kind.has_generated_definition())),

@@ -37,5 +37,6 @@ mod survival;
 mod tidy;
 mod tpcc;
 mod upgrade;
+mod vectors;
 mod verify;
 mod workload;

@@ -236,6 +236,9 @@ pub enum IndexEntryKind {
     /// An inverted index whose terms depend on each key's operator class. Besides those of `SpatialTerms`, it has terms
     /// for ranges ([`pg::extents`]), for trigram similarity and for scalars ([`pg::eval::class_terms`]).
     ClassTerms = 45,
+    /// A vector index: one entry for each row, with its vector, from which the stores build graphs for
+    /// nearest-neighbour searches.
+    Vectors = 50,
 }
 
 /// An expression index, a partial index, or a non-btree index. Only the general executor reads such an index; the fast
@@ -286,9 +289,14 @@ impl ExpressionIndex {
     pub fn is_like(&self, other: &ExpressionIndex) -> bool {
         let shape =
             |index: &ExpressionIndex| (index.unique, index.entries, index.keys.len(), index.predicate.is_some());
+        let class = |index: &ExpressionIndex| {
+            let key = pg::ddl::CreateIndex::parse(&index.definition).ok()?.keys.pop()?;
+            Some((index.method().to_owned(), key.class.map(|class| class.name)))
+        };
         let same = pg::binding::same_expression;
         shape(self) == shape(other)
             && self.exclusion == other.exclusion
+            && (self.entries != IndexEntryKind::Vectors || class(self) == class(other))
             && self.keys.iter().zip(&other.keys).all(|(a, b)| a.column_type == b.column_type && same(&a.expr, &b.expr))
             && self.predicate.iter().zip(&other.predicate).all(|(a, b)| same(a, b))
     }

@@ -24,6 +24,7 @@ mod pgcrypto;
 pub(crate) mod unaccent;
 mod uuid_ossp;
 mod vector;
+pub mod vector_index;
 
 use rupg_catalog::{Catalog, TsDictionary, TsTemplate};
 use rupg_common::{Error, Result, SqlState};
@@ -46,16 +47,6 @@ type Body = fn(&Call<'_>, &[Value]) -> Result<Value>;
 /// the stored bytes, without decoding them first.
 pub type Distance = fn(&[u8], &[u8]) -> Result<f64>;
 
-/// An index access method whose indexes exist only in the catalog and store no entries.
-pub struct IndexMethod {
-    /// The access method's name, as in CREATE INDEX … USING.
-    pub name: &'static str,
-    /// The names of the index access method's operator classes.
-    pub classes: &'static [&'static str],
-    /// True if the access method has a default operator class, so that CREATE INDEX need not name one.
-    pub has_default: bool,
-}
-
 /// An installable extension.
 pub struct Extension {
     /// The extension's name.
@@ -68,9 +59,10 @@ pub struct Extension {
     functions: &'static [(&'static str, Body)],
     distances: &'static [(&'static str, Distance)],
     types: &'static [BaseType],
-    /// The extension's access methods.
-    pub methods: &'static [IndexMethod],
-    /// The extension's settings and their defaults. All are numbers from 0 to 1.
+    /// The names of the extension's index access methods.
+    pub methods: &'static [&'static str],
+    /// The extension's settings and their defaults. All are numbers from 0 to 1, except those that
+    /// [`vector_index::checked_setting`] knows.
     settings: &'static [(&'static str, &'static str)],
 }
 

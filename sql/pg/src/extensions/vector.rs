@@ -1,41 +1,55 @@
-//! The extension `vector` (pgvector): a type that holds a list of `real`, and its distance functions. Nearest-neighbour
-//! search is always exact, never approximate. The types `halfvec` and `sparsevec` are not supported.
+//! `vector`: pgvector's types `vector` and `halfvec`, which are lists of single-precision and half-precision numbers,
+//! and their functions. Both types share each function's implementation. `sparsevec` is not supported.
+//!
+//! [`super::vector_index`] has the indexes and their settings.
 
+use half::f16;
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::Call;
 use rupg_types::{Recv, Value, oid};
 
+use self::Precision::{Half, Single};
 use super::{
-    Extension, IndexMethod, array,
-    base_type::{BaseType, Modifier},
+    Extension, array,
+    base_type::{self, BaseType, Modifier},
     bytes, invalid, number, text,
 };
+
+/// Describes `vector` or `halfvec`. It is a macro because the fields are function pointers, which capture nothing.
+macro_rules! vector_type {
+    ($of:expr) => {
+        BaseType {
+            name: $of.name(),
+            is_text: false,
+            input: |text| $of.output(&$of.parse(text)?),
+            receive: |bytes| $of.output(&$of.receive(bytes)?),
+            send: |text| $of.send(text),
+            sort_key,
+            // Adding zero turns -0 into 0.
+            canonical: |text| $of.output(&$of.parse(text)?.iter().map(|element| element + 0.0).collect::<Vec<_>>()),
+            modifier: Some(Modifier {
+                check: |dimensions| $of.check_modifier(dimensions),
+                fit: |text, wanted| fit(text.split(',').count(), wanted),
+            }),
+            casts_from: &[
+                (oid::INT4_ARRAY, |array| $of.cast_array(array)),
+                (oid::FLOAT4_ARRAY, |array| $of.cast_array(array)),
+                (oid::FLOAT8_ARRAY, |array| $of.cast_array(array)),
+                (oid::NUMERIC_ARRAY, |array| $of.cast_array(array)),
+            ],
+            casts_to: &[(oid::FLOAT4_ARRAY, |value| {
+                Ok(array($of.parse(value.as_str().unwrap_or_default())?.into_iter().map(Value::Float4)))
+            })],
+        }
+    };
+}
 
 pub(super) const EXTENSION: Extension = Extension {
     name: "vector",
     version: "0.8.1",
     comment: "vector data type and ivfflat and hnsw access methods",
     script: include_str!("vector.sql"),
-    types: &[BaseType {
-        name: "vector",
-        is_text: false,
-        input: |text| output(&parse(text)?),
-        receive: |bytes| output(&receive(bytes)?),
-        send,
-        sort_key,
-        // Adding zero turns -0 into 0.
-        canonical: |text| output(&parse(text)?.iter().map(|element| element + 0.0).collect::<Vec<_>>()),
-        modifier: Some(Modifier { check: check_modifier, fit: |text, wanted| fit(text.split(',').count(), wanted) }),
-        casts_from: &[
-            (oid::INT4_ARRAY, from_array),
-            (oid::FLOAT4_ARRAY, from_array),
-            (oid::FLOAT8_ARRAY, from_array),
-            (oid::NUMERIC_ARRAY, from_array),
-        ],
-        casts_to: &[(oid::FLOAT4_ARRAY, |value| {
-            Ok(array(parse(value.as_str().unwrap_or_default())?.into_iter().map(Value::Float4)))
-        })],
-    }],
+    types: &[vector_type!(Single), vector_type!(Half)],
     distances: &[
         ("l2_distance", |left, right| Ok(sum(&received(left, right)?, |a, b| (a - b) * (a - b)).sqrt())),
         ("vector_l2_squared_distance", |left, right| Ok(sum(&received(left, right)?, |a, b| (a - b) * (a - b)))),
@@ -43,66 +57,61 @@ pub(super) const EXTENSION: Extension = Extension {
         ("inner_product", |left, right| Ok(sum(&received(left, right)?, |a, b| a * b))),
         ("vector_negative_inner_product", |left, right| Ok(-sum(&received(left, right)?, |a, b| a * b))),
         ("cosine_distance", |left, right| {
-            let pairs = received(left, right)?;
-            let lengths = (sum(&pairs, |a, _| a * a) * sum(&pairs, |_, b| b * b)).sqrt();
-            Ok(1.0 - (sum(&pairs, |a, b| a * b) / lengths).clamp(-1.0, 1.0))
+            let pair = received(left, right)?;
+            let lengths = (sum(&pair, |a, _| a * a) * sum(&pair, |_, b| b * b)).sqrt();
+            Ok(1.0 - (sum(&pair, |a, b| a * b) / lengths).clamp(-1.0, 1.0))
         }),
     ],
     functions: &[
         ("vector_dims", |_, given| Ok(Value::Int4(elements(given, 0)?.len() as i32))),
         ("vector_norm", |_, given| Ok(Value::Float8(norm(&elements(given, 0)?)))),
-        ("l2_normalize", |_, given| {
+        ("l2_normalize", |call, given| {
             let all = elements(given, 0)?;
             let norm = norm(&all);
-            value(all.iter().map(|element| if norm > 0.0 { (f64::from(*element) / norm) as f32 } else { 0.0 }))
+            value(call, all.iter().map(|element| if norm > 0.0 { (f64::from(*element) / norm) as f32 } else { 0.0 }))
         }),
-        ("vector_add", |_, given| combined(given, |a, b| Some(a + b))),
-        ("vector_sub", |_, given| combined(given, |a, b| Some(a - b))),
-        ("vector_mul", |_, given| combined(given, |a, b| (a * b != 0.0 || a == 0.0 || b == 0.0).then_some(a * b))),
-        ("vector_concat", |_, given| value(elements(given, 0)?.into_iter().chain(elements(given, 1)?))),
-        ("subvector", |_, given| {
+        ("vector_add", |call, given| combined(call, given, |a, b| (a + b, false))),
+        ("vector_sub", |call, given| combined(call, given, |a, b| (a - b, false))),
+        ("vector_mul", |call, given| combined(call, given, |a, b| (a * b, a != 0.0 && b != 0.0))),
+        ("vector_concat", |call, given| value(call, elements(given, 0)?.into_iter().chain(elements(given, 1)?))),
+        ("subvector", |call, given| {
             let (start, count) = (i64::from(number(given, 1)), i64::from(number(given, 2)));
             let all = (1..).zip(elements(given, 0)?);
-            value(all.filter(|(place, _)| (start..start + count).contains(place)).map(|(_, element)| element))
+            value(call, all.filter(|(place, _)| (start..start + count).contains(place)).map(|(_, element)| element))
         }),
         ("binary_quantize", |_, given| {
             Ok(Value::Text(elements(given, 0)?.iter().map(|element| if *element > 0.0 { '1' } else { '0' }).collect()))
         }),
-        ("hamming_distance", |_, given| Ok(Value::Float8(count_bits(given, |a, b| a != b)?))),
-        ("jaccard_distance", |_, given| {
-            let (both, any) = (count_bits(given, |a, b| a && b)?, count_bits(given, |a, b| a || b)?);
-            Ok(Value::Float8(1.0 - both / any.max(1.0)))
-        }),
+        ("hamming_distance", |_, given| hamming(&bits(given, 0), &bits(given, 1)).map(Value::Float8)),
+        ("jaccard_distance", |_, given| jaccard(&bits(given, 0), &bits(given, 1)).map(Value::Float8)),
         ("vector_accum", accumulate),
-        ("vector_avg", |_, given| match state(given).split_first() {
-            Some((count, sums)) if *count > 0.0 => value(sums.iter().map(|sum| (sum / count) as f32)),
+        ("vector_avg", |call, given| match state(given).split_first() {
+            Some((count, sums)) if *count > 0.0 => value(call, sums.iter().map(|sum| (sum / count) as f32)),
             _ => Ok(Value::Null),
         }),
     ],
-    methods: &[
-        IndexMethod {
-            name: "hnsw",
-            has_default: false,
-            classes: &[
-                "vector_l2_ops",
-                "vector_ip_ops",
-                "vector_cosine_ops",
-                "vector_l1_ops",
-                "bit_hamming_ops",
-                "bit_jaccard_ops",
-            ],
-        },
-        IndexMethod {
-            name: "ivfflat",
-            has_default: true,
-            classes: &["vector_l2_ops", "vector_ip_ops", "vector_cosine_ops", "bit_hamming_ops"],
-        },
+    methods: &["hnsw", "ivfflat"],
+    settings: &[
+        ("hnsw.ef_search", "40"),
+        ("hnsw.iterative_scan", "off"),
+        ("hnsw.max_scan_tuples", "20000"),
+        ("hnsw.scan_mem_multiplier", "1"),
+        ("ivfflat.iterative_scan", "off"),
+        ("ivfflat.max_probes", "32768"),
+        ("ivfflat.probes", "1"),
     ],
     ..Extension::EMPTY
 };
 
 /// The maximum number of dimensions of a vector, as in pgvector.
 const MAX_DIMENSIONS: usize = 16_000;
+
+/// The precision of a vector's elements: that of `vector`, or that of `halfvec`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Precision {
+    Single,
+    Half,
+}
 
 fn bad_data(message: impl Into<String>) -> Error {
     Error::new(SqlState::DATA_EXCEPTION, message.into())
@@ -112,144 +121,230 @@ fn out_of_range(message: impl Into<String>) -> Error {
     Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, message.into())
 }
 
-fn check_modifier(dimensions: i32) -> Result<()> {
-    match dimensions as usize {
-        ..=MAX_DIMENSIONS => Ok(()),
-        _ => Err(invalid(format!("dimensions for type vector cannot exceed {MAX_DIMENSIONS}"))),
-    }
-}
-
 fn fit(count: usize, wanted: i32) -> Result<()> {
     if count == wanted as usize { Ok(()) } else { Err(bad_data(format!("expected {wanted} dimensions, not {count}"))) }
 }
 
-/// Parses a vector such as `[1, 2.5]`. Fails with 22P02 for bad syntax, and with 22003 for an element out of range.
-fn parse(text: &str) -> Result<Vec<f32>> {
-    let malformed = || {
-        Error::new(SqlState::INVALID_TEXT_REPRESENTATION, format!("invalid input syntax for type vector: \"{text}\""))
-    };
-    let unopened = || malformed().with_detail("Vector contents must start with \"[\".");
-    let rest = text.trim_ascii().strip_prefix('[').ok_or_else(unopened)?;
-    let (list, behind) = rest.split_once(']').ok_or_else(malformed)?;
-    if !behind.is_empty() {
-        return Err(malformed().with_detail("Junk after closing right brace."));
+impl Precision {
+    /// Returns the precision of `vector`, `halfvec` or a domain over one of them; `None` for any other type.
+    pub(super) fn of_type(type_oid: u32) -> Option<Self> {
+        let (_, base) = base_type::below(type_oid)?;
+        [Single, Half].into_iter().find(|known| known.name() == base.name)
     }
-    let element = |word: &str| match word.parse::<f32>().map_err(|_| malformed())? {
-        huge if huge.is_infinite() && word.contains(|letter: char| letter.is_ascii_digit()) => {
-            Err(out_of_range(format!("\"{word}\" is out of range for type vector")))
+
+    /// The name of the type.
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Single => "vector",
+            Half => "halfvec",
         }
-        element => Ok(element),
-    };
-    if list.trim_ascii().is_empty() {
-        Ok(Vec::new())
-    } else {
-        list.split(',').map(str::trim_ascii).map(element).collect()
     }
-}
 
-/// Formats a vector. Fails with 22000 if it is empty or has a non-finite element, and with 54000 if it has too many
-/// dimensions.
-fn output(elements: &[f32]) -> Result<String> {
-    if elements.is_empty() {
-        return Err(bad_data("vector must have at least 1 dimension"));
+    fn element_bytes(self) -> usize {
+        if self == Half { size_of::<f16>() } else { size_of::<f32>() }
     }
-    if elements.len() > MAX_DIMENSIONS {
-        let message = format!("vector cannot have more than {MAX_DIMENSIONS} dimensions");
-        return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+
+    /// Returns the nearest number of this precision, which is infinite for one out of range.
+    fn round(self, element: f32) -> f32 {
+        if self == Half { f16::from_f32(element).to_f32() } else { element }
     }
-    let mut out = Vec::new();
-    for element in elements {
-        if !element.is_finite() {
-            let what = if element.is_nan() { "NaN" } else { "infinite value" };
-            return Err(bad_data(format!("{what} not allowed in vector")));
+
+    fn too_large(self, shown: &str) -> Error {
+        out_of_range(format!("\"{shown}\" is out of range for type {}", self.name()))
+    }
+
+    fn check_modifier(self, dimensions: i32) -> Result<()> {
+        match dimensions as usize {
+            ..=MAX_DIMENSIONS => Ok(()),
+            _ => Err(invalid(format!("dimensions for type {} cannot exceed {MAX_DIMENSIONS}", self.name()))),
         }
-        out.push(if out.is_empty() { b'[' } else { b',' });
-        rupg_types::float4_out(*element, 1, &mut out);
     }
-    Ok(format!("{}]", String::from_utf8_lossy(&out)))
+
+    /// Parses a vector such as `[1, 2.5]`. Fails with 22P02 for bad syntax, and with 22003 for an element out of range.
+    fn parse(self, text: &str) -> Result<Vec<f32>> {
+        let malformed = || {
+            let message = format!("invalid input syntax for type {}: \"{text}\"", self.name());
+            Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message)
+        };
+        let unopened = || malformed().with_detail("Vector contents must start with \"[\".");
+        let rest = text.trim_ascii().strip_prefix('[').ok_or_else(unopened)?;
+        let (list, behind) = rest.split_once(']').ok_or_else(malformed)?;
+        if !behind.is_empty() {
+            return Err(malformed().with_detail("Junk after closing right brace."));
+        }
+        let element = |word: &str| match self.round(word.parse::<f32>().map_err(|_| malformed())?) {
+            huge if huge.is_infinite() && word.contains(|letter: char| letter.is_ascii_digit()) => {
+                Err(self.too_large(word))
+            }
+            element => Ok(element),
+        };
+        if list.trim_ascii().is_empty() {
+            Ok(Vec::new())
+        } else {
+            list.split(',').map(str::trim_ascii).map(element).collect()
+        }
+    }
+
+    /// Rounds and formats a vector. Fails with 22000 if it is empty or has a non-finite element, with 22003 for an
+    /// element out of range, and with 54000 if it has too many dimensions.
+    fn output(self, elements: &[f32]) -> Result<String> {
+        let name = self.name();
+        if elements.is_empty() {
+            return Err(bad_data(format!("{name} must have at least 1 dimension")));
+        }
+        if elements.len() > MAX_DIMENSIONS {
+            let message = format!("{name} cannot have more than {MAX_DIMENSIONS} dimensions");
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        let mut out = Vec::new();
+        for element in elements {
+            if !element.is_finite() {
+                let what = if element.is_nan() { "NaN" } else { "infinite value" };
+                return Err(bad_data(format!("{what} not allowed in {name}")));
+            }
+            let rounded = self.round(*element);
+            if rounded.is_infinite() {
+                out.clear();
+                rupg_types::float4_out(*element, 1, &mut out);
+                return Err(self.too_large(&String::from_utf8_lossy(&out)));
+            }
+            out.push(if out.is_empty() { b'[' } else { b',' });
+            rupg_types::float4_out(rounded, 1, &mut out);
+        }
+        Ok(format!("{}]", String::from_utf8_lossy(&out)))
+    }
+
+    /// Decodes a vector's binary format: the number of elements and a zero, of 16 bits each, followed by the elements.
+    fn receive(self, bytes: &mut Recv<'_>) -> Result<Vec<f32>> {
+        let (count, unused) = (usize::try_from(bytes.i16()?).unwrap_or_default(), bytes.i16()?);
+        if unused != 0 {
+            return Err(bad_data(format!("expected unused to be 0, not {unused}")));
+        }
+        let elements = bytes.bytes(count * self.element_bytes())?;
+        Ok(match self {
+            Single => elements.as_chunks().0.iter().copied().map(f32::from_be_bytes).collect(),
+            Half => elements.as_chunks().0.iter().map(|element| f16::from_be_bytes(*element).to_f32()).collect(),
+        })
+    }
+
+    /// Encodes a vector, given as its output text, in the binary format.
+    pub(super) fn send(self, text: &str) -> Result<Vec<u8>> {
+        let elements = self.parse(text)?;
+        let mut out = Vec::from_iter((elements.len() as u16).to_be_bytes().into_iter().chain([0, 0]));
+        match self {
+            Single => out.extend(elements.into_iter().flat_map(f32::to_be_bytes)),
+            Half => out.extend(elements.into_iter().flat_map(|element| f16::from_f32(element).to_be_bytes())),
+        }
+        Ok(out)
+    }
+
+    fn cast_array(self, given: &Value) -> Result<Value> {
+        let Value::Array(array) = given else { return Ok(Value::Null) };
+        if array.dims.len() > 1 {
+            return Err(bad_data("array must be 1-D"));
+        }
+        let element = |element: &Option<Value>| match element {
+            Some(Value::Int4(number)) => Ok(*number as f32),
+            Some(Value::Float4(number)) => Ok(*number),
+            Some(Value::Float8(number)) => Ok(*number as f32),
+            Some(Value::Numeric(number)) => Ok(number.to_f64() as f32),
+            _ => Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "array must not contain nulls")),
+        };
+        self.output(&array.values.iter().map(element).collect::<Result<Vec<_>>>()?).map(Value::Text)
+    }
+
+    fn paired(self, left: Vec<f32>, right: Vec<f32>) -> Result<Pair> {
+        if left.len() != right.len() {
+            return Err(bad_data(format!("different {} dimensions {} and {}", self.name(), left.len(), right.len())));
+        }
+        Ok((left, right))
+    }
 }
 
-/// Decodes a vector's binary format: a 16-bit element count, 16 unused bits that must be zero, and then the elements.
-fn receive(bytes: &mut Recv<'_>) -> Result<Vec<f32>> {
-    let (count, unused) = (usize::try_from(bytes.i16()?).unwrap_or_default(), bytes.i16()?);
-    if unused != 0 {
-        return Err(bad_data(format!("expected unused to be 0, not {unused}")));
-    }
-    Ok(bytes.bytes(count * size_of::<f32>())?.as_chunks().0.iter().copied().map(f32::from_be_bytes).collect())
-}
+/// Two vectors with the same number of dimensions.
+type Pair = (Vec<f32>, Vec<f32>);
 
-fn send(text: &str) -> Result<Vec<u8>> {
-    let elements = parse(text)?;
-    let head = (elements.len() as u16).to_be_bytes().into_iter().chain([0, 0]);
-    Ok(head.chain(elements.into_iter().flat_map(f32::to_be_bytes)).collect())
+/// Returns whether both types are `vector` or `halfvec`. A cast between them parses the value's text.
+pub(super) fn converts(from: u32, to: u32) -> bool {
+    Precision::of_type(from).is_some() && Precision::of_type(to).is_some()
 }
 
 /// Returns a vector's sort key: eight hexadecimal digits per element, which compare in the same order as the numbers.
 fn sort_key(text: &str) -> Result<String> {
     let bits = |element: f32| if element < 0.0 { !element.to_bits() } else { element.to_bits() | 1 << 31 };
-    Ok(parse(text)?.into_iter().map(|element| format!("{:08x}", bits(element))).collect())
+    Ok(Single.parse(text)?.into_iter().map(|element| format!("{:08x}", bits(element))).collect())
 }
 
+/// The elements of an argument of either type. Single precision represents every half-precision number.
 fn elements(arguments: &[Value], at: usize) -> Result<Vec<f32>> {
-    parse(text(arguments, at))
+    Single.parse(text(arguments, at))
 }
 
-fn value(elements: impl IntoIterator<Item = f32>) -> Result<Value> {
-    output(&Vec::from_iter(elements)).map(Value::Text)
+fn result_precision(call: &Call<'_>) -> Precision {
+    Precision::of_type(call.ret).unwrap_or(Single)
 }
 
-fn from_array(given: &Value) -> Result<Value> {
-    let Value::Array(array) = given else { return Ok(Value::Null) };
-    if array.dims.len() > 1 {
-        return Err(bad_data("array must be 1-D"));
-    }
-    let element = |element: &Option<Value>| match element {
-        Some(Value::Int4(number)) => Ok(*number as f32),
-        Some(Value::Float4(number)) => Ok(*number),
-        Some(Value::Float8(number)) => Ok(*number as f32),
-        Some(Value::Numeric(number)) => Ok(number.to_f64() as f32),
-        _ => Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "array must not contain nulls")),
-    };
-    value(array.values.iter().map(element).collect::<Result<Vec<_>>>()?)
+fn value(call: &Call<'_>, elements: impl IntoIterator<Item = f32>) -> Result<Value> {
+    result_precision(call).output(&Vec::from_iter(elements)).map(Value::Text)
 }
 
-fn paired(left: Vec<f32>, right: Vec<f32>) -> Result<Vec<(f32, f32)>> {
-    if left.len() != right.len() {
-        return Err(bad_data(format!("different vector dimensions {} and {}", left.len(), right.len())));
-    }
-    Ok(left.into_iter().zip(right).collect())
+/// Decodes the binary format of either type. Its length tells the precision.
+pub(super) fn decode(bytes: &[u8]) -> Result<(Precision, Vec<f32>)> {
+    let count = usize::try_from(Recv::new(bytes).i16()?).unwrap_or_default();
+    let of = if bytes.len() == size_of::<u32>() + count * Half.element_bytes() { Half } else { Single };
+    Ok((of, of.receive(&mut Recv::new(bytes))?))
 }
 
-fn received(left: &[u8], right: &[u8]) -> Result<Vec<(f32, f32)>> {
-    paired(receive(&mut Recv::new(left))?, receive(&mut Recv::new(right))?)
+fn received(left: &[u8], right: &[u8]) -> Result<Pair> {
+    let (of, left) = decode(left)?;
+    of.paired(left, decode(right)?.1)
 }
 
-/// Sums `term` over the pairs in single precision (`real`), as pgvector does.
-fn sum(pairs: &[(f32, f32)], term: impl Fn(f32, f32) -> f32) -> f64 {
-    f64::from(pairs.iter().fold(0.0, |sum, (a, b)| sum + term(*a, *b)))
+/// Sums `term` over the dimensions in single precision (`real`), as pgvector does.
+fn sum((left, right): &Pair, term: impl Fn(f32, f32) -> f32) -> f64 {
+    f64::from(left.iter().zip(right).fold(0.0, |sum, (a, b)| sum + term(*a, *b)))
 }
 
 fn norm(elements: &[f32]) -> f64 {
     elements.iter().map(|element| f64::from(*element).powi(2)).sum::<f64>().sqrt()
 }
 
-/// Combines two vectors element by element. `operation` returns `None` on underflow.
-fn combined(arguments: &[Value], operation: fn(f32, f32) -> Option<f32>) -> Result<Value> {
-    let element = |(a, b)| match operation(a, b) {
-        Some(huge) if huge.is_infinite() => Err(out_of_range("value out of range: overflow")),
-        result => result.ok_or_else(|| out_of_range("value out of range: underflow")),
+/// Combines two vectors element by element. `operation` also returns whether a result of zero is an underflow.
+fn combined(call: &Call<'_>, arguments: &[Value], operation: fn(f32, f32) -> (f32, bool)) -> Result<Value> {
+    let of = result_precision(call);
+    let element = |(a, b)| {
+        let (result, cannot_be_zero) = operation(a, b);
+        match of.round(result) {
+            huge if huge.is_infinite() => Err(out_of_range("value out of range: overflow")),
+            tiny if tiny == 0.0 && cannot_be_zero => Err(out_of_range("value out of range: underflow")),
+            result => Ok(result),
+        }
     };
-    let pairs = paired(elements(arguments, 0)?, elements(arguments, 1)?)?;
-    value(pairs.into_iter().map(element).collect::<Result<Vec<_>>>()?)
+    let (left, right) = of.paired(elements(arguments, 0)?, elements(arguments, 1)?)?;
+    value(call, left.into_iter().zip(right).map(element).collect::<Result<Vec<_>>>()?)
+}
+
+/// The bits of an argument of type `bit`.
+fn bits(arguments: &[Value], at: usize) -> Vec<bool> {
+    bytes(arguments, at).iter().map(|digit| *digit == b'1').collect()
 }
 
 /// Counts the positions at which the bits of two bit strings satisfy `counts`.
-fn count_bits(arguments: &[Value], counts: fn(bool, bool) -> bool) -> Result<f64> {
-    let [left, right] = [0, 1].map(|at| bytes(arguments, at));
+fn count_bits(left: &[bool], right: &[bool], counts: fn(bool, bool) -> bool) -> Result<f64> {
     if left.len() != right.len() {
         return Err(bad_data(format!("different bit lengths {} and {}", left.len(), right.len())));
     }
-    Ok(left.iter().zip(right).filter(|(a, b)| counts(**a == b'1', **b == b'1')).count() as f64)
+    Ok(left.iter().zip(right).filter(|(a, b)| counts(**a, **b)).count() as f64)
+}
+
+/// The number of positions at which two bit strings differ.
+pub(super) fn hamming(left: &[bool], right: &[bool]) -> Result<f64> {
+    count_bits(left, right, |a, b| a != b)
+}
+
+/// One minus the share of the set bits that two bit strings have in common.
+pub(super) fn jaccard(left: &[bool], right: &[bool]) -> Result<f64> {
+    Ok(1.0 - count_bits(left, right, |a, b| a && b)? / count_bits(left, right, |a, b| a || b)?.max(1.0))
 }
 
 /// Reads the state of the aggregate `avg(vector)`: the number of vectors, followed by the sum for each dimension.

@@ -23,7 +23,9 @@ use table::statistics::LEAST_ROWS;
 use super::{AccessCatalog, Condition, Path, Request, TableRelation, index::register, no_rows, scan::StoredTable};
 use crate::{
     cost,
-    plan::{Append, Branch, Estimate, Node, NodeKind, Pruning, PruningStep, Scalar, ScanColumn, Sort},
+    plan::{
+        Append, Branch, Estimate, Node, NodeKind, Project, Pruning, PruningStep, Scalar, ScanColumn, Sort, SortKey,
+    },
     predicate::{Predicate, Test, datetime_bounds, operands},
 };
 
@@ -184,12 +186,16 @@ impl Hierarchy {
     /// Combines the paths of the partitions or children in an Append node. `is_in_order` means that the partitions are
     /// listed in the wanted sort order, so their rows can be concatenated instead of merged.
     fn append(&self, mut paths: Vec<Path>, pruning: Option<Pruning>, is_in_order: bool, request: Request) -> Path {
-        let columns =
+        let mut columns =
             Vec::from_iter(self.relation.columns.iter().map(|(id, _)| *id).filter(|id| request.needed.contains(id)));
         if paths.len() <= 1 {
             return paths.pop().unwrap_or_else(|| no_rows(columns, request.goal));
         }
         let mut merge_keys = request.goal.sort_keys(request.needed);
+        if let Some(key) = share_distance(&mut paths) {
+            columns.push(key.column);
+            merge_keys = vec![key];
+        }
         merge_keys.truncate(paths.iter().map(|path| path.presorted).max().unwrap_or(0));
         let presorted = merge_keys.len();
         let branches = Vec::from_iter(paths.into_iter().map(|Path { mut node, presorted }| {
@@ -212,6 +218,17 @@ impl Hierarchy {
             presorted,
         }
     }
+}
+
+/// If some of `paths` search a vector index, makes the others compute the same distance, and returns it as the key by
+/// which to merge them.
+fn share_distance(paths: &mut [Path]) -> Option<SortKey> {
+    let distance = paths.iter().find_map(|path| path.node.distance_key())?.clone();
+    for path in paths.iter_mut().filter(|path| path.node.distance_key().is_none()) {
+        let (input, columns) = (path.node.clone(), vec![(distance.column, Scalar::new(distance.expr.clone()))]);
+        path.node = Node::new(NodeKind::Project(Project { input, columns }), path.node.estimate);
+    }
+    Some(SortKey { column: distance.column, order: eval::SortOrder::ascending(pg::oid::FLOAT8) })
 }
 
 /// Returns the expected fraction of branches that survive run-time pruning.

@@ -155,6 +155,9 @@ pub(super) fn of_table(
     }
     let mut inverted = Vec::new();
     for codec in expression_indexes::of(table).into_iter().filter(|codec| codec.descriptor.public) {
+        if codec.vector().is_some() {
+            continue;
+        }
         let Some(definition) = codec.definition() else { continue };
         let keys = Vec::from_iter(definition.keys.iter().map(|key| over_registers(key, columns)));
         let predicate = definition.predicate.as_ref().map(|predicate| over_registers(predicate, columns));
@@ -180,9 +183,8 @@ fn computed_keys(table: &Table, codec: &IndexCodec, exprs: Vec<Expr>, runtime: &
     keys.collect()
 }
 
-/// Rewrites a stored index expression for one scan: references to table columns by position become references to the
-/// scan's registers (value slots).
-fn over_registers(stored: &Expr, columns: &[(ColumnId, ScanColumn)]) -> Expr {
+/// Rewrites a stored index expression, which refers to columns by position, to read the relation's registers.
+pub(super) fn over_registers(stored: &Expr, columns: &[(ColumnId, ScanColumn)]) -> Expr {
     let mut expr = stored.clone();
     expr.each_mut(0, &mut |expr, _| {
         if let Some(at) = as_column(expr) {

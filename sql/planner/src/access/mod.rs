@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!   conditions ─► hierarchy ─► scan ─┬─► bounds     spans and order of each index
-//!   goal          partitions         └─► key_set    AND and OR of indexes, inverted indexes, ctid
+//!   goal          partitions         ├─► key_set    AND and OR of indexes, inverted indexes, ctid
+//!                                    └─► nearest    vector indexes
 //! ```
 //!
 //! Columns of other relations count as constants in a condition. So the inner side of a lookup join is planned like any
@@ -14,6 +15,7 @@ mod hierarchy;
 mod implication;
 mod index;
 mod key_set;
+mod nearest;
 mod relation;
 mod scan;
 pub(crate) mod system;

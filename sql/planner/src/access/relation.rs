@@ -8,7 +8,7 @@ use table::statistics::TableStatistics;
 
 use crate::{
     cost::Estimator,
-    plan::{ColumnId, Node, ScanColumn, TableSample},
+    plan::{ColumnId, DistanceKey, Node, ScanColumn, TableSample},
 };
 
 /// The catalog and the statistics of the statement that is being planned.
@@ -61,6 +61,8 @@ pub struct PathGoal {
     pub can_hash: bool,
     /// The approximate number of rows after which the consumer stops; `None` if it reads all.
     pub rows: Option<f64>,
+    /// Set if the first key of `order` is a distance that a vector index may deliver in approximate order.
+    pub distance: Option<DistanceKey>,
 }
 
 /// A plan for a relation (an access path), chosen for the sort order and row count that a [`PathGoal`] asks for.

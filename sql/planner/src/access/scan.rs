@@ -19,6 +19,7 @@ use super::{
     bounds::{IndexClause, IndexMatch, contains},
     implication::implies,
     index::{self, Index, IndexOrder, InvertedIndex},
+    nearest,
 };
 use crate::{
     cost::{self, BYTE, GET, ROUND_TRIP, SCAN_ROW, SEEK, TableEstimate},
@@ -42,7 +43,7 @@ const CHEAP_CALLS: u64 = 10;
 
 /// The planner's view of one scanned table or leaf partition: its columns, indexes and estimates.
 pub(super) struct StoredTable {
-    table: Table,
+    pub table: Table,
     pub columns: Vec<(ColumnId, ScanColumn)>,
     pub estimate: TableEstimate,
     pub indexes: Vec<Index>,
@@ -111,7 +112,11 @@ impl StoredTable {
             planner.clauses.clear();
             indexes = &indexes[..1];
         }
-        let Candidate { access, filter, mut estimate, order } = planner.cheapest(indexes);
+        let mut best = planner.cheapest(indexes);
+        if relation.sample.is_none() {
+            best = planner.or_nearest(best);
+        }
+        let Candidate { access, filter, mut estimate, order } = best;
         estimate.width = catalog.estimator().width(planner.columns(&[]).map(|(id, _)| id));
         let scan = Scan {
             table: Arc::clone(&self.table),
@@ -259,11 +264,23 @@ impl<'a> ScanPlanner<'a> {
         best.filter(|best| rank(best) < rank(&primary)).unwrap_or(primary)
     }
 
-    /// Returns whether to prefer `other` to `primary`, which scans a primary key prefix such as a tenant id. One tenant
-    /// may have far more rows than the average, so the estimate of `primary` is unreliable.
-    ///
-    /// `other` wins if its index bounds include all those of `primary`, and it also has more bounds or provides the
-    /// sort order for a LIMIT.
+    /// Returns the search of a vector index if that is cheaper than `exact` with a sort, and otherwise `exact`.
+    fn or_nearest(&self, exact: Candidate<'a>) -> Candidate<'a> {
+        let (goal, estimator) = (self.request.goal, self.catalog.estimator());
+        let test_cost = self.conditions.iter().map(|condition| condition.cost).sum();
+        let Some((scan, estimate)) = self.nearest_scan(goal, self.rows, test_cost) else { return exact };
+        let exact_cost = goal.cost(exact.estimate, exact.order.keys, estimator) + nearest::saved_cost(&scan, self.rows);
+        // Distances rarely tie, so further sort keys cost next to nothing.
+        if exact_cost <= cost::for_rows(estimate, goal.rows) {
+            return exact;
+        }
+        let order = IndexOrder { keys: 1, kept_characters: None };
+        Candidate { access: Access::Nearest(scan), filter: self.conditions.clone(), estimate, order }
+    }
+
+    /// Returns whether the scan `other` should be favoured over a scan of a primary key prefix, such as a tenant id.
+    /// `other` must use the same conditions, and also have more bounds or deliver the order for a LIMIT. One tenant may
+    /// have far more rows than the average, and a generic plan must serve that tenant too.
     fn refines(&self, other: &Candidate, primary: &Candidate) -> bool {
         let Access::Index(IndexScan { bounds: prefix, .. }) = &primary.access else { return false };
         if prefix.equal.is_empty() || prefix.is_whole_key || self.table.estimate.rows <= LEAST_ROWS as f64 {
@@ -279,6 +296,7 @@ impl<'a> ScanPlanner<'a> {
             Access::KeySet(set) => {
                 set.leaves().iter().all(|leaf| matches!(leaf, KeySet::Index(own) if is_narrower(own)))
             }
+            Access::Nearest(_) => false,
         }
     }
 

@@ -153,6 +153,7 @@ fn joins_by_range(scan: &Scan) -> bool {
     let bounds = match &scan.access {
         Access::Index(index) => index.bounds.scalars(),
         Access::KeySet(set) => set.scalars(),
+        Access::Nearest(_) => Vec::new(),
     };
     let mut equalities = scan.index_conditions().iter().filter_map(as_equality);
     bounds.iter().any(|bound| reads_row(bound.expr()))

@@ -51,6 +51,7 @@ impl Shape {
         };
         match access {
             Access::Index(scan) => self.indexes.extend([of_bounds(&scan.bounds)]),
+            Access::Nearest(scan) => self.indexes.extend([(table, scan.index.descriptor.id, 0)]),
             Access::KeySet(set) => self.indexes.extend(set.leaves().into_iter().map(|leaf| match leaf {
                 KeySet::Index(bounds) => of_bounds(bounds),
                 KeySet::Terms(search) => (table, search.index.descriptor.id, 1),

@@ -92,7 +92,7 @@ pub(crate) fn shared_round_trips(node: &Node) -> f64 {
         NodeKind::Scan(scan) => match &scan.access {
             Access::Index(index) if index.bounds.index.is_none() || index.is_index_only => ROUND_TRIP,
             Access::Index(_) => 2.0 * ROUND_TRIP,
-            Access::KeySet(_) => 0.0,
+            Access::KeySet(_) | Access::Nearest(_) => 0.0,
         },
         NodeKind::Columnar(_) | NodeKind::LockRows(_) | NodeKind::ModifyTable(_) => 0.0,
         _ => node.inputs().first().map_or(0.0, |input| shared_round_trips(input)),

@@ -11,7 +11,7 @@ use pg::{
 };
 
 use super::Property;
-use crate::plan::{ColumnId, JoinKey, NodeKind, Plan, Scalar, SortKey, SubplanKind};
+use crate::plan::{Access, ColumnId, JoinKey, NodeKind, Plan, Scalar, SortKey, SubplanKind};
 
 /// The maximum number of references to computed columns that EXPLAIN expands in one expression. Each expansion may
 /// contain two more references, so the text could otherwise grow exponentially.
@@ -39,6 +39,9 @@ impl<'a> ExprWriter<'a> {
         for node in plan.nodes() {
             leaves += usize::from(node.inputs().is_empty());
             match &*node.kind {
+                NodeKind::Scan(own) if let Access::Nearest(scan) = &own.access => {
+                    exprs.push((scan.distance.column, &scan.distance.expr));
+                }
                 NodeKind::Project(own) => exprs.extend(own.columns.iter().map(|(id, value)| (*id, value.expr()))),
                 NodeKind::ProjectSet(own) => {
                     exprs.extend(own.calls.iter().map(|(id, call)| (*id, call.expr())));

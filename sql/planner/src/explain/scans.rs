@@ -33,6 +33,15 @@ fn index_name<'a>(scan: &'a Scan, bounds: &'a IndexBounds) -> &'a str {
     name.map_or(ROW_ID_COLUMN, String::as_str)
 }
 
+/// Returns the node of a scan of this kind that reads the index `name`.
+fn using_index(kind: &str, name: &str, is_backward: bool) -> ExplainNode {
+    let title = format!("{kind}{} using {}", if is_backward { " Backward" } else { "" }, quoted(name));
+    let mut shown =
+        ExplainNode::new(kind).titled(title, "Scan Direction", if is_backward { "Backward" } else { "Forward" });
+    shown.identity.push(("Index Name", name.into()));
+    shown
+}
+
 impl TreeBuilder<'_> {
     pub(super) fn on_relation(&self, node: ExplainNode, schema: &str, name: &str, alias: &str) -> ExplainNode {
         on(node, "Relation Name", self.input.options.verbose.then_some(schema), name, alias)
@@ -41,6 +50,10 @@ impl TreeBuilder<'_> {
     pub(super) fn scan(&self, scan: &Scan) -> ExplainNode {
         let (shown, regions) = match &scan.access {
             Access::Index(index) => (self.index_scan(scan, index), self.regions(&index.bounds)),
+            Access::Nearest(search) => {
+                let order = self.writer.conjunction([&search.distance.expr], Some(&scan.alias));
+                (using_index("Index Scan", &search.index.descriptor.name, false).with("Order By", order), Vec::new())
+            }
             Access::KeySet(set) => {
                 let children = vec![("Outer", self.key_set(scan, set))];
                 (ExplainNode { children, ..ExplainNode::new("Bitmap Heap Scan") }, Vec::new())
@@ -61,11 +74,8 @@ impl TreeBuilder<'_> {
         } else if bounds.index.is_none() && bounds.is_unbounded() && !is_backward {
             return ExplainNode::new("Seq Scan");
         }
-        let (kind, name) = (if *is_index_only { "Index Only Scan" } else { "Index Scan" }, index_name(scan, bounds));
-        let title = format!("{kind}{} using {}", if *is_backward { " Backward" } else { "" }, quoted(name));
-        let mut shown =
-            ExplainNode::new(kind).titled(title, "Scan Direction", if *is_backward { "Backward" } else { "Forward" });
-        shown.identity.push(("Index Name", name.into()));
+        let kind = if *is_index_only { "Index Only Scan" } else { "Index Scan" };
+        let shown = using_index(kind, index_name(scan, bounds), *is_backward);
         let conditions = index.all_bounds().flat_map(|bounds| &bounds.conditions);
         shown.with("Index Cond", self.writer.conjunction(conditions, Some(&scan.alias)))
     }

@@ -6,6 +6,7 @@
 mod bounds;
 mod key_set;
 mod key_type;
+mod nearest;
 mod pruning;
 
 pub use bounds::*;
@@ -13,6 +14,7 @@ use bytes::Bytes;
 use catalog::{Sequence, Table, error::SqlResult};
 pub use key_set::*;
 pub use key_type::*;
+pub use nearest::*;
 use pg::{
     eval::{ColumnId, Environment, Scalar},
     tree::Expr,
@@ -66,6 +68,8 @@ pub enum Access {
     Index(IndexScan),
     /// Collects row keys, and reads each of these rows once, in the order of the primary key (PostgreSQL's bitmap scan).
     KeySet(KeySet),
+    /// Reads rows by their distance from a vector, through a vector index.
+    Nearest(NearestScan),
 }
 
 /// Reads spans of the primary key or of a secondary index.
@@ -141,6 +145,7 @@ impl Scan {
         let mut all = match &self.access {
             Access::Index(scan) => scan.all_bounds().flat_map(IndexBounds::scalars).collect(),
             Access::KeySet(set) => set.scalars(),
+            Access::Nearest(scan) => vec![&scan.query],
         };
         all.extend(self.sample.iter().flat_map(|sample| [&sample.percentage].into_iter().chain(&sample.seed)));
         all.extend(&self.filter);
@@ -163,6 +168,7 @@ impl Scan {
     pub fn enums_by_label(&self) -> Vec<u32> {
         let all: Vec<&IndexBounds> = match &self.access {
             Access::Index(scan) => scan.all_bounds().collect(),
+            Access::Nearest(_) => Vec::new(),
             Access::KeySet(set) => {
                 let leaves = set.leaves().into_iter();
                 leaves.filter_map(|leaf| if let KeySet::Index(bounds) = leaf { Some(bounds) } else { None }).collect()
@@ -178,7 +184,7 @@ impl Scan {
     pub fn index_conditions(&self) -> &[Expr] {
         match &self.access {
             Access::Index(scan) => &scan.bounds.conditions,
-            Access::KeySet(_) => &[],
+            Access::KeySet(_) | Access::Nearest(_) => &[],
         }
     }
 

@@ -2,7 +2,7 @@
 
 use pg::tree::Expr;
 
-use super::{ColumnId, JoinKey, Node, NodeKind, Plan, Scalar, SortKey, SubplanKind};
+use super::{Access, ColumnId, DistanceKey, JoinKey, Node, NodeKind, Plan, Scalar, SortKey, SubplanKind};
 
 /// The inputs of a node, by shared or by mutable reference.
 macro_rules! inputs {
@@ -75,6 +75,16 @@ impl Node {
         inputs!(self, iter_mut, mut)
     }
 
+    /// Returns the sort key of the vector index scan that this node's rows come from, if there is one. A scan below a
+    /// LIMIT belongs to another query block, and one below a columnar node may not run.
+    pub(crate) fn distance_key(&self) -> Option<&DistanceKey> {
+        match &*self.kind {
+            NodeKind::Scan(super::Scan { access: Access::Nearest(scan), .. }) => Some(&scan.distance),
+            NodeKind::Limit(_) | NodeKind::Columnar(_) => None,
+            _ => self.inputs().into_iter().find_map(Node::distance_key),
+        }
+    }
+
     /// The expressions that the node itself computes.
     pub fn exprs(&self) -> Vec<&Expr> {
         let scalars: Vec<&Scalar> = match &*self.kind {
@@ -125,6 +135,9 @@ impl Node {
     /// Returns the columns that the node itself produces, excluding those that it passes on from its inputs.
     pub(crate) fn assigned_columns(&self) -> Vec<ColumnId> {
         match &*self.kind {
+            NodeKind::Scan(super::Scan { columns, access: Access::Nearest(scan), .. }) => {
+                [targets(columns), vec![scan.distance.column]].concat()
+            }
             NodeKind::Scan(scan) => targets(&scan.columns),
             NodeKind::SystemScan(scan) => targets(&scan.columns),
             NodeKind::Columnar(super::ColumnarScan { columns, .. })

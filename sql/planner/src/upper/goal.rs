@@ -120,5 +120,5 @@ pub(super) fn of_joins(
     let order: Vec<_> = demand.order.iter().map_while(over_joins).collect();
     let rows = demand.rows.filter(|_| !order.is_empty() || demand.order.is_empty());
     demand.order.truncate(order.len());
-    (PathGoal { order, can_hash: demand.can_hash, rows }, demand.order)
+    (PathGoal { order, can_hash: demand.can_hash, rows, distance: None }, demand.order)
 }

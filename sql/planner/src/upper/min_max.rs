@@ -68,7 +68,7 @@ fn plan_call(state: &mut PlannerState, tree: &JoinTree, column: ColumnId, call: 
         let problem = JoinProblem {
             tree: inner_join([tree.clone()], vec![is_not_null(argument.clone())]),
             needed: state.estimator.columns(argument),
-            goal: PathGoal { order: vec![(argument.clone(), order)], can_hash: false, rows: Some(1.0) },
+            goal: PathGoal { order: vec![(argument.clone(), order)], rows: Some(1.0), ..PathGoal::default() },
         };
         let path = join::plan(state, problem)?;
         if path.presorted > 0 {

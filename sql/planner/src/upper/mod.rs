@@ -6,6 +6,7 @@
 //!
 //! Join planning is asked for the sort order of the first step that needs one. A step adds a sort only if its input
 //! does not have the needed order already.
+//! A vector index delivers an approximate order, so its rows are sorted once more above the LIMIT.
 
 mod batching;
 mod goal;
@@ -13,6 +14,7 @@ mod grouping;
 mod leaf;
 mod locking;
 mod min_max;
+mod nearest;
 mod projection;
 mod push_down;
 mod run_condition;
@@ -82,11 +84,12 @@ fn has_small_windows(block: &Block, plan: &Node) -> bool {
 
 fn plan_clauses(state: &mut PlannerState, block: &Block, demand: &Demand) -> SqlResult<Stream> {
     let (mut stream, mut recheck) = plan_from(state, block, demand)?;
+    let distance = stream.node.distance_key().cloned();
     if let Some(grouping) = &block.grouping {
         stream = grouping::aggregate(state, stream, block, grouping);
         stream = min_max::choose(state, stream, &block.tree, grouping)?.filter(state, grouping.having.clone());
     }
-    stream = projection::project(state, stream, block.window_keys.clone());
+    stream = projection::project(state, stream, nearest::reuse(distance.as_ref(), block.window_keys.clone()));
     for window in &block.windows {
         stream = grouping::window(state, stream, window);
     }
@@ -99,7 +102,7 @@ fn plan_clauses(state: &mut PlannerState, block: &Block, demand: &Demand) -> Sql
     let reads_all = block.limit.count.is_some()
         && !block.distinct.is_empty()
         && early.iter().any(|(_, expr)| state.estimator.is_volatile(expr));
-    stream = projection::project(state, stream, early);
+    stream = projection::project(state, stream, nearest::reuse(distance.as_ref(), early));
     if block.is_distinct_on || reads_all {
         stream = stream.sort(&distinct_order(block), None);
     }
@@ -117,6 +120,9 @@ fn plan_clauses(state: &mut PlannerState, block: &Block, demand: &Demand) -> Sql
         stream = Stream::unordered(modify::lock_rows(state, stream.node, block.row_marks.clone(), recheck)?);
     }
     stream = projection::project(state, stream, postponed).limit(&block.limit, &block.sort);
+    if distance.is_some() {
+        stream = Stream::unordered(stream.node).sort(&block.sort, None);
+    }
     stream.node.estimate.width = state.estimator.width(block.output.iter().copied());
     Ok(stream)
 }
@@ -129,7 +135,8 @@ fn plan_from(state: &mut PlannerState, block: &Block, demand: &Demand) -> SqlRes
     let mut usage = Usage::new(&state.estimator);
     usage.clauses(block).read.extend(&block.output);
     let columns = usage.outer_columns();
-    let (goal, mut order) = goal::of_joins(state, block, demand, &usage.assigned);
+    let (mut goal, mut order) = goal::of_joins(state, block, demand, &usage.assigned);
+    goal.distance = nearest::distance_key(state, block, &goal);
     let locked: Columns = block.row_marks.iter().flat_map(|mark| table_columns(&mark.table)).collect();
     let (wanted_rows, can_hash, is_ordered) = (goal.rows, goal.can_hash, !goal.order.is_empty());
     let (path, recheck) = plan_joins(state, tree, columns.iter().copied().collect(), goal, locked)?;

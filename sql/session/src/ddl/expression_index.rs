@@ -6,6 +6,7 @@
 //! | gin, gist over a type that splits into search terms | one for each term ([`pg::terms`]) |
 //! | gist, spgist over a point or a network address | one for each spatial term ([`pg::spatial_terms`]) |
 //! | gist, spgist over a range; trigram classes; exclusion constraints other than btree | terms by operator class |
+//! | hnsw, ivfflat | the vector ([`table::codec::vector`]) |
 //! | any other | none: the index exists only in the catalog, and a notice says so |
 
 use std::sync::Arc;
@@ -17,10 +18,7 @@ use catalog::{
     name::{RelationName, quoted},
     system::functions::order_words,
 };
-use pg::{
-    ddl::{CreateIndex, ExpressionForm, IndexKey, Parameter},
-    extensions::IndexMethod,
-};
+use pg::ddl::{CreateIndex, ExpressionForm, IndexKey, Parameter};
 
 use super::{PendingDdl, constraint::DdlTransaction, index};
 use crate::gateway::Gateway;
@@ -50,9 +48,8 @@ pub fn is_expression_index(create: &CreateIndex, table: &TableDescriptor) -> boo
 pub(super) fn access_method(catalog: &CatalogSnapshot, create: &CreateIndex) -> SqlResult<String> {
     let method = create.method.clone();
     let installed = catalog.of_kind(pg::ObjectKind::Extension).filter_map(|known| pg::extensions::named(&known.name));
-    if let Some(added) = installed.flat_map(|known| known.methods).find(|known| known.name == method) {
-        check_classes(added, create)?;
-    } else if !["btree", "hash", "gin", "gist", "brin", "spgist"].contains(&method.as_str()) {
+    let is_added = installed.flat_map(|known| known.methods).any(|name| *name == method);
+    if !is_added && !["btree", "hash", "gin", "gist", "brin", "spgist"].contains(&method.as_str()) {
         let message = format!("access method \"{method}\" does not exist");
         return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
     }
@@ -63,20 +60,23 @@ pub(super) fn access_method(catalog: &CatalogSnapshot, create: &CreateIndex) -> 
     Ok(method)
 }
 
-/// Fails with 42704 for an operator class that an extension's access method does not have.
-fn check_classes(method: &IndexMethod, create: &CreateIndex) -> SqlResult<()> {
-    for key in &create.keys {
-        let problem = match &key.class {
-            Some(class) if !method.classes.contains(&class.name.as_str()) => {
-                format!("operator class \"{}\" does not exist", class.name)
-            }
-            None if !method.has_default => "the data type has no default operator class".to_owned(),
-            _ => continue,
-        };
-        let message = format!("{problem} for access method \"{}\"", method.name);
-        return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
-    }
-    Ok(())
+/// Validates a vector index for the type of its key. Other indexes pass.
+fn check_vector(index: &ExpressionIndex) -> SqlResult<()> {
+    let key = index.keys.first().filter(|_| index.entries == IndexEntryKind::Vectors);
+    key.map_or(Ok(()), |key| table::codec::vector::definition(index, key.column_type).map(drop))
+}
+
+/// Waits until the stores have built the graphs of a new vector index, so that its first searches are fast. Fails only
+/// if the statement is cancelled: a search builds any graph that is missing.
+async fn build_graphs(gateway: &Gateway, codec: &IndexCodec, transaction: &DdlTransaction<'_>) -> SqlResult<()> {
+    let Some(index) = codec.vector() else { return Ok(()) };
+    let built = transaction.guard.run(async {
+        if let Err(error) = gateway.client().build_graphs(codec.form().range(), index.encode().into()).await {
+            tracing::warn!(index = %codec.descriptor.name, %error, "the graphs of a vector index were not built");
+        }
+        SqlResult::Ok(())
+    });
+    built.await
 }
 
 /// Formats a parameter list after `prefix`, as PostgreSQL shows it. An empty list gives an empty string.
@@ -118,6 +118,7 @@ pub(super) fn retype(catalog: &CatalogSnapshot, table: &mut TableDescriptor) -> 
             key.column_type = immutable_type(&catalog, &bare, &key.expr, "expression")?;
         }
         super::exclusion::check_retyped(&catalog, index)?;
+        check_vector(index)?;
     }
     Ok(())
 }
@@ -199,6 +200,7 @@ fn entries(method: &str, keys: &[IndexExpression]) -> IndexEntryKind {
         "gist" | "spgist" if types.clone().any(pg::spatial_terms::has) => IndexEntryKind::SpatialTerms,
         "gin" | "gist" if types.any(pg::terms::has) => IndexEntryKind::Terms,
         "btree" | "hash" | "brin" if types.all(pg::keys::is_ordered) => IndexEntryKind::Values,
+        "hnsw" | "ivfflat" => IndexEntryKind::Vectors,
         _ => IndexEntryKind::None,
     }
 }
@@ -260,6 +262,7 @@ pub async fn create(
     if has_class_terms(gateway, create, &on_expressions).await? {
         on_expressions.entries = IndexEntryKind::ClassTerms;
     }
+    check_vector(&on_expressions)?;
     let calling = Arc::new(pending.catalog.saying(table, &on_expressions.definition));
     let codec = IndexCodec::of_expressions(&calling, &on_expressions);
     if on_expressions.exclusion.is_some() {
@@ -280,8 +283,9 @@ pub async fn create(
                 )
                 .await?
             }
-            false => index::fill_in(gateway, pending, (table, new), codec, transaction).await?,
+            false => index::fill_in(gateway, pending, (table, new), codec.clone(), transaction).await?,
         }
+        build_graphs(gateway, &codec, transaction).await?;
         return Ok(None);
     }
     pending.put(Arc::new(new));

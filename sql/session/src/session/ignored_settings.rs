@@ -2,7 +2,8 @@
 //! I/O.
 //!
 //! They are accepted, validated and shown, so that applications that set them keep working. Names and defaults are from
-//! PostgreSQL 15. No setting that would change a result is among them.
+//! PostgreSQL 15. No setting that would change a result is among them, except that `enable_indexscan = off` makes a
+//! search of a vector index exact.
 
 use std::sync::LazyLock;
 

@@ -516,6 +516,13 @@ impl Settings {
                 let value = self.checked(&ROWS[at], value)?;
                 Ok(self.store(at, value))
             }
+            SettingSlot::Custom(name)
+                if let Some(value) = pg::extensions::vector_index::checked_setting(&name, value) =>
+            {
+                Arc::make_mut(&mut self.values).own.insert(name, value?);
+                self.tell_extensions();
+                Ok(None)
+            }
             SettingSlot::Custom(name) => {
                 if self.values.own.len() >= MAX_CUSTOM && !self.values.own.contains_key(&name) {
                     let message = format!("a session has at most {MAX_CUSTOM} settings of its own");
@@ -534,6 +541,7 @@ impl Settings {
             SettingSlot::Ignored(idle) => {
                 let value = idle.checked(value).ok_or_else(|| invalid(idle.name, value))?;
                 Arc::make_mut(&mut self.values).own.insert(idle.name.to_owned(), value);
+                self.tell_extensions();
                 Ok(None)
             }
         }
@@ -572,6 +580,7 @@ impl Settings {
             SettingSlot::Ignored(idle) => {
                 let value = self.start.own.get(idle.name).map_or(idle.default, String::as_str).to_owned();
                 Arc::make_mut(&mut self.values).own.insert(idle.name.to_owned(), value);
+                self.tell_extensions();
                 Ok(None)
             }
         }

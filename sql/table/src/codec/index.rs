@@ -36,6 +36,7 @@ use catalog::{
     name::quoted,
     types::{ColumnType, Datum, PgType, values},
 };
+use pg::extensions::vector_index::VectorIndex;
 use pg::tree::{BoolOp, Expr, ExprKind};
 use proto::{
     KeyRange,
@@ -47,6 +48,7 @@ use super::{
     Shards,
     key::{self, KeyColumn},
     table::{bounded, stored_key},
+    vector,
 };
 use crate::expression::{Evaluator, Expression};
 
@@ -148,6 +150,8 @@ pub struct IndexCodec {
     row_shards: Option<(Shards, KeyColumn)>,
     /// The compiled expressions of an expression, partial or inverted index, or the error if they no longer compile.
     computed: Option<Arc<SqlResult<IndexExpressions>>>,
+    /// Set for a vector index, whose keys have no columns besides the row key.
+    vector: Option<VectorIndex>,
 }
 
 /// The definition of an expression, partial or inverted index, which the planner matches against a query's conditions.
@@ -336,13 +340,23 @@ impl IndexCodec {
     /// Creates the codec of a plain secondary index.
     pub fn new(table: &TableDescriptor, index: &IndexDescriptor) -> Self {
         let (form, row_shards) = (KeyForm::secondary(table, index), row_shards(table));
-        IndexCodec { form, row_shards, descriptor: index.clone(), computed: None }
+        IndexCodec { form, row_shards, descriptor: index.clone(), computed: None, vector: None }
     }
 
     /// Creates the codec of an expression, partial or inverted index, and compiles its expressions.
     pub fn of_expressions(table: &TableDescriptor, index: &ExpressionIndex) -> Self {
         let computed = IndexExpressions::new(table, index);
+        let mut vector = None;
+        let computed = computed.and_then(|mut computed| {
+            let key = computed.keys.first().filter(|_| index.entries == IndexEntryKind::Vectors);
+            vector = key.map(|key| vector::definition(index, key.gives())).transpose()?;
+            if vector.is_some() {
+                computed.sort_types.fill(None);
+            }
+            Ok(computed)
+        });
         let types: Vec<PgType> = match &computed {
+            _ if index.entries == IndexEntryKind::Vectors => Vec::new(),
             Ok(computed) if computed.inverted => vec![PgType::Int2, PgType::Bytea],
             // Take the key types from the compiled expressions. The types in the descriptor may predate an ALTER COLUMN
             // TYPE.
@@ -376,7 +390,7 @@ impl IndexCodec {
             hash_shards: 0,
         };
         let form = KeyForm { storage_id: table.storage_id, index: index.id, columns, shards: Shards::default() };
-        IndexCodec { descriptor, form, row_shards: row_shards(table), computed: Some(Arc::new(computed)) }
+        IndexCodec { descriptor, form, row_shards: row_shards(table), computed: Some(Arc::new(computed)), vector }
     }
 
     /// Returns the key expressions of an expression index as error messages show them. `None` for a plain index.
@@ -399,8 +413,13 @@ impl IndexCodec {
         self.compiled()?.definition.as_ref()
     }
 
-    /// Whether an expression of the index calls a user-defined function. Replacing that function can make the entries
-    /// stale, so a scan of such an index must fetch and recheck each row.
+    /// Returns the definition of a vector index; `None` for any other index.
+    pub fn vector(&self) -> Option<VectorIndex> {
+        self.vector
+    }
+
+    /// Whether an expression of the index calls a user-defined function. If such a function's results change, the index
+    /// has stale entries until REINDEX. So scans of it fetch and recheck each row.
     pub fn calls_users(&self) -> bool {
         self.compiled().is_some_and(|computed| computed.expressions().any(Expression::calls_users))
     }
@@ -486,6 +505,10 @@ impl IndexCodec {
     pub fn entries(&self, row: &[Datum], row_key: &[u8], evaluator: &dyn Evaluator) -> SqlResult<Vec<Entry>> {
         self.check()?;
         let Some(computed) = self.compiled() else { return Ok(vec![self.entry_of(row, row_key)?]) };
+        if self.vector.is_some() {
+            let entry = |key: &Datum| Ok(Entry { value: vector::value_of(key)?, ..self.entry_of(&[], row_key)? });
+            return computed.of(row, evaluator)?.iter().flatten().map(entry).collect();
+        }
         let entry = |values: Vec<Datum>| {
             let columns = values.into_iter().zip(&self.form.columns);
             self.entry_of(&Vec::from_iter(columns.map(|(value, (_, column))| self.shortened(value, *column))), row_key)
@@ -537,6 +560,7 @@ impl IndexCodec {
 
     /// Writes the key of the row that an index entry points to into the empty buffer `row`. Otherwise like `row_key`.
     pub fn append_row_key(&self, key: &[u8], value: &[u8], row: &mut BytesMut) -> SqlResult<()> {
+        let value = if self.vector.is_some() && vector::is_value(value) { &[VERSION][..] } else { value };
         let (version, suffix) = value.split_first().ok_or_else(|| corrupt("it is empty"))?;
         if *version != VERSION {
             return Err(corrupt(&format!("its format is {version}, this build knows {VERSION}")));

@@ -4,6 +4,7 @@
 //!   key    keyspace u32 ‖ storage id u32 ‖ index u32 ‖ key column ‖ key column ‖ …     (see key.rs)
 //!   value  version u8 ‖ (column id and kind varint ‖ payload)*                          (see row.rs)
 //!   secondary indexes                                                                   (see index.rs)
+//!   vector indexes                                                                      (see vector.rs)
 //!   hash-sharded keys                                                                   (see shards.rs)
 //! ```
 //!
@@ -19,6 +20,7 @@ pub mod row;
 mod shards;
 pub mod table;
 mod xmin;
+pub mod vector;
 
 pub use decoder::{KeyDecoder, RowDecoder};
 pub use index::{Entry, ExclusionKey, GuardKeys, IndexCodec, IndexDefinition, KeyForm, TermKind};

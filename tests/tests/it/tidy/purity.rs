@@ -13,6 +13,8 @@ const PURE: &[&str] = &[
     "raftstore/src/keys.rs",
     "raftstore/src/verify/tree.rs",
     "kv/src/blocks/",
+    "kv/src/graphs/",
+    "sql/hnsw/src/",
     "kv/src/row_cache/",
     "kv/src/sorted_run.rs",
     "kv/src/packed.rs",

@@ -73,7 +73,7 @@ impl CorrectionMerge {
                 }
                 Spans::Ranges(ranges) => ranges,
             },
-            Access::KeySet(_) => vec![node.table.rows()],
+            Access::KeySet(_) | Access::Nearest(_) => vec![node.table.rows()],
         };
         if is_backward(node) {
             ranges.reverse();

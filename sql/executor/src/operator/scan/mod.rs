@@ -1,10 +1,11 @@
-//! Scans of stored tables: sequential, by an index, index-only, and by a set of row keys.
+//! Scans of stored tables: sequential, by an index, index-only, by a set of row keys, and by distance.
 //!
 //! A lookup join calls `prefetch` to queue the inner scans for a batch of outer rows. The first of these scans that
 //! needs data then fetches it for the whole queue.
 
 mod corrections;
 mod key_set;
+mod nearest;
 mod output;
 mod sample;
 
@@ -23,7 +24,7 @@ use table::{
     read::cursor::{FIRST_BATCH_ROWS, IndexCursor, IndexRead, Step},
 };
 
-use self::{corrections::CorrectionMerge, key_set::RowKeys, output::Output, sample::Sampler};
+use self::{corrections::CorrectionMerge, key_set::RowKeys, nearest::NearestRows, output::Output, sample::Sampler};
 use crate::execution::{Demand, Execution, LockingRead, NodeRef, Operator};
 
 /// The maximum number of future rescans that `prefetch` queues. It exceeds a lookup join's batch size, so it only
@@ -50,6 +51,8 @@ pub(super) struct ScanState {
     outer: Vec<u8>,
     /// For a scan that combines several indexes (a bitmap scan): the collected row keys that have not been fetched yet.
     row_keys: Option<Box<RowKeys>>,
+    /// For a scan of a vector index: the search that supplies the keys for `cursor`.
+    nearest: Option<Box<NearestRows>>,
     /// Whether the filter's last condition is skipped, because the inverted index search already guarantees it; see
     /// [`Scan::proves_last_condition`].
     skips_last_condition: bool,
@@ -64,7 +67,7 @@ impl Operator for ScanState {
 
     fn rescan(&mut self, node: NodeRef<Scan>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
         let rows = first_batch_rows(&node, demand);
-        if self.output.is_none() {
+        if self.output.is_none() && !matches!(node.access, Access::Nearest(_)) {
             self.corrections = CorrectionMerge::new(&node, execution)?;
         }
         self.output.get_or_insert_with(|| Output::new(&node, self.corrections.is_some())).restart();
@@ -84,6 +87,11 @@ impl Operator for ScanState {
                     _ => None,
                 };
                 locked.unwrap_or(cursor)
+            }
+            Access::Nearest(scan) => {
+                count_scan(&node, Some(&*scan.index), false, execution);
+                self.nearest = Some(Box::new(NearestRows::new(&node, scan, (demand, rows), execution)?));
+                IndexCursor::default()
             }
             Access::KeySet(set) => {
                 self.skips_last_condition =
@@ -114,6 +122,9 @@ impl Operator for ScanState {
                 }
                 Step::Row(key, _) if self.sampler.is_some_and(|sampler| !sampler.takes(key)) => {}
                 Step::Row(key, value) => {
+                    if let (Some(nearest), Access::Nearest(scan)) = (&mut self.nearest, &node.access) {
+                        execution.set(scan.distance.column, nearest.distance_of(key));
+                    }
                     if let Some(output) = &mut self.output
                         && output.offer(&node, key, value, self.skips_last_condition, execution)?
                     {
@@ -122,6 +133,10 @@ impl Operator for ScanState {
                     execution.record(node.header, |measured| measured.removed_rows += 1);
                 }
                 Step::Pending => self.fill(node, execution)?,
+                Step::End if let (Some(nearest), Access::Nearest(scan)) = (&mut self.nearest, &node.access) => {
+                    let Some(cursor) = nearest.next_cursor(node, scan, execution)? else { return Ok(false) };
+                    self.cursor = cursor;
+                }
                 Step::End => match self.row_keys.as_mut().map_or(Ok(None), |keys| keys.next_cursor())? {
                     Some(cursor) => self.cursor = cursor,
                     None if self.corrections.as_mut().is_some_and(|merge| merge.finish()) => {}
@@ -188,7 +203,7 @@ impl ScanState {
         let is_index_only = self.output.as_ref().is_some_and(Output::is_index_only);
         let (rows_of, reverse) = match &node.access {
             Access::Index(scan) => (scan.bounds.index.as_deref().filter(|_| !is_index_only), scan.is_backward),
-            Access::KeySet(_) => (None, false),
+            Access::KeySet(_) | Access::Nearest(_) => (None, false),
         };
         let txn = txn_of(node, execution);
         let read = IndexRead { txn: &txn, rows_of, reverse };

@@ -69,6 +69,7 @@ fn cast(expr: &mut Expr, pass: &Pass<'_>) -> Result<()> {
     let inner = match &expr.kind {
         ExprKind::Const(value) if is_modified => return forms::fit(to, value.clone(), type_mod).map(drop),
         ExprKind::Relabel(inner, _) if is_modified => inner,
+        ExprKind::CoerceViaIo(inner, _) if crate::extensions::vector::converts(inner.ty, to) => inner,
         ExprKind::CoerceViaIo(inner, _) if is_string(inner.ty) && pass.contains(to) => inner,
         ExprKind::CoerceViaIo(inner, _) if !is_string(to) && (is_distinct(to) || is_distinct(inner.ty)) => {
             if !is_string(inner.ty) && runtime::declared_cast(inner.ty, to).is_none() {

@@ -1,0 +1,355 @@
+//! The cache of a store's graphs. It tracks the keys that each graph has not taken in yet, and decides which graphs to
+//! build and to drop.
+
+use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
+
+use bytes::Bytes;
+use proto::{Cf, KeyRange, keyspace::PREFIX_LEN};
+use raftstore::{Instant, engine::WriteOp};
+
+use super::MAX_OVERLAY;
+use crate::{codec, mvcc::lock};
+
+/// A graph with more changed keys than this is dropped. It is about the number of vectors in a region.
+pub(crate) const MAX_CHANGED: usize = 65_536;
+/// The maximum number of graphs that are built at the same time. Each build occupies a thread.
+const MAX_BUILDS: usize = 4;
+/// A graph that was searched within this time is not evicted, because building it again takes seconds.
+const PROTECTED_FOR: Duration = Duration::from_secs(60);
+/// The minimum age of a graph that is replaced by another for the same range, so that failing builds do not loop.
+const REBUILD_AFTER: Duration = Duration::from_secs(10);
+/// The minimum time between the starts of two updates of a graph. Locked keys stay changed, so some may always remain.
+const UPDATE_EVERY: Duration = Duration::from_millis(50);
+/// Memory overhead of a changed key, in addition to its bytes.
+const KEY_OVERHEAD_BYTES: usize = 80;
+
+/// Identifies a graph: the key prefix of its index, and a number that is higher for a newer graph.
+pub(crate) type GraphId = ([u8; PREFIX_LEN], u64);
+
+/// Whether a range needs a new graph.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum GraphNeed {
+    /// It has a graph, or there is no memory for one.
+    Nothing,
+    /// Its graph is being built, or must wait for other builds.
+    Wait,
+    /// A graph should be built now.
+    Build,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Building,
+    Ready,
+    /// Ready, while a task takes in the changed keys.
+    Updating,
+}
+
+struct Entry<G> {
+    graph: G,
+    /// The description of the index, as in `NearestSearch.index`.
+    index: Bytes,
+    /// The range that the graph was built for.
+    planned: KeyRange,
+    /// The range that the graph covers: `planned`, or its first part if the build ended early.
+    range: KeyRange,
+    phase: Phase,
+    /// The changed keys, each with the number of its last write.
+    changed: BTreeMap<Bytes, u64>,
+    changed_bytes: usize,
+    graph_bytes: usize,
+    needs_rebuild: bool,
+    created: Instant,
+    used: Instant,
+    updated: Instant,
+}
+
+/// A store's graphs. Their ranges may overlap: after a split, the old graph answers until the new ones are ready.
+pub(crate) struct GraphCache<G> {
+    memory_bytes: usize,
+    entries: BTreeMap<GraphId, Entry<G>>,
+    /// Numbers the graphs and the writes.
+    counter: u64,
+}
+
+impl<G> Default for GraphCache<G> {
+    fn default() -> Self {
+        GraphCache::new(crate::blocks::BlockLimits::default().memory_bytes)
+    }
+}
+
+/// Returns the ids that the graphs of the index with this key can have.
+fn ids_of(key: &[u8]) -> RangeInclusive<GraphId> {
+    let prefix = key.first_chunk().copied().unwrap_or_default();
+    (prefix, 0)..=(prefix, u64::MAX)
+}
+
+impl<G> Entry<G> {
+    fn bytes(&self) -> usize {
+        self.graph_bytes + self.changed_bytes
+    }
+
+    fn mark(&mut self, key: &[u8], write: u64) {
+        if self.changed.insert(Bytes::copy_from_slice(key), write).is_none() {
+            self.changed_bytes += key.len() + KEY_OVERHEAD_BYTES;
+        }
+    }
+
+    fn changed_in<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = (&'a Bytes, &'a u64)> {
+        self.changed.range(range.start.clone()..).take_while(move |(key, _)| range.contains(key))
+    }
+
+    fn is_idle(&self, now: Instant) -> bool {
+        self.phase == Phase::Ready && now.since(self.used) >= PROTECTED_FOR
+    }
+}
+
+impl<G> GraphCache<G> {
+    /// Creates an empty cache that may use `memory_bytes`.
+    pub fn new(memory_bytes: usize) -> Self {
+        GraphCache { memory_bytes, entries: BTreeMap::new(), counter: 0 }
+    }
+
+    /// Memory of all graphs, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.entries.values().map(Entry::bytes).sum()
+    }
+
+    /// Marks the keys of a written batch as changed. Removing a lock marks nothing: a locked key is always marked.
+    pub fn written(&mut self, ops: &[WriteOp]) {
+        if self.entries.is_empty() {
+            return;
+        }
+        for op in ops {
+            match op {
+                WriteOp::Put(Cf::Data, key, _) => self.mark(&key[..key.len().saturating_sub(codec::TS_LEN)]),
+                WriteOp::Put(Cf::Lock, key, record) if !lock::is_rollback(record) => self.mark(key),
+                WriteOp::DeleteRange(Cf::Data | Cf::Lock, start, end) => {
+                    self.forget(&KeyRange::new(start.clone(), end.clone()));
+                }
+                WriteOp::Put(..) | WriteOp::Delete(..) | WriteOp::DeleteRange(Cf::Meta, ..) => {}
+            }
+        }
+    }
+
+    fn mark(&mut self, key: &[u8]) {
+        self.counter += 1;
+        let mut has_overflow = false;
+        for (_, entry) in self.entries.range_mut(ids_of(key)).filter(|(_, entry)| entry.range.contains(key)) {
+            entry.mark(key, self.counter);
+            has_overflow |= entry.changed.len() > MAX_CHANGED;
+        }
+        if has_overflow {
+            self.entries.retain(|_, entry| entry.changed.len() <= MAX_CHANGED);
+        }
+    }
+
+    /// Drops the graphs that overlap `range`, including those being built, because any of its keys may have changed.
+    pub fn forget(&mut self, range: &KeyRange) {
+        self.entries.retain(|_, entry| entry.range.intersect(range).is_none());
+    }
+
+    /// Drops one graph.
+    pub fn remove(&mut self, id: GraphId) {
+        self.entries.remove(&id);
+    }
+
+    /// Returns the newest ready graph that contains `key`, with its range. Drops the idle graphs that it supersedes.
+    pub fn find(&mut self, index: &[u8], key: &[u8], now: Instant) -> Option<(GraphId, &G, &KeyRange)> {
+        let serves = |entry: &Entry<G>| entry.phase != Phase::Building && entry.range.contains(key);
+        let mut serving = self.entries.range(ids_of(key)).rev().filter(|(_, entry)| serves(entry));
+        let id = *serving.find(|(_, entry)| *entry.index == *index)?.0;
+        for older in Vec::from_iter(serving.filter(|(_, entry)| entry.is_idle(now)).map(|(id, _)| *id)) {
+            self.remove(older);
+        }
+        let entry = self.entries.get_mut(&id)?;
+        entry.used = now;
+        Some((id, &entry.graph, &entry.range))
+    }
+
+    /// Returns a graph's changed keys in `range`. `None` if the graph was dropped, or if they are too many to read.
+    pub fn changed(&self, id: GraphId, range: &KeyRange) -> Option<Vec<Bytes>> {
+        let keys = self.entries.get(&id)?.changed_in(range).map(|(key, _)| key.clone());
+        Some(Vec::from_iter(keys.take(MAX_OVERLAY + 1))).filter(|keys| keys.len() <= MAX_OVERLAY)
+    }
+
+    /// Decides whether to build a graph for `range`, which is one region's part of an index.
+    pub fn need(&mut self, index: &[u8], range: &KeyRange, now: Instant) -> GraphNeed {
+        let is_own = |entry: &&Entry<G>| entry.planned == *range && *entry.index == *index;
+        if let Some(own) = self.entries.range(ids_of(&range.start)).rev().map(|(_, entry)| entry).find(is_own) {
+            if own.phase == Phase::Building {
+                return GraphNeed::Wait;
+            }
+            // A partial graph is replaced only if the new one can be at least twice as large.
+            let can_grow = own.range != own.planned && self.bytes() + 2 * own.bytes() <= self.build_bytes();
+            if !(own.needs_rebuild || can_grow) || now.since(own.created) < REBUILD_AFTER {
+                return GraphNeed::Nothing;
+            }
+        }
+        if self.entries.values().filter(|entry| entry.phase == Phase::Building).count() >= MAX_BUILDS {
+            return GraphNeed::Wait;
+        }
+        if self.make_room(self.memory_bytes / 4 * 3, now) { GraphNeed::Build } else { GraphNeed::Nothing }
+    }
+
+    /// The memory that builds may fill. The rest is left for updates.
+    fn build_bytes(&self) -> usize {
+        self.memory_bytes / 8 * 7
+    }
+
+    /// Registers an empty graph for `range`, and ends the builds that overlap it. Call it before taking the snapshot
+    /// that the graph is built from.
+    pub fn begin_build(&mut self, graph: G, index: &[u8], range: &KeyRange, now: Instant) -> GraphId {
+        self.entries.retain(|_, entry| entry.phase != Phase::Building || entry.range.intersect(range).is_none());
+        self.counter += 1;
+        let id = (ids_of(&range.start).start().0, self.counter);
+        let entry = Entry {
+            graph,
+            index: Bytes::copy_from_slice(index),
+            planned: range.clone(),
+            range: range.clone(),
+            phase: Phase::Building,
+            changed: BTreeMap::new(),
+            changed_bytes: 0,
+            graph_bytes: 0,
+            needs_rebuild: false,
+            created: now,
+            used: now,
+            updated: now,
+        };
+        self.entries.insert(id, entry);
+        id
+    }
+
+    /// Records a step of a build: the graph's size, and the keys that were skipped because they are locked. Returns
+    /// whether the build may go on.
+    pub fn built(&mut self, id: GraphId, graph_bytes: usize, locked: &[Bytes], now: Instant) -> bool {
+        self.counter += 1;
+        let Some(entry) = self.entries.get_mut(&id) else { return false };
+        (entry.graph_bytes, entry.used) = (graph_bytes, now);
+        locked.iter().for_each(|key| entry.mark(key, self.counter));
+        self.make_room(self.build_bytes(), now)
+    }
+
+    /// Makes a graph ready for the keys below `end`, and drops the older graphs that it covers.
+    pub fn end_build(&mut self, id: GraphId, end: Bytes) {
+        let Some(entry) = self.entries.get_mut(&id) else { return };
+        (entry.phase, entry.range.end) = (Phase::Ready, end);
+        let (planned, range) = (entry.planned.clone(), entry.range.clone());
+        let is_replaced = |old: &Entry<G>| range.covers(&old.range) || (old.range.is_empty() && old.planned == planned);
+        self.entries.retain(|other, old| other.1 >= id.1 || !is_replaced(old));
+    }
+
+    /// Returns whether a task should now take the changed keys in `range` into a graph. It must call `end_update`.
+    pub fn begin_update(&mut self, id: GraphId, range: &KeyRange, now: Instant) -> bool {
+        let Some(entry) = self.entries.get_mut(&id) else { return false };
+        let is_due = entry.phase == Phase::Ready
+            && now.since(entry.updated) >= UPDATE_EVERY
+            && entry.changed_in(range).next().is_some();
+        if is_due {
+            (entry.phase, entry.updated) = (Phase::Updating, now);
+        }
+        is_due
+    }
+
+    /// Returns the first `count` changed keys in `range`, each with the number of its last write. Call it before taking
+    /// the snapshot that they are read from.
+    pub fn next_changes(&self, id: GraphId, range: &KeyRange, count: usize) -> Vec<(Bytes, u64)> {
+        let changes = self.entries.get(&id).into_iter().flat_map(|entry| entry.changed_in(range));
+        changes.take(count).map(|(key, write)| (key.clone(), *write)).collect()
+    }
+
+    /// Records that a graph has taken in these changes. A key that was written again stays changed. Drops the graph if
+    /// it no longer fits in memory.
+    pub fn updated(&mut self, id: GraphId, changes: &[(Bytes, u64)], size: (usize, bool), now: Instant) {
+        let Some(entry) = self.entries.get_mut(&id) else { return };
+        (entry.graph_bytes, entry.needs_rebuild) = size;
+        for (key, write) in changes {
+            if entry.changed.get(key) == Some(write) {
+                entry.changed.remove(key);
+                entry.changed_bytes -= key.len() + KEY_OVERHEAD_BYTES;
+            }
+        }
+        if !self.make_room(self.memory_bytes, now) {
+            self.remove(id);
+        }
+    }
+
+    /// Records that the task of `begin_update` has ended.
+    pub fn end_update(&mut self, id: GraphId) {
+        self.entries.entry(id).and_modify(|entry| entry.phase = Phase::Ready);
+    }
+
+    /// Evicts idle graphs, the least recently used first, until less than `bytes` are used. Returns whether it could.
+    fn make_room(&mut self, bytes: usize, now: Instant) -> bool {
+        while self.bytes() >= bytes {
+            let idle = self.entries.iter().filter(|(_, entry)| entry.is_idle(now));
+            let Some(oldest) = idle.min_by_key(|(_, entry)| entry.used).map(|(id, _)| *id) else { return false };
+            self.remove(oldest);
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::Timestamp;
+
+    use super::*;
+
+    fn key(suffix: &str) -> Bytes {
+        Bytes::from(format!("index prefix{suffix}"))
+    }
+
+    fn range(start: &str, end: &str) -> KeyRange {
+        KeyRange::new(key(start), key(end))
+    }
+
+    fn write(cache: &mut GraphCache<char>, suffix: &str) {
+        cache.written(&[WriteOp::Put(Cf::Data, codec::versioned(&key(suffix), Timestamp(1)), Bytes::new())]);
+    }
+
+    fn found(cache: &mut GraphCache<char>, suffix: &str) -> Option<char> {
+        cache.find(b"", &key(suffix), Instant::default()).map(|(_, graph, _)| *graph)
+    }
+
+    #[test]
+    fn a_key_that_is_written_during_an_update_stays_changed() {
+        let (mut cache, all, now) = (GraphCache::new(1 << 20), range("a", "z"), Instant::default());
+        let id = cache.begin_build('g', b"", &all, now);
+        ["b", "c", "zz"].into_iter().for_each(|suffix| write(&mut cache, suffix));
+        cache.end_build(id, key("z"));
+        assert!(cache.begin_update(id, &all, now + UPDATE_EVERY));
+        let changes = cache.next_changes(id, &all, 10);
+        write(&mut cache, "c");
+        cache.updated(id, &changes, (100, false), now);
+        assert_eq!((changes.len(), cache.changed(id, &all)), (2, Some(vec![key("c")])));
+        cache.forget(&range("m", "n"));
+        assert_eq!((cache.changed(id, &all), cache.bytes()), (None, 0));
+    }
+
+    #[test]
+    fn the_old_graph_answers_after_a_split_until_the_new_one_is_ready() {
+        let (mut cache, left, now) = (GraphCache::new(1 << 20), range("a", "m"), Instant::default());
+        let old = cache.begin_build('o', b"", &range("a", "z"), now);
+        cache.end_build(old, key("z"));
+        assert_eq!(cache.need(b"", &left, now), GraphNeed::Build);
+        let new = cache.begin_build('n', b"", &left, now);
+        assert_eq!((cache.need(b"", &left, now), found(&mut cache, "a")), (GraphNeed::Wait, Some('o')));
+        cache.end_build(new, key("m"));
+        assert_eq!((found(&mut cache, "a"), found(&mut cache, "m")), (Some('n'), Some('o')));
+        assert_eq!(cache.need(b"", &left, now), GraphNeed::Nothing);
+    }
+
+    #[test]
+    fn a_build_ends_when_memory_is_full_and_is_not_repeated() {
+        let (mut cache, all, now) = (GraphCache::new(800), range("a", "z"), Instant::default());
+        let id = cache.begin_build('g', b"", &all, now);
+        assert!(cache.built(id, 600, &[], now) && !cache.built(id, 700, &[], now));
+        cache.end_build(id, key("m"));
+        assert_eq!((found(&mut cache, "a"), found(&mut cache, "m")), (Some('g'), None));
+        assert_eq!(cache.need(b"", &all, now + REBUILD_AFTER), GraphNeed::Nothing);
+        assert_eq!(cache.need(b"", &range("z", "zz"), now), GraphNeed::Nothing);
+        assert_eq!(cache.need(b"", &range("z", "zz"), now + PROTECTED_FOR), GraphNeed::Build);
+    }
+}

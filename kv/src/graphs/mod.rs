@@ -1,0 +1,55 @@
+//! Graphs for approximate nearest-neighbour search, one for each region of a vector index, cached in a store's memory.
+//! Pure logic, without I/O.
+//!
+//! ```text
+//!   graph     a b c d e      the newest committed entries that it has taken in
+//!   changed   . b . . . f    keys that are locked, or were written since
+//!   recent    . . . d . .    keys whose version in the graph is newer than the reader's snapshot
+//!   a search  the graph's nearest among a, c and e, and all of b, d and f ─► read at the snapshot ─► the nearest
+//! ```
+//!
+//! A graph only proposes keys. Their values are read from the row store with the usual rules for locks, so a search
+//! returns nothing that its snapshot does not see.
+//!
+//! Invariant: for a key that is not marked as changed, the graph has the newest version in this store's engine. As for
+//! [column blocks](crate::blocks), the engine reports every write, so a graph outlives splits, merges and changes of
+//! the leader. A graph is registered before the snapshot that it is built from is taken.
+//!
+//! A search starts the background work that builds a missing graph, or takes changed keys into one. Where no graph can
+//! answer, the search compares every entry. That is the case until a graph is built, for a snapshot older than the
+//! graph remembers, and for the entries that do not fit in memory.
+
+mod cache;
+mod recent;
+
+use bytes::Bytes;
+pub(crate) use cache::{GraphCache, GraphId, GraphNeed, MAX_CHANGED};
+use proto::wire::NearestSearch;
+pub(crate) use recent::RecentVersions;
+
+/// The maximum number of changed keys, and of recent ones, that a search reads in addition to the graph's proposals.
+/// Reading them takes about ten milliseconds.
+pub(crate) const MAX_OVERLAY: usize = 2048;
+
+/// Computes the distance of an index entry's value from a query. `None` if the entry has no vector to compare.
+pub type DistanceToQuery = Box<dyn Fn(&[u8]) -> Option<f32>>;
+
+/// The part of vector indexes that runs in the store. The SQL layer implements it, and `server` wires it up.
+pub trait VectorSearch: Send + Sync + 'static {
+    /// Creates an empty graph. `index` is `NearestSearch.index`; a bad one is refused with the reason.
+    fn graph(&self, index: &[u8]) -> Result<Box<dyn VectorGraph>, String>;
+    /// Returns the function that ranks entries for `search`. A bad search is refused with the reason.
+    fn distance_to(&self, search: &NearestSearch) -> Result<DistanceToQuery, String>;
+}
+
+/// An in-memory index over the entries of one key range.
+pub trait VectorGraph: Send + Sync {
+    /// Adds or replaces the entry of `key`, or removes it if `value` is `None`. The graph is unusable after an error.
+    fn set(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), String>;
+    /// Returns the keys of about the `search.count` nearest entries among those that `accepts` passes.
+    fn search(&self, search: &NearestSearch, accepts: &dyn Fn(&[u8]) -> bool) -> Result<Vec<Bytes>, String>;
+    /// The graph's memory use, in bytes.
+    fn bytes(&self) -> usize;
+    /// Whether so many entries were removed that the graph should be built again.
+    fn needs_rebuild(&self) -> bool;
+}

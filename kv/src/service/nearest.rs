@@ -1,0 +1,203 @@
+//! Serves nearest-neighbour searches: from a cached graph if one can answer, and otherwise by comparing every entry.
+//! [`crate::graphs`] has the logic without I/O.
+
+use std::{collections::BinaryHeap, sync::Arc};
+
+use bytes::Bytes;
+use parking_lot::RwLock;
+use proto::{
+    KeyRange, Timestamp, keyspace,
+    wire::{KeyValue, NearestSearch, ScanRequest},
+};
+use raftstore::RegionSnapshot;
+
+use super::{
+    Call,
+    caches::Graph,
+    read::{MAX_PAGE_BYTES, page_reply, scan_refused, seen, spec},
+};
+use crate::{
+    DistanceToQuery, Reply, VectorSearch,
+    graphs::{GraphNeed, RecentVersions},
+    mvcc::{
+        MvccError, Reader,
+        scan::{PageEnd, scan_page},
+    },
+};
+
+/// A range with fewer entries gets no graph, because comparing all of them is about as fast.
+const MIN_ENTRIES: usize = 256;
+/// A search for more entries or with more candidates than this compares every entry instead of using a graph.
+const MAX_BREADTH: u32 = 8192;
+
+/// The `count` nearest of the entries that were offered.
+struct NearestEntries {
+    count: usize,
+    distance: DistanceToQuery,
+    /// The rank of the distance, the key and the value of each entry. The farthest is on top.
+    heap: BinaryHeap<(u32, Bytes, Bytes)>,
+}
+
+impl NearestEntries {
+    fn new(vectors: &dyn VectorSearch, search: &NearestSearch) -> Result<Self, MvccError> {
+        let distance = vectors.distance_to(search).map_err(MvccError::Pushdown)?;
+        Ok(NearestEntries { count: search.count as usize, distance, heap: BinaryHeap::new() })
+    }
+
+    fn offer(&mut self, key: &[u8], value: &[u8]) {
+        let Some(distance) = (self.distance)(value) else { return };
+        // These integers have the order of the floating-point numbers.
+        let rank = if distance.is_sign_negative() { !distance.to_bits() } else { distance.to_bits() | (1 << 31) };
+        if self.heap.len() >= self.count {
+            if self.heap.peek().is_none_or(|(farthest, ..)| *farthest <= rank) {
+                return;
+            }
+            self.heap.pop();
+        }
+        self.heap.push((rank, Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+    }
+
+    fn bytes(&self) -> u64 {
+        self.heap.iter().map(|(_, key, value)| (key.len() + value.len()) as u64).sum()
+    }
+
+    /// Returns the entries as a page of a scan, which is in key order.
+    fn into_page(self, end: PageEnd) -> Reply {
+        let mut pairs = Vec::from_iter(self.heap.into_iter().map(|(_, key, value)| KeyValue { key, value }));
+        pairs.sort_unstable_by(|left, right| left.key.cmp(&right.key));
+        page_reply(end, pairs.len() as u64, pairs)
+    }
+}
+
+impl Call<'_> {
+    /// Returns the nearest entries of the first part of `range`. A store without vector search returns all of them.
+    pub(super) fn nearest_page(
+        &self,
+        snapshot: &RegionSnapshot,
+        range: &KeyRange,
+        request: &ScanRequest,
+        search: &NearestSearch,
+    ) -> Reply {
+        let page = match self.inner.node.vectors.get() {
+            Some(vectors) => self.search(&**vectors, snapshot, range, request, search),
+            None if search.count == 0 => Ok(page_reply(PageEnd::Done, 0, Vec::new())),
+            None => Ok(self.page(snapshot, range, request)),
+        };
+        page.unwrap_or_else(|fault| scan_refused(fault.into()))
+    }
+
+    fn search(
+        &self,
+        vectors: &dyn VectorSearch,
+        snapshot: &RegionSnapshot,
+        range: &KeyRange,
+        request: &ScanRequest,
+        search: &NearestSearch,
+    ) -> Result<Reply, MvccError> {
+        let is_building = self.build_graph(vectors, snapshot, range, &search.index)?;
+        if search.count == 0 {
+            return Ok(page_reply(PageEnd::Done, u64::from(is_building), Vec::new()));
+        }
+        let (read_ts, seen) = (Timestamp(request.read_ts), seen(request.own, request.passed.clone()));
+        if let Some((part, keys)) = self.candidates(range, read_ts, search) {
+            let (reader, mut nearest) = (Reader::new(&*snapshot.engine), NearestEntries::new(vectors, search)?);
+            for key in &keys {
+                match reader.read(key, read_ts, &seen)? {
+                    Ok(Some(value)) => nearest.offer(key, &value),
+                    Ok(None) => {}
+                    Err(lock) => return Ok(page_reply(PageEnd::Locked(lock), 0, Vec::new())),
+                }
+            }
+            if nearest.bytes() <= MAX_PAGE_BYTES {
+                return Ok(nearest.into_page(if part.end == range.end {
+                    PageEnd::Done
+                } else {
+                    PageEnd::More(part.end)
+                }));
+            }
+        }
+        let mut nearest = NearestEntries::new(vectors, search)?;
+        let (end, _) = scan_page(&*snapshot.engine, range, spec(request), &seen, |key, value| {
+            nearest.offer(key, value);
+            Ok(())
+        })?;
+        Ok(nearest.into_page(end))
+    }
+
+    /// Returns the first part of `range` that a graph covers, and the keys to read for a search of that part at
+    /// `read_ts`. `None` if no graph can answer.
+    fn candidates(
+        &self,
+        range: &KeyRange,
+        read_ts: Timestamp,
+        search: &NearestSearch,
+    ) -> Option<(KeyRange, Vec<Bytes>)> {
+        let (cache, now) = (&self.inner.caches.graphs, self.inner.clock.now());
+        let (id, graph, part) = {
+            let mut cache = cache.lock();
+            let (id, graph, covered) = cache.find(&search.index, &range.start, now)?;
+            (id, Arc::clone(graph), covered.intersect(range)?)
+        };
+        let is_due = cache.lock().begin_update(id, &part, now);
+        if is_due {
+            self.start_update(id, Arc::clone(&graph), part.clone());
+        }
+        if search.count.max(search.breadth) > MAX_BREADTH {
+            return None;
+        }
+        // Hold the graph while the changed keys are listed. A key that is written later then keeps its present version
+        // in the graph until the search has ended.
+        let graph = graph.read();
+        let mut keys = cache.lock().changed(id, &part)?;
+        keys.extend(graph.recent.newer_than(read_ts, &part)?);
+        keys.sort_unstable();
+        keys.dedup();
+        let is_current = |key: &[u8]| part.contains(key) && keys.binary_search_by(|other| other[..].cmp(key)).is_err();
+        let proposed = graph.vectors.search(search, &is_current).ok()?;
+        keys.extend(proposed);
+        Some((part, keys))
+    }
+
+    /// Starts to build the graph for this region's part of the index that contains `range`, if it needs one. Returns
+    /// whether that graph is still to come.
+    fn build_graph(
+        &self,
+        vectors: &dyn VectorSearch,
+        snapshot: &RegionSnapshot,
+        range: &KeyRange,
+        index: &[u8],
+    ) -> Result<bool, MvccError> {
+        let own = keyspace::split_prefix(&range.start).and_then(|(space, table, id, _)| {
+            keyspace::index_range(space, table, id).intersect(&snapshot.region.range)
+        });
+        let Some(own) = own.filter(|own| !own.end.is_empty()) else { return Ok(false) };
+        let (cache, now) = (&self.inner.caches.graphs, self.inner.clock.now());
+        let need = cache.lock().need(index, &own, now);
+        if need != GraphNeed::Build {
+            return Ok(need == GraphNeed::Wait);
+        }
+        if !is_large(snapshot, &own)? {
+            return Ok(false);
+        }
+        let vectors = vectors.graph(index).map_err(MvccError::Pushdown)?;
+        let graph = Arc::new(RwLock::new(Graph { vectors, recent: RecentVersions::default() }));
+        let mut cache = cache.lock();
+        // Another search may have started the build in the meantime.
+        if cache.need(index, &own, now) == GraphNeed::Build {
+            let id = cache.begin_build(Arc::clone(&graph), index, &own, now);
+            drop(cache);
+            self.start_build(id, graph, own);
+        }
+        Ok(true)
+    }
+}
+
+/// Returns whether `range` has enough entries for a graph, or so many deleted ones that a scan is slow.
+fn is_large(snapshot: &RegionSnapshot, range: &KeyRange) -> Result<bool, MvccError> {
+    let mut entries = 0;
+    let walked = Reader::new(&*snapshot.engine).committed(range, Timestamp::MAX, 0, |_, _| {
+        entries += 1;
+        Ok(entries < MIN_ENTRIES)
+    })?;
+    Ok(entries >= MIN_ENTRIES || walked.is_some_and(|walked| walked.range != *range))
+}

@@ -1,0 +1,260 @@
+//! The scan of a vector index: finds row keys by their distance from a query.
+//!
+//! ```text
+//!   search for n entries ─► for 4 n ─► for 16 n ─► … ─► sort all entries
+//! ```
+//!
+//! Each round runs only when the consumer has read the rows of the one before, and returns the rows that are new, by
+//! their exact distance. So the scan ends with every row of the table, and no filter or join can starve a LIMIT. Rows
+//! whose distance is NaN or NULL are in no graph, and come last.
+
+use std::collections::{HashSet, VecDeque};
+
+use bytes::Bytes;
+use catalog::error::SqlResult;
+use pg::Value;
+use planner::plan::{NearestScan, Scan};
+use proto::wire::NearestSearch;
+use table::{
+    codec::vector::vector_in,
+    dead_rows::{RowCorrections, dead_key},
+    read::cursor::IndexCursor,
+    write::Target,
+};
+
+use super::txn_of;
+use crate::{
+    execution::{Demand, Execution, NodeRef},
+    sorter::Sorter,
+};
+
+/// The factor by which each round asks for more entries than the one before.
+const GROWTH: usize = 4;
+/// The maximum number of entries that a round asks for. Beyond that, sorting all entries is about as fast.
+const MAX_COUNT: usize = 4096;
+/// The size of a store's response, in bytes. A round's entries must fit into one.
+const PAGE_BYTES: u64 = 4 << 20;
+/// The maximum number of regions that are searched at the same time.
+const PARALLEL_REGIONS: usize = 16;
+/// The maximum number of sorted row keys passed to one cursor.
+const CURSOR_KEYS: usize = 1024;
+
+/// A distance as an integer with the order of ORDER BY: numbers, then NaN, then NULL.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Distance(u64);
+
+impl Distance {
+    const NAN: Distance = Distance(u64::MAX - 1);
+    const NULL: Distance = Distance(u64::MAX);
+    const SIGN: u64 = 1 << 63;
+
+    fn of(number: f64) -> Self {
+        match number.to_bits() {
+            _ if number.is_nan() => Distance::NAN,
+            bits if number.is_sign_negative() => Distance(!bits),
+            bits => Distance(bits | Distance::SIGN),
+        }
+    }
+
+    fn value(self) -> Value {
+        match self {
+            Distance::NULL => Value::Null,
+            Distance::NAN => Value::Float8(f64::NAN),
+            Distance(bits) if bits < Distance::SIGN => Value::Float8(f64::from_bits(!bits)),
+            Distance(bits) => Value::Float8(f64::from_bits(bits ^ Distance::SIGN)),
+        }
+    }
+}
+
+/// The next step of a scan.
+enum Phase {
+    /// Search for this many entries, keeping at least `breadth` candidates in each graph.
+    Search {
+        count: usize,
+        breadth: u32,
+    },
+    /// Read and sort all entries.
+    Sort,
+    /// Return the sorted entries. A record's key is the distance and the row key.
+    Sorted(Box<Sorter>),
+    Ended,
+}
+
+pub(super) struct NearestRows {
+    /// The query in its binary format; `None` for NULL.
+    query: Option<Bytes>,
+    phase: Phase,
+    /// The keys of the rows that the searches have returned.
+    returned: HashSet<Bytes>,
+    /// The rows of the current cursor that it has not returned yet.
+    batch: VecDeque<(Distance, Bytes)>,
+    /// The number of rows in the first fetch of a cursor.
+    batch_rows: usize,
+    /// The rows that storage does not return as the snapshot sees them. If there are any, the scan sorts at once.
+    corrections: RowCorrections,
+}
+
+impl NearestRows {
+    /// Starts a scan. `batch_rows` is the size of its first row fetch.
+    pub(super) fn new(
+        node: &Scan,
+        scan: &NearestScan,
+        (demand, batch_rows): (Demand, usize),
+        execution: &mut Execution,
+    ) -> SqlResult<Self> {
+        let query = scan.definition.send(&execution.eval(&scan.query)?)?.map(Bytes::from);
+        let corrections = match execution.state.reader.needs_corrections() {
+            true => execution.wait(Box::pin(RowCorrections::load(&execution.state.reader, &node.table)))?,
+            false => RowCorrections::default(),
+        };
+        let can_search =
+            corrections.is_empty() && query.as_ref().is_some_and(|query| scan.definition.coordinates(query).is_some());
+        let breadth = scan.definition.search_breadth(execution.runtime).filter(|_| can_search);
+        let phase = breadth.map_or(Phase::Sort, |breadth| {
+            let count = match demand {
+                Demand::AtMost(rows) if node.filter.is_empty() => rows.max(1),
+                _ => demand.rows().unwrap_or(0).max(breadth.into()),
+            };
+            Phase::Search { count: usize::try_from(count).unwrap_or(usize::MAX), breadth }
+        });
+        let batch_rows =
+            if demand.rows().is_some() { batch_rows } else { breadth.map_or(batch_rows, |rows| rows as usize) };
+        Ok(NearestRows { query, phase, returned: HashSet::new(), batch: VecDeque::new(), batch_rows, corrections })
+    }
+
+    /// Returns the distance of the row that the current cursor has returned under `key`.
+    pub(super) fn distance_of(&mut self, key: &[u8]) -> Value {
+        let found = std::iter::from_fn(|| self.batch.pop_front()).find(|(_, own)| **own == *key);
+        found.map_or(Value::Null, |(distance, _)| distance.value())
+    }
+
+    /// Returns a cursor over the next rows; `None` when all have been returned.
+    pub(super) fn next_cursor(
+        &mut self,
+        node: NodeRef<Scan>,
+        scan: &NearestScan,
+        execution: &mut Execution,
+    ) -> SqlResult<Option<IndexCursor>> {
+        self.batch.clear();
+        while self.batch.is_empty() {
+            match &mut self.phase {
+                &mut Phase::Search { count, breadth } => self.search(node, scan, (count, breadth), execution)?,
+                Phase::Sort => self.phase = Phase::Sorted(Box::new(self.sort(node, scan, execution)?)),
+                Phase::Sorted(sorter) => {
+                    // A corrected row needs a cursor of its own, so rows are then taken one by one.
+                    let most = if self.corrections.is_empty() { CURSOR_KEYS } else { 1 };
+                    while self.batch.len() < most {
+                        let record = sorter.next()?.and_then(|(key, row)| Some((key.split_first_chunk::<8>()?, row)));
+                        let Some(((distance, key), row)) = record else { break };
+                        let key = Bytes::copy_from_slice(key);
+                        self.batch.push_back((Distance(u64::from_be_bytes(*distance)), key.clone()));
+                        if !row.is_empty() {
+                            return Ok(Some(IndexCursor::of_row(key, Bytes::copy_from_slice(row))));
+                        }
+                    }
+                    if self.batch.len() < most {
+                        self.phase = Phase::Ended;
+                    }
+                }
+                Phase::Ended => return Ok(None),
+            }
+        }
+        let keys = self.batch.iter().map(|(_, key)| key.clone()).collect();
+        let batch_rows = self.batch_rows;
+        self.batch_rows = CURSOR_KEYS.min(batch_rows * GROWTH);
+        Ok(Some(IndexCursor::of_keys(keys, batch_rows)))
+    }
+
+    /// Returns the distance of an index entry, and the key of its row. Fails with 22000 if the query has other
+    /// dimensions.
+    fn measure(&self, scan: &NearestScan, key: &[u8], value: &[u8]) -> SqlResult<(Distance, Bytes)> {
+        let distance = match (vector_in(value), &self.query) {
+            (Some(vector), Some(query)) => Distance::of(scan.definition.distance(vector, query)?),
+            _ => Distance::NULL,
+        };
+        Ok((distance, scan.index.row_key(key, value)?))
+    }
+
+    /// Asks each region for its `count` nearest entries, and puts the new ones among the `count` nearest of all into
+    /// the batch. The others may be farther than entries that a region has left out.
+    fn search(
+        &mut self,
+        node: NodeRef<Scan>,
+        scan: &NearestScan,
+        (count, breadth): (usize, u32),
+        execution: &mut Execution,
+    ) -> SqlResult<()> {
+        self.phase = Phase::Sort;
+        let query = self.query.clone().unwrap_or_default();
+        if count > MAX_COUNT || (count * query.len()) as u64 > PAGE_BYTES / 8 * 7 {
+            return Ok(());
+        }
+        let search = NearestSearch { index: scan.definition.encode().into(), query, count: count as u32, breadth };
+        let (txn, mut found) = (txn_of(node, execution), Vec::new());
+        let regions = execution.wait(txn.client().regions(&scan.index.form().range()))?;
+        for regions in regions.chunks(PARALLEL_REGIONS) {
+            let scans = regions.iter().map(|region| entries(&txn, region.part.clone()).nearest(search.clone()));
+            let searches = scans.map(|entries| self.nearest_of(scan, entries, count));
+            found.extend(execution.wait(futures::future::try_join_all(searches))?.into_iter().flatten());
+            keep_nearest(&mut found, count);
+        }
+        if found.len() == count {
+            self.phase = Phase::Search { count: count * GROWTH, breadth };
+        }
+        self.batch.extend(found.into_iter().filter(|(_, key)| self.returned.insert(key.clone())));
+        Ok(())
+    }
+
+    /// Returns the `count` nearest of `entries` that have a number as their distance.
+    async fn nearest_of(
+        &self,
+        scan: &NearestScan,
+        mut entries: kv::Scan,
+        count: usize,
+    ) -> SqlResult<Vec<(Distance, Bytes)>> {
+        let mut found = Vec::new();
+        while let Some(page) = entries.next_page().await? {
+            for (key, value) in &page.rows {
+                found.extend(Some(self.measure(scan, key, value)?).filter(|(distance, _)| *distance < Distance::NAN));
+            }
+            keep_nearest(&mut found, count);
+        }
+        Ok(found)
+    }
+
+    /// Sorts the rows that no search has returned. A corrected row has its stored value as the record's payload.
+    fn sort(&self, node: NodeRef<Scan>, scan: &NearestScan, execution: &mut Execution) -> SqlResult<Sorter> {
+        let mut sorter = Sorter::new(&execution.state.spill, None);
+        let mut push = |distance: Distance, key: &[u8], row: &[u8]| {
+            sorter.push(&[&distance.0.to_be_bytes()[..], key].concat(), |payload| payload.extend_from_slice(row))
+        };
+        for row in &self.corrections.extra {
+            let values = Target::of(&node.table).codec.decode(&row.key, &row.value)?;
+            if let Some(entry) = scan.index.entry(&values, &row.key, execution.runtime)? {
+                let key = if row.is_dead { dead_key(&row.key) } else { row.key.clone() };
+                push(self.measure(scan, &entry.key, &entry.value)?.0, &key, &row.value)?;
+            }
+        }
+        let mut all = entries(&txn_of(node, execution), scan.index.form().range());
+        while let Some(page) = execution.wait(all.next_page())? {
+            for (key, value) in &page.rows {
+                let (distance, key) = self.measure(scan, key, value)?;
+                if !self.returned.contains(&key) && !self.corrections.hides(&key) {
+                    push(distance, &key, &[])?;
+                }
+                execution.tick()?;
+            }
+        }
+        Ok(sorter)
+    }
+}
+
+/// Starts a scan of the index entries in `range`.
+fn entries(txn: &kv::Txn, range: proto::KeyRange) -> kv::Scan {
+    txn.scan(kv::ScanOptions { range, page_bytes: PAGE_BYTES, ..Default::default() })
+}
+
+fn keep_nearest(found: &mut Vec<(Distance, Bytes)>, count: usize) {
+    found.sort_unstable();
+    found.truncate(count);
+}

@@ -1,0 +1,54 @@
+//! Decides whether a query block may take its rows from a vector index, whose order is approximate.
+
+use pg::{
+    eval::{self, SortOrder},
+    extensions::vector_index::Metric,
+    oid,
+    operators::is_same,
+    tree::ExprKind,
+};
+
+use super::{goal::window_order, stream::common_prefix};
+use crate::{
+    access::PathGoal,
+    expression::Assignments,
+    logical::{Block, WindowClause},
+    plan::DistanceKey,
+    state::PlannerState,
+};
+
+/// Returns the first key of `goal` if the block is `ORDER BY distance … LIMIT`, and none of its steps depends on an
+/// exact order. A window in the same order, such as a rank of the results, is allowed.
+pub(super) fn distance_key(state: &mut PlannerState, block: &Block, goal: &PathGoal) -> Option<DistanceKey> {
+    let (expr, order) = goal.order.first()?;
+    let ExprKind::Func(call) = &expr.kind else { return None };
+    let ranks_results = |window: &WindowClause| {
+        common_prefix(&window_order(window), &block.sort) > 0
+            && window.frame.start.is_none()
+            && window.frame.end.is_none()
+    };
+    let is_search = Metric::of_function(call.oid).is_some()
+        && *order == SortOrder::ascending(oid::FLOAT8)
+        && goal.rows.is_some()
+        && block.limit.count.is_some()
+        && !block.sort.is_empty()
+        && block.grouping.is_none()
+        && block.distinct.is_empty()
+        && block.windows.iter().all(ranks_results);
+    is_search.then(|| DistanceKey { expr: expr.clone(), column: state.new_column(oid::FLOAT8) })
+}
+
+/// Makes `assignments` read the distance that the scan of a vector index has computed, instead of computing it again.
+pub(super) fn reuse(distance: Option<&DistanceKey>, mut assignments: Assignments) -> Assignments {
+    let Some(distance) = distance else { return assignments };
+    for (_, expr) in &mut assignments {
+        expr.each_mut(0, &mut |part, _| {
+            let is_distance = is_same(part, &distance.expr);
+            if is_distance {
+                *part = eval::column(distance.column, part.ty, part.typmod);
+            }
+            is_distance
+        });
+    }
+    assignments
+}
