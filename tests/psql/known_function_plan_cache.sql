@@ -2,9 +2,6 @@
 \set VERBOSITY sqlstate
 \pset format unaligned
 \pset tuples_only on
-CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 1), (2, 2), (3, 3);
-CREATE SCHEMA app; SET search_path = app, public;
-CREATE FUNCTION counted() RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT count(*) FROM t); END';
-SELECT counted();
-CREATE TABLE app.t ();
-SELECT counted();
+CREATE FUNCTION first_of(query text) RETURNS text LANGUAGE plpgsql AS 'DECLARE r record; BEGIN EXECUTE query INTO r; RETURN r.a; END';
+SELECT first_of('SELECT 1 AS a');
+SELECT first_of('SELECT true AS a');

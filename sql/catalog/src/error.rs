@@ -492,6 +492,13 @@ impl SqlError {
         self.0.position = self.0.position.map(|position| position.saturating_add(characters));
         self
     }
+    /// Turns the position into one in `query`, a text that a function has run.
+    pub fn in_query(mut self, query: &str) -> Self {
+        if let Some(position) = self.0.position.take() {
+            self.0.inner = Some((query.to_owned(), Some(position)));
+        }
+        self
+    }
     /// Removes the position, for an error in a text that the client did not send.
     pub fn without_position(mut self) -> Self {
         self.0.position = None;
@@ -624,6 +631,10 @@ pub fn outside(error: SqlError) -> pg::Error {
     }
     if let Some(context) = &error.place {
         converted = converted.with_context(context.clone());
+    }
+    if let Some((query, position)) = &error.inner {
+        let offset = position.map(|at| query.chars().take(at.saturating_sub(1) as usize).map(char::len_utf8).sum());
+        converted = converted.with_internal(query.clone(), offset);
     }
     let object = &error.object;
     let names = [

@@ -26,6 +26,8 @@ pub(crate) const FLAREDB: u32 = 16_099;
 pub(crate) const C: u32 = 13;
 /// `pg_language.oid` of SQL functions.
 pub(crate) const SQL: u32 = 14;
+/// `pg_language.oid` of PL/pgSQL.
+pub(crate) const PLPGSQL: u32 = 13_708;
 /// `pg_rewrite.ev_type` of a view's ON SELECT rule.
 pub(crate) const VIEWS: u8 = b'1';
 

@@ -416,20 +416,11 @@ impl rupg_analyze::Env for Runtime<'_> {
     }
     fn transition_table(&self, name: &str) -> Option<u32> {
         self.call_scope()
-            .tables
-            .iter()
-            .find(|table| table.name == name && !self.names().is_some_and(|names| names.is_read_by_view(name)))
-            .map(|table| table.relation)
+            .transition_relation(name)
+            .filter(|_| !self.names().is_some_and(|names| names.is_read_by_view(name)))
     }
-    /// Reports syntax and type errors in a function's body. Unknown names are tolerated, because they may exist when
-    /// the function runs.
     fn check_function(&self, function: &rupg_catalog::Function) -> Result<()> {
-        let quoted = crate::parse::newer_keywords::quotes(&function.src).apply(&function.src);
-        let quoted = quoted.map(|src| rupg_catalog::Function { src, ..function.clone() });
-        let function = quoted.as_ref().unwrap_or(function);
-        let error = self.facts.check_bodies.then(|| rupg_plpgsql::validate(self, function).err()).flatten();
-        let is_mistake = |error: &Error| matches!(error.state().as_str(), "42601" | "42804" | "22005");
-        error.filter(is_mistake).map_or(Ok(()), Err)
+        crate::parse::plpgsql::validate(function, self)
     }
     fn check_function_bodies(&self) -> bool {
         self.facts.check_bodies

@@ -504,10 +504,12 @@ impl AnalyzerCatalog {
     }
 
     /// Adds a temporary function whose body is the code of a DO statement. Returns a SELECT that calls the function.
-    pub fn add_code(&mut self, parsed: &ParsedStatement) -> Result<String> {
-        const NAME: &str = "inline_code_block";
+    /// Fails if the code cannot be parsed, with a position in the statement.
+    pub fn add_code(&mut self, parsed: &ParsedStatement, facts: &SessionSnapshot) -> Result<String> {
+        use crate::parse::plpgsql::{INLINE_NAME as NAME, inline_code, validate_inline};
         let Node::DoStmt(code) = &parsed.node else { return Err(Error::internal("no DO")) };
-        let code = rupg_plpgsql::do_code(code)?;
+        let code = inline_code(code)?;
+        validate_inline(code, parsed.source().0, &Runtime::naming(facts, self))?;
         // Choose a dollar-quote tag that does not occur in the code.
         let tag = (0..).map(|number| format!("$do{number}$")).find(|tag| !code.contains(tag)).unwrap_or_default();
         let text = format!("CREATE FUNCTION public.{NAME}() RETURNS void LANGUAGE plpgsql AS {tag}{code}{tag}");

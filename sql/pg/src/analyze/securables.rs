@@ -70,7 +70,7 @@ impl AnalyzerCatalog {
         let message = match function.lang {
             _ if function.leakproof => "only superuser can define a leakproof function",
             _ if function.kind == b'a' => return Ok(()),
-            SQL | rupg_plpgsql::PLPGSQL_LANGUAGE => return Ok(()),
+            SQL | oids::PLPGSQL => return Ok(()),
             oids::C => "permission denied for language c",
             _ => "permission denied for language internal",
         };

@@ -95,7 +95,7 @@ impl AnalyzerCatalog {
     fn first() -> Self {
         let mut catalog = Catalog::new();
         let others = catalog.next_oid();
-        catalog.set_next_oid(rupg_plpgsql::PLPGSQL_LANGUAGE);
+        catalog.set_next_oid(crate::oids::PLPGSQL);
         let (name, owner) = ("plpgsql".to_owned(), OWNER);
         let [handler, inline, validator] = PLPGSQL_FUNCTIONS;
         let language = Language { oid: 0, name, owner, trusted: true, handler, inline, validator };

@@ -75,7 +75,7 @@ fn function(catalog: &Catalog, function: &Function, shown: bool) -> builtin::Ses
         namespace,
         // Present SQL functions and C functions (those of extensions) as PL/pgSQL, so that the rupg library calls back
         // into FlareDB to run them. rupg's own execution would bypass FlareDB's replacement functions in `overrides`.
-        lang: if matches!(lang, SQL | C) && !shown { rupg_plpgsql::PLPGSQL_LANGUAGE } else { lang },
+        lang: if matches!(lang, SQL | C) && !shown { crate::oids::PLPGSQL } else { lang },
         strict,
         retset,
         volatile,

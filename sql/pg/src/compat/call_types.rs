@@ -14,8 +14,8 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_func::Session;
 use rupg_types::{Record, Value, oid};
 
-use super::column_definitions::{self, Field};
-use crate::oids::SQL;
+use super::column_definitions::Field;
+use crate::parse::plpgsql::is_output;
 
 /// Resolves the argument types for a call of a polymorphic function with parameter defaults, which the rupg library
 /// leaves untyped. Returns the resolved types, and `values` cast to them. Returns `None` for any other function.
@@ -57,10 +57,6 @@ pub(crate) fn parameters(function: &Function, inputs: &[u32]) -> Result<Vec<u32>
     function.allargtypes.iter().zip(&function.argmodes).map(resolved).collect()
 }
 
-fn is_output(mode: u8) -> bool {
-    matches!(mode, b'o' | b'b' | b't')
-}
-
 /// The fields of a function's rows, from its composite result type or its output parameters.
 fn declared_fields(function: &Function, (inputs, result): (&[u32], u32), env: &dyn Env) -> Result<Option<Vec<Field>>> {
     if result != oid::RECORD {
@@ -78,10 +74,8 @@ fn declared_fields(function: &Function, (inputs, result): (&[u32], u32), env: &d
     Ok((fields.len() > 1).then_some(fields))
 }
 
-/// Coerces the values that a function returned to its result type, or to the call's column definition `list`.
-///
-/// The columns of an SQL function get assignment casts, and a missing cast fails with 42P13. A PL/pgSQL function must
-/// return exactly the expected types, or this fails with 42804.
+/// Coerces the values that an SQL function returned to its result type, or to its column definition `list`. Columns get
+/// assignment casts (42P13 if there is none).
 pub(crate) fn coerce_results(
     values: &mut [Value],
     function: &Function,
@@ -92,9 +86,6 @@ pub(crate) fn coerce_results(
     // If the function is not set-returning and its column definition list has only one column, the rupg library expects
     // that column's value instead of a row.
     let is_bare = !function.retset && list.as_ref().is_some_and(|list| list.len() == 1);
-    if function.lang != SQL && values.iter().any(Value::is_null) && types::base(call.1) != call.1 {
-        rupg_exec::check_input(call.1, &Value::Null, session)?;
-    }
     let Some(fields) = declared_fields(function, call, session)?.or(list) else { return Ok(()) };
     let mut rows: Vec<&mut Record> = values
         .iter_mut()
@@ -104,11 +95,7 @@ pub(crate) fn coerce_results(
         (call.1 == oid::RECORD).then(|| fields.iter().map(|it| it.name.clone()).collect());
     for alike in rows.chunk_by_mut(|a, b| a.types == b.types) {
         let returned = alike[0].types.clone();
-        if function.lang == SQL {
-            check_castable(&returned, &fields)
-        } else {
-            check_equal(&returned, &fields, function)
-        }?;
+        check_castable(&returned, &fields)?;
         for (at, (from, field)) in returned.into_iter().zip(&fields).enumerate() {
             if field.oid != oid::RECORD && (from != field.oid || field.type_mod >= 0) {
                 let column = alike.iter_mut().filter_map(|row| row.values.get_mut(at));
@@ -151,21 +138,4 @@ fn check_castable(returned: &[u32], fields: &[Field]) -> Result<()> {
     };
     let message = "return type mismatch in function declared to return record";
     Err(Error::new(SqlState::INVALID_FUNCTION_DEFINITION, message).with_detail(detail))
-}
-
-fn check_equal(returned: &[u32], fields: &[Field], function: &Function) -> Result<()> {
-    let detail = if returned.len() != fields.len() {
-        let (count, expected) = (returned.len(), fields.len());
-        format!("Number of returned columns ({count}) does not match expected column count ({expected}).")
-    } else if let Some(at) = column_definitions::mismatch(returned, fields) {
-        let [of, expected] = [returned[at], fields[at].oid].map(types::name);
-        format!("Returned type {of} does not match expected type {expected} in column {}.", at + 1)
-    } else {
-        return Ok(());
-    };
-    let message = match function.retset {
-        true => "structure of query does not match function result type",
-        false => "returned record type does not match expected record type",
-    };
-    Err(Error::new(SqlState::DATATYPE_MISMATCH, message).with_detail(detail))
 }

@@ -11,7 +11,7 @@ use rupg_types::{Record, Value, oid};
 use crate::extensions::base_type;
 
 /// A column of a function's result.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Field {
     pub name: String,
     pub oid: u32,

@@ -7,7 +7,6 @@
 pub(crate) mod call_types;
 pub(crate) mod column_definitions;
 pub(crate) mod conflict_defaults;
-pub(crate) mod dynamic_script;
 pub(crate) mod function_alias;
 pub(crate) mod group_keys;
 pub(crate) mod lsn_output;

@@ -1,8 +1,7 @@
 //! Enforces the constraints of domains nested in composite values, arrays and ranges.
 //!
 //! PostgreSQL's input functions check each part of a value (`domain_in`), but the rupg library's do not. So a literal
-//! or a cast from text is wrapped in a call that checks all parts. The PL/pgSQL interpreter does its own casts, so its
-//! values are checked later: when a function returns them, or when they become parameters of a write.
+//! or a cast from text is wrapped in a call that checks all parts.
 
 use rupg_analyze::{Expr, ExprKind, Func, FuncForm, Query};
 use rupg_catalog::{Catalog, FIRST_NORMAL_OID};
@@ -61,8 +60,7 @@ pub(crate) fn violation(of: u32, value: &Value, session: &dyn Session) -> Result
     if builtin::domain_by_oid(of).is_some() { rupg_exec::input_failure(of, value, session) } else { Ok(None) }
 }
 
-/// Checks the constraints of the domains inside the rows, arrays and ranges that a PL/pgSQL function returned.
-/// `results` yields `(type oid, value)` pairs.
+/// Checks the nested domains in values, each given with its type.
 pub(crate) fn check_results<'a>(results: impl Iterator<Item = (u32, &'a Value)>, session: &dyn Session) -> Result<()> {
     results
         .filter(|(of, _)| session.catalog().is_some_and(|catalog| has_constrained_part(*of, catalog)))

@@ -1,15 +1,14 @@
 //! Makes `(a, b) IN ((1, 2), (3, 4))` compare field by field. The rupg library compares whole records, for which NULL
 //! equals NULL.
 //!
-//! This is the text-level equivalent of [`crate::parse::in_lists`], for function bodies.
+//! This is the text-level equivalent of [`crate::parse::in_lists`], for the bodies of SQL functions.
 
 use rupg_sql::nodes::Node;
 
 use crate::parse::tokens::{Edits, Tokens};
 
 /// The tokens after which a parenthesis can start the left operand of IN.
-const BEFORE_OPERAND: &str =
-    "( , := if elsif while when then else return perform assert select where having on and or not";
+const BEFORE_OPERAND: &str = "( , := when then else return select where having on and or not";
 
 /// Rewrites each IN list of rows as row comparisons joined by OR, or by AND for NOT IN.
 pub(crate) fn spell_out(tokens: &Tokens<'_>, edits: &mut Edits) {

@@ -1,18 +1,13 @@
 //! Tests of the rupg library's behaviour without FlareDB's workarounds. Each test is named after a workaround, and
 //! starts to fail once rupg no longer needs that workaround.
 
-use std::{cell::RefCell, sync::Arc};
-
-use rupg_analyze::{Env, Params, Query};
+use rupg_analyze::{Params, Query};
 use rupg_catalog::Catalog;
-use rupg_common::{Error, Result};
-use rupg_exec::Plan;
-use rupg_func::Session;
-use rupg_plpgsql::{Cache, Fetched, Spi};
-use rupg_sql::nodes::{FetchDirection, Node};
+use rupg_common::Result;
+use rupg_sql::nodes::Node;
 use rupg_types::Value;
 
-use crate::{AnalyzerCatalog, Rows, SessionSnapshot, catalog::types, oids::OWNER, runtime::Runtime};
+use crate::{AnalyzerCatalog, SessionSnapshot, catalog::types, oids::OWNER, runtime::Runtime};
 
 const PAIR: &str = "CREATE TYPE pair AS (a int, b int)";
 const TABLE: &str = "CREATE TABLE t (a int, b int)";
@@ -61,77 +56,6 @@ fn deparse(definitions: &[&str], text: &str) -> String {
     with(definitions, |runtime| rupg_func::view_statement(&analyze(text, runtime)?, "v", &[], runtime)).unwrap()
 }
 
-/// Runs a PL/pgSQL block, and returns a log of what it executed, joined by `|`. The log has the text of each utility
-/// statement, and the first output column of each query if that is a constant. On an error, returns the SQLSTATE.
-fn interpret(definitions: &[&str], block: &str) -> String {
-    or_state(with(definitions, |runtime| {
-        let recorder = Recorder { runtime, cache: Cache::default(), log: RefCell::default() };
-        rupg_plpgsql::inline(&recorder, block)?;
-        Ok(recorder.log.take().join("|"))
-    }))
-}
-
-/// A minimal test host for the rupg library's PL/pgSQL interpreter. It logs the interpreter's queries and runs them
-/// unchanged. It supports neither cursors nor transactions.
-struct Recorder<'a, 'b> {
-    runtime: &'a Runtime<'b>,
-    cache: Cache,
-    log: RefCell<Vec<String>>,
-}
-
-impl Spi for Recorder<'_, '_> {
-    fn env(&self) -> &dyn Env {
-        self.runtime
-    }
-    fn session(&self) -> &dyn Session {
-        self.runtime
-    }
-    fn catalog(&self) -> Arc<Catalog> {
-        Arc::clone(self.runtime.names().unwrap().catalog())
-    }
-    fn execute(&self, plan: &Plan, parameters: &[Value]) -> Result<(Rows, u64)> {
-        let first = &plan.columns()[0].expr;
-        self.log.borrow_mut().extend(first.as_const().map(|value| self.runtime.output(first.ty, value).unwrap()));
-        Ok((plan.run(parameters, self.runtime)?, 1))
-    }
-    fn utility(&self, _: &Node, text: &str, _: &mut Vec<Error>) -> Result<u64> {
-        self.log.borrow_mut().push(text.to_owned());
-        Ok(0)
-    }
-    fn cursor_exists(&self, _: &str) -> bool {
-        false
-    }
-    fn open_cursor(&self, _: Option<&str>, _: &Plan, _: &[Value], _: &str, _: i32) -> Result<String> {
-        Err(Error::internal("no cursors"))
-    }
-    fn fetch_cursor(&self, _: &str, _: FetchDirection, _: i64, _: bool) -> Result<Fetched> {
-        Err(Error::internal("no cursors"))
-    }
-    fn close_cursor(&self, _: &str) -> Result<()> {
-        Ok(())
-    }
-    fn new_portal_name(&self) -> String {
-        String::new()
-    }
-    fn begin_sub(&self) -> usize {
-        0
-    }
-    fn release_sub(&self, _: usize) {}
-    fn rollback_sub(&self, _: usize) {}
-    fn end_transaction(&self, _: bool, _: bool) -> Result<()> {
-        Ok(())
-    }
-    fn changes(&self) -> u64 {
-        0
-    }
-    fn pin(&self, _: Option<&str>, _: bool) {}
-    fn unpin(&self) {}
-    fn notice(&self, _: Error) {}
-    fn cache(&self) -> &Cache {
-        &self.cache
-    }
-}
-
 fn are_same(one: &str, other: &str) -> bool {
     let query = with(&[], |runtime| analyze(&format!("SELECT {one}, {other}"), runtime)).unwrap();
     query.targets[0].expr.same(&query.targets[1].expr)
@@ -172,11 +96,6 @@ fn set_values() {
 }
 
 #[test]
-fn explain_rows() {
-    assert_eq!(interpret(&[], "DECLARE line text; BEGIN EXPLAIN SELECT 1 INTO line; END"), "42601");
-}
-
-#[test]
 fn view_writes() {
     let definitions = [TABLE, "CREATE VIEW v AS SELECT 1", "CREATE RULE r AS ON DELETE TO t DO DELETE FROM v"];
     assert_eq!(answer(&definitions, "SELECT 1"), "55000");
@@ -193,21 +112,6 @@ fn conflict_defaults() {
 #[test]
 fn domain_checks() {
     assert_eq!(answer(&[], "SELECT lower('É')"), "É");
-}
-
-#[test]
-fn dynamic_prepared() {
-    assert_eq!(interpret(&[], "DECLARE c refcursor; BEGIN OPEN c FOR EXECUTE 'EXECUTE one'; END"), "0A000");
-}
-
-#[test]
-fn dynamic_script() {
-    assert_eq!(interpret(&[], "BEGIN EXECUTE 'SELECT 1; SELECT 2'; END"), "SELECT 1; SELECT 2|1");
-}
-
-#[test]
-fn early_folding() {
-    assert_eq!(interpret(&[], "BEGIN PERFORM 2.0 ^ 10; END"), "1024.0000000000000");
 }
 
 #[test]
@@ -257,11 +161,6 @@ fn renames() {
 }
 
 #[test]
-fn row_assignment() {
-    assert_eq!(interpret(&[PAIR], "DECLARE v pair; BEGIN v := '(1,2)'; END"), "42804");
-}
-
-#[test]
 fn row_domains() {
     let definitions =
         [PAIR, "CREATE DOMAIN d AS pair", "CREATE FUNCTION f() RETURNS d LANGUAGE sql AS 'SELECT NULL::d'"];
@@ -291,24 +190,6 @@ fn text_casts() {
 #[test]
 fn text_search() {
     assert_eq!(answer(&[], "SELECT to_tsvector('simple', '«ÉTÉ»')"), "'«ÉtÉ»':1");
-}
-
-/// The rupg library passes a utility statement to FlareDB without the values of its variables. If `Spi::utility` ever
-/// gets them, [`Recorder`] stops compiling, and the workaround `utility_parameters` can be removed.
-#[test]
-fn utility_parameters() {
-    assert_eq!(interpret(&[], "DECLARE n int; BEGIN CREATE TABLE t AS SELECT n; END"), "CREATE TABLE t AS SELECT n");
-}
-
-/// The rupg library's constant folding wrongly replaces a window's sort key with NULL if the outer query does not read
-/// that column. The module `plpgsql_query` works around this.
-#[test]
-fn plpgsql_query() {
-    let text = "SELECT n FROM (SELECT b, rank() OVER (ORDER BY b) AS n FROM t) AS ranked";
-    let plan =
-        with(&[TABLE], |runtime| rupg_exec::prepare(analyze(text, runtime)?, runtime)?.fold(None, runtime)).unwrap();
-    let window_key = &plan.query().relations[0].subquery.as_ref().unwrap().targets[0];
-    assert_eq!(window_key.expr.as_const(), Some(&Value::Null));
 }
 
 #[test]

@@ -53,7 +53,7 @@ pub(crate) fn restore(mut query: Query, source: &Node, catalog: &Catalog) -> Res
     Ok(query)
 }
 
-pub(crate) fn has_marks(query: &Query) -> bool {
+fn has_marks(query: &Query) -> bool {
     let mut found = false;
     visit(query, &mut |query| found |= !query.row_marks.is_empty());
     found
@@ -77,7 +77,6 @@ fn from_items(source: Node) -> Vec<FromItem> {
     let root = match source {
         Node::ViewStmt(view) => view.query,
         Node::CreateTableAsStmt(create) => create.query,
-        Node::PLAssignStmt(assignment) => assignment.val.map(Node::SelectStmt),
         other => Some(other),
     };
     let mut items = Vec::new();

@@ -5,13 +5,28 @@
 
 use std::{
     any::Any,
+    cell::RefCell,
     sync::{Arc, OnceLock},
 };
 
 use rupg_common::{Error, Result, SqlState};
 
-/// The context that a statement inherits from the functions and triggers that it runs in. The `Default` value describes
-/// a statement sent directly by the client.
+thread_local! {
+    /// The transition tables of the function whose statement this thread is analysing. Analysis runs without a scope.
+    static ANALYSED_TABLES: RefCell<Vec<TransitionTable>> = const { RefCell::new(Vec::new()) };
+}
+
+/// A guard that empties `ANALYSED_TABLES`, also after a panic.
+struct AnalysedTables;
+
+impl Drop for AnalysedTables {
+    fn drop(&mut self) {
+        ANALYSED_TABLES.with_borrow_mut(Vec::clear);
+    }
+}
+
+/// The context that a statement inherits from the functions and triggers that it runs in. The default value is that of
+/// a statement sent by the client.
 #[derive(Clone, Debug, Default)]
 pub struct CallScope {
     /// The number of enclosing triggers, as `pg_trigger_depth()` reports it.
@@ -77,6 +92,19 @@ impl CallScope {
             callers => callers.clone(),
         };
         CallScope { depth: self.depth, tables: Vec::new(), is_atomic: self.is_atomic || !may_commit, snapshot }
+    }
+
+    /// Runs `analyse`, in which the names of this scope's transition tables are known.
+    pub(crate) fn analysing<T>(&self, analyse: impl FnOnce() -> T) -> T {
+        ANALYSED_TABLES.with_borrow_mut(|tables| tables.clone_from(&self.tables));
+        let _tables = AnalysedTables;
+        analyse()
+    }
+
+    /// Returns the oid of the table whose columns the transition table with this name has.
+    pub(crate) fn transition_relation(&self, name: &str) -> Option<u32> {
+        let find = |tables: &Vec<TransitionTable>| tables.iter().find(|it| it.name == name).map(|it| it.relation);
+        find(&self.tables).or_else(|| ANALYSED_TABLES.with_borrow(find))
     }
 
     /// The snapshot that a statement must read at.

@@ -26,6 +26,17 @@ pub struct NestedStatement {
 /// downcasts them.
 pub struct SuspendedQuery(pub Box<dyn Any + Send>);
 
+/// The receiver of a statement's rows. It runs while the session is busy, so it must not call the [`Host`].
+pub type RowSink<'a> = dyn FnMut(Vec<Value>) -> Result<()> + 'a;
+
+/// A queue of values that spills to disk.
+pub trait ValueStore: Send {
+    /// Appends a value. Fails with 53100 if the disk is full.
+    fn push(&mut self, value: &Value) -> Result<()>;
+    /// Returns the oldest value that has not been returned yet.
+    fn pop(&mut self) -> Result<Option<Value>>;
+}
+
 /// The interface through which user-defined functions run SQL statements in their session, like PostgreSQL's SPI.
 pub trait StatementHost {
     /// Returns an up-to-date version of the analyser catalog `names`. It also contains every object that the bodies of
@@ -34,18 +45,22 @@ pub trait StatementHost {
     /// Locks the tables of a dynamic statement, such as that of PL/pgSQL's EXECUTE. Returns the names of any further
     /// objects needed to analyse it, which the caller passes to [`StatementHost::routine_names`].
     fn lock_dynamic(&self, text: &str) -> Result<Vec<String>>;
+    /// Returns whether a statement may still run in the session's current catalog. The first call ties the statement to
+    /// that catalog. With `accepts_older`, it stays valid in a later one if nothing that it uses has changed.
+    fn is_valid(&self, statement: &NestedStatement, accepts_older: bool) -> Result<bool>;
     /// Takes a statement's table locks. Returns `false` if the catalog has changed, so that the statement must be
     /// analysed again.
     fn lock(&self, statement: &NestedStatement) -> Result<bool>;
-    /// Runs a statement whose tables are already locked. Returns its rows, and the number of rows read or written. A
-    /// query stops after `limit` rows.
+    /// Runs a statement whose tables are already locked. Hands its rows to `sink`, and returns the number of rows read
+    /// or written. A query stops after `limit` rows.
     fn execute(
         &self,
         statement: &NestedStatement,
         parameters: &[Value],
         scope: &CallScope,
         limit: Option<u64>,
-    ) -> Result<(Rows, u64)>;
+        sink: &mut RowSink<'_>,
+    ) -> Result<u64>;
     /// Starts a read-only query whose tables are already locked, and takes its snapshot.
     fn start(&self, statement: &NestedStatement, parameters: &[Value], scope: &CallScope) -> Result<SuspendedQuery>;
     /// Returns the next row of a query begun with `start`, or `None` at its end.
@@ -54,6 +69,10 @@ pub trait StatementHost {
     fn explain(&self, text: &str) -> Result<Vec<String>>;
     /// Runs a utility statement, such as DDL. Returns the row count of its command tag.
     fn utility(&self, text: &str) -> Result<u64>;
+    /// Returns the text and the parameter types of a prepared statement. Fails with 26000 for an unknown name.
+    fn prepared_statement(&self, name: &str) -> Result<(String, Vec<u32>)>;
+    /// Creates a store for the values of a set-returning function.
+    fn new_store(&self) -> Box<dyn ValueStore>;
     /// Starts a subtransaction for a PL/pgSQL block with an EXCEPTION clause. Returns a handle that identifies it.
     fn begin_subtransaction(&self) -> Result<usize>;
     /// Ends the subtransaction with the handle `mark`, and keeps or undoes its changes.
@@ -77,6 +96,9 @@ pub trait StatementHost {
     /// Runs FETCH, or MOVE if `keep_rows` is false. Returns the rows and their count. Fails with 34000 if the cursor
     /// does not exist, and with 55000 if it cannot move that way.
     fn fetch_cursor(&self, name: &str, motion: CursorMotion, keep_rows: bool) -> Result<(Rows, u64)>;
+    /// Appends up to `most` of a cursor's next rows to `rows`, fewer if they are large, and none at its end. After an
+    /// error, `rows` has those before the failing one.
+    fn read_cursor(&self, name: &str, most: u64, rows: &mut Rows) -> Result<()>;
     /// Closes a cursor. Fails with 34000 if it does not exist.
     fn close_cursor(&self, name: &str) -> Result<()>;
     /// Pins or unpins a cursor. The cursor of a running PL/pgSQL FOR loop is pinned, so that it survives a COMMIT

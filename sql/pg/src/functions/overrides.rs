@@ -313,9 +313,7 @@ pub(crate) fn register() {
                     replacement(row.oid),
                     Some(Implementation::Sized(_) | Implementation::Regex | Implementation::Regression)
                 );
-            // If rupg's version gives different results, name lookup must find FlareDB's version directly. Redirecting
-            // the call after analysis would be too late, because the PL/pgSQL interpreter may already have
-            // constant-folded it.
+            // If a replacement's result differs from the rupg library's, name lookup finds the replacement directly.
             let differs = matches!(
                 replacement(row.oid),
                 Some(

@@ -1,8 +1,8 @@
 //! PostgreSQL's built-in trigger functions (manual, 9.28).
 
+use rupg_catalog::{Relation, Trigger};
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::Session;
-use rupg_plpgsql::TriggerCall;
 use rupg_types::{Value, oid};
 
 use crate::{functions::filtering_dictionaries, parse::parsed::not_yet};
@@ -12,6 +12,22 @@ const SUPPRESS_REDUNDANT_UPDATES: u32 = 1291;
 const TO_TSVECTOR: u32 = 3745;
 const TSVECTOR_UPDATE: u32 = 3752;
 const TSVECTOR_UPDATE_COLUMN: u32 = 3753;
+
+/// The event that a trigger function is called for (PostgreSQL's `TriggerData`).
+pub(crate) struct TriggerCall<'a> {
+    pub trigger: &'a Trigger,
+    /// `BEFORE`, `AFTER` or `INSTEAD OF`.
+    pub when: &'a str,
+    /// `ROW` or `STATEMENT`.
+    pub level: &'a str,
+    /// `INSERT`, `UPDATE`, `DELETE` or `TRUNCATE`.
+    pub op: &'a str,
+    pub table: &'a Relation,
+    /// The name of the table's schema.
+    pub schema: &'a str,
+    pub new: Option<Vec<Value>>,
+    pub old: Option<Vec<Value>>,
+}
 
 /// Runs a built-in trigger function. Returns the row to write, or `None` to skip it. Fails with 39P01 if the trigger is
 /// of the wrong kind for the function, and with 0A000 for an unsupported function.
@@ -42,8 +58,9 @@ fn with_vector(session: &dyn Session, call: &TriggerCall<'_>, mut row: Vec<Value
         let message = "tsvector_update_trigger needs a tsvector column, a configuration and text columns";
         return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
     };
-    let place = |name: &str, types: &[u32], kind: &str| match call.columns.iter().position(|column| column.0 == name) {
-        Some(at) if types.contains(&call.columns[at].1) => Ok(at),
+    let columns = &call.table.columns;
+    let place = |name: &str, types: &[u32], kind: &str| match columns.iter().position(|column| column.name == name) {
+        Some(at) if types.contains(&columns[at].ty) => Ok(at),
         Some(_) => Err(Error::new(SqlState::DATATYPE_MISMATCH, format!("column \"{name}\" is not of {kind} type"))),
         None => Err(Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist"))),
     };

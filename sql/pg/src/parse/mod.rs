@@ -12,6 +12,7 @@ pub(crate) mod newer_keywords;
 pub(crate) mod newer_syntax;
 pub(crate) mod number_syntax;
 pub mod parsed;
+pub(crate) mod plpgsql;
 pub(crate) mod regex_locale;
 pub(crate) mod row_text;
 pub mod settings;

@@ -1,4 +1,4 @@
-//! A session's cache of compiled user-defined functions, and of the analysed and planned statements in their bodies.
+//! A session's cache of the catalogs that function bodies are analysed with, and of the statements of SQL functions.
 //!
 //! Each session has its own thread, so the cache is thread-local. It has one entry ([`Routines`]) for each recent
 //! statement that called functions. Statements with the same `AnalyzerCatalog` share an entry.
@@ -6,16 +6,16 @@
 use std::{
     any::Any,
     cell::{Cell, OnceCell, RefCell},
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     rc::Rc,
     sync::Arc,
 };
 
-use rupg_analyze::Query;
 use rupg_common::{Error, Result};
 use rupg_func::Session;
 use rupg_pgcatalog::builtin;
 
+use super::plpgsql::{self, TypeCache};
 use crate::{
     AnalyzerCatalog, Statement,
     analyze::{fold, sql_body::SqlBody},
@@ -32,12 +32,6 @@ const MAX_ROUTINES: usize = 64;
 /// The maximum number of `CatalogView`s in one `Routines` cache. There is one per combination of catalog version, user
 /// and search path, so functions with SECURITY DEFINER or SET clauses need several.
 const MAX_VIEWS: usize = 6;
-/// The maximum number of analysed PL/pgSQL statements that one `CatalogView` caches. A limit is needed because a
-/// dynamic EXECUTE may produce a different statement each time.
-const MAX_STATEMENTS: usize = 512;
-/// The number of nested PL/pgSQL calls that share one call stack of the rupg library's interpreter. Such a stack holds
-/// at most 100 calls, so deeper recursion starts a new one.
-const CALLS_PER_STACK: usize = 64;
 
 thread_local! {
     /// The caches of compiled functions for this thread's recent statements, most recently used first.
@@ -49,6 +43,7 @@ thread_local! {
 /// running are not affected.
 pub fn clear_function_cache() {
     drop(RECENT.take());
+    plpgsql::clear_cache();
 }
 
 /// A cache of the user-defined functions that a statement calls, directly or indirectly. Statements with the same
@@ -60,7 +55,6 @@ pub(super) struct Routines {
     texts: RefCell<BTreeSet<String>>,
     /// The cached statements for each combination of catalog version, user and search path, most recently used first.
     views: RefCell<Vec<Rc<CatalogView>>>,
-    compiled: RefCell<BTreeMap<usize, Rc<rupg_plpgsql::Cache>>>,
 }
 
 /// One version of the catalog, as seen by one user with one search path, and the statements analysed against it.
@@ -69,9 +63,7 @@ pub(super) struct CatalogView {
     pub names: Arc<AnalyzerCatalog>,
     /// A number that identifies this `CatalogView` within the thread.
     pub generation: u64,
-    /// The PL/pgSQL statements, keyed by the address of the interpreter's plan and, for a dynamic statement, the hash
-    /// of its text.
-    statements: RefCell<BTreeMap<(usize, u64), Rc<PlpgsqlStatement>>>,
+    pub types: TypeCache,
     pub sql_functions: RefCell<Vec<Rc<SqlFunction>>>,
 }
 
@@ -80,18 +72,6 @@ enum CatalogViewKey {
     Session(Arc<dyn Authority>),
     /// The key used when there is no session: just the search path.
     Path(Vec<String>),
-}
-
-/// A cached statement of the PL/pgSQL interpreter, keyed by the memory address of the interpreter's plan. A new plan
-/// may reuse that address, so `query` and `call_stack` are kept to check that the entry still matches.
-pub(super) struct PlpgsqlStatement {
-    pub query: Query,
-    /// The PL/pgSQL error context from when the statement was cached, which quotes the statement's text. It tells apart
-    /// statements with the same `query`, such as two that differ only in NOWAIT. `None` if that is not needed.
-    pub call_stack: Option<String>,
-    /// The maximum number of rows that PL/pgSQL will read from the statement, such as 1 for SELECT INTO.
-    pub row_limit: Option<u64>,
-    pub prepared: Rc<PreparedStatement>,
 }
 
 /// A SQL function, specialised for particular argument types.
@@ -165,12 +145,7 @@ impl Routines {
 
     fn new(names: &Arc<AnalyzerCatalog>) -> Rc<Self> {
         let callers_names = Arc::clone(names);
-        Rc::new(Routines {
-            callers_names,
-            texts: RefCell::default(),
-            views: RefCell::default(),
-            compiled: RefCell::default(),
-        })
+        Rc::new(Routines { callers_names, texts: RefCell::default(), views: RefCell::default() })
     }
 
     /// Returns true if this cache serves statements that were analysed with the catalog `names`. Those are the
@@ -215,7 +190,7 @@ impl Routines {
             viewer,
             names,
             generation,
-            statements: RefCell::default(),
+            types: TypeCache::default(),
             sql_functions: RefCell::default(),
         });
         push_front(&mut self.views.borrow_mut(), &view, MAX_VIEWS);
@@ -242,26 +217,5 @@ impl Routines {
             }
         }
         Ok(names)
-    }
-
-    /// Returns the cache of compiled PL/pgSQL functions for a call at this nesting depth. A cache also holds the
-    /// interpreter's call stack, whose depth is limited. So a new cache is used after every `CALLS_PER_STACK` nested
-    /// calls.
-    pub(super) fn compiled(&self, depth: usize) -> Rc<rupg_plpgsql::Cache> {
-        Rc::clone(self.compiled.borrow_mut().entry(depth / CALLS_PER_STACK).or_default())
-    }
-}
-
-impl CatalogView {
-    pub(super) fn statement(&self, key: (usize, u64), query: &Query) -> Option<Rc<PlpgsqlStatement>> {
-        self.statements.borrow().get(&key).filter(|known| known.query == *query).cloned()
-    }
-
-    pub(super) fn keep_statement(&self, key: (usize, u64), statement: PlpgsqlStatement) {
-        let mut statements = self.statements.borrow_mut();
-        if statements.len() >= MAX_STATEMENTS {
-            statements.clear();
-        }
-        statements.insert(key, Rc::new(statement));
     }
 }

@@ -1,10 +1,6 @@
 //! The call frame of one running user-defined function. It tracks catalog changes and runs the function's statements.
 
-use std::{
-    cell::{OnceCell, RefCell},
-    rc::Rc,
-    sync::Arc,
-};
+use std::{cell::RefCell, rc::Rc, sync::Arc};
 
 use rupg_common::Result;
 use rupg_func::Session;
@@ -12,21 +8,19 @@ use rupg_types::Value;
 
 use super::cache::{CatalogView, PreparedStatement, Routines};
 use crate::{
-    CallScope, ParsedStatement, Rows, SessionSnapshot, Statement, catalog::session_snapshot::User,
-    eval::RowEnvironment, functions::host::StatementHost, parse::parsed::not_yet, runtime::Runtime,
+    CallScope, ParsedStatement, Rows, SessionSnapshot, Statement,
+    catalog::session_snapshot::User,
+    eval::RowEnvironment,
+    functions::host::{RowSink, StatementHost},
+    parse::parsed::not_yet,
+    runtime::Runtime,
 };
 
 pub(super) struct Frame<'a> {
-    pub routines: Rc<Routines>,
+    routines: Rc<Routines>,
     view: RefCell<Rc<CatalogView>>,
-    runtimes: RuntimeChain<'a>,
-}
-
-/// An append-only list of the `Runtime`s of one function call. One is added whenever the catalog changes during the
-/// call. The older ones must stay alive, because the PL/pgSQL interpreter may still borrow them.
-struct RuntimeChain<'a> {
-    runtime: Runtime<'a>,
-    next: OnceCell<Box<RuntimeChain<'a>>>,
+    /// The runtime for the analyser's catalog of `view`.
+    runtime: RefCell<Rc<Runtime<'a>>>,
 }
 
 impl<'a> Frame<'a> {
@@ -37,17 +31,25 @@ impl<'a> Frame<'a> {
         routines.cover(code.map(|code| format!("DO {code}")));
         let view = routines.view(caller)?;
         let runtime = caller.for_body(&view.names, scope, Rc::<Routines>::clone(&routines));
-        Ok(Frame { routines, view: RefCell::new(view), runtimes: RuntimeChain { runtime, next: OnceCell::new() } })
+        Ok(Frame { routines, view: RefCell::new(view), runtime: RefCell::new(Rc::new(runtime)) })
     }
 
-    fn last(&self) -> &RuntimeChain<'a> {
-        std::iter::successors(Some(&self.runtimes), |link| link.next.get().map(|next| &**next))
-            .last()
-            .unwrap_or(&self.runtimes)
+    #[inline]
+    pub(super) fn runtime(&self) -> Rc<Runtime<'a>> {
+        Rc::clone(&self.runtime.borrow())
     }
 
-    pub(super) fn runtime(&self) -> &Runtime<'a> {
-        &self.last().runtime
+    /// Returns the number that identifies the current [`CatalogView`].
+    #[inline]
+    pub(super) fn generation(&self) -> u64 {
+        self.view.borrow().generation
+    }
+
+    /// Returns the session's current user, search path and settings, for analysing a statement.
+    pub(super) fn facts(&self) -> SessionSnapshot {
+        let runtime = self.runtime();
+        let user = runtime.authority().map_or_else(|| runtime.facts.user.clone(), User::of);
+        SessionSnapshot { user, schemas: runtime.schemas(), ..runtime.current_facts() }
     }
 
     pub(super) fn view(&self) -> Rc<CatalogView> {
@@ -56,22 +58,17 @@ impl<'a> Frame<'a> {
 
     /// Returns the session's statement interface. Fails with 0A000 if there is no session.
     pub(super) fn session(&self) -> Result<&'a dyn StatementHost> {
-        self.runtimes
-            .runtime
-            .host()
-            .statements()
-            .ok_or_else(|| not_yet("a function that runs statements in this place"))
+        self.runtime().host().statements().ok_or_else(|| not_yet("a function that runs statements in this place"))
     }
 
     /// Picks up changes to the session's catalog, user or search path, which any statement may have made.
     pub(super) fn refresh(&self) -> Result<()> {
-        let RuntimeChain { runtime, next } = self.last();
+        let runtime = self.runtime();
         if runtime.host().statements().is_some() {
-            let view = self.routines.view(runtime)?;
+            let view = self.routines.view(&runtime)?;
             if !Arc::ptr_eq(&view.names, runtime.shared_names()?) {
-                let runtime =
-                    runtime.for_body(&view.names, runtime.call_scope(), Rc::<Routines>::clone(&self.routines));
-                next.get_or_init(|| Box::new(RuntimeChain { runtime, next: OnceCell::new() }));
+                let routines = Rc::<Routines>::clone(&self.routines);
+                self.runtime.replace(Rc::new(runtime.for_body(&view.names, runtime.call_scope(), routines)));
             }
             self.view.replace(view);
         }
@@ -79,13 +76,13 @@ impl<'a> Frame<'a> {
         Ok(())
     }
 
-    /// Locks the tables of a dynamic statement, and returns a runtime that can resolve its names.
-    pub(super) fn cover(&self, text: &str) -> Result<&Runtime<'a>> {
+    /// Locks the tables of a dynamic statement, and makes its names known to the runtime.
+    pub(super) fn cover(&self, text: &str) -> Result<()> {
         if let Some(session) = self.runtime().host().statements() {
             self.routines.cover(session.lock_dynamic(text)?);
             self.refresh()?;
         }
-        Ok(self.runtime())
+        Ok(())
     }
 
     /// Prepares a statement and locks its tables. If the catalog has changed by the time the locks are held, calls
@@ -95,37 +92,60 @@ impl<'a> Frame<'a> {
         mut prepare: impl FnMut() -> Result<Rc<PreparedStatement>>,
     ) -> Result<Rc<PreparedStatement>> {
         loop {
-            let (prepared, runtime) = (prepare()?, self.runtime());
-            runtime.host().interrupted()?;
-            prepared.writing_command.map_or(Ok(()), |command| runtime.call_scope().check_writes(command))?;
-            match runtime.host().statements().filter(|_| prepared.expressions.is_none()) {
-                Some(session) if !session.lock(&prepared.nested)? => self.refresh()?,
-                _ => return Ok(prepared),
+            let prepared = prepare()?;
+            if self.try_lock(&prepared)? {
+                return Ok(prepared);
             }
         }
     }
 
+    /// Takes a statement's table locks. Returns `false` if the catalog has changed, so that the statement must be
+    /// prepared again.
+    pub(super) fn try_lock(&self, prepared: &PreparedStatement) -> Result<bool> {
+        let runtime = self.runtime();
+        runtime.host().interrupted()?;
+        prepared.writing_command.map_or(Ok(()), |command| runtime.call_scope().check_writes(command))?;
+        match runtime.host().statements().filter(|_| prepared.expressions.is_none()) {
+            Some(session) if !session.lock(&prepared.nested)? => self.refresh().map(|()| false),
+            _ => Ok(true),
+        }
+    }
+
     /// Runs a statement whose tables are already locked; see [`StatementHost::execute`].
-    pub(super) fn run(
+    pub(super) fn run_into(
         &self,
         prepared: &PreparedStatement,
         parameters: &[Value],
         limit: Option<u64>,
-    ) -> Result<(Rows, u64)> {
+        sink: &mut RowSink<'_>,
+    ) -> Result<u64> {
         let (runtime, statement) = (self.runtime(), &prepared.nested.statement);
-        let result = if let Some(expressions) = &prepared.expressions {
-            let mut environment = RowEnvironment::new(&[], parameters, runtime);
-            (vec![expressions.iter().map(|expression| expression.eval(&mut environment)).collect::<Result<_>>()?], 1)
+        let count = if let Some(expressions) = &prepared.expressions {
+            let mut environment = RowEnvironment::new(&[], parameters, &runtime);
+            sink(expressions.iter().map(|expression| expression.eval(&mut environment)).collect::<Result<_>>()?)?;
+            1
         } else if runtime.host().statements().is_none() && statement.relations().is_empty() {
-            // FlareDB's executor needs a session. There is none if, for example, a domain's CHECK constraint calls this
-            // function while a value is being parsed. Use the rupg library's executor in that case.
-            let rows = rupg_exec::prepare(statement.query().clone(), runtime)?.run(parameters, runtime)?;
+            // FlareDB's executor needs a session, but a domain's CHECK constraint that runs while a value is parsed has
+            // none. In that case run the query with the rupg library's executor.
+            let mut rows = rupg_exec::prepare(statement.query().clone(), &*runtime)?.run(parameters, &*runtime)?;
+            rows.truncate(limit.map_or(usize::MAX, |limit| limit as usize));
             let count = rows.len() as u64;
-            (rows, count)
+            rows.into_iter().try_for_each(sink)?;
+            count
         } else {
-            self.session()?.execute(&prepared.nested, parameters, runtime.call_scope(), limit)?
+            self.session()?.execute(&prepared.nested, parameters, runtime.call_scope(), limit, sink)?
         };
-        self.refresh().map(|()| result)
+        self.refresh().map(|()| count)
+    }
+
+    /// Like [`Frame::run_into`], but returns the rows.
+    pub(super) fn run(&self, prepared: &PreparedStatement, parameters: &[Value], limit: Option<u64>) -> Result<Rows> {
+        let mut rows = Rows::new();
+        self.run_into(prepared, parameters, limit, &mut |row| {
+            rows.push(row);
+            Ok(())
+        })?;
+        Ok(rows)
     }
 
     /// Analyses and runs a statement without parameters. Returns the types of its columns, and its rows.
@@ -133,13 +153,11 @@ impl<'a> Frame<'a> {
         self.cover(parsed.text())?;
         let prepared = self.lock(|| {
             let runtime = self.runtime();
-            let user = runtime.authority().map_or_else(|| runtime.facts.user.clone(), User::of);
-            let facts = SessionSnapshot { user, schemas: runtime.schemas(), ..runtime.current_facts() };
-            let statement = Statement::new(parsed, Arc::clone(runtime.shared_names()?), &[], false, &facts)?;
+            let statement = Statement::new(parsed, Arc::clone(runtime.shared_names()?), &[], false, &self.facts())?;
             statement.check_privileges()?;
-            PreparedStatement::new(statement, runtime)
+            PreparedStatement::new(statement, &runtime)
         })?;
-        Ok((prepared.types.clone(), self.run(&prepared, &[], None)?.0))
+        Ok((prepared.types.clone(), self.run(&prepared, &[], None)?))
     }
 
     /// Runs a statement that is neither a query nor a change of rows.
@@ -151,7 +169,7 @@ impl<'a> Frame<'a> {
 }
 
 /// The first word of a statement; two words for CREATE, ALTER and DROP.
-fn command_name(text: &str) -> String {
+pub(super) fn command_name(text: &str) -> String {
     let words = text.split_whitespace().map(str::to_uppercase);
     let words = Vec::from_iter(
         words.filter(|word| !matches!(&**word, "OR" | "REPLACE" | "TEMP" | "TEMPORARY" | "UNIQUE")).take(2),

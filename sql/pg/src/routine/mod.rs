@@ -16,18 +16,18 @@ use std::sync::Arc;
 use rupg_analyze::Env;
 use rupg_catalog::Function;
 use rupg_common::{Error, Result, SqlState};
-use rupg_plpgsql::TriggerCall;
 use rupg_types::Value;
 
 pub use cache::clear_function_cache;
 pub use stack::{CALL_STACK_BYTES, user_function_calls};
 
-use self::{frame::Frame, plpgsql::Interpreter, stack::StackGuard};
+use self::{frame::Frame, stack::StackGuard};
 use crate::{
     AnalyzerCatalog, CallScope, Host, Rows, SessionSnapshot,
     compat::{call_types, column_definitions, pg15},
     extensions,
-    oids::{INLINE_CODE, SQL, object_of},
+    functions::trigger_functions::TriggerCall,
+    oids::{INLINE_CODE, PLPGSQL, SQL, object_of},
     parse::parsed::{not_yet, parse},
     runtime::{Functions, Runtime, ValueStream},
 };
@@ -67,11 +67,14 @@ impl Functions for UserFunctions {
         let known = definition(runtime, function)?;
         let resolved = call_types::arguments(known, types, arguments, runtime)?;
         let (types, arguments) = resolved.as_ref().map_or((types, arguments), |(types, values)| (types, values));
-        let mut values = in_frame(runtime, known, |frame| match known.lang {
-            SQL => sql::call(frame, known, (types, gives), arguments),
-            _ if is_code(known) => Interpreter::new(frame).code(known, runtime.shared_names()?),
-            _ => Interpreter::new(frame).function(known, (types, gives), arguments),
-        })?;
+        if known.lang != SQL {
+            let call = |frame: &Frame<'_>| match is_code(known) {
+                true => plpgsql::inline(frame, &known.src, false),
+                false => plpgsql::function(frame, known, (types, gives), arguments, list),
+            };
+            return in_frame(runtime, known, call)?.into_values();
+        }
+        let mut values = in_frame(runtime, known, |frame| sql::call(frame, known, (types, gives), arguments))?;
         call_types::coerce_results(&mut values, known, (types, gives), list, runtime)?;
         Ok(values)
     }
@@ -85,10 +88,11 @@ impl Functions for UserFunctions {
         is_in_from: bool,
     ) -> Result<Option<Box<dyn ValueStream>>> {
         let known = runtime.host().statements().and_then(|_| runtime.names()?.catalog().function(function));
-        // Do not compute rows on demand for a function in FROM that has a SET clause. The setting must stay in effect
-        // for the whole call, without interruption.
-        let known = known.filter(|known| !is_in_from || known.config.is_empty());
-        let Some(known) = known.filter(|known| known.lang == SQL && !extensions::is_native(function)) else {
+        // In FROM, a function's SET clause must apply to the whole call, so such an SQL function is not streamed.
+        let streams = |known: &&Function| {
+            known.lang == PLPGSQL || (known.lang == SQL && (!is_in_from || known.config.is_empty()))
+        };
+        let Some(known) = known.filter(|known| streams(known) && !extensions::is_native(function)) else {
             return Ok(None);
         };
         let list = column_definitions::of_call(function, arguments);
@@ -96,6 +100,12 @@ impl Functions for UserFunctions {
         let (types, arguments) = (types.get(..count).unwrap_or(types), &arguments[..count]);
         let resolved = call_types::arguments(known, types, arguments, runtime)?;
         let (types, arguments) = resolved.as_ref().map_or((types, arguments), |(types, values)| (types, values));
+        if known.lang == PLPGSQL {
+            // The function runs to its end, and its values wait in a store that can spill to disk.
+            let set =
+                in_frame(runtime, known, |frame| plpgsql::function(frame, known, (types, gives), arguments, list))?;
+            return Ok(Some(Box::new(set)));
+        }
         let rows = in_frame(runtime, known, |frame| sql::start(frame, known, (types, gives), arguments, true))?;
         Ok(Some(Box::new(SqlSetCall { function, types: types.to_vec(), gives, list, rows })))
     }
@@ -162,15 +172,14 @@ fn in_frame<T>(runtime: &Runtime<'_>, function: &Function, body: impl FnOnce(&Fr
     })
 }
 
-/// Runs a PL/pgSQL trigger function. `row_type` is the oid of the table's row type, which NEW and OLD have.
+/// Runs a PL/pgSQL trigger function. Returns its row, or `None` for NULL.
 pub(crate) fn call_trigger(
     runtime: &Runtime<'_>,
     function: &Function,
     scope: &CallScope,
-    call: &TriggerCall<'_>,
-    row_type: u32,
+    call: TriggerCall<'_>,
 ) -> Result<Option<Vec<Value>>> {
-    with_settings(runtime, function, || Interpreter::new(&Frame::new(runtime, scope, None)?).trigger(call, row_type))
+    with_settings(runtime, function, || plpgsql::trigger(&Frame::new(runtime, scope, None)?, function, call))
 }
 
 /// Runs `body` with the function's SET clauses applied, and as the function's owner if it is SECURITY DEFINER. Fails

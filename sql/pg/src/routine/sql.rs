@@ -59,8 +59,8 @@ pub(super) fn call(
 ) -> Result<Vec<Value>> {
     let mut rows = start(frame, function, types, arguments, false)?;
     match function.retset {
-        true => std::iter::from_fn(|| rows.next(frame.runtime()).transpose()).collect(),
-        false => Ok(vec![rows.next(frame.runtime())?.unwrap_or(Value::Null)]),
+        true => std::iter::from_fn(|| rows.next(&frame.runtime()).transpose()).collect(),
+        false => Ok(vec![rows.next(&frame.runtime())?.unwrap_or(Value::Null)]),
     }
 }
 
@@ -79,7 +79,7 @@ pub(super) fn start(
         let line = || format!("SQL function \"{}\" statement {}", script.name(), at + 1);
         let context = |error: Error| in_statement(error, line());
         if !script.planned(at) {
-            let text = sql_body::with_arguments(frame.runtime(), function.oid, text, (types, arguments));
+            let text = sql_body::with_arguments(&frame.runtime(), function.oid, text, (types, arguments));
             text.and_then(|text| frame.run_utility(&text)).map_err(context)?;
             continue;
         }
@@ -96,7 +96,7 @@ pub(super) fn start(
             frame.refresh()?;
         } else {
             result.rows =
-                frame.run(&prepared, arguments, (!function.retset).then_some(1)).map_err(context)?.0.into_iter();
+                frame.run(&prepared, arguments, (!function.retset).then_some(1)).map_err(context)?.into_iter();
         }
         result.fields = builds_row(&prepared.types, gives).then(|| prepared.types.clone());
     }
@@ -111,14 +111,14 @@ fn builds_row(columns: &[u32], gives: u32) -> bool {
 }
 
 fn cached(frame: &Frame<'_>, oid: u32, types: &[u32]) -> Result<Rc<SqlFunction>> {
-    let (view, statement_start) = (frame.view(), rupg_func::Session::statement_start(frame.runtime()));
+    let (view, statement_start) = (frame.view(), rupg_func::Session::statement_start(&*frame.runtime()));
     view.sql_functions
         .borrow_mut()
         .retain(|known| !known.body.has_time_literal.get() || known.statement_start == statement_start);
     if let Some(known) = view.sql_functions.borrow().iter().find(|known| known.oid == oid && known.types == types) {
         return Ok(Rc::clone(known));
     }
-    let body = SqlBody::new(oid, frame.runtime())?;
+    let body = SqlBody::new(oid, &frame.runtime())?;
     let statements = body.script.statements.iter().map(|_| OnceCell::new()).collect();
     let function = Rc::new(SqlFunction { oid, types: types.to_vec(), body, statement_start, statements });
     view.sql_functions.borrow_mut().push(Rc::clone(&function));
@@ -132,7 +132,7 @@ fn prepare(frame: &Frame<'_>, function: &Rc<SqlFunction>, at: usize) -> Result<R
         return Ok(Rc::clone(known));
     }
     let prepared =
-        PreparedStatement::new(function.body.analyse(at, &function.types, frame.runtime())?, frame.runtime())?;
+        PreparedStatement::new(function.body.analyse(at, &function.types, &frame.runtime())?, &frame.runtime())?;
     if is_current {
         function.statements[at].get_or_init(|| Rc::clone(&prepared));
     }

@@ -23,8 +23,6 @@ pub fn user_function_calls() -> u64 {
 /// Counts one running call of a user-defined function, and restores the nesting count when dropped.
 pub(super) struct StackGuard {
     outer: (usize, usize),
-    /// True once the function call has returned. If it is still false when the guard is dropped, the call has panicked.
-    has_returned: bool,
 }
 
 impl StackGuard {
@@ -39,24 +37,13 @@ impl StackGuard {
         }
         CALLS.set((outer.0 + 1, base));
         STARTED.set(STARTED.get() + 1);
-        let guard = &mut StackGuard { outer, has_returned: false };
-        let result = call();
-        guard.has_returned = true;
-        result
-    }
-
-    /// Returns the number of nested user-defined function calls that are running on this thread.
-    pub(super) fn depth() -> usize {
-        CALLS.get().0
+        let _guard = StackGuard { outer };
+        call()
     }
 }
 
 impl Drop for StackGuard {
     fn drop(&mut self) {
         CALLS.set(self.outer);
-        if !self.has_returned {
-            // After a panic, discard the function cache, because it contains the interpreter's unfinished call stacks.
-            super::cache::clear_function_cache();
-        }
     }
 }

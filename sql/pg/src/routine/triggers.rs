@@ -10,7 +10,6 @@ use rupg_catalog::{
     TRIGGER_UPDATE, Trigger as TriggerRow,
 };
 use rupg_common::{Error, Result};
-use rupg_plpgsql::TriggerCall;
 use rupg_types::{Record, Value};
 
 use crate::{
@@ -22,9 +21,9 @@ use crate::{
     extensions::base_type,
     functions::{
         call_scope::{TransitionRows, TransitionTable},
-        trigger_functions,
+        trigger_functions::{self, TriggerCall},
     },
-    oids::{PUBLIC, object_of, oid_of},
+    oids::{PLPGSQL, PUBLIC, object_of, oid_of},
     parse::parsed::{WriteKind, not_yet},
     routine,
     runtime::Runtime,
@@ -273,17 +272,16 @@ impl Trigger {
                 Operation::Delete => "DELETE",
                 Operation::Truncate => "TRUNCATE",
             },
-            relname: &relation.name,
+            table: relation,
             schema: match relation.namespace {
                 PUBLIC => "public",
                 other => catalog.schema(other).map_or("", |schema| &schema.name),
             },
-            columns: relation.columns.iter().map(|column| (column.name.clone(), column.ty, column.typmod)).collect(),
             new,
             old,
         };
         let own = Runtime::new(runtime.facts, &self.names, runtime.host());
-        let function = catalog.function(self.row.function).filter(|known| known.lang == rupg_plpgsql::PLPGSQL_LANGUAGE);
+        let function = catalog.function(self.row.function).filter(|known| known.lang == PLPGSQL);
         let Some(function) = function else { return trigger_functions::call(&own, call) };
         let mut scope = runtime.call_scope().of_function(function.volatile == b'v', false);
         scope.depth += 1;
@@ -294,7 +292,7 @@ impl Trigger {
             }
             scope.tables.push(TransitionTable { name: name.clone(), relation: relation.oid, rows: Arc::clone(rows) });
         }
-        let row = routine::call_trigger(&own, function, &scope, &call, relation.row_type);
+        let row = routine::call_trigger(&own, function, &scope, call);
         runtime.activate();
         row.map_err(pg15::worded)
     }

@@ -57,8 +57,7 @@ pub fn plain_input(of: u32, text: &str) -> Result<Value> {
     value.map_err(rupg_func::type_error)
 }
 
-/// Checks a value of an extension-defined type against its type modifier, such as the 3 of `vector(3)`, and fails if it
-/// does not fit. Needed because the PL/pgSQL interpreter omits this check for the fields of rows.
+/// Checks a value of an extension-defined type against its type modifier, and fails if it does not fit.
 pub fn fitting(oid: u32, type_mod: i32, value: Value) -> Result<Value> {
     if type_mod < 0 || crate::oids::object_of(oid).is_none() {
         return Ok(value);

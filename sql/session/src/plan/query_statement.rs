@@ -73,7 +73,8 @@ impl QueryStatement {
             // The body of DO is compiled as an anonymous function that is private to this statement.
             Kind::Code => {
                 let mut names = Arc::unwrap_or_clone(names);
-                let call = pg::parse(&names.add_code(&parsed)?)?.pop().ok_or_else(unsupported)?;
+                let call =
+                    pg::parse(&names.add_code(&parsed, facts).map_err(located)?)?.pop().ok_or_else(unsupported)?;
                 this.tag = Some("DO");
                 vec![(Statement::new(&call, Arc::new(names), &[], false, facts)?, true)]
             }

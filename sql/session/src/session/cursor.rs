@@ -244,6 +244,19 @@ impl Session {
         })
     }
 
+    /// Appends the next batch of a PL/pgSQL FOR loop to `rows`: up to `most` rows, also those before an error.
+    pub(super) fn read_cursor(&mut self, name: &str, most: u64, rows: &mut pg::Rows) -> SqlResult<()> {
+        self.with_portal(name, |session, portal| {
+            let source =
+                portal.query_rows().ok_or_else(|| SqlError::internal("a loop over a portal without a query"))?;
+            let mut buffer = RowBuffer::default();
+            let result = session.read_rows(source, &mut most.cast_signed(), &mut buffer);
+            let (mut values, width) = (buffer.values.into_iter(), source.query.column_types.len());
+            rows.extend((0..buffer.count).map(|_| values.by_ref().take(width).collect::<Vec<_>>()));
+            result
+        })
+    }
+
     /// Runs CLOSE for one cursor or for all.
     pub(super) fn close_cursor(&mut self, cursor: &CloseCursor) -> SqlResult<RunningStatement> {
         match cursor {

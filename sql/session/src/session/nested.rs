@@ -6,13 +6,19 @@ use catalog::{
     CatalogSnapshot, analyzer_catalog,
     error::{SqlError, SqlResult, SqlState, outside},
 };
-use executor::{execution::Demand, plan_cache::CachedQuery};
+use executor::{
+    execution::Demand,
+    plan_cache::{CachedQuery, ValidCatalog},
+};
 use pg::{
     AnalyzerCatalog, CallScope, CursorMotion, Rows, Value,
     call_scope::SnapshotChoice,
-    host::{NestedStatement, StatementHost, SuspendedQuery, invalid_termination},
+    host::{NestedStatement, RowSink, StatementHost, SuspendedQuery, ValueStore, invalid_termination},
 };
-use table::reader::Reader;
+use table::{
+    reader::Reader,
+    spill::{RecordCursor, RowStore},
+};
 
 use super::{
     Session,
@@ -26,6 +32,26 @@ fn block_name(position: usize) -> String {
     format!("\0{position}")
 }
 
+/// What the session keeps for a statement of a function.
+struct NestedPlans {
+    query: Arc<CachedQuery>,
+    valid_for: ValidCatalog,
+}
+
+/// The values of a set-returning function, and the position of the next one to read.
+struct SpilledValues(RowStore, RecordCursor);
+
+impl ValueStore for SpilledValues {
+    fn push(&mut self, value: &Value) -> pg::Result<()> {
+        self.0.push([value]).map_err(outside)
+    }
+
+    fn pop(&mut self) -> pg::Result<Option<Value>> {
+        let mut row = Vec::new();
+        self.0.read(&mut self.1, &mut row).map(|_| row.pop()).map_err(outside)
+    }
+}
+
 impl SessionHost<'_> {
     /// Returns the statement text that lock views show for this session.
     fn shown_text(&self) -> Arc<str> {
@@ -35,10 +61,14 @@ impl SessionHost<'_> {
     }
 
     fn cached_query<'s>(&self, nested: &'s NestedStatement) -> pg::Result<&'s Arc<CachedQuery>> {
+        self.nested_plans(nested).map(|plans| &plans.query)
+    }
+
+    fn nested_plans<'s>(&self, nested: &'s NestedStatement) -> pg::Result<&'s NestedPlans> {
         if nested.plans.get().is_none() {
             let query = CachedQuery::new(nested.statement.clone(), self.shown_text(), &self.function_catalog())
                 .map_err(outside)?;
-            nested.plans.get_or_init(|| Box::new(query));
+            nested.plans.get_or_init(|| Box::new(NestedPlans { query, valid_for: ValidCatalog::default() }));
         }
         nested
             .plans
@@ -82,6 +112,18 @@ impl StatementHost for SessionHost<'_> {
         })
     }
 
+    fn is_valid(&self, statement: &NestedStatement, accepts_older: bool) -> pg::Result<bool> {
+        let (NestedPlans { query, valid_for }, now) = (self.nested_plans(statement)?, self.function_catalog());
+        // A statement also depends on the tables whose row types it uses.
+        let has_same_columns = |id: u32| {
+            query.catalog().by_id(id).map(|table| &table.columns) == now.by_id(id).map(|table| &table.columns)
+        };
+        let is_unchanged = || {
+            query.is_valid(&now) && query.statement().names().tables().filter_map(pg::oids::id_of).all(has_same_columns)
+        };
+        Ok(Arc::ptr_eq(query.catalog(), &now) || (accepts_older && valid_for.check(&now, is_unchanged)))
+    }
+
     fn lock(&self, statement: &NestedStatement) -> pg::Result<bool> {
         let query = self.cached_query(statement)?;
         self.request(|session| session.lock_query(query))
@@ -93,12 +135,13 @@ impl StatementHost for SessionHost<'_> {
         parameters: &[Value],
         scope: &CallScope,
         limit: Option<u64>,
-    ) -> pg::Result<(Rows, u64)> {
-        let (query, mut rows) = (self.cached_query(statement)?, Rows::new());
+        sink: &mut RowSink<'_>,
+    ) -> pg::Result<u64> {
+        let (query, mut rows) = (self.cached_query(statement)?, 0);
         let demand = limit.filter(|_| !query.writes).map_or(Demand::All, Demand::AtMost);
-        let count = self.request(|session| {
-            // A CALL with output arguments may commit. The uniqueness checks that earlier INSERTs have postponed must
-            // run before that.
+        self.request(|session| {
+            // A CALL with output arguments runs as a nested query, and may commit. So run the postponed uniqueness
+            // checks of earlier INSERTs first.
             if self.scope.may_commit && !query.statement().query().out_args.is_empty() {
                 self.verify_carried_keys()?;
             }
@@ -107,13 +150,13 @@ impl StatementHost for SessionHost<'_> {
             let mut running = session.start_query(query, parameters.to_vec(), options)?;
             running.executor.state.writes.may_carry_keys = self.may_carry_keys(query);
             session.fetch_rows(&mut running, |executor, _| {
-                rows.push(executor.row().cloned().collect());
-                Ok(demand.rows() != Some(rows.len() as u64))
+                sink(executor.row().cloned().collect())?;
+                rows += 1;
+                Ok(demand.rows() != Some(rows))
             })?;
             let count = session.finish_query(&mut running)?;
             self.carry_keys(&mut running.executor.state.writes).map(|()| count)
-        })?;
-        Ok((rows, count))
+        })
     }
 
     fn start(
@@ -158,7 +201,18 @@ impl StatementHost for SessionHost<'_> {
 
     fn utility(&self, text: &str) -> pg::Result<u64> {
         self.request(|_| self.verify_carried_keys())?;
-        self.request(|session| self.guard.block_on(Box::pin(session.run_nested_utility(text)))?)
+        self.request(|session| {
+            self.guard.block_on(Box::pin(session.run_nested_utility(text)))?.map_err(|error| error.in_query(text))
+        })
+    }
+
+    fn prepared_statement(&self, name: &str) -> pg::Result<(String, Vec<u32>)> {
+        let prepared = self.request(|session| session.statement(name))?;
+        Ok((prepared.sql.clone(), prepared.plan.param_types.iter().map(|pg_type| pg_type.oid()).collect()))
+    }
+
+    fn new_store(&self) -> Box<dyn ValueStore> {
+        Box::new(SpilledValues(RowStore::new(&self.session.borrow().gateway.config().spill), RecordCursor::default()))
     }
 
     fn begin_subtransaction(&self) -> pg::Result<usize> {
@@ -214,6 +268,10 @@ impl StatementHost for SessionHost<'_> {
 
     fn fetch_cursor(&self, name: &str, motion: CursorMotion, keep_rows: bool) -> pg::Result<(Rows, u64)> {
         self.request(|session| session.fetch_cursor(name, motion, keep_rows))
+    }
+
+    fn read_cursor(&self, name: &str, most: u64, rows: &mut Rows) -> pg::Result<()> {
+        self.request(|session| session.read_cursor(name, most, rows))
     }
 
     fn close_cursor(&self, name: &str) -> pg::Result<()> {

@@ -182,9 +182,13 @@ pub(super) fn default_of_ignored(name: &str) -> Option<&'static str> {
     }
 }
 
+/// The setting that decides between a PL/pgSQL variable and a column of the same name.
+const VARIABLE_CONFLICT: &str = "plpgsql.variable_conflict";
+
 /// Whether only a superuser may change the setting.
 pub(super) fn needs_superuser(name: &str) -> bool {
-    name.eq_ignore_ascii_case(TRACE_SAMPLE_RATE) || super::tables::context_of(name).starts_with("superuser")
+    [TRACE_SAMPLE_RATE, VARIABLE_CONFLICT].iter().any(|own| name.eq_ignore_ascii_case(own))
+        || super::tables::context_of(name).starts_with("superuser")
 }
 
 /// The names of the settings that show the session's [`Identity`]. Only [`Settings::assume`] changes them.
@@ -528,8 +532,9 @@ impl Settings {
                     let message = format!("a session has at most {MAX_CUSTOM} settings of its own");
                     return Err(SqlError::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
                 }
-                if name == "plpgsql.variable_conflict" && !value.is_empty() && !value.eq_ignore_ascii_case("error") {
-                    return Err(SqlError::unsupported(format!("{name} = {value}")));
+                let is_choice = |choice: &&str| value.eq_ignore_ascii_case(choice);
+                if name == VARIABLE_CONFLICT && !["", "error", "use_variable", "use_column"].iter().any(is_choice) {
+                    return Err(invalid(&name, value).with_hint("Available values: error, use_variable, use_column."));
                 }
                 if pg::extensions::default_setting(&name).is_some() {
                     check_threshold(&name, value)?;

@@ -17,7 +17,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("kv", &["proto", "raftstore"]),
     ("pd", &["proto"]),
     ("node", &["proto", "raftstore", "kv", "pd"]),
-    ("pg", &[]),
+    ("plpgsql", &[]),
+    ("pg", &["plpgsql"]),
     ("catalog", &["proto", "kv", "pg"]),
     ("table", &["proto", "kv", "pg", "catalog"]),
     ("planner", &["proto", "kv", "pg", "catalog", "table"]),
@@ -202,7 +203,7 @@ fn module_arrows(name: &str) -> BTreeMap<String, BTreeSet<String>> {
 #[test]
 fn modules_of_the_sql_crates_import_downwards() {
     assert!(module_arrows("executor")["operator"].contains("execution"));
-    let crates = ["pg", "catalog", "table", "planner", "executor", "columnar", "session"];
+    let crates = ["plpgsql", "pg", "catalog", "table", "planner", "executor", "columnar", "session"];
     let finding = |name| Some(format!("{name}: {}", circle(&module_arrows(name))?.join(" → ")));
     none("circles between modules", crates.into_iter().filter_map(finding).collect());
 }

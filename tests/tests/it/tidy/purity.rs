@@ -66,6 +66,7 @@ const PURE: &[&str] = &[
     "sql/catalog/src/types/text.rs",
     "sql/catalog/src/types/values.rs",
     "sql/planner/src/",
+    "sql/plpgsql/src/",
     "sql/session/src/login/",
     "sql/session/src/thread/run_queue.rs",
     "server/console/src/",

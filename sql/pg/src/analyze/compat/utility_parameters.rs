@@ -1,12 +1,8 @@
-//! Lets a CREATE TABLE AS inside a function read the function's variables and parameters. The rupg library passes only
-//! the statement's text to FlareDB, so FlareDB writes the values into that text as constants.
-//!
-//! To learn which names in the text are PL/pgSQL variables, a probe is inserted before the statement: a SELECT over the
-//! same query, which is analysed but never run.
+//! Lets a utility statement with a query, such as CREATE TABLE AS, read the variables and parameters of a function. The
+//! session runs such a statement from its text, so their values are written into that text.
 //!
 //! ```text
-//!   CREATE TABLE t AS SELECT n    →    WITH "…" AS (SELECT n) SELECT WHERE …; CREATE TABLE t AS SELECT n
-//!                                 →    CREATE TABLE t AS SELECT (CAST('1' AS integer)) AS n
+//!   CREATE TABLE t AS SELECT n    →    CREATE TABLE t AS SELECT (CAST('1' AS integer)) AS n
 //! ```
 
 use std::collections::BTreeMap;
@@ -18,7 +14,6 @@ use rupg_types::Value;
 
 use crate::{
     SessionSnapshot,
-    analyze::compat::plpgsql::BEFORE_STATEMENT,
     catalog::types,
     compat::source::scope::{is_star, strings},
     parse::{
@@ -29,16 +24,12 @@ use crate::{
     runtime::Runtime,
 };
 
-/// The name of the WITH query by which FlareDB recognises a probe. A probe is a SELECT inserted before a CREATE TABLE
-/// AS in PL/pgSQL, to find out which names in that statement are variables.
-const PROBE: &str = "query of CREATE TABLE AS";
-
 /// The value and type of a function's variable or parameter, to be inlined into SQL text as a constant.
 #[derive(Clone)]
 pub(crate) struct Argument {
-    oid: u32,
-    type_mod: i32,
-    value: Value,
+    pub oid: u32,
+    pub type_mod: i32,
+    pub value: Value,
 }
 
 /// The values of a function's variables and parameters. Each key is a name split at its dots: `["$1"]`, `["new",
@@ -46,7 +37,7 @@ pub(crate) struct Argument {
 pub(crate) type Arguments = BTreeMap<Vec<String>, Argument>;
 
 impl Argument {
-    pub(crate) fn new(expr: &Expr, value: &Value) -> Self {
+    fn new(expr: &Expr, value: &Value) -> Self {
         Argument { oid: expr.ty, type_mod: expr.typmod, value: value.clone() }
     }
 
@@ -59,9 +50,9 @@ impl Argument {
     }
 }
 
-/// Builds a map from the parameter names `$1`, `$2`, … to `values`, in order.
-pub(crate) fn numbered(values: Vec<Argument>) -> Arguments {
-    values.into_iter().enumerate().map(|(at, value)| (vec![format!("${}", at + 1)], value)).collect()
+/// Keys the values by `$1`, `$2` and so on.
+pub(crate) fn numbered(values: impl Iterator<Item = Argument>) -> Arguments {
+    values.enumerate().map(|(at, value)| (vec![format!("${}", at + 1)], value)).collect()
 }
 
 /// Returns the SELECT of a CREATE TABLE AS, or `None` if `text` is another statement.
@@ -69,47 +60,6 @@ pub(crate) fn query_of(text: &str) -> Option<Node> {
     let Node::CreateTableAsStmt(create) = parse(text).ok()?.pop()?.node else { return None };
     let is_table = create.objtype == ObjectType::OBJECT_TABLE;
     create.query.filter(|query| is_table && matches!(query, Node::SelectStmt(_)))
-}
-
-/// Builds the probe for a CREATE TABLE AS in PL/pgSQL. A probe is a SELECT that wraps the statement's query. It is only
-/// analysed, to find out which names in that query are variables.
-///
-/// The probe is a single line if possible. It also reads FOUND, so that `probe_count` can leave FOUND unchanged.
-pub(crate) fn probe(statement: &str) -> Option<String> {
-    let (Node::SelectStmt(select), tokens) = (query_of(statement)?, Tokens::new(statement)) else { return None };
-    let (start, count) = (tokens.until(0, &["as"]) + 1, tokens.until(0, &[]));
-    let tail = count.saturating_sub(2 + usize::from(tokens.is(count - 2, &["no"])));
-    let end = if tokens.is(tail, &["with"]) && tokens.is(count - 1, &["data"]) { tail } else { count };
-    // The two tokens of `N'text'` must stay together.
-    let gap = |at: usize| if tokens.span(at..at + 1).end == tokens.span(at + 1..at + 2).start { "" } else { " " };
-    let line = |start: usize, end: usize| String::from_iter((start..end).flat_map(|at| [tokens.word(at), gap(at)]));
-    // A WITH query that writes must stay at the top level.
-    let main =
-        select.withClause.map(|_| tokens.until(start, &["select", "table", "values"])).filter(|main| *main < end);
-    let head = main.map_or_else(|| "WITH".to_owned(), |main| line(start, main) + ",");
-    let text = format!("{head} \"{PROBE}\" AS ({}) SELECT WHERE found IS NULL", line(main.unwrap_or(start), end));
-    parse(&text).is_ok().then_some(text)
-}
-
-/// Inserts a probe before each CREATE TABLE AS in a PL/pgSQL body. A probe is a SELECT that reveals which variables the
-/// statement uses. Returns `None` if the body has no CREATE TABLE AS.
-pub(crate) fn with_probes(body: &str) -> Option<String> {
-    let (tokens, mut edits) = (Tokens::new(body), Edits::default());
-    for at in (1..tokens.all.len()).filter(|at| tokens.is(*at, &["create"]) && tokens.is(at - 1, &BEFORE_STATEMENT)) {
-        let span = tokens.span(at..tokens.until(at, &[]));
-        if let Some(probe) = probe(&body[span.clone()]) {
-            edits.replace(span.start..span.start, probe + "; ");
-        }
-    }
-    edits.apply(body)
-}
-
-/// If `query` is a probe (a SELECT that FlareDB inserted before a CREATE TABLE AS), returns the row count to report for
-/// it. PL/pgSQL sets FOUND from that count. To leave FOUND unchanged, the count is 1 if FOUND is true and 0 otherwise.
-pub(crate) fn probe_count(query: &Query, parameters: &[Value]) -> Option<u64> {
-    let filter = query.filter.as_ref().filter(|_| query.ctes.iter().any(|cte| cte.name == PROBE))?;
-    let found = filter.find(0, &mut |expr, _| value_of(expr, parameters));
-    Some(u64::from(found == Some(&Value::Bool(true))))
 }
 
 fn value_of<'v>(expr: &Expr, parameters: &'v [Value]) -> Option<&'v Value> {
@@ -129,8 +79,8 @@ pub(crate) fn reference(node: &Node) -> Option<(i32, Vec<String>)> {
     }
 }
 
-/// Returns the name and value of each PL/pgSQL variable that a statement uses. `source` is the statement's parse tree.
-/// `query` is its analysed tree, in which the variables have become parameters with the values `parameters`.
+/// Finds the names in `source` that are arguments of an SQL function, and returns their values. Analysis has turned
+/// such names into parameters of `query`.
 pub(crate) fn resolve(mut source: Node, query: &Query, parameters: &[Value]) -> Arguments {
     let (mut names, mut found) = (BTreeMap::<i32, Vec<String>>::new(), Arguments::new());
     each_node(&mut source, &mut |node| names.extend(reference(node)));

@@ -106,7 +106,7 @@ pub(crate) fn edits(text: &str, mut statement: Node, mut scope: Scope<'_>) -> Ed
                 && let (Some(name), Some(of)) = (&parameter.name, &parameter.argType)
             {
                 let parts = Vec::from_iter(strings(&of.names).map(crate::parse::parsed::quoted));
-                scope.declare_as(name, &format!("{}{}", parts.join("."), "[]".repeat(of.arrayBounds.len())), false);
+                scope.declare_as(name, &format!("{}{}", parts.join("."), "[]".repeat(of.arrayBounds.len())));
             }
         }
     }
@@ -138,7 +138,7 @@ pub(crate) fn sql_body(function: &Function, env: &dyn Env) -> Option<String> {
     let mut scope = Scope::new(env, &function.argtypes);
     let is_input = |at: &usize| !matches!(function.argmodes.get(*at), Some(b'o' | b't'));
     for (at, of) in (0..function.argnames.len()).filter(is_input).zip(&function.argtypes) {
-        scope.declare(&function.argnames[at], *of, false);
+        scope.declare(&function.argnames[at], *of);
     }
     let marked = crate::parse::collate::marked(&function.src);
     let source = marked.as_deref().unwrap_or(&function.src);

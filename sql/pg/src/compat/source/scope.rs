@@ -1,7 +1,7 @@
 //! The relations and column names that an expression can see, derived from the parse tree and the catalog.
 //!
-//! FlareDB needs these names to edit SQL text before the rupg library analyses it. It cannot ask the analyser for them,
-//! because the analyser may fail on the unedited text, and does not know PL/pgSQL's variables.
+//! The workarounds cannot generally get these names from the analyser: it fails on a statement that has not been
+//! rewritten yet.
 
 use rupg_analyze::{Env, Params, Target, Variable, Variables, figure_colname, types};
 use rupg_pgcatalog::builtin::{self, ProcRow};
@@ -12,7 +12,7 @@ use rupg_types::oid;
 /// cannot be determined before analysis.
 pub(crate) type Columns = Vec<Option<String>>;
 
-/// A row-valued name that does not come from FROM: a function argument, a record variable, or NEW or OLD.
+/// A row that a function or a rule provides: an argument, NEW or OLD.
 #[derive(Clone)]
 pub(crate) struct RowVariable {
     pub name: String,
@@ -104,28 +104,19 @@ impl<'a> Scope<'a> {
         Scope { env, parameters, variables: Vec::new(), types: Vec::new(), items: Vec::new(), queries: Vec::new() }
     }
 
-    /// Adds a function argument or a PL/pgSQL variable. Nested blocks are not tracked, so a name that is declared twice
-    /// with different types is treated as a `record` with unknown fields.
-    pub(crate) fn declare(&mut self, name: &str, of: u32, is_expandable: bool) {
-        if let Some(known) = self.types.iter_mut().find(|known| known.0 == name && known.1 != of) {
-            known.1 = oid::RECORD;
-            return self.variables.retain(|variable| variable.name != name);
-        }
+    /// Adds a function argument.
+    pub(crate) fn declare(&mut self, name: &str, of: u32) {
         self.types.push((name.to_owned(), of));
-        let variable = self.fields(of).map(|columns| RowVariable { name: name.to_owned(), columns, is_expandable });
+        let variable =
+            self.fields(of).map(|columns| RowVariable { name: name.to_owned(), columns, is_expandable: false });
         self.variables.extend(variable);
     }
 
     /// Like `declare`, with the type given as SQL text.
-    pub(crate) fn declare_as(&mut self, name: &str, type_name: &str, is_expandable: bool) {
+    pub(crate) fn declare_as(&mut self, name: &str, type_name: &str) {
         if let Ok(Ok((of, _))) = rupg_analyze::parse_type(type_name, self.env) {
-            self.declare(name, of, is_expandable);
+            self.declare(name, of);
         }
-    }
-
-    /// Returns the type oid of the function argument or variable with this name.
-    pub(crate) fn type_of(&self, name: &str) -> Option<u32> {
-        self.types.iter().find(|known| known.0 == name).map(|known| known.1)
     }
 
     /// The innermost FROM item of this name.

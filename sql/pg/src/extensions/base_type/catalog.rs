@@ -12,7 +12,7 @@
 
 use std::sync::PoisonError;
 
-use rupg_analyze::{Expr, node};
+use rupg_analyze::node;
 use rupg_catalog::{Catalog, RangePart, Type};
 use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin::{self, NewDomainRows, SessionDomain, SessionType, TypeRow};
@@ -86,12 +86,6 @@ pub(crate) fn complete(all: &mut Vec<SessionType>, catalog: &Catalog) {
             // Preparing the constraint should not fail, because CREATE DOMAIN has already tried it (see `check`). If it
             // does, store an empty expression, so that evaluating the constraint raises an error.
             *stored = prepared(stored, catalog).unwrap_or_default();
-        }
-        // `citext` is emulated as a domain over `text`. Give that domain an always-true constraint. Otherwise PL/pgSQL
-        // would constant-fold `citext` comparisons as `text`, before FlareDB can make them case-insensitive.
-        if exactly(domain.rows.oid).is_some_and(|base| base.is_text) {
-            let always = node::write(&Expr::constant(Value::Bool(true), oid::BOOL, -1, None));
-            domain.checks.push((String::new(), always.unwrap_or_default()));
         }
     }
 }

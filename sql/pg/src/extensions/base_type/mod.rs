@@ -8,13 +8,11 @@
 //!   retype    restores the type `citext` where the analyser has chosen `text`
 //!   lower     replaces casts, comparisons and sorts with calls of `runtime`
 //!   runtime   the functions that lowered statements call
-//!   bodies    casts the literals that PL/pgSQL would treat as `text`
 //!   forms     the text and binary formats, including inside arrays and rows
 //! ```
 //!
 //! In memory, a value is a [`Value::Text`] holding the type's output text, so rupg's output functions work unchanged.
 
-pub(crate) mod bodies;
 pub(crate) mod catalog;
 pub(crate) mod forms;
 mod lower;

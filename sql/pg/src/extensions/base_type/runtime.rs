@@ -76,7 +76,7 @@ pub(super) fn register() {
     ONCE.call_once(|| {
         let Some(like) = builtin::procs_named("hashtext").next() else { return };
         for (oid, (name, _)) in (Function::Key.oid()..=Function::Replace.oid()).zip(FUNCTIONS) {
-            let (lang, strict) = (rupg_plpgsql::PLPGSQL_LANGUAGE, oid < Function::NullIf.oid());
+            let (lang, strict) = (oids::PLPGSQL, oid < Function::NullIf.oid());
             builtin::add_system_proc(ProcRow { oid, name, src: name, namespace: 0, lang, strict, ..*like });
         }
     });

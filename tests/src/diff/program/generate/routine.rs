@@ -181,8 +181,18 @@ impl Generator {
                 sql!("SELECT x.id INTO result {}{}{};", ordered(), limit, self.maybe(locking, || self.locking_clause(&relation)))
             },
             1 => sql!("FOR r IN SELECT x.id, x.n {} LIMIT 3 LOOP INSERT INTO log VALUES ('loop', r); {}; END LOOP;", ordered(), self.write().or("NULL")),
-            // The EXCEPTION clause catches every error that a row can cause, because it is unspecified which one is
-            // raised first.
+            1 => sql!(
+                "FOR r IN EXECUTE $q$SELECT x.id, x.n {}$q$ LOOP CONTINUE WHEN r.n IS NULL; \
+                 CASE r.n % 3 WHEN 0, 1 THEN result := r.id; ELSE EXIT; END CASE; END LOOP;",
+                ordered(),
+            ),
+            1 => sql!(
+                "DECLARE c CURSOR FOR SELECT x.id, x.n {}; BEGIN OPEN c; {}; \
+                 MOVE c; FETCH c INTO result; CLOSE c; END;",
+                ordered(), self.write().or("NULL"),
+            ),
+            1 => sql!("EXECUTE $q${}; SELECT {}$q$ INTO result USING {};", self.write(), self.total(), self.key()),
+            // The handler catches every error that a row can cause, because any of them may come first.
             3 => sql!(
                 "BEGIN {}; {}EXCEPTION WHEN integrity_constraint_violation OR raise_exception OR cardinality_violation \
                  OR with_check_option_violation OR insufficient_privilege THEN result := -1; END;",

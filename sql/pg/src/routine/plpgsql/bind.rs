@@ -1,0 +1,384 @@
+//! Variable substitution (manual, 43.11.1): rewrites the variables in a statement as parameters, so that the statement
+//! can be analysed like one from a client.
+//!
+//! ```text
+//!   SELECT total, r.id FROM t WHERE k = n     →     SELECT $1 AS total, $2 AS id FROM t WHERE k = $3
+//! ```
+//!
+//! A name that may also be a column is left in place at first, and becomes a parameter only if the analyser does not
+//! find that column. If the analyser finds it, `#variable_conflict` decides.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    rc::Rc,
+};
+
+use plpgsql::{TypeClass, VariableConflict, VariableId};
+use rupg_analyze::{Env, figure_colname};
+use rupg_common::{Error, Result, SqlState};
+use rupg_sql::nodes::{Alias, CommonTableExpr, List, Node, RangeVar, SelectStmt, WindowDef};
+use rupg_types::{Value, oid};
+
+use super::{
+    Call,
+    types::{Shape, Typed},
+};
+use crate::{
+    analyze::compat::utility_parameters::reference,
+    compat::source::scope::{Scope, is_star},
+    parse::{
+        in_lists::children,
+        parsed::quoted,
+        tokens::{Edits, Tokens},
+    },
+};
+
+/// The columns that every table has.
+const SYSTEM_COLUMNS: [&str; 6] = ["tableoid", "ctid", "xmin", "xmax", "cmin", "cmax"];
+
+/// The variable, or the field of one, that a parameter stands for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Parameter {
+    pub variable: VariableId,
+    pub field: Option<usize>,
+    pub oid: u32,
+    pub type_mod: i32,
+}
+
+/// How the variables of a statement have been rewritten, and what that depends on.
+#[derive(Default)]
+pub(super) struct Binding {
+    pub parameters: Vec<Parameter>,
+    /// The shapes that the variables among the parameters had, unless they are scalars.
+    shapes: Vec<(VariableId, Option<Rc<Shape>>)>,
+    /// The variable in WHERE CURRENT OF with its value, which has become a part of the text.
+    cursor: Option<(VariableId, Value)>,
+}
+
+impl Binding {
+    /// Returns whether the rewritten statement suits the current types of the variables.
+    #[inline]
+    pub(super) fn fits(&self, call: &Call<'_, '_>) -> bool {
+        self.shapes.iter().all(|(id, shape)| call.shapes[*id] == *shape)
+            && self.cursor.as_ref().is_none_or(|(id, name)| call.values[*id] == *name)
+    }
+
+    /// Returns the current values of the parameters.
+    pub(super) fn arguments(&self, call: &Call<'_, '_>) -> impl Iterator<Item = Typed> {
+        let values = &call.values;
+        self.parameters.iter().map(move |parameter| {
+            let value = match (&values[parameter.variable], parameter.field) {
+                (whole, None) => whole.clone(),
+                (Value::Record(row), Some(at)) => row.values.get(at).cloned().unwrap_or(Value::Null),
+                (_, Some(_)) => Value::Null,
+            };
+            Typed { value, oid: parameter.oid, type_mod: parameter.type_mod }
+        })
+    }
+}
+
+/// What a parse tree says about its names. Numbers are the locations of nodes.
+#[derive(Default)]
+struct Mentions {
+    /// The parts of each column reference and parameter.
+    references: BTreeMap<i32, Vec<String>>,
+    /// The references `name.*` that stand in a list, where they are expanded.
+    expanded: BTreeSet<i32>,
+    /// The keys of ORDER BY and the like that name an output column.
+    output_keys: BTreeSet<i32>,
+    /// The keys that may name an output column which comes from `*`.
+    possible_output_keys: BTreeSet<i32>,
+    /// The items of select lists that have no alias, with the names of their columns.
+    items: Vec<(i32, String)>,
+    /// The FROM items and written tables of all query levels.
+    relations: Vec<Node>,
+    /// The names that can qualify a column.
+    qualifiers: BTreeSet<String>,
+    with_queries: Vec<CommonTableExpr>,
+    /// The name behind WHERE CURRENT OF.
+    cursor: Option<String>,
+}
+
+fn frame_offsets(window: &mut WindowDef) -> impl Iterator<Item = &mut Node> {
+    window.startOffset.iter_mut().chain(&mut window.endOffset)
+}
+
+impl Mentions {
+    fn walk(&mut self, node: &mut Node) {
+        self.note(node);
+        let mut more: Vec<&mut Node> = Vec::new();
+        match &mut *node {
+            Node::CallStmt(call) => more.extend(call.funccall.iter_mut().flat_map(|it| it.args.iter_mut().flatten())),
+            Node::FuncCall(call) => more.extend(call.over.as_deref_mut().into_iter().flat_map(frame_offsets)),
+            Node::WindowDef(window) => more.extend(frame_offsets(window)),
+            Node::ResTarget(target) => more.extend(target.indirection.iter_mut().flatten()),
+            Node::InsertStmt(insert) => more.extend(insert.cols.iter_mut().flatten()),
+            Node::XmlSerialize(xml) => more.extend(&mut xml.expr),
+            Node::JsonParseExpr(json) => more.extend(json.expr.iter_mut().flat_map(|it| &mut it.raw_expr)),
+            Node::RangeTableSample(sample) => {
+                more.extend(sample.args.iter_mut().chain([&mut sample.relation, &mut sample.repeatable]).flatten());
+            }
+            _ => {}
+        }
+        more.into_iter().for_each(|inner| self.walk(inner));
+        let mut inner = Vec::new();
+        children(node, &mut inner);
+        inner.into_iter().for_each(|inner| self.walk(inner));
+    }
+
+    fn note(&mut self, node: &Node) {
+        match node {
+            Node::ColumnRef(_) | Node::ParamRef(_) => self.references.extend(reference(node)),
+            Node::ResTarget(target) if target.name.is_none() => match &target.val {
+                Some(star) if is_star(star) => self.expanded.extend(reference(star).map(|(at, _)| at)),
+                value => self.items.push((target.location, figure_colname(value.as_ref()))),
+            },
+            Node::RowExpr(row) => self.list(&row.args),
+            Node::MergeWhenClause(clause) => self.list(&clause.values),
+            Node::SelectStmt(select) => self.select(select),
+            Node::CommonTableExpr(query) => self.with_queries.push(CommonTableExpr::clone(query)),
+            Node::CurrentOfExpr(current) => self.cursor = current.cursor_name.as_deref().map(str::to_owned),
+            Node::InsertStmt(insert) if insert.returningClause.is_some() || insert.onConflictClause.is_some() => {
+                self.qualifiers.insert("excluded".to_owned());
+                self.table(insert.relation.as_deref());
+            }
+            Node::UpdateStmt(update) => self.table(update.relation.as_deref()),
+            Node::DeleteStmt(delete) => self.table(delete.relation.as_deref()),
+            Node::MergeStmt(merge) => self.table(merge.relation.as_deref()),
+            Node::RangeVar(table) => self.table(Some(table)),
+            Node::RangeSubselect(query) => self.relation(node, query.alias.as_deref()),
+            Node::JoinExpr(join) => self.relation(node, join.alias.as_deref().or(join.join_using_alias.as_deref())),
+            Node::RangeFunction(function) => {
+                if let (None, Some(Some(Node::List(call)))) = (&function.alias, function.functions.first()) {
+                    self.qualifiers.insert(figure_colname(call.first().and_then(Option::as_ref)));
+                }
+                self.relation(node, function.alias.as_deref());
+            }
+            _ => {}
+        }
+    }
+
+    fn list(&mut self, items: &List) {
+        self.expanded.extend(items.iter().flatten().filter(|it| is_star(it)).filter_map(reference).map(|(at, _)| at));
+    }
+
+    fn relation(&mut self, item: &Node, alias: Option<&Alias>) {
+        self.qualifiers.extend(alias.and_then(|alias| alias.aliasname.as_deref()).map(str::to_owned));
+        self.relations.push(item.clone());
+    }
+
+    fn table(&mut self, table: Option<&RangeVar>) {
+        let Some(table) = table else { return };
+        if table.alias.is_none() {
+            self.qualifiers.extend([&table.schemaname, &table.relname].into_iter().flatten().map(|it| it.to_string()));
+        }
+        self.relation(&Node::RangeVar(Box::new(table.clone())), table.alias.as_deref());
+    }
+
+    fn select(&mut self, select: &SelectStmt) {
+        select.larg.iter().chain(&select.rarg).for_each(|side| self.select(side));
+        for row in select.valuesLists.iter().flatten() {
+            if let Node::List(row) = row {
+                self.list(row);
+            }
+        }
+        let first = std::iter::successors(Some(select), |select| select.larg.as_deref()).last().unwrap_or(select);
+        let (mut outputs, mut has_star) = (BTreeSet::new(), false);
+        for target in first.targetList.iter().flatten() {
+            let Node::ResTarget(target) = target else { continue };
+            has_star |= target.val.as_ref().is_some_and(is_star);
+            outputs.insert(target.name.as_deref().map_or_else(|| figure_colname(target.val.as_ref()), str::to_owned));
+        }
+        for key in select.sortClause.iter().chain(&select.groupClause).chain(&select.distinctClause).flatten() {
+            let key = if let Node::SortBy(item) = key { item.node.as_ref() } else { Some(key) };
+            match key.filter(|key| matches!(key, Node::ColumnRef(_))).and_then(reference) {
+                Some((at, name)) if name.len() == 1 && outputs.contains(&name[0]) => _ = self.output_keys.insert(at),
+                Some((at, name)) if name.len() == 1 && has_star => _ = self.possible_output_keys.insert(at),
+                _ => {}
+            }
+        }
+    }
+
+    /// Returns a superset of the column names that the statement can see; `None` if some are unknown before analysis.
+    fn columns(&self, env: &dyn Env) -> Option<BTreeSet<String>> {
+        let (tables, mut with_queries) = (Scope::new(env, &[]), Scope::new(env, &[]));
+        with_queries.queries.clone_from(&self.with_queries);
+        let mut names = BTreeSet::new();
+        for relation in &self.relations {
+            for column in with_queries.columns(relation) {
+                names.insert(column?);
+            }
+            // A WITH query hides a table of its name only in a part of the statement.
+            if let Node::RangeVar(_) = relation {
+                names.extend(tables.columns(relation).into_iter().flatten().chain(SYSTEM_COLUMNS.map(str::to_owned)));
+            }
+        }
+        Some(names)
+    }
+}
+
+/// A reference whose name is that of a variable.
+struct Candidate {
+    /// The reference's tokens.
+    tokens: Range<usize>,
+    names: Vec<String>,
+    /// The parameter, or the reason why the variable has no such field.
+    parameter: Result<Parameter>,
+    is_expanded: bool,
+    is_replaced: bool,
+    /// A column of this name is no conflict.
+    yields: bool,
+}
+
+impl Call<'_, '_> {
+    /// Rewrites the variables of a statement, and analyses it. `tree` is parsed from `text`. `analyse` gets a rewritten
+    /// text with the types of its parameters, and may be called several times.
+    ///
+    /// Fails with 42702 if a name is both a variable and a column. The position of an error refers to `text`.
+    pub(super) fn bind<T>(
+        &self,
+        (text, mut tree): (&str, Node),
+        scope: plpgsql::Scope,
+        mut analyse: impl FnMut(&str, &[u32]) -> Result<T>,
+    ) -> Result<(T, Binding, Edits)> {
+        let (tokens, mut mentions) = (Tokens::new(text), Mentions::default());
+        mentions.walk(&mut tree);
+        let mut candidates = self.candidates(&tokens, &mentions, scope)?;
+        let refuses = self.function.program.options.variable_conflict == VariableConflict::Error;
+        let start = |candidate: &Candidate| tokens.span(candidate.tokens.clone()).start;
+        // The conflict that may have caused an error. It is certain once the statement works with the variables.
+        let mut suspected = None;
+        loop {
+            let (binding, edits) = self.rewrite(&tokens, &mentions, &candidates, scope);
+            let types = Vec::from_iter(binding.parameters.iter().map(|parameter| parameter.oid));
+            let attempt = analyse(edits.apply(text).as_deref().unwrap_or(text), &types);
+            let is_conflict = |it: &&Candidate| refuses && !it.is_replaced && !it.yields && it.parameter.is_ok();
+            let conflict = candidates.iter().find(is_conflict).map(|it| {
+                Error::new(
+                    SqlState::AMBIGUOUS_COLUMN,
+                    format!("column reference \"{}\" is ambiguous", it.names.join(".")),
+                )
+                .with_detail("It could refer to either a PL/pgSQL variable or a table column.")
+                .at(start(it))
+            });
+            let error = match attempt {
+                Ok(result) => return suspected.or(conflict).map_or(Ok((result, binding, edits)), Err),
+                Err(error) => edits.locate(error),
+            };
+            let is_unknown = matches!(error.state(), SqlState::UNDEFINED_COLUMN | SqlState::UNDEFINED_TABLE);
+            let is_missing = |it: &&mut Candidate| is_unknown && !it.is_replaced && error.position() == Some(start(it));
+            if let Some(missing) = candidates.iter_mut().find(is_missing) {
+                missing.parameter.clone()?;
+                missing.is_replaced = true;
+            } else if conflict.is_some() {
+                suspected = conflict;
+                candidates.iter_mut().for_each(|it| it.is_replaced |= !it.yields && it.parameter.is_ok());
+            } else {
+                return Err(error);
+            }
+        }
+    }
+
+    /// Finds the references that name a variable. Those that cannot be a column are marked as replaced.
+    fn candidates(&self, tokens: &Tokens<'_>, mentions: &Mentions, scope: plpgsql::Scope) -> Result<Vec<Candidate>> {
+        let (program, mut candidates) = (&self.function.program, Vec::new());
+        let (runtime, columns) = (self.frame.runtime(), std::cell::OnceCell::new());
+        for (location, names) in mentions.references.iter().filter(|(at, _)| !mentions.output_keys.contains(*at)) {
+            let Some(at) = tokens.at(*location) else { continue };
+            let (parts, is_numbered) =
+                (Vec::from_iter(names.iter().map(String::as_str)), tokens.word(at).starts_with('$'));
+            let Some((variable, used)) = program.lookup(scope, &parts) else {
+                if is_numbered {
+                    let error =
+                        Error::new(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter {}", parts[0]));
+                    return Err(error.at(tokens.span(at..at + 1).start));
+                }
+                continue;
+            };
+            let parameter = match parts[used..] {
+                [] | ["*"] => {
+                    let (oid, type_mod) = self.type_of(variable);
+                    Ok(Parameter { variable, field: None, oid, type_mod })
+                }
+                [name] => self.field(variable, name).map(|(shape, at)| Parameter {
+                    variable,
+                    field: Some(at),
+                    oid: shape.fields[at].oid,
+                    type_mod: shape.fields[at].type_mod,
+                }),
+                _ => continue,
+            };
+            let is_column = || {
+                let known: &Option<BTreeSet<String>> = columns.get_or_init(|| mentions.columns(&*runtime));
+                parts.len() == 1 && known.as_ref().is_none_or(|known| known.contains(parts[0]))
+            };
+            let yields = mentions.possible_output_keys.contains(location);
+            let asks = !is_numbered && program.options.variable_conflict != VariableConflict::UseVariable;
+            let is_replaced = !(yields || asks && (mentions.qualifiers.contains(parts[0]) || is_column()));
+            if is_replaced {
+                parameter.clone()?;
+            }
+            candidates.push(Candidate {
+                tokens: at..at + 2 * parts.len() - 1,
+                names: names.clone(),
+                parameter,
+                is_expanded: mentions.expanded.contains(location),
+                is_replaced,
+                yields,
+            });
+        }
+        Ok(candidates)
+    }
+
+    /// Returns the edits that turn the replaced candidates into parameters. Output columns keep their names.
+    fn rewrite(
+        &self,
+        tokens: &Tokens<'_>,
+        mentions: &Mentions,
+        candidates: &[Candidate],
+        scope: plpgsql::Scope,
+    ) -> (Binding, Edits) {
+        let (program, mut binding, mut edits) = (&self.function.program, Binding::default(), Edits::default());
+        let replaced = || candidates.iter().filter(|candidate| candidate.is_replaced);
+        for candidate in replaced() {
+            let Ok(parameter) = candidate.parameter else { continue };
+            let variable = &program.variables[parameter.variable];
+            let number = 1 + binding.parameters.iter().position(|known| *known == parameter).unwrap_or_else(|| {
+                binding.parameters.push(parameter);
+                binding.parameters.len() - 1
+            });
+            if variable.data_type.class != TypeClass::Scalar
+                && binding.shapes.iter().all(|it| it.0 != parameter.variable)
+            {
+                binding.shapes.push((parameter.variable, self.shapes[parameter.variable].clone()));
+            }
+            let text = match &variable.collation {
+                Some(collation) => format!(" (${number} COLLATE {collation}) "),
+                None if candidate.is_expanded => format!(" ${number}.* "),
+                None => format!(" ${number} "),
+            };
+            edits.replace(tokens.span(candidate.tokens.clone()), text);
+        }
+        for (location, name) in &mentions.items {
+            let Some(start) = tokens.at(*location) else { continue };
+            let mut namesakes = replaced().filter(|it| it.tokens.start >= start && it.names.last() == Some(name));
+            if let Some(first) = namesakes.next()
+                && let end = tokens.target_end(start)
+                && first.tokens.start < end
+            {
+                edits.append(tokens, end - 1, format!(" AS {} ", quoted(name)));
+            }
+        }
+        if let Some(name) = &mentions.cursor
+            && let Some((id, _)) = program.lookup(scope, &[name.as_str()])
+            && let (oid::REFCURSOR, Value::Text(cursor)) = (self.type_of(id).0, &self.values[id])
+            && let Some(at) =
+                (0..tokens.all.len()).find(|at| tokens.is(*at, &["current"]) && tokens.is(at + 1, &["of"]))
+        {
+            edits.replace(tokens.span(at + 2..at + 3), format!(" {} ", quoted(cursor)));
+            binding.cursor = Some((id, self.values[id].clone()));
+        }
+        (binding, edits)
+    }
+}

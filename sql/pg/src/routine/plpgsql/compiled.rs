@@ -1,0 +1,238 @@
+//! The parsed functions of a session. A function is parsed once for each combination of argument types and for each
+//! trigger, and again only if its definition or the meaning of a type that it declares has changed.
+
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, VecDeque},
+    rc::Rc,
+};
+
+use plpgsql::{Options, Program, Signature, VariableConflict, VariableId};
+use rupg_analyze::types;
+use rupg_catalog::{Function, Relation};
+use rupg_common::{Error, Result, SqlState};
+use rupg_func::Session;
+use rupg_types::{Value, oid};
+
+use super::{query::BoundQuery, types::Shape};
+use crate::{
+    Runtime,
+    compat::{call_types, column_definitions::Field},
+    oids::PLPGSQL,
+    parse::{
+        parsed::not_yet,
+        plpgsql::{self as parser, DeclaredTypes},
+    },
+    routine::frame::Frame,
+};
+
+/// The number of functions at which a thread's cache is emptied.
+const MAX_FUNCTIONS: usize = 1024;
+/// The most forms of one function that a thread keeps: for other argument types, triggers or sessions.
+const MAX_FORMS: usize = 128;
+/// The number of catalog views in which a function is remembered to be valid. Each calling statement has its own view.
+const MAX_CHECKED_VIEWS: usize = 32;
+
+thread_local! {
+    /// The forms of each function by its oid, the newest first.
+    static FUNCTIONS: RefCell<BTreeMap<u32, Vec<Rc<Compiled>>>> = const { RefCell::new(BTreeMap::new()) };
+}
+
+/// Drops the parsed functions of the calling thread. Running calls keep theirs.
+pub(in crate::routine) fn clear_cache() {
+    drop(FUNCTIONS.take());
+}
+
+/// What a function is parsed for.
+#[derive(Default)]
+struct Form {
+    /// The session's process id. Sessions share nothing, because a statement keeps the objects that it first found.
+    session: Option<i32>,
+    arguments: Vec<u32>,
+    trigger: Option<u32>,
+}
+
+/// A parsed function with its analysed statements.
+pub(super) struct Compiled {
+    pub program: Program,
+    /// The name with the argument types, for the CONTEXT of errors.
+    pub name: Rc<str>,
+    /// The type of the result, or of each row of a set.
+    pub gives: u32,
+    pub is_set: bool,
+    /// The variables of the input parameters.
+    pub inputs: Vec<VariableId>,
+    /// The variables of the output parameters.
+    pub outputs: Vec<VariableId>,
+    /// The row that the output parameters make up; `None` for a function with fewer than two.
+    pub output_row: Option<Rc<Shape>>,
+    /// The analysed forms of each SQL text, by its number, the last used first.
+    pub queries: Vec<RefCell<Vec<Rc<BoundQuery>>>>,
+    form: Form,
+    /// `None` for the code of DO.
+    definition: Option<Function>,
+    declared: DeclaredTypes,
+    /// The generations of the catalog views in which `declared` has been checked.
+    checked: RefCell<VecDeque<u64>>,
+    /// The row type of a trigger's table.
+    table: RefCell<Option<Rc<Shape>>>,
+}
+
+/// Returns the value of one of PL/pgSQL's boolean settings.
+pub(super) fn is_on(name: &str, default: bool, runtime: &Runtime<'_>) -> bool {
+    runtime.setting(name).and_then(|value| rupg_types::bool_in(&value).ok()).unwrap_or(default)
+}
+
+fn options(runtime: &Runtime<'_>) -> Options {
+    let conflict = runtime.setting("plpgsql.variable_conflict").unwrap_or_default().to_ascii_lowercase();
+    Options {
+        variable_conflict: VariableConflict::named(&conflict).unwrap_or_default(),
+        prints_strict_parameters: is_on("plpgsql.print_strict_params", false, runtime),
+    }
+}
+
+fn is_same_definition(one: &Function, other: &Function) -> bool {
+    (&one.src, &one.name, one.rettype, one.retset, one.kind)
+        == (&other.src, &other.name, other.rettype, other.retset, other.kind)
+        && (&one.argtypes, &one.allargtypes, &one.argmodes, &one.argnames)
+            == (&other.argtypes, &other.allargtypes, &other.argmodes, &other.argnames)
+}
+
+impl Compiled {
+    /// Returns the parsed form of a function, for these types of its arguments and its result, or for a trigger.
+    pub(super) fn of(
+        frame: &Frame<'_>,
+        known: &Function,
+        (arguments, gives): (&[u32], u32),
+        trigger: Option<u32>,
+    ) -> Result<Rc<Self>> {
+        let runtime = frame.runtime();
+        let session = runtime.host().statements().map(|_| runtime.facts.pid);
+        let is_form = |it: &Compiled| {
+            (it.form.session, it.form.trigger, it.gives) == (session, trigger, gives) && it.form.arguments == arguments
+        };
+        let cached = FUNCTIONS.with_borrow(|all| all.get(&known.oid)?.iter().find(|it| is_form(it)).cloned());
+        if let Some(cached) = cached
+            && cached.definition.as_ref().is_some_and(|own| is_same_definition(own, known))
+            && cached.has_same_types(frame)
+        {
+            return Ok(cached);
+        }
+        let form = Form { session, arguments: arguments.to_vec(), trigger };
+        let compiled = Rc::new(Compiled::function(frame, known, form, gives)?);
+        FUNCTIONS.with_borrow_mut(|all| {
+            if all.len() >= MAX_FUNCTIONS {
+                all.clear();
+            }
+            let forms = all.entry(known.oid).or_default();
+            forms.retain(|it| !is_form(it));
+            forms.truncate(MAX_FORMS - 1);
+            forms.insert(0, Rc::clone(&compiled));
+        });
+        Ok(compiled)
+    }
+
+    /// Parses the code of DO, which is not cached.
+    pub(super) fn inline(frame: &Frame<'_>, code: &str, checks_syntax: bool) -> Result<Self> {
+        Compiled::parse(frame, code, &parser::inline_signature(options(&frame.runtime())), checks_syntax)
+    }
+
+    fn parse(frame: &Frame<'_>, source: &str, signature: &Signature, checks_syntax: bool) -> Result<Self> {
+        let runtime = frame.runtime();
+        runtime.activate();
+        let parsed = parser::program(source, signature, &*runtime, checks_syntax);
+        let (program, declared) = parsed.map_err(|error| parser::in_source(error, source))?;
+        Ok(Compiled {
+            name: signature.name.as_str().into(),
+            gives: oid::VOID,
+            is_set: signature.is_set,
+            inputs: Vec::new(),
+            outputs: Vec::new(),
+            output_row: None,
+            queries: (0..program.sql_count).map(|_| RefCell::default()).collect(),
+            form: Form::default(),
+            definition: None,
+            declared,
+            checked: RefCell::new([frame.generation()].into()),
+            table: RefCell::default(),
+            program,
+        })
+    }
+
+    fn function(frame: &Frame<'_>, known: &Function, form: Form, gives: u32) -> Result<Self> {
+        if known.lang != PLPGSQL {
+            return Err(not_yet("a function in this language"));
+        }
+        if matches!(known.rettype, oid::TRIGGER | oid::EVENT_TRIGGER) && form.trigger.is_none() {
+            let error = Error::new(SqlState::FEATURE_NOT_SUPPORTED, "trigger functions can only be called as triggers");
+            return Err(error.with_context(format!("compilation of PL/pgSQL function \"{}\" near line 1", known.name)));
+        }
+        let (runtime, mut parameters) = (frame.runtime(), call_types::parameters(known, &form.arguments)?);
+        if parameters.is_empty() {
+            parameters.clone_from(&known.argtypes);
+        }
+        let mode = |at: &usize| known.argmodes.get(*at).copied().unwrap_or(b'i');
+        let inputs = Vec::from_iter((0..parameters.len()).filter(|at| !matches!(mode(at), b'o' | b't')));
+        let outputs = Vec::from_iter((0..parameters.len()).filter(|at| parser::is_output(mode(at))));
+        for (at, given) in inputs.iter().zip(&form.arguments) {
+            if types::is_polymorphic(parameters[*at]) {
+                parameters[*at] = *given;
+            }
+        }
+        let fields = Vec::from_iter(outputs.iter().enumerate().map(|(number, at)| {
+            let name = known.argnames.get(*at).filter(|name| !name.is_empty()).cloned();
+            Field { name: name.unwrap_or_else(|| format!("column{}", number + 1)), oid: parameters[*at], type_mod: -1 }
+        }));
+        let has_row = fields.len() > 1 || (known.kind == b'p' && !fields.is_empty());
+        let signature = parser::signature(known, &parameters, gives, options(&runtime));
+        let parsed = Compiled::parse(frame, &known.src, &signature, false)?;
+        Ok(Compiled {
+            name: runtime.output(oid::REGPROCEDURE, &Value::Oid(known.oid))?.into(),
+            gives,
+            inputs,
+            outputs,
+            output_row: has_row.then(|| Shape::new(oid::RECORD, fields)),
+            form,
+            definition: Some(known.clone()),
+            ..parsed
+        })
+    }
+
+    /// Returns whether the declared types still mean the same. One that has left the search path is kept.
+    fn has_same_types(&self, frame: &Frame<'_>) -> bool {
+        let generation = frame.generation();
+        if self.declared.is_empty() || self.checked.borrow().contains(&generation) {
+            return true;
+        }
+        let runtime = frame.runtime();
+        runtime.activate();
+        let is_same = self.declared.iter().all(|(name, before)| match parser::declared_type(name, &*runtime) {
+            Ok(Some(now)) => *before == Some(now),
+            _ => before.is_none_or(|before| types::row(before.oid).is_some()),
+        });
+        if is_same {
+            let mut checked = self.checked.borrow_mut();
+            checked.truncate(MAX_CHECKED_VIEWS - 1);
+            checked.push_front(generation);
+        }
+        is_same
+    }
+
+    /// Returns the row type of a trigger's table.
+    pub(super) fn table_shape(&self, table: &Relation) -> Rc<Shape> {
+        let columns = || table.columns.iter().map(|column| (&column.name, column.ty, column.typmod));
+        let is_current =
+            |shape: &Rc<Shape>| {
+                (shape.oid, shape.fields.len()) == (table.row_type, table.columns.len())
+                    && shape.fields.iter().zip(columns()).all(|(own, (name, of, type_mod))| {
+                        own.name == *name && (own.oid, own.type_mod) == (of, type_mod)
+                    })
+            };
+        let mut cached = self.table.borrow_mut();
+        let shape = cached.take().filter(is_current).unwrap_or_else(|| {
+            let fields = columns().map(|(name, oid, type_mod)| Field { name: name.clone(), oid, type_mod });
+            Shape::new(table.row_type, fields.collect())
+        });
+        Rc::clone(cached.insert(shape))
+    }
+}

@@ -1,0 +1,243 @@
+//! EXECUTE (manual, 43.5.4), and the utility statements of a function. Neither is cached.
+//!
+//! The session runs a utility statement from its text. So the variables and parameters in the query of CREATE TABLE AS,
+//! EXPLAIN or DECLARE are written into that text as constants.
+
+use std::rc::Rc;
+
+use plpgsql::{Sql, SqlMode};
+use rupg_common::{Error, Result, SqlState};
+use rupg_sql::nodes::{ExecuteStmt, ExplainStmt, Node, ObjectType};
+use rupg_types::{Value, oid};
+
+use super::{
+    Call,
+    query::{Purpose, Query, Source, in_sql, parse_one, with_statement},
+    types::{Shape, Typed},
+};
+use crate::{
+    DeclareCursor, Explain, Fetch, Kind, ParsedStatement, Statement,
+    analyze::{
+        compat::utility_parameters::{self, Argument},
+        privileges::Authorship,
+    },
+    compat::column_definitions::Field,
+    ddl::Utility,
+    parse::{
+        parsed::{not_yet, parse, quoted, table_name},
+        plpgsql::inline_code,
+        walk::each_node,
+    },
+    routine::{
+        cache::PreparedStatement,
+        frame::{Frame, command_name},
+        stack::StackGuard,
+    },
+};
+
+/// Runs the statements of an EXECUTE up to the last one, and returns that one's source.
+pub(super) fn execute(frame: &Frame<'_>, text: &Rc<str>, values: &[Typed], purpose: Purpose) -> Result<Source> {
+    let statements = in_sql(SqlMode::Statement, text, || parse(text))?;
+    match purpose {
+        _ if statements.len() == 1 => {}
+        Purpose::Execute => {}
+        Purpose::Cursor => {
+            return Err(Error::new(SqlState::INVALID_CURSOR_DEFINITION, "cannot open multi-query plan as cursor"));
+        }
+        Purpose::ReturnQuery => return Err(not_yet("RETURN QUERY EXECUTE of other than one statement")),
+    }
+    if statements.last().is_some_and(|last| last.select_into().is_some()) {
+        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "EXECUTE of SELECT ... INTO is not implemented")
+            .with_hint("You might want to use EXECUTE ... INTO or EXECUTE CREATE TABLE ... AS instead."));
+    }
+    let mut source = Source::Count(0);
+    for parsed in &statements {
+        in_sql(SqlMode::Statement, text, || source.run(frame, None, &mut |_| Ok(())))?;
+        source = if parsed.kind() == Kind::Rows {
+            in_sql(SqlMode::Statement, text, || query(frame, parsed, values))?
+        } else {
+            check_utility(parsed, purpose, "EXECUTE of transaction commands is not implemented")?;
+            in_sql(SqlMode::Statement, text, || utility(frame, parsed, values, false))?
+        };
+        if let Source::Query(query, _) = &source {
+            purpose.check(query)?;
+        }
+    }
+    Ok(source)
+}
+
+/// Analyses a query whose parameters have these values, and locks its tables.
+pub(super) fn query(frame: &Frame<'_>, parsed: &ParsedStatement, values: &[Typed]) -> Result<Source> {
+    frame.cover(parsed.text())?;
+    let types = Vec::from_iter(values.iter().map(|typed| typed.oid));
+    loop {
+        let query = Query::new(frame, parsed, Query::analyse(frame, parsed, &types)?)?;
+        if query.lock(frame)? {
+            return Ok(Source::Query(Rc::new(query), values.iter().map(|typed| typed.value.clone()).collect()));
+        }
+    }
+}
+
+/// Fails for a utility statement that a function cannot run, or that has no rows for `purpose`. `transactions` is the
+/// message for a transaction command.
+fn check_utility(parsed: &ParsedStatement, purpose: Purpose, transactions: &str) -> Result<()> {
+    match &parsed.node {
+        Node::ExplainStmt(_) | Node::VariableShowStmt(_) | Node::ExecuteStmt(_) => Ok(()),
+        Node::FetchStmt(fetch) if !fetch.ismove => Ok(()),
+        _ if purpose != Purpose::Execute => purpose.check_without_rows(&command_name(parsed.text())),
+        Node::TransactionStmt(_) => Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, transactions)),
+        Node::CopyStmt(copy) if copy.filename.is_none() => {
+            Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot COPY to/from client in PL/pgSQL"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Runs a utility statement whose parameters have these values. With `may_commit`, a DO may end the transaction.
+fn utility(frame: &Frame<'_>, parsed: &ParsedStatement, values: &[Typed], may_commit: bool) -> Result<Source> {
+    let runtime = frame.runtime();
+    let check_writes = |command: &str| runtime.call_scope().check_writes(command);
+    let source = match &parsed.node {
+        Node::DoStmt(statement) => {
+            check_writes("DO")?;
+            let (code, scope) = (inline_code(statement)?, runtime.call_scope().of_function(true, may_commit));
+            let result = StackGuard::run(|| super::inline(&Frame::new(&runtime, &scope, Some(code))?, code, true));
+            result.and_then(|_| frame.refresh()).map(|()| Source::Count(0))
+        }
+        Node::ExplainStmt(statement) => {
+            check_writes("EXPLAIN")?;
+            explain(frame, statement, &with_constants(frame, parsed.text(), values)?)
+        }
+        Node::VariableShowStmt(show) => {
+            check_writes("SHOW")?;
+            let text = match show.name.as_deref().unwrap_or_default() {
+                "all" => "SELECT name, setting, short_desc AS description FROM pg_catalog.pg_settings".to_owned(),
+                name => {
+                    format!("SELECT pg_catalog.current_setting('{}') AS {}", name.replace('\'', "''"), quoted(name))
+                }
+            };
+            query(frame, &parse_one(&text)?, &[])
+        }
+        Node::FetchStmt(_) => {
+            let (fetch, session) = (Fetch::parse(parsed.text())?, frame.session()?);
+            let shape = Shape::of_columns(session.cursor_columns(&fetch.name)?);
+            let (rows, count) = session.fetch_cursor(&fetch.name, fetch.motion, !fetch.moves)?;
+            frame.refresh().map(|()| if fetch.moves { Source::Count(count) } else { Source::Rows(shape, rows) })
+        }
+        Node::ExecuteStmt(statement) => prepared_statement(frame, statement, parsed.text()),
+        _ => frame.run_utility(&with_constants(frame, parsed.text(), values)?).map(Source::Count),
+    };
+    // A position would refer to a text that the function has not written.
+    source.map_err(|error| error.with_position(None))
+}
+
+/// Returns the statement within EXPLAIN, CREATE TABLE AS and DECLARE, which are the utility statements that take
+/// parameters.
+fn inner_statement(statement: &Node) -> Option<&Node> {
+    let inner = match statement {
+        Node::ExplainStmt(outer) => outer.query.as_ref(),
+        Node::CreateTableAsStmt(outer) if outer.objtype == ObjectType::OBJECT_TABLE => outer.query.as_ref(),
+        Node::DeclareCursorStmt(outer) => outer.query.as_ref(),
+        _ => None,
+    }?;
+    inner_statement(inner).or(Some(inner))
+}
+
+/// Returns the text of a utility statement with the values of its parameters written as constants.
+fn with_constants(frame: &Frame<'_>, text: &str, values: &[Typed]) -> Result<String> {
+    let parsed = if values.is_empty() { None } else { Some(parse_one(text)?) };
+    let Some(inner) = parsed.as_ref().and_then(|parsed| inner_statement(&parsed.node)) else {
+        return Ok(text.to_owned());
+    };
+    let arguments = values.iter().map(|it| Argument { oid: it.oid, type_mod: it.type_mod, value: it.value.clone() });
+    let (arguments, runtime) = (utility_parameters::numbered(arguments), frame.runtime());
+    let text = utility_parameters::substitute(text, inner.clone(), &arguments, &runtime);
+    runtime.activate();
+    text
+}
+
+/// Runs EXPLAIN. Fails with 0A000 if it reads a transition table, because the session runs it outside of the trigger.
+fn explain(frame: &Frame<'_>, statement: &ExplainStmt, text: &str) -> Result<Source> {
+    let (runtime, mut reads_transition) = (frame.runtime(), false);
+    if let Some(outer) = &statement.query {
+        each_node(&mut inner_statement(outer).unwrap_or(outer).clone(), &mut |node| {
+            if let Node::RangeVar(table) = node
+                && let (None, name) = table_name(table)
+            {
+                reads_transition |= runtime.transition_table(&name).is_some();
+            }
+        });
+    }
+    if reads_transition {
+        return Err(not_yet("EXPLAIN of a query over a transition table"));
+    }
+    let format = statement.options.iter().flatten().rev().find_map(|option| match option {
+        Node::DefElem(option) if option.defname.as_deref() == Some("format") => option.arg.as_ref(),
+        _ => None,
+    });
+    let oid = match format {
+        Some(Node::String(name)) if &**name == "json" => oid::JSON,
+        Some(Node::String(name)) if &**name == "xml" => oid::XML,
+        _ => oid::TEXT,
+    };
+    let rows = frame.session()?.explain(text)?.into_iter().map(|row| vec![Value::Text(row)]).collect();
+    let column = Field { name: "QUERY PLAN".to_owned(), oid, type_mod: -1 };
+    frame.refresh().map(|()| Source::Rows(Shape::new(oid::RECORD, vec![column]), rows))
+}
+
+/// Makes a statement of PREPARE ready to run. Fails with 26000 for an unknown name, and with 42601 or 42804 for wrong
+/// arguments.
+fn prepared_statement(frame: &Frame<'_>, statement: &ExecuteStmt, text: &str) -> Result<Source> {
+    let name = statement.name.as_deref().unwrap_or_default();
+    let (source, types) = frame.session()?.prepared_statement(name)?;
+    if !types.is_empty() && types.len() != statement.params.len() {
+        let message = format!("wrong number of parameters for prepared statement \"{name}\"");
+        let detail = format!("Expected {} parameters but got {}.", types.len(), statement.params.len());
+        return Err(Error::new(SqlState::SYNTAX_ERROR, message).with_detail(detail));
+    }
+    let parsed = parse_one(&source)?;
+    if parsed.kind() != Kind::Rows {
+        return Err(not_yet("EXECUTE of a statement that is no query or change"));
+    }
+    frame.cover(&format!("{source}\n; {text}"))?;
+    let runtime = frame.runtime();
+    let arguments = rupg_analyze::execute_params(&statement.params, &types, &*runtime)?;
+    let arguments = PreparedStatement::new(Statement::of_function(arguments, &Authorship::User, &runtime)?, &runtime)?;
+    let values = frame.run(&arguments, &[], None)?.pop().unwrap_or_default();
+    query(frame, &parsed, &Vec::from_iter(values.into_iter().zip(types).map(|(value, of)| Typed::new(value, of))))
+}
+
+/// Returns the query within a utility statement, preceded by blanks so that it keeps its offset in `text`. Returns
+/// `None` if the statement has no query that takes variables.
+fn isolated_query(text: &str, database: &str) -> Result<Option<String>> {
+    let parsed = parse_one(text)?;
+    let (characters, inner) = match &parsed.node {
+        _ if parsed.kind() == Kind::Rows => return Ok(Some(text.to_owned())),
+        Node::ExplainStmt(_) => Explain::parse(text).map(|outer| (outer.statement.at, outer.statement.text))?,
+        Node::DeclareCursorStmt(_) => DeclareCursor::parse(text).map(|outer| (outer.query_at, outer.query))?,
+        Node::CreateTableAsStmt(_) => match Utility::of(&parsed, database)? {
+            Some(Utility::CreateTableAs(outer)) => (outer.query_at, outer.query.clone()),
+            _ => return Ok(None),
+        },
+        _ => return Ok(None),
+    };
+    let offset = text.chars().take(characters).map(char::len_utf8).sum();
+    Ok(isolated_query(&inner, database)?.map(|query| " ".repeat(offset) + &query))
+}
+
+impl Call<'_, '_> {
+    /// Runs a utility statement of the body.
+    pub(super) fn utility(&self, sql: &Sql, purpose: Purpose) -> Result<Source> {
+        let (parsed, values) = with_statement(sql, |text, parsed| {
+            let Some(query) = isolated_query(text, &self.frame.runtime().facts.database)? else {
+                return Ok((parsed, Vec::new()));
+            };
+            let analyse = |text: &str, types: &[u32]| Query::analyse(self.frame, &parse_one(text)?, types);
+            let (_, binding, edits) = self.bind((&query, parse_one(&query)?.node), sql.scope, analyse)?;
+            let values = Vec::from_iter(binding.arguments(self));
+            Ok((edits.apply(text).map_or(Ok(parsed), |text| parse_one(&text))?, values))
+        })?;
+        check_utility(&parsed, purpose, "unsupported transaction command in PL/pgSQL")?;
+        in_sql(sql.mode, &sql.text, || utility(self.frame, &parsed, &values, true))
+    }
+}

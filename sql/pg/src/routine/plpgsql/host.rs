@@ -1,0 +1,177 @@
+//! The interface through which the interpreter reaches a running call.
+
+use plpgsql::{Command, Constant, Destination, Direction, Host, Outcome, Report, Sql, Target, VariableId};
+use rupg_common::{Error, Level, Result, SqlState};
+use rupg_types::{Value, oid};
+
+use super::{
+    Call,
+    compiled::is_on,
+    rows::LoopRows,
+    types::{Typed, cast},
+    variables::Row,
+};
+use crate::{
+    functions::host::invalid_termination,
+    parse::plpgsql::{condition_states, error_of, report_of},
+};
+
+impl Host for Call<'_, '_> {
+    type Error = Error;
+    type Value = Typed;
+    type Row = Row;
+    type Rows = LoopRows;
+
+    fn error(report: Report) -> Error {
+        error_of(report)
+    }
+    fn report(error: &Error) -> Report {
+        report_of(error)
+    }
+    fn with_context(error: Error, line: String) -> Error {
+        error.with_position(None).with_context(line)
+    }
+    fn condition_state(name: &str) -> Option<String> {
+        condition_states(name).into_iter().next()
+    }
+    #[inline]
+    fn constant(constant: Constant) -> Typed {
+        match constant {
+            Constant::Null => Typed::NULL,
+            Constant::Boolean(value) => Typed::new(Value::Bool(value), oid::BOOL),
+            Constant::Integer(value) => Typed::new(Value::Int4(value), oid::INT4),
+            Constant::BigInteger(value) => Typed::new(Value::Int8(value), oid::INT8),
+            Constant::Text(value) => Typed::new(Value::Text(value), oid::TEXT),
+        }
+    }
+
+    fn check_interrupts(&self) -> Result<()> {
+        self.frame.runtime().host().interrupted()
+    }
+    fn checks_assertions(&self) -> bool {
+        is_on("plpgsql.check_asserts", true, &self.frame.runtime())
+    }
+    fn notify(&self, level: plpgsql::Level, report: Report) {
+        let level = match level {
+            plpgsql::Level::Debug => Level::Debug,
+            plpgsql::Level::Log => Level::Log,
+            plpgsql::Level::Info => Level::Info,
+            plpgsql::Level::Notice => Level::Notice,
+            plpgsql::Level::Warning => Level::Warning,
+        };
+        self.frame.runtime().host().notice(error_of(report).with_level(level));
+    }
+
+    fn read(&self, variable: VariableId) -> Typed {
+        self.value_of(variable)
+    }
+    #[inline]
+    fn set(&mut self, variable: VariableId, constant: Constant) {
+        self.values[variable] = Self::constant(constant).value;
+    }
+    fn assign(&mut self, target: &Target, value: Typed) -> Result<()> {
+        self.store_target(target, value)
+    }
+    fn assign_expression(&mut self, target: &Target, expression: &Sql) -> Result<()> {
+        self.store_expression(target, expression)
+    }
+    fn assign_row(&mut self, destination: &Destination, row: Row) -> Result<()> {
+        self.store_row(destination, row)
+    }
+    fn assign_element(&mut self, destination: &Destination, value: Typed) -> Result<()> {
+        self.store_array_element(destination, value)
+    }
+
+    fn evaluate(&mut self, expression: &Sql) -> Result<Typed> {
+        self.value_of_expression(expression)
+    }
+    fn is_true(&self, value: Typed) -> Result<bool> {
+        Ok(cast(self.frame, value, oid::BOOL, -1)?.as_bool() == Some(true))
+    }
+    fn integer(&self, value: Typed) -> Result<Option<i32>> {
+        Ok(if let Value::Int4(number) = cast(self.frame, value, oid::INT4, -1)? { Some(number) } else { None })
+    }
+    fn text(&self, typed: &Typed) -> Result<Option<String>> {
+        let runtime = self.frame.runtime();
+        runtime.activate();
+        (!typed.value.is_null()).then(|| runtime.output(typed.oid, &typed.value)).transpose()
+    }
+    fn elements(&self, array: Typed, slice: usize, destination: &Destination) -> Result<Vec<Typed>> {
+        self.split_array(array, slice, destination)
+    }
+
+    fn execute(&mut self, command: &Command<'_, Typed>, limit: Option<u64>) -> Result<Outcome<Row>> {
+        self.outcome(command, limit)
+    }
+    fn describe_parameters(&mut self, command: &Command<'_, Typed>) -> Result<Option<String>> {
+        self.list_parameters(command)
+    }
+    fn call(&mut self, statement: &Sql) -> Result<()> {
+        self.call_procedure(statement)
+    }
+
+    fn open_rows(&mut self, command: &Command<'_, Typed>) -> Result<LoopRows> {
+        self.start_loop(command)
+    }
+    fn cursor_rows(&mut self, cursor: &str) -> Result<LoopRows> {
+        self.start_cursor_loop(cursor)
+    }
+    fn next_row(&mut self, rows: &mut LoopRows, destination: &Destination) -> Result<bool> {
+        self.advance_loop(rows, destination)
+    }
+    fn close_rows(&mut self, rows: LoopRows) {
+        self.end_loop(rows);
+    }
+
+    fn has_cursor(&self, name: &str) -> bool {
+        self.frame.session().is_ok_and(|session| session.cursor_columns(name).is_ok())
+    }
+    fn open_cursor(
+        &mut self,
+        name: Option<String>,
+        command: &Command<'_, Typed>,
+        scroll: Option<bool>,
+    ) -> Result<String> {
+        self.open_named(name, command, scroll)
+    }
+    fn fetch(&mut self, cursor: &str, motion: (Direction, i64), destination: Option<&Destination>) -> Result<u64> {
+        self.move_cursor(cursor, motion, destination)
+    }
+    fn close_cursor(&mut self, cursor: &str) -> Result<()> {
+        self.frame.session()?.close_cursor(cursor)
+    }
+
+    fn check_result(&self, value: &Typed) -> Result<()> {
+        self.check_is_row(value)
+    }
+    fn return_next(&mut self, value: Option<Typed>) -> Result<()> {
+        self.add_result(value)
+    }
+    fn return_query(&mut self, command: &Command<'_, Typed>) -> Result<u64> {
+        self.add_query(command)
+    }
+    fn finish(&mut self, value: Option<Typed>) -> Result<()> {
+        if self.function.is_set { Ok(()) } else { self.add_result(value) }
+    }
+
+    // Without a session a function cannot write, so there is nothing to undo.
+    fn begin_subtransaction(&mut self) -> Result<usize> {
+        self.frame.runtime().host().statements().map_or(Ok(0), |session| session.begin_subtransaction())
+    }
+    fn end_subtransaction(&mut self, handle: usize, keeps: bool) -> Result<()> {
+        let session = self.frame.runtime().host().statements();
+        session.map_or(Ok(()), |session| session.end_subtransaction(handle, keeps))?;
+        self.frame.refresh()
+    }
+    fn end_transaction(&mut self, commits: bool, chains: bool) -> Result<()> {
+        if self.frame.runtime().call_scope().is_atomic {
+            return Err(invalid_termination());
+        }
+        if self.writing_loops > 0 {
+            let message = "cannot perform transaction commands inside a cursor loop that is not read-only";
+            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        }
+        self.frame.session()?.end_transaction(commits, chains)?;
+        self.frame.refresh()
+    }
+}

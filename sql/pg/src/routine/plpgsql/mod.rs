@@ -1,0 +1,123 @@
+//! Calls of PL/pgSQL functions: the host of the interpreter in the crate `plpgsql`.
+//!
+//! ```text
+//!   compiled    the session's cache of parsed functions
+//!   bind        turns the variables in a statement into parameters
+//!   query       analyses statements, and keeps them while they are valid
+//!   dynamic     EXECUTE and utility statements
+//!   variables   reads and assigns variables;   types: the fields of rows, and casts
+//!   rows        FOR loops and cursors;   results: RETURN and its sets
+//! ```
+
+mod bind;
+mod compiled;
+mod dynamic;
+mod host;
+mod query;
+mod results;
+mod rows;
+mod types;
+mod variables;
+
+use std::rc::Rc;
+
+use plpgsql::TypeClass;
+use rupg_catalog::Function;
+use rupg_common::Result;
+use rupg_types::{Array, Value, oid};
+
+use self::{
+    compiled::Compiled,
+    results::Results,
+    types::{Shape, Typed},
+};
+pub(super) use self::{compiled::clear_cache, results::ResultSet, types::TypeCache};
+use super::frame::Frame;
+use crate::{compat::column_definitions::Field, functions::trigger_functions::TriggerCall};
+
+/// One running call of a function.
+struct Call<'a, 'b> {
+    frame: &'a Frame<'b>,
+    function: &'a Compiled,
+    /// The values of the variables. A simple expression reads them in place, as its registers.
+    values: Vec<Value>,
+    /// For each variable that is not a scalar: the type and the fields of its current value.
+    shapes: Vec<Option<Rc<Shape>>>,
+    results: Results,
+    /// The number of running FOR loops over a statement that writes.
+    writing_loops: usize,
+}
+
+impl<'a, 'b> Call<'a, 'b> {
+    fn new(frame: &'a Frame<'b>, function: &'a Compiled, results: Results) -> Self {
+        let count = function.program.variables.len();
+        Call { frame, function, values: vec![Value::Null; count], shapes: vec![None; count], results, writing_loops: 0 }
+    }
+
+    fn run(mut self) -> Result<ResultSet> {
+        let function = self.function;
+        plpgsql::run(&function.program, &function.name, &mut self)?;
+        Ok(self.results.values)
+    }
+}
+
+/// Runs a function or a procedure. `types` are those of the arguments and of the result, and `list` is the column
+/// definition list of a call in FROM.
+pub(super) fn function(
+    frame: &Frame<'_>,
+    known: &Function,
+    (types, gives): (&[u32], u32),
+    arguments: &[Value],
+    list: Option<Vec<Field>>,
+) -> Result<ResultSet> {
+    let types = types.get(..known.argtypes.len()).unwrap_or(types);
+    let function = Compiled::of(frame, known, (types, gives), None)?;
+    let mut call = Call::new(frame, &function, Results::of_function(frame, &function, list)?);
+    let outputs = function.outputs.iter().map(|id| (*id, Value::Null, oid::RECORD));
+    let inputs = function.inputs.iter().zip(arguments).zip(types).map(|((id, value), of)| (*id, value.clone(), *of));
+    for (id, value, given) in outputs.chain(inputs) {
+        let declared = function.program.variables[id].data_type;
+        match declared.class {
+            TypeClass::Scalar => call.values[id] = value,
+            TypeClass::Composite => call.store(id, Typed::new(value, declared.oid))?,
+            TypeClass::Record | TypeClass::Any => call.store(id, Typed::new(value, given))?,
+        }
+    }
+    call.run()
+}
+
+/// Runs the code of DO. `checks_syntax` is false if its SQL has been parsed before.
+pub(super) fn inline(frame: &Frame<'_>, code: &str, checks_syntax: bool) -> Result<ResultSet> {
+    let function = Compiled::inline(frame, code, checks_syntax)?;
+    Call::new(frame, &function, Results::of_function(frame, &function, None)?).run()
+}
+
+/// Runs a trigger function. Returns its row, or `None` for NULL.
+pub(super) fn trigger(frame: &Frame<'_>, known: &Function, event: TriggerCall<'_>) -> Result<Option<Vec<Value>>> {
+    let TriggerCall { trigger, when, level, op, table, schema, new, old } = event;
+    let function = Compiled::of(frame, known, (&[], oid::TRIGGER), Some(trigger.oid))?;
+    let shape = function.table_shape(table);
+    let mut call = Call::new(frame, &function, Results::of_trigger(Rc::clone(&shape)));
+    let [new, old] = [new, old].map(|row| row.map_or(Value::Null, |row| shape.row(row)));
+    let arguments = Vec::from_iter(trigger.args.iter().map(|argument| Some(Value::Text(argument.clone()))));
+    let values: [Value; crate::parse::plpgsql::TRIGGER_VARIABLES.len()] = [
+        new,
+        old,
+        Value::text(trigger.name.as_str()),
+        Value::text(when),
+        Value::text(level),
+        Value::text(op),
+        Value::Oid(table.oid),
+        Value::text(table.name.as_str()),
+        Value::text(table.name.as_str()),
+        Value::text(schema),
+        Value::Int4(arguments.len() as i32),
+        if arguments.is_empty() { Value::Null } else { Value::Array(Box::new(Array::vector(arguments))) },
+    ];
+    call.values.iter_mut().zip(values).for_each(|(variable, value)| *variable = value);
+    call.shapes.iter_mut().take(2).for_each(|row| *row = Some(Rc::clone(&shape)));
+    Ok(match call.run()?.into_values()?.pop() {
+        Some(Value::Record(row)) => Some(row.values),
+        _ => None,
+    })
+}

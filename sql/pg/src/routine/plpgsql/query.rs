@@ -1,0 +1,537 @@
+//! The queries and expressions of a function: their analysis, their cache (manual, 43.11.2), and their execution.
+//!
+//! A statement is analysed when it first runs, and kept until something that it uses changes. A *simple* expression,
+//! one without a table or a subquery, is evaluated directly on the variables.
+
+use std::{cell::Cell, rc::Rc, sync::Arc};
+
+use plpgsql::{Command, CommandKind, Destination, Outcome, Sql, SqlMode, StackEntry, Step, Target, VariableId};
+use rupg_analyze::{Expr, ExprKind, types};
+use rupg_common::{Error, Result, SqlState};
+use rupg_func::Session;
+use rupg_pgcatalog::builtin;
+use rupg_types::{Value, oid};
+
+use super::{
+    Call,
+    bind::Binding,
+    dynamic,
+    types::{Shape, Typed},
+    variables::Row,
+};
+use crate::{
+    AnalyzerCatalog, Kind, ParsedStatement, Rows, Statement, WriteKind,
+    eval::{self, ColumnId, RowEnvironment, Scalar},
+    functions::{host::RowSink, overrides},
+    oids::{self, SQL},
+    parse::{newer_keywords, parsed::parse, plpgsql::in_source, tokens::Edits, walk::visit},
+    routine::{cache::PreparedStatement, frame::Frame},
+};
+
+/// The most analysed forms of one statement that are kept: for other users, search paths or types of records.
+const MAX_FORMS: usize = 4;
+/// `pg_proc.oid` of `array_append`.
+const ARRAY_APPEND: u32 = 378;
+/// The types whose input and output look up an object of the catalog.
+const OBJECT_TYPES: [u32; 7] =
+    [oid::REGCLASS, oid::REGTYPE, oid::REGPROC, oid::REGPROCEDURE, oid::REGOPER, oid::REGOPERATOR, oid::REGNAMESPACE];
+
+/// An analysed query, write or CALL.
+pub(super) struct Query {
+    /// The statement itself, or what rules have made of it.
+    parts: Vec<Rc<PreparedStatement>>,
+    /// The part that yields the rows and the count; `None` if rules have removed it.
+    main: Option<usize>,
+    /// The columns of the result; `None` if the statement returns no rows by its form.
+    pub columns: Option<Rc<Shape>>,
+    pub kind: CommandKind,
+    /// The command's name for messages.
+    tag: &'static str,
+}
+
+impl Query {
+    /// Analyses a statement with parameters of these types, as the session analyses one from its client.
+    pub(super) fn analyse(
+        frame: &Frame<'_>,
+        parsed: &ParsedStatement,
+        types: &[u32],
+    ) -> Result<Vec<(Statement, bool)>> {
+        let (runtime, facts) = (frame.runtime(), frame.facts());
+        let names = runtime.shared_names()?;
+        let statements = runtime.call_scope().analysing(|| {
+            match Statement::by_rules(parsed, Arc::clone(names), types, false, &facts)? {
+                Some((products, ..)) => Ok(products),
+                None => Statement::new(parsed, Arc::clone(names), types, false, &facts).map(|only| vec![(only, true)]),
+            }
+        });
+        runtime.activate();
+        statements
+    }
+
+    /// Prepares the result of [`Query::analyse`] for running. Fails with 42501 if a privilege is missing.
+    pub(super) fn new(frame: &Frame<'_>, parsed: &ParsedStatement, statements: Vec<(Statement, bool)>) -> Result<Self> {
+        let main = statements.iter().position(|(_, is_main)| *is_main);
+        let columns = main.map(|at| &statements[at].0).and_then(|statement| {
+            let query = statement.query();
+            let has_rows = match &query.write {
+                Some(write) => write.returning.is_some(),
+                None => !parsed.is_call() || !query.out_args.is_empty(),
+            };
+            has_rows.then(|| Shape::of_columns(statement.columns()))
+        });
+        let (kind, tag) = match parsed.write_kind() {
+            Some(WriteKind::Insert) => (CommandKind::Write, "INSERT"),
+            Some(WriteKind::Update) => (CommandKind::Write, "UPDATE"),
+            Some(WriteKind::Delete) => (CommandKind::Write, "DELETE"),
+            Some(WriteKind::Merge) => (CommandKind::Write, "MERGE"),
+            None if parsed.is_call() => (CommandKind::Utility, "CALL"),
+            None => (CommandKind::Query, "SELECT"),
+        };
+        let prepare = |(statement, _): (Statement, bool)| {
+            statement.check_privileges()?;
+            PreparedStatement::new(statement, &frame.runtime())
+        };
+        Ok(Query { parts: statements.into_iter().map(prepare).collect::<Result<_>>()?, main, columns, kind, tag })
+    }
+
+    /// Returns the statement, unless rules have made several of it.
+    pub(super) fn single(&self) -> Option<&Rc<PreparedStatement>> {
+        self.parts.first().filter(|_| self.parts.len() == 1)
+    }
+
+    /// Takes the table locks. Returns `false` if the catalog has changed, so that the query must be analysed again.
+    pub(super) fn lock(&self, frame: &Frame<'_>) -> Result<bool> {
+        for part in &self.parts {
+            if !frame.try_lock(part)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Runs the query, whose tables are locked. Returns the number of rows that it has returned or written.
+    pub(super) fn run(
+        &self,
+        frame: &Frame<'_>,
+        parameters: &[Value],
+        limit: Option<u64>,
+        sink: &mut RowSink<'_>,
+    ) -> Result<u64> {
+        let mut count = 0;
+        for (at, part) in self.parts.iter().enumerate() {
+            if self.main == Some(at) {
+                count = frame.run_into(part, parameters, limit, sink)?;
+            } else {
+                frame.run_into(part, parameters, None, &mut |_| Ok(()))?;
+            }
+        }
+        Ok(count)
+    }
+}
+
+/// A query of a function's body, with its variables as parameters.
+pub(super) struct BoundQuery {
+    query: Rc<Query>,
+    pub binding: Binding,
+    /// The value of a simple expression. Its registers are the variables.
+    simple: Option<Scalar>,
+    /// If the expression appends to the array in a variable: that variable, and the new element.
+    pub append: Option<(VariableId, Scalar)>,
+    /// Evaluating the expression may run statements or change settings.
+    has_effects: bool,
+    /// The generation of the catalog view in which the query was last found to be valid.
+    checked: Cell<u64>,
+    /// The analyser's catalog and the search path at the time of analysis.
+    names: Arc<AnalyzerCatalog>,
+    path: Vec<String>,
+    /// The query may look up objects while it runs, so its analyser's catalog must be up to date.
+    looks_up_objects: bool,
+}
+
+impl BoundQuery {
+    fn new(frame: &Frame<'_>, query: Query, binding: Binding, mode: SqlMode) -> Result<Self> {
+        let (runtime, statements) = (frame.runtime(), || query.parts.iter().map(|part| &part.nested.statement));
+        let simple = match query.single().and_then(|only| only.expressions.as_deref()) {
+            Some([only]) if mode != SqlMode::Statement => Some(on_variables(only.expr().clone(), &binding)),
+            _ => None,
+        };
+        let append = simple.as_ref().and_then(|expr| match &expr.kind {
+            ExprKind::Func(call) if overrides::original(call.oid) == ARRAY_APPEND => {
+                let [array, element] = &call.args[..] else { return None };
+                let is_exact = array.ty == expr.ty && element.ty == types::element(expr.ty);
+                Some((eval::as_column(array).filter(|_| is_exact)?.index(), Scalar::new(element.clone())))
+            }
+            _ => None,
+        });
+        let has_effects = statements().any(|statement| statement.is_volatile() || statement.calls_users());
+        let looks_up_objects = statements().any(looks_up_objects);
+        if let Some(session) = runtime.host().statements() {
+            // The first check ties a statement to the catalog that it was analysed with.
+            query.parts.iter().try_for_each(|part| session.is_valid(&part.nested, false).map(drop))?;
+        }
+        Ok(BoundQuery {
+            query: Rc::new(query),
+            binding,
+            simple: simple.map(Scalar::new),
+            append,
+            has_effects,
+            checked: Cell::new(frame.generation()),
+            names: Arc::clone(runtime.shared_names()?),
+            path: runtime.schemas(),
+            looks_up_objects,
+        })
+    }
+
+    fn is_valid(&self, frame: &Frame<'_>) -> Result<bool> {
+        let runtime = frame.runtime();
+        let has_same_names = Arc::ptr_eq(&self.names, runtime.shared_names()?);
+        let Some(session) = runtime.host().statements() else {
+            return Ok(has_same_names && self.path == runtime.schemas());
+        };
+        for part in &self.query.parts {
+            if !session.is_valid(&part.nested, has_same_names || !self.looks_up_objects)? {
+                return Ok(false);
+            }
+        }
+        // If rules have left nothing of the statement, only the analyser's catalog tells whether they still exist.
+        Ok(has_same_names || !self.query.parts.is_empty())
+    }
+}
+
+/// Makes an expression read the variables themselves instead of its parameters.
+fn on_variables(mut expr: Expr, binding: &Binding) -> Expr {
+    expr.each_mut(0, &mut |expr, _| {
+        let ExprKind::Param(number) = expr.kind else { return false };
+        let Some(parameter) = binding.parameters.get(number.wrapping_sub(1)) else { return true };
+        let register = ColumnId(parameter.variable as u32);
+        expr.kind = match parameter.field {
+            Some(at) => ExprKind::FieldSelect(Box::new(eval::column(register, oid::RECORD, -1)), at),
+            None => eval::column(register, expr.ty, -1).kind,
+        };
+        true
+    });
+    expr
+}
+
+/// Returns whether a statement may find objects by name or by oid while it runs. So may an SQL function that the
+/// planner inlines.
+fn looks_up_objects(statement: &Statement) -> bool {
+    let catalog = statement.names().catalog();
+    let is_lookup = |function: &u32| match (catalog.function(*function), builtin::proc_by_oid(*function)) {
+        (Some(own), _) => own.lang == SQL,
+        (None, Some(row)) => {
+            row.volatile != b'i'
+                && (row.argtypes.contains(&oid::OID) || row.name.starts_with("pg_") || row.name.starts_with("has_"))
+        }
+        (None, None) => true,
+    };
+    let names_object = |of: u32| {
+        let of = types::base(of);
+        OBJECT_TYPES.contains(&of) || OBJECT_TYPES.contains(&types::base(types::element(of)))
+    };
+    let mut found = statement.query().funcs.iter().any(is_lookup)
+        || statement.relations().into_iter().any(oids::is_system)
+        || statement.parameters().contains(&oid::RECORD);
+    visit(statement.query(), &mut |query| {
+        let mut is_typed = |expr: &Expr, _| names_object(expr.ty).then_some(());
+        found = found || query.exprs().into_iter().any(|expr| expr.find(0, &mut is_typed).is_some());
+    });
+    found
+}
+
+/// Runs `work` for an SQL text. An error gets that text as its query if it has a position, and else as its context.
+pub(super) fn in_sql<T>(mode: SqlMode, text: &Rc<str>, work: impl FnOnce() -> Result<T>) -> Result<T> {
+    let _entry = StackEntry::sql(mode, text);
+    work().map_err(|error| match (error.position(), error.internal_query().is_some() && error.context().is_none()) {
+        (Some(_), _) => in_source(error, text),
+        (None, true) => error,
+        (None, false) => error.with_context(mode.describe(text)),
+    })
+}
+
+/// Returns the mode and the text of a command, for [`in_sql`].
+pub(super) fn text_of<'c>(command: &'c Command<'_, Typed>) -> (SqlMode, &'c Rc<str>) {
+    match command {
+        Command::Static(sql) => (sql.mode, &sql.text),
+        Command::Dynamic(text, _) => (SqlMode::Statement, text),
+    }
+}
+
+/// Parses a text that holds one statement.
+pub(super) fn parse_one(text: &str) -> Result<ParsedStatement> {
+    parse(text)?.pop().ok_or_else(|| Error::new(SqlState::SYNTAX_ERROR, "syntax error at end of input"))
+}
+
+/// Calls `work` with the statement that runs `sql`, and moves the position of an error into the text of `sql`.
+pub(super) fn with_statement<T>(sql: &Sql, work: impl FnOnce(&str, ParsedStatement) -> Result<T>) -> Result<T> {
+    let written = sql.statement();
+    let quotes: Edits = newer_keywords::quotes(&written);
+    let text = quotes.apply(&written).unwrap_or(written);
+    in_sql(sql.mode, &sql.text, || {
+        parse_one(&text).and_then(|parsed| work(&text, parsed)).map_err(|error| {
+            let error = quotes.locate(error);
+            let position = error.position().map(|offset| sql.offset_in_text(offset));
+            error.with_position(position)
+        })
+    })
+}
+
+/// What the caller of a statement does with its rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// It takes any statement.
+    Execute,
+    /// FOR or OPEN.
+    Cursor,
+    ReturnQuery,
+}
+
+impl Purpose {
+    /// Fails if the caller needs rows. `tag` names the command that returns none.
+    pub(super) fn check_without_rows(self, tag: &str) -> Result<()> {
+        match self {
+            Purpose::Execute => Ok(()),
+            Purpose::Cursor => {
+                Err(Error::new(SqlState::INVALID_CURSOR_DEFINITION, format!("cannot open {tag} query as cursor")))
+            }
+            Purpose::ReturnQuery => {
+                Err(Error::new(SqlState::SYNTAX_ERROR, format!("{tag} query does not return tuples")))
+            }
+        }
+    }
+
+    pub(super) fn check(self, query: &Query) -> Result<()> {
+        if query.columns.is_some() { Ok(()) } else { self.check_without_rows(query.tag) }
+    }
+}
+
+/// A statement that is ready to yield its result.
+pub(super) enum Source {
+    /// A query whose tables are locked, with the values of its parameters.
+    Query(Rc<Query>, Vec<Value>),
+    /// The rows of a utility statement that has run.
+    Rows(Rc<Shape>, Rows),
+    /// The row count of a utility statement that has run and returns no rows.
+    Count(u64),
+}
+
+impl Source {
+    pub(super) fn columns(&self) -> Option<Rc<Shape>> {
+        match self {
+            Source::Query(query, _) => query.columns.clone(),
+            Source::Rows(shape, _) => Some(Rc::clone(shape)),
+            Source::Count(_) => None,
+        }
+    }
+
+    /// Hands the rows to `sink`, and returns the row count.
+    pub(super) fn run(self, frame: &Frame<'_>, limit: Option<u64>, sink: &mut RowSink<'_>) -> Result<u64> {
+        match self {
+            Source::Query(query, parameters) => query.run(frame, &parameters, limit, sink),
+            Source::Rows(_, rows) => {
+                let count = rows.len() as u64;
+                rows.into_iter().try_for_each(sink).map(|()| count)
+            }
+            Source::Count(count) => Ok(count),
+        }
+    }
+
+    /// Returns all rows.
+    pub(super) fn collect(self, frame: &Frame<'_>) -> Result<Rows> {
+        let mut rows = Rows::new();
+        self.run(frame, None, &mut |row| {
+            rows.push(row);
+            Ok(())
+        })?;
+        Ok(rows)
+    }
+}
+
+impl Call<'_, '_> {
+    /// Returns the analysed form of an SQL text for the current catalog and variables; `None` for a utility statement.
+    #[inline]
+    pub(super) fn bound(&self, sql: &Sql) -> Result<Option<Rc<BoundQuery>>> {
+        let is_current =
+            |known: &&Rc<BoundQuery>| known.checked.get() == self.frame.generation() && known.binding.fits(self);
+        let last = self.function.queries[sql.id].borrow().first().filter(is_current).cloned();
+        if last.is_some() { Ok(last) } else { self.revalidated(sql) }
+    }
+
+    #[cold]
+    fn revalidated(&self, sql: &Sql) -> Result<Option<Rc<BoundQuery>>> {
+        let (frame, slot) = (self.frame, &self.function.queries[sql.id]);
+        frame.refresh()?;
+        let (mut forms, mut found) = (slot.borrow().clone(), None);
+        for (at, form) in forms.iter().enumerate() {
+            if form.binding.fits(self) && (form.checked.get() == frame.generation() || form.is_valid(frame)?) {
+                found = Some(at);
+                break;
+            }
+        }
+        let bound = match found {
+            Some(at) => forms.remove(at),
+            None => match with_statement(sql, |text, parsed| self.analysed(sql, text, parsed))? {
+                Some(bound) => Rc::new(bound),
+                None => return Ok(None),
+            },
+        };
+        bound.checked.set(frame.generation());
+        forms.truncate(MAX_FORMS - 1);
+        forms.insert(0, Rc::clone(&bound));
+        slot.replace(forms);
+        Ok(Some(bound))
+    }
+
+    fn analysed(&self, sql: &Sql, text: &str, parsed: ParsedStatement) -> Result<Option<BoundQuery>> {
+        if parsed.kind() != Kind::Rows {
+            return Ok(None);
+        }
+        let analyse = |text: &str, types: &[u32]| Query::analyse(self.frame, &parse_one(text)?, types);
+        let (statements, binding, _) = self.bind((text, parsed.node.clone()), sql.scope, analyse)?;
+        let query = Query::new(self.frame, &parsed, statements).map_err(|error| error.with_position(None))?;
+        BoundQuery::new(self.frame, query, binding, sql.mode).map(Some)
+    }
+
+    #[inline]
+    pub(super) fn expression(&self, sql: &Sql) -> Result<Rc<BoundQuery>> {
+        self.bound(sql)?.ok_or_else(|| Error::new(SqlState::SYNTAX_ERROR, "syntax error at or near \"INTO\""))
+    }
+
+    /// Evaluates a simple expression of `bound`.
+    #[inline]
+    pub(super) fn compute(&self, expression: &Scalar, bound: &BoundQuery) -> Result<Value> {
+        let value = expression.eval(&mut RowEnvironment::new(&self.values, &[], &self.frame.runtime()))?;
+        if bound.has_effects {
+            self.frame.refresh()?;
+        }
+        Ok(value)
+    }
+
+    #[inline]
+    pub(super) fn value_of_expression(&self, sql: &Sql) -> Result<Typed> {
+        match sql.variable {
+            Some(id) => Ok(self.value_of(id)),
+            None => self.value_of_query(sql, &*self.expression(sql)?),
+        }
+    }
+
+    #[inline]
+    pub(super) fn value_of_query(&self, sql: &Sql, bound: &BoundQuery) -> Result<Typed> {
+        match (&bound.simple, bound.query.columns.as_ref().and_then(|columns| columns.fields.first())) {
+            (Some(simple), Some(column)) => {
+                Ok(Typed { value: self.compute(simple, bound)?, oid: column.oid, type_mod: column.type_mod })
+            }
+            _ => self.value_from_executor(sql),
+        }
+    }
+
+    fn value_from_executor(&self, sql: &Sql) -> Result<Typed> {
+        let Outcome { count, first, .. } = self.outcome(&Command::Static(sql), Some(2))?;
+        let Row { shape, values } = first.ok_or_else(|| Error::internal("an expression without a result"))?;
+        let (width, line) = (shape.fields.len(), || format!("query: {}", sql.text));
+        let error = match (width, count) {
+            (1, 0 | 1) => return Ok(shape.typed(values).next().unwrap_or(Typed::NULL)),
+            (1, _) => {
+                Error::new(SqlState::CARDINALITY_VIOLATION, "query returned more than one row").with_context(line())
+            }
+            _ if sql.mode == SqlMode::Assignment => {
+                Error::new(SqlState::SYNTAX_ERROR, format!("assignment source returned {width} columns"))
+                    .with_context(sql.mode.describe(&sql.text))
+            }
+            _ => Error::new(SqlState::SYNTAX_ERROR, format!("query returned {width} columns")).with_context(line()),
+        };
+        Err(error)
+    }
+
+    /// Returns the analysed form of a statement with its tables locked; `None` for a utility statement.
+    fn locked(&self, sql: &Sql, purpose: Purpose) -> Result<Option<Rc<BoundQuery>>> {
+        loop {
+            let Some(bound) = self.bound(sql)? else { return Ok(None) };
+            purpose.check(&bound.query)?;
+            if in_sql(sql.mode, &sql.text, || bound.query.lock(self.frame))? {
+                return Ok(Some(bound));
+            }
+        }
+    }
+
+    fn source_of(&self, bound: &BoundQuery) -> Source {
+        Source::Query(Rc::clone(&bound.query), bound.binding.arguments(self).map(|it| it.value).collect())
+    }
+
+    /// Makes a statement ready to run. A utility statement runs at once.
+    pub(super) fn source(&self, command: &Command<'_, Typed>, purpose: Purpose) -> Result<Source> {
+        match command {
+            Command::Static(sql) => match self.locked(sql, purpose)? {
+                Some(bound) => Ok(self.source_of(&bound)),
+                None => self.utility(sql, purpose),
+            },
+            Command::Dynamic(text, values) => dynamic::execute(self.frame, text, values, purpose),
+        }
+    }
+
+    /// Runs a statement, and keeps its first row.
+    pub(super) fn outcome(&self, command: &Command<'_, Typed>, limit: Option<u64>) -> Result<Outcome<Row>> {
+        self.first_row(self.source(command, Purpose::Execute)?, text_of(command), limit)
+    }
+
+    fn first_row(&self, source: Source, (mode, text): (SqlMode, &Rc<str>), limit: Option<u64>) -> Result<Outcome<Row>> {
+        let kind = if let Source::Query(query, _) = &source { query.kind } else { CommandKind::Utility };
+        let (columns, mut values) = (source.columns(), None);
+        let mut keep_first = |row: Vec<Value>| -> Result<()> {
+            values.get_or_insert(row);
+            Ok(())
+        };
+        let count = in_sql(mode, text, || source.run(self.frame, limit, &mut keep_first))?;
+        let first = columns.map(|shape| Row { values: values.unwrap_or_else(|| shape.nulls()), shape });
+        Ok(Outcome { kind, count, first })
+    }
+
+    /// Runs CALL, and assigns the output parameters (manual, 43.6.3).
+    pub(super) fn call_procedure(&mut self, sql: &Sql) -> Result<()> {
+        let bound = self.locked(sql, Purpose::Execute)?.ok_or_else(|| Error::internal("CALL is no query"))?;
+        let mut targets = Vec::new();
+        for output in bound.query.parts.iter().flat_map(|part| &part.nested.statement.query().out_args) {
+            let number = if let ExprKind::Param(number) = output.expr.kind { number } else { 0 };
+            let Some(parameter) = bound.binding.parameters.get(number.wrapping_sub(1)) else {
+                let name =
+                    output.name.as_ref().map_or_else(|| output.position.to_string(), |name| format!("\"{name}\""));
+                let message = format!(
+                    "procedure parameter {name} is an output parameter but corresponding argument is not writable"
+                );
+                return Err(Error::new(SqlState::SYNTAX_ERROR, message));
+            };
+            let variable = parameter.variable;
+            self.function.program.variables[variable].check_assignable().map_err(crate::parse::plpgsql::error_of)?;
+            let field = parameter.field.zip(self.shapes[variable].as_ref()).map(|(at, shape)| &shape.fields[at].name);
+            targets.push(Target { variable, path: Vec::from_iter(field.cloned().map(Step::Field)) });
+        }
+        match self.first_row(self.source_of(&bound), (sql.mode, &sql.text), None)?.first {
+            Some(row) => self.store_row(&Destination::List(targets), row),
+            None => Ok(()),
+        }
+    }
+
+    /// Lists the parameters of a statement with their values, for `#print_strict_params`.
+    pub(super) fn list_parameters(&self, command: &Command<'_, Typed>) -> Result<Option<String>> {
+        let named: Vec<(String, Typed)> = match command {
+            Command::Static(sql) => {
+                let Some(bound) = self.bound(sql)? else { return Ok(None) };
+                let mut ids = Vec::from_iter(bound.binding.parameters.iter().map(|parameter| parameter.variable));
+                ids.sort_unstable();
+                ids.dedup();
+                ids.into_iter()
+                    .map(|id| (self.function.program.variables[id].name.clone(), self.value_of(id)))
+                    .collect()
+            }
+            Command::Dynamic(_, values) => (1_usize..).map(|n| format!("${n}")).zip(values.iter().cloned()).collect(),
+        };
+        let mut items = Vec::new();
+        for (name, typed) in named {
+            items.push(match typed.value {
+                Value::Null => format!("{name} = NULL"),
+                value => format!("{name} = '{}'", self.frame.runtime().output(typed.oid, &value)?.replace('\'', "''")),
+            });
+        }
+        Ok((!items.is_empty()).then(|| items.join(", ")))
+    }
+}

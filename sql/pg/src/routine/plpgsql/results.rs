@@ -1,0 +1,196 @@
+//! The result of a call: RETURN, RETURN NEXT and RETURN QUERY (manual, 43.6.1).
+
+use std::{collections::VecDeque, rc::Rc};
+
+use plpgsql::Command;
+use rupg_analyze::types;
+use rupg_common::{Error, Result, SqlState};
+use rupg_types::{Record, Value, oid};
+
+use super::{
+    Call,
+    compiled::Compiled,
+    query::{Purpose, in_sql, text_of},
+    types::{Shape, Typed, cast},
+};
+use crate::{
+    Runtime,
+    compat::column_definitions::{self, Field},
+    eval::value_bytes,
+    functions::host::ValueStore,
+    routine::frame::Frame,
+    runtime::ValueStream,
+};
+
+/// The bytes of a set that are kept as values. The rest goes to a store that can spill to disk.
+const MAX_KEPT_BYTES: usize = 1 << 20;
+
+/// The values that a call has returned.
+#[derive(Default)]
+pub(in crate::routine) struct ResultSet {
+    kept: VecDeque<Value>,
+    bytes: usize,
+    /// The values behind `kept`. `None` without a session, and for a function that returns no set.
+    rest: Option<Box<dyn ValueStore>>,
+}
+
+impl ResultSet {
+    fn push(&mut self, value: Value) -> Result<()> {
+        match &mut self.rest {
+            Some(rest) if self.bytes > MAX_KEPT_BYTES => return rest.push(&value),
+            Some(_) => self.bytes += size_of::<Value>() + value_bytes(&value),
+            None => {}
+        }
+        self.kept.push_back(value);
+        Ok(())
+    }
+
+    fn pop(&mut self) -> Result<Option<Value>> {
+        match (self.kept.pop_front(), &mut self.rest) {
+            (None, Some(rest)) => rest.pop(),
+            (value, _) => Ok(value),
+        }
+    }
+
+    pub(in crate::routine) fn into_values(mut self) -> Result<Vec<Value>> {
+        match self.rest {
+            Some(_) => std::iter::from_fn(|| self.pop().transpose()).collect(),
+            None => Ok(self.kept.into()),
+        }
+    }
+}
+
+impl ValueStream for ResultSet {
+    fn next(&mut self, most: usize, _: &Runtime<'_>) -> Result<Vec<Value>> {
+        std::iter::from_fn(|| self.pop().transpose()).take(most).collect()
+    }
+}
+
+/// What a call must return, and what it has returned so far.
+#[derive(Default)]
+pub(super) struct Results {
+    pub values: ResultSet,
+    /// The call returns rows.
+    is_row: bool,
+    /// The fields that those rows must have; `None` if any will do.
+    expected: Option<Rc<Shape>>,
+    /// The caller expects the only field of the row instead of the row.
+    is_bare: bool,
+}
+
+impl Results {
+    /// `list` is the column definition list of a call in FROM.
+    pub(super) fn of_function(frame: &Frame<'_>, function: &Compiled, list: Option<Vec<Field>>) -> Result<Self> {
+        let is_bare = !function.is_set && list.as_ref().is_some_and(|list| list.len() == 1);
+        let expected = match function.gives {
+            oid::RECORD => function.output_row.clone().or_else(|| list.map(|list| Shape::new(oid::RECORD, list))),
+            gives if types::is_complex(types::base(gives)) => Some(Shape::of_type(frame, gives)?),
+            _ => None,
+        };
+        let session = frame.runtime().host().statements().filter(|_| function.is_set);
+        let values = ResultSet { rest: session.map(|session| session.new_store()), ..ResultSet::default() };
+        Ok(Results { values, is_row: expected.is_some() || function.gives == oid::RECORD, expected, is_bare })
+    }
+
+    pub(super) fn of_trigger(table: Rc<Shape>) -> Self {
+        Results { is_row: true, expected: Some(table), ..Results::default() }
+    }
+}
+
+/// Fails with 42804 and `message` unless the types are those of the expected fields.
+fn check_types(returned: &[u32], expected: &[Field], message: &str) -> Result<()> {
+    let detail = if returned.len() != expected.len() {
+        let (count, expected) = (returned.len(), expected.len());
+        format!("Number of returned columns ({count}) does not match expected column count ({expected}).")
+    } else if let Some(at) = column_definitions::mismatch(returned, expected) {
+        let [of, expected] = [returned[at], expected[at].oid].map(types::name);
+        format!("Returned type {of} does not match expected type {expected} in column {}.", at + 1)
+    } else {
+        return Ok(());
+    };
+    Err(Error::new(SqlState::DATATYPE_MISMATCH, message).with_detail(detail))
+}
+
+impl Call<'_, '_> {
+    pub(super) fn check_is_row(&self, typed: &Typed) -> Result<()> {
+        if !self.results.is_row || matches!(typed.value, Value::Null | Value::Record(_)) {
+            return Ok(());
+        }
+        let message = "cannot return non-composite value from function returning composite type";
+        Err(Error::new(SqlState::DATATYPE_MISMATCH, message))
+    }
+
+    /// Returns the current values of the output parameters, as one value.
+    fn outputs(&self) -> Typed {
+        match (&self.function.output_row, &self.function.outputs[..]) {
+            (Some(shape), all) => {
+                Typed::new(shape.row(all.iter().map(|id| self.values[*id].clone()).collect()), oid::RECORD)
+            }
+            (None, [only]) => self.value_of(*only),
+            (None, _) => Typed::new(Value::Text(String::new()), oid::VOID),
+        }
+    }
+
+    /// Converts a value to the type of the result. The fields of a row must have exactly the expected types.
+    fn converted(&self, typed: Typed) -> Result<Value> {
+        let (frame, gives) = (self.frame, self.function.gives);
+        self.check_is_row(&typed)?;
+        match (typed, &self.results.expected) {
+            (Typed { value: Value::Record(row), oid: of, .. }, Some(expected)) => {
+                let message = match gives {
+                    oid::TRIGGER => "returned row structure does not match the structure of the triggering table",
+                    _ => "returned record type does not match expected record type",
+                };
+                check_types(&row.types, &expected.fields, message)?;
+                let row = match of == expected.oid && of != oid::RECORD {
+                    true => Value::Record(row),
+                    false => expected.cast_row(frame, Typed::fields(*row))?,
+                };
+                if gives == oid::TRIGGER { Ok(row) } else { cast(frame, Typed::new(row, expected.oid), gives, -1) }
+            }
+            _ if gives == oid::TRIGGER => Ok(Value::Null),
+            _ if gives == oid::VOID => Ok(Value::Text(String::new())),
+            (typed, _) => cast(frame, typed, gives, -1),
+        }
+    }
+
+    /// Adds the value of RETURN or RETURN NEXT to the result, or without one the output parameters.
+    pub(super) fn add_result(&mut self, typed: Option<Typed>) -> Result<()> {
+        let value = match (self.converted(typed.unwrap_or_else(|| self.outputs()))?, &self.results.expected) {
+            (Value::Record(row), _) if self.results.is_bare => {
+                let Record { mut values, .. } = *row;
+                values.pop().unwrap_or(Value::Null)
+            }
+            (Value::Null, Some(expected)) if self.function.is_set => expected.row(expected.nulls()),
+            (value, _) => value,
+        };
+        self.results.values.push(value)
+    }
+
+    /// Runs RETURN QUERY. The rows go straight from the executor into the result, unless they need a cast.
+    pub(super) fn add_query(&mut self, command: &Command<'_, Typed>) -> Result<u64> {
+        let (source, (mode, text)) = (self.source(command, Purpose::ReturnQuery)?, text_of(command));
+        let (frame, gives, is_row) = (self.frame, self.function.gives, self.results.is_row);
+        let returned = source.columns().ok_or_else(|| Error::internal("RETURN QUERY without rows"))?;
+        let expected = match &self.results.expected {
+            Some(expected) => Rc::clone(expected),
+            None if is_row => Rc::clone(&returned),
+            None => Shape::new(gives, vec![Field { name: String::new(), oid: gives, type_mod: -1 }]),
+        };
+        in_sql(mode, text, || {
+            let types = Vec::from_iter(returned.fields.iter().map(|field| field.oid));
+            check_types(&types, &expected.fields, "structure of query does not match function result type")?;
+            let mut pairs = returned.fields.iter().zip(&expected.fields);
+            if expected.oid == gives && pairs.all(|(from, to)| to.type_mod < 0 || to.type_mod == from.type_mod) {
+                let values = &mut self.results.values;
+                return source.run(frame, None, &mut |mut row: Vec<Value>| {
+                    values.push(if is_row { expected.row(row) } else { row.pop().unwrap_or(Value::Null) })
+                });
+            }
+            let rows = source.collect(frame)?;
+            let count = rows.len() as u64;
+            rows.into_iter().try_for_each(|row| self.add_result(Some(Typed::new(returned.row(row), oid::RECORD))))?;
+            Ok(count)
+        })
+    }
+}

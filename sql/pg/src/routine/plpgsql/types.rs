@@ -1,0 +1,178 @@
+//! Values with their types, the fields of rows, and the casts of assignments (manual, 43.5.1).
+
+use std::{cell::RefCell, collections::BTreeMap, rc::Rc, sync::Arc};
+
+use rupg_analyze::types;
+use rupg_common::{Error, Result, SqlState};
+use rupg_types::{Record, Value, oid};
+
+use crate::{
+    Column, Statement,
+    analyze::privileges::Authorship,
+    compat::{column_definitions::Field, nested_domains, pg15},
+    eval::{RowEnvironment, Scalar},
+    extensions::base_type::forms,
+    routine::frame::Frame,
+};
+
+/// A value with its type.
+#[derive(Clone, Debug)]
+pub(super) struct Typed {
+    pub value: Value,
+    pub oid: u32,
+    pub type_mod: i32,
+}
+
+impl Typed {
+    /// A NULL whose cast to a domain checks the domain's constraints.
+    pub(super) const NULL: Typed = Typed::new(Value::Null, oid::TEXT);
+
+    pub(super) const fn new(value: Value, oid: u32) -> Self {
+        Typed { value, oid, type_mod: -1 }
+    }
+
+    /// Returns the fields of a row.
+    pub(super) fn fields(row: Record) -> impl Iterator<Item = Typed> {
+        row.values.into_iter().zip(row.types).map(|(value, of)| Typed::new(value, of))
+    }
+}
+
+/// A row type, or the columns of a query.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Shape {
+    /// `record` for a row without a named type.
+    pub oid: u32,
+    pub fields: Vec<Field>,
+    /// The names that a row without a named type carries.
+    names: Option<Arc<[String]>>,
+}
+
+impl Shape {
+    pub(super) fn new(oid: u32, fields: Vec<Field>) -> Rc<Self> {
+        let names = (oid == oid::RECORD).then(|| fields.iter().map(|field| field.name.clone()).collect());
+        Rc::new(Shape { oid, fields, names })
+    }
+
+    pub(super) fn of_columns(columns: Vec<Column>) -> Rc<Self> {
+        let field = |column: Column| Field { name: column.name, oid: column.oid, type_mod: column.type_mod };
+        Shape::new(oid::RECORD, columns.into_iter().map(field).collect())
+    }
+
+    /// Returns the shape of a row of the type `of`. Fields without a name are `f1`, `f2` and so on.
+    pub(super) fn of_row(frame: &Frame<'_>, of: u32, row: &Record) -> Result<Rc<Self>> {
+        let named = if of == oid::RECORD { None } else { Some(Shape::of_type(frame, of)?) };
+        if let Some(named) = named.filter(|named| named.fields.len() == row.values.len()) {
+            return Ok(named);
+        }
+        let field = |(at, of): (usize, &u32)| Field {
+            name: row.names.as_ref().and_then(|names| names.get(at).cloned()).unwrap_or_else(|| format!("f{}", at + 1)),
+            oid: if *of == oid::UNKNOWN { oid::TEXT } else { *of },
+            type_mod: -1,
+        };
+        Ok(Shape::new(oid::RECORD, row.types.iter().enumerate().map(field).collect()))
+    }
+
+    /// Returns the shape of a composite type, or of a domain over one.
+    pub(super) fn of_type(frame: &Frame<'_>, of: u32) -> Result<Rc<Self>> {
+        let view = frame.view();
+        if let Some(known) = view.types.shapes.borrow().get(&of) {
+            return Ok(Rc::clone(known));
+        }
+        let base = types::base(of);
+        let unknown = || Error::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {of} does not exist"));
+        let fields = rupg_analyze::row_type_fields(&*frame.runtime(), base).ok_or_else(unknown)?;
+        let shape =
+            Shape::new(base, fields.into_iter().map(|(name, oid, type_mod)| Field { name, oid, type_mod }).collect());
+        view.types.shapes.borrow_mut().insert(of, Rc::clone(&shape));
+        Ok(shape)
+    }
+
+    /// Builds a row of this shape.
+    pub(super) fn row(&self, values: Vec<Value>) -> Value {
+        let types = self.fields.iter().map(|field| field.oid).collect();
+        Value::Record(Box::new(Record { types, values, names: self.names.clone() }))
+    }
+
+    pub(super) fn nulls(&self) -> Vec<Value> {
+        vec![Value::Null; self.fields.len()]
+    }
+
+    /// Pairs the values of a row with the types of their fields.
+    pub(super) fn typed(&self, values: Vec<Value>) -> impl Iterator<Item = Typed> {
+        let typed = |(value, field): (Value, &Field)| Typed { value, oid: field.oid, type_mod: field.type_mod };
+        values.into_iter().zip(&self.fields).map(typed)
+    }
+
+    /// Builds a row of this shape by casting values in order. Missing ones are NULL, and extra ones are ignored.
+    pub(super) fn cast_row(&self, frame: &Frame<'_>, mut values: impl Iterator<Item = Typed>) -> Result<Value> {
+        let field = |field: &Field| cast(frame, values.next().unwrap_or(Typed::NULL), field.oid, field.type_mod);
+        Ok(self.row(self.fields.iter().map(field).collect::<Result<_>>()?))
+    }
+}
+
+/// The source type, the target type and the target's modifier.
+type CastKey = (u32, u32, i32);
+
+/// The row types and casts that have been looked up in one version of the catalog.
+#[derive(Default)]
+pub(in crate::routine) struct TypeCache {
+    shapes: RefCell<BTreeMap<u32, Rc<Shape>>>,
+    /// The expression that casts `$1`, or `None` for a cast through the value's text.
+    casts: RefCell<BTreeMap<CastKey, Option<Scalar>>>,
+}
+
+/// Casts a value as an assignment does: by SQL's assignment cast, or else through its text. Rows are cast field by
+/// field.
+#[inline]
+pub(super) fn cast(frame: &Frame<'_>, typed: Typed, to: u32, type_mod: i32) -> Result<Value> {
+    if typed.oid == to && (type_mod < 0 || type_mod == typed.type_mod) {
+        return Ok(typed.value);
+    }
+    convert(frame, typed, to, type_mod)
+}
+
+fn convert(frame: &Frame<'_>, typed: Typed, to: u32, type_mod: i32) -> Result<Value> {
+    let runtime = frame.runtime();
+    runtime.activate();
+    let (from, base) = (if typed.oid == oid::UNKNOWN { oid::TEXT } else { typed.oid }, types::base(to));
+    let value = match typed.value {
+        Value::Null if base == to => return Ok(Value::Null),
+        Value::Record(row) if to == oid::RECORD => {
+            let shape = Shape::of_row(frame, from, &row)?;
+            return Ok(Shape::new(oid::RECORD, shape.fields.clone()).row(row.values));
+        }
+        Value::Record(row) if types::is_complex(base) && types::base(from) != base => {
+            let row = Shape::of_type(frame, base)?.cast_row(frame, Typed::fields(*row))?;
+            return cast(frame, Typed::new(row, base), to, type_mod);
+        }
+        value => value,
+    };
+    if let Some(expression) = cast_expression(frame, (from, to, type_mod)) {
+        return expression.eval(&mut RowEnvironment::new(&[], std::slice::from_ref(&value), &runtime));
+    }
+    if from == base {
+        return Err(Error::new(SqlState::CANNOT_COERCE, format!("cannot cast to type {}", types::name(to))));
+    }
+    let value = match value {
+        Value::Null => Value::Null,
+        value => {
+            let text = runtime.output(from, &value)?;
+            forms::input(base, &pg15::input_text(base, &text)?, -1, &*runtime).map_err(pg15::worded)?
+        }
+    };
+    nested_domains::check_results(std::iter::once((base, &value)), &*runtime)?;
+    cast(frame, Typed::new(value, base), to, type_mod)
+}
+
+fn cast_expression(frame: &Frame<'_>, key: CastKey) -> Option<Scalar> {
+    let (view, (from, to, type_mod)) = (frame.view(), key);
+    if let Some(known) = view.types.casts.borrow().get(&key) {
+        return known.clone();
+    }
+    let runtime = frame.runtime();
+    let query = rupg_analyze::plpgsql_cast(&*runtime, (from, -1), to, type_mod);
+    let statement = query.and_then(|query| Statement::of_function(query, &Authorship::User, &runtime)).ok();
+    let expression = statement.and_then(|it| Some(Scalar::new(it.query().targets.first()?.expr.clone())));
+    view.types.casts.borrow_mut().insert(key, expression.clone());
+    expression
+}

@@ -1,0 +1,378 @@
+//! Reads and assigns variables, their fields and their elements (manual, 43.5.1).
+
+use std::rc::Rc;
+
+use plpgsql::{Destination, Sql, SqlMode, Step, Subscript, Target, TypeClass, VariableId};
+use rupg_analyze::{Expr, ExprKind, types};
+use rupg_common::{Error, Result, SqlState};
+use rupg_types::{Array, ArrayDim, Value, oid};
+
+use super::{
+    Call,
+    types::{Shape, Typed, cast},
+};
+use crate::{
+    eval::{RowEnvironment, Scalar},
+    extensions::base_type,
+    parse::{json_subscripts, parsed::not_yet},
+};
+
+const NO_ROW: &str = "cannot assign non-composite value to a record variable";
+
+/// A row of a query.
+pub(super) struct Row {
+    pub shape: Rc<Shape>,
+    pub values: Vec<Value>,
+}
+
+fn mismatch(message: impl Into<String>) -> Error {
+    Error::new(SqlState::DATATYPE_MISMATCH, message)
+}
+
+fn as_element(value: Value) -> Option<Value> {
+    Some(value).filter(|value| !value.is_null())
+}
+
+/// Appends an element to an array of one dimension. Returns the element if the array has another form or is full.
+fn append(array: &mut Array<Value>, element: Value) -> Option<Value> {
+    match &mut array.dims[..] {
+        [ArrayDim { len, lower }] if lower.checked_add(*len).is_some_and(|end| end < i32::MAX) => *len += 1,
+        _ => return Some(element),
+    }
+    array.values.push(as_element(element));
+    None
+}
+
+impl Call<'_, '_> {
+    /// Returns the type and the type modifier of a variable's current value.
+    pub(super) fn type_of(&self, id: VariableId) -> (u32, i32) {
+        let declared = self.function.program.variables[id].data_type;
+        match (declared.class, &self.shapes[id]) {
+            (TypeClass::Record | TypeClass::Any, Some(shape)) => (shape.oid, -1),
+            _ => (declared.oid, declared.modifier),
+        }
+    }
+
+    pub(super) fn value_of(&self, id: VariableId) -> Typed {
+        let (oid, type_mod) = self.type_of(id);
+        Typed { value: self.values[id].clone(), oid, type_mod }
+    }
+
+    /// Returns the shape of a variable and the position of a field in it. Fails with 55000 for a record that has no
+    /// value yet, and with 42703 for an unknown field.
+    pub(super) fn field(&self, id: VariableId, name: &str) -> Result<(&Rc<Shape>, usize)> {
+        let variable = &self.function.program.variables[id].name;
+        let Some(shape) = &self.shapes[id] else {
+            let message = format!("record \"{variable}\" is not assigned yet");
+            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .with_detail("The tuple structure of a not-yet-assigned record is indeterminate."));
+        };
+        match shape.fields.iter().position(|field| field.name == name) {
+            Some(at) => Ok((shape, at)),
+            None => {
+                Err(Error::new(SqlState::UNDEFINED_COLUMN, format!("record \"{variable}\" has no field \"{name}\"")))
+            }
+        }
+    }
+
+    /// Assigns a whole variable.
+    pub(super) fn store(&mut self, id: VariableId, typed: Typed) -> Result<()> {
+        let (frame, function) = (self.frame, self.function);
+        let variable = &function.program.variables[id];
+        let declared = variable.data_type;
+        let (value, shape) = match (declared.class, typed.value) {
+            (TypeClass::Scalar, value) => {
+                (cast(frame, Typed { value, ..typed }, declared.oid, declared.modifier)?, None)
+            }
+            (TypeClass::Composite, value) => {
+                let shape = Shape::of_type(frame, declared.oid)?;
+                (cast(frame, Typed { value, ..typed }, declared.oid, -1)?, Some(shape))
+            }
+            (TypeClass::Any, value) => (value, Some(Shape::new(typed.oid, Vec::new()))),
+            (TypeClass::Record, Value::Null) => (Value::Null, None),
+            (TypeClass::Record, Value::Record(row)) => {
+                let shape = Shape::of_row(frame, typed.oid, &row)?;
+                (shape.row(row.values), Some(shape))
+            }
+            (TypeClass::Record, _) => return Err(mismatch(NO_ROW)),
+        };
+        if variable.is_not_null && value.is_null() {
+            let message = format!("null value cannot be assigned to variable \"{}\" declared NOT NULL", variable.name);
+            return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message));
+        }
+        (self.values[id], self.shapes[id]) = (value, shape);
+        Ok(())
+    }
+
+    /// Assigns a variable or a part of it. A field or an element is changed in place, unless a domain must check the
+    /// whole value first. After an error the variable is unchanged.
+    pub(super) fn store_target(&mut self, target: &Target, new: Typed) -> Result<()> {
+        let id = target.variable;
+        if target.path.is_empty() {
+            return self.store(id, new);
+        }
+        let (of, type_mod) = self.type_of(id);
+        let is_domain = types::base(of) != of;
+        match &target.path[..] {
+            [Step::Field(name)] if !is_domain && self.function.program.variables[id].data_type.is_row() => {
+                let (shape, at) = self.field(id, name).map(|(shape, at)| (Rc::clone(shape), at))?;
+                let value = cast(self.frame, new, shape.fields[at].oid, shape.fields[at].type_mod)?;
+                if self.values[id].is_null() {
+                    self.values[id] = shape.row(shape.nulls());
+                }
+                if let Value::Record(row) = &mut self.values[id]
+                    && let Some(field) = row.values.get_mut(at)
+                {
+                    *field = value;
+                }
+                Ok(())
+            }
+            [Step::Subscripts(subscripts)]
+                if !is_domain
+                    && types::element(of) != 0
+                    && let [Subscript { upper: Some(index), is_slice: false, .. }] = &subscripts[..] =>
+            {
+                let (index, value) = (self.subscript(index)?, cast(self.frame, new, types::element(of), type_mod)?);
+                self.store_element(id, index, value)
+            }
+            path => {
+                if let (Some(Step::Field(name)), true) = (path.first(), self.shapes[id].is_some() || of == oid::RECORD)
+                {
+                    self.field(id, name)?;
+                }
+                let value = self.replaced(self.value_of(id), self.shapes[id].clone(), path, new)?;
+                self.values[id] = value;
+                Ok(())
+            }
+        }
+    }
+
+    fn store_element(&mut self, id: VariableId, index: i32, mut value: Value) -> Result<()> {
+        if let Value::Array(array) = &mut self.values[id]
+            && let [ArrayDim { len, lower }] = array.dims[..]
+            && let Ok(at) = usize::try_from(i64::from(index) - i64::from(lower))
+        {
+            if let Some(element) = array.values.get_mut(at) {
+                *element = as_element(value);
+                return Ok(());
+            }
+            if at == len as usize {
+                let Some(refused) = append(array, value) else { return Ok(()) };
+                value = refused;
+            }
+        }
+        let array = if let Value::Array(array) = &self.values[id] { Array::clone(array) } else { Array::empty() };
+        self.values[id] = Value::Array(Box::new(array.set_element(&[index], as_element(value))?));
+        Ok(())
+    }
+
+    /// Runs an assignment. `a := array_append(a, x)` and `a := a || x` extend the array in place.
+    pub(super) fn store_expression(&mut self, target: &Target, expression: &Sql) -> Result<()> {
+        let (id, declared) = (target.variable, self.function.program.variables[target.variable].data_type);
+        if let (Some(Step::Field(name)), true) = (target.path.first(), declared.is_row()) {
+            self.field(id, name).map_err(|error| error.with_context(expression.mode.describe(&expression.text)))?;
+        }
+        if declared.class == TypeClass::Composite && expression.mode != SqlMode::Assignment {
+            // Only an assignment statement casts other values to a row, and a declaration does not.
+            return match self.value_of_expression(expression)? {
+                row @ Typed { value: Value::Null | Value::Record(_), .. } => self.store(id, row),
+                _ => Err(mismatch(NO_ROW)),
+            };
+        }
+        if let Some(source) = expression.variable {
+            return self.store_target(target, self.value_of(source));
+        }
+        let bound = self.expression(expression)?;
+        if let Some((extended, element)) = &bound.append
+            && *extended == id
+            && target.path.is_empty()
+            && declared.modifier < 0
+            && let Value::Array(array) = &self.values[id]
+            && let [ArrayDim { len, lower }] = array.dims[..]
+            && let Some(index) = lower.checked_add(len)
+        {
+            let element = self.compute(element, &bound)?;
+            return self.store_element(id, index, element);
+        }
+        let value = self.value_of_query(expression, &bound)?;
+        self.store_target(target, value)
+    }
+
+    fn subscript(&self, expression: &Sql) -> Result<i32> {
+        match cast(self.frame, self.value_of_expression(expression)?, oid::INT4, -1)? {
+            Value::Int4(index) => Ok(index),
+            _ => Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "array subscript in assignment must not be null")),
+        }
+    }
+
+    /// Returns `old` with the part at `path` replaced by `new`. `shape` has the fields of `old`, if they are known.
+    fn replaced(&self, old: Typed, shape: Option<Rc<Shape>>, path: &[Step], new: Typed) -> Result<Value> {
+        let Typed { value, oid: of, type_mod } = old;
+        let Some((step, rest)) = path.split_first() else { return cast(self.frame, new, of, type_mod) };
+        let (base, base_mod) = types::base_typmod(of, type_mod);
+        let value = match step {
+            Step::Field(name) => {
+                let refuse = |reason: &str| format!("cannot assign to field \"{name}\" because {reason}");
+                let shape = match shape {
+                    Some(shape) => shape,
+                    None if types::is_complex(base) => Shape::of_type(self.frame, base)?,
+                    None => return Err(mismatch(refuse(&format!("type {} is not composite", types::name(of))))),
+                };
+                let Some(at) = shape.fields.iter().position(|field| field.name == *name) else {
+                    let reason = format!("there is no such column in data type {}", types::name(of));
+                    return Err(Error::new(SqlState::UNDEFINED_COLUMN, refuse(&reason)));
+                };
+                let mut values = if let Value::Record(row) = value { row.values } else { Vec::new() };
+                values.resize(shape.fields.len(), Value::Null);
+                let value = std::mem::replace(&mut values[at], Value::Null);
+                let field = Typed { value, oid: shape.fields[at].oid, type_mod: shape.fields[at].type_mod };
+                values[at] = self.replaced(field, None, rest, new)?;
+                shape.row(values)
+            }
+            Step::Subscripts(subscripts) if base == oid::JSONB && rest.is_empty() => {
+                self.replaced_in_json(value, subscripts, new)?
+            }
+            Step::Subscripts(subscripts) => {
+                self.replaced_in_array(Typed { value, oid: base, type_mod: base_mod }, subscripts, rest, new)?
+            }
+        };
+        cast(self.frame, Typed { value, oid: base, type_mod: base_mod }, of, type_mod)
+    }
+
+    fn replaced_in_array(&self, old: Typed, subscripts: &[Subscript], rest: &[Step], new: Typed) -> Result<Value> {
+        let element = types::row(old.oid).map_or(0, |row| row.elem);
+        if element == 0 {
+            let name = types::name(old.oid);
+            return Err(match base_type::below(old.oid) {
+                Some(_) => not_yet(&format!("a subscript of type {name}")),
+                None => mismatch(format!("cannot subscript type {name} because it does not support subscripting")),
+            });
+        }
+        let constant = |value: Value, of: u32| Expr::new(ExprKind::Const(value), of);
+        let bound = |bound: &Option<Sql>| -> Result<Option<Expr>> {
+            let index = bound.as_ref().map(|bound| self.subscript(bound)).transpose()?;
+            Ok(index.map(|index| constant(Value::Int4(index), oid::INT4)))
+        };
+        let (mut lower, mut upper) = (Vec::new(), Vec::new());
+        for subscript in subscripts {
+            lower.push(if subscript.is_slice {
+                bound(&subscript.lower)?
+            } else {
+                Some(constant(Value::Int4(1), oid::INT4))
+            });
+            upper.push(bound(&subscript.upper)?);
+        }
+        let is_slice = subscripts.iter().any(|subscript| subscript.is_slice);
+        let (container, part) = (constant(old.value, old.oid), if is_slice { old.oid } else { element });
+        let mut access = rupg_analyze::Subscript { container, upper, lower: is_slice.then_some(lower), assign: None };
+        let evaluate = |access: rupg_analyze::Subscript, of: u32| {
+            let expression = Scalar::new(Expr::new(ExprKind::Subscript(Box::new(access)), of));
+            expression.eval(&mut RowEnvironment::new(&[], &[], &self.frame.runtime()))
+        };
+        let value = if rest.is_empty() { Value::Null } else { evaluate(access.clone(), part)? };
+        let value = self.replaced(Typed { value, oid: part, type_mod: old.type_mod }, None, rest, new)?;
+        access.assign = Some(constant(value, part));
+        evaluate(access, old.oid)
+    }
+
+    /// Assigns an element of a `jsonb` value (manual, 8.14.5). A NULL value counts as an empty array or object.
+    fn replaced_in_json(&self, old: Value, subscripts: &[Subscript], new: Typed) -> Result<Value> {
+        let (mut keys, mut empty) = (Vec::new(), None);
+        for subscript in subscripts {
+            let Subscript { upper: Some(key), is_slice: false, .. } = subscript else {
+                return Err(mismatch("jsonb subscript does not support slices"));
+            };
+            let key = self.value_of_expression(key)?;
+            empty.get_or_insert(if key.value.as_i64().is_some() { "[]" } else { "{}" });
+            keys.push(as_element(cast(self.frame, key, oid::TEXT, -1)?));
+        }
+        let old = if old.is_null() { Value::text(empty.unwrap_or("{}")) } else { old };
+        let path = Value::Array(Box::new(Array::one(keys)));
+        json_subscripts::set_element(&[old, path, cast(self.frame, new, oid::JSONB, -1)?])
+    }
+
+    pub(super) fn store_row(&mut self, destination: &Destination, Row { shape, values }: Row) -> Result<()> {
+        let id = match destination {
+            Destination::List(targets) => return self.store_list(targets, shape.typed(values)),
+            Destination::Row(id) => *id,
+        };
+        let declared = self.function.program.variables[id].data_type;
+        if declared.class == TypeClass::Composite {
+            let own = Shape::of_type(self.frame, declared.oid)?;
+            let row = own.cast_row(self.frame, shape.typed(values))?;
+            return self.store(id, Typed::new(row, own.oid));
+        }
+        match &mut self.values[id] {
+            Value::Record(row) if self.shapes[id].as_ref() == Some(&shape) => row.values = values,
+            other => {
+                *other = shape.row(values);
+                self.shapes[id] = Some(shape);
+            }
+        }
+        Ok(())
+    }
+
+    fn store_list(&mut self, targets: &[Target], mut values: impl Iterator<Item = Typed>) -> Result<()> {
+        targets.iter().try_for_each(|target| self.store_target(target, values.next().unwrap_or(Typed::NULL)))
+    }
+
+    /// Assigns the loop variables of FOREACH.
+    pub(super) fn store_array_element(&mut self, destination: &Destination, element: Typed) -> Result<()> {
+        match (destination, element) {
+            (Destination::Row(id), element) => self.store(*id, element),
+            (Destination::List(targets), element) if targets.len() == 1 => self.store_target(&targets[0], element),
+            (Destination::List(targets), Typed { value: Value::Null, .. }) => {
+                self.store_list(targets, std::iter::empty())
+            }
+            (Destination::List(targets), Typed { value: Value::Record(row), .. }) => {
+                self.store_list(targets, Typed::fields(*row))
+            }
+            _ => Err(mismatch("cannot assign non-composite value to a row variable")),
+        }
+    }
+
+    /// Splits the array of FOREACH into elements, or into slices of `slice` dimensions (manual, 43.6.7).
+    pub(super) fn split_array(&self, typed: Typed, slice: usize, destination: &Destination) -> Result<Vec<Typed>> {
+        let (of, type_mod) = types::base_typmod(typed.oid, typed.type_mod);
+        let array = match typed.value {
+            Value::Array(array) => *array,
+            Value::Null => {
+                return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "FOREACH expression must not be null"));
+            }
+            _ => return Err(mismatch(format!("FOREACH expression must yield an array, not type {}", types::name(of)))),
+        };
+        let Some(outer) = array.dims.len().checked_sub(slice) else {
+            let message = format!("slice dimension ({slice}) is out of the valid range 0..{}", array.dims.len());
+            return Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, message));
+        };
+        let variable = match destination {
+            Destination::List(targets) => match &targets[..] {
+                [Target { variable, path }] => match path.first() {
+                    Some(Step::Field(name)) => self.field(*variable, name).map(|(shape, at)| shape.fields[at].oid)?,
+                    _ => self.type_of(*variable).0,
+                },
+                _ => oid::RECORD,
+            },
+            Destination::Row(_) => oid::RECORD,
+        };
+        match (slice, types::element(variable)) {
+            (0, 0) => {
+                let oid = types::element(of);
+                Ok(array
+                    .values
+                    .into_iter()
+                    .map(|it| Typed { value: it.unwrap_or(Value::Null), oid, type_mod })
+                    .collect())
+            }
+            (0, _) => Err(mismatch("FOREACH loop variable must not be of an array type")),
+            (_, 0) => Err(mismatch("FOREACH ... SLICE loop variable must be of an array type")),
+            _ => {
+                let dims = &array.dims[outer..];
+                let length = dims.iter().map(|dimension| dimension.len as usize).product::<usize>();
+                let part = |values: &[Option<Value>]| Array { dims: dims.to_vec(), values: values.to_vec() };
+                let parts = array.values.chunks(length.max(1)).map(|values| Value::Array(Box::new(part(values))));
+                Ok(parts.map(|value| Typed { value, oid: of, type_mod }).collect())
+            }
+        }
+    }
+}

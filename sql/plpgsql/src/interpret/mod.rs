@@ -1,0 +1,203 @@
+//! The interpreter: walks the statements of a [`Program`], and leaves values and SQL to its [`Host`].
+
+mod exceptions;
+pub mod host;
+mod loops;
+mod queries;
+pub mod stack;
+
+use std::{cell::Cell, rc::Rc};
+
+use self::{
+    exceptions::CaughtError,
+    host::{Constant, Host},
+    stack::{Activation, StackEntry},
+};
+use crate::{
+    program::{Block, Branches, Kind, Label, Place, Program, Sql, Statement, Target},
+    report::{Item, Report, state},
+};
+
+/// The number of statements and iterations between two checks for cancellation.
+const STEPS_PER_CHECK: u32 = 64;
+
+/// Runs one call of a function. The host holds the arguments, and receives the result. `name` is the function's name
+/// for the CONTEXT of errors.
+///
+/// Returns any error that no handler catches, and fails with 2F005 if the body ends without a required RETURN.
+pub fn run<H: Host>(program: &Program, name: &Rc<str>, host: &mut H) -> Result<(), H::Error> {
+    let activation = Rc::new(Activation { name: Rc::clone(name), place: Cell::default() });
+    let _entry = StackEntry::function(&activation);
+    let mut interpreter = Interpreter {
+        program,
+        host,
+        activation: &activation,
+        result: None,
+        row_count: 0,
+        caught: None,
+        steps: 0,
+        is_broken: false,
+    };
+    interpreter.function().map_err(|error| H::with_context(error, activation.describe()))
+}
+
+/// Where execution goes on after a statement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Flow {
+    Next,
+    Exit(Label),
+    Continue(Label),
+    Return,
+}
+
+struct Interpreter<'a, H: Host> {
+    program: &'a Program,
+    host: &'a mut H,
+    /// Holds the current place. An error leaves it unchanged, so it tells where the error arose.
+    activation: &'a Activation,
+    /// The value of RETURN.
+    result: Option<H::Value>,
+    /// The diagnostics item ROW_COUNT.
+    row_count: u64,
+    /// The error of the innermost running handler.
+    caught: Option<CaughtError<H::Error>>,
+    steps: u32,
+    /// A subtransaction could not be ended, so no handler may hide the error.
+    is_broken: bool,
+}
+
+impl<H: Host> Interpreter<'_, H> {
+    fn function(&mut self) -> Result<(), H::Error> {
+        let program = self.program;
+        self.set_found(false);
+        let flow = self.block(&program.body)?;
+        self.go(0, "");
+        if let Some(message) = program.missing_return.filter(|_| flow != Flow::Return) {
+            return Err(Self::error(state::NO_RETURN_STATEMENT, message));
+        }
+        self.go(0, "while casting return value to function's return type");
+        self.host.finish(self.result.take())
+    }
+
+    fn error(state: &str, message: impl Into<String>) -> H::Error {
+        H::error(Report::new(state, message))
+    }
+
+    fn go(&self, line: u32, activity: &'static str) {
+        self.activation.place.set(Place { line, activity });
+    }
+
+    /// Begins a statement or an iteration.
+    fn step(&mut self, place: Place) -> Result<(), H::Error> {
+        self.activation.place.set(place);
+        self.steps = self.steps.wrapping_add(1);
+        if self.steps.is_multiple_of(STEPS_PER_CHECK) { self.host.check_interrupts() } else { Ok(()) }
+    }
+
+    fn set_found(&mut self, is_found: bool) {
+        self.host.set(self.program.found, Constant::Boolean(is_found));
+    }
+
+    fn is_true(&mut self, condition: &Sql) -> Result<bool, H::Error> {
+        let value = self.host.evaluate(condition)?;
+        self.host.is_true(value)
+    }
+
+    fn integer(&mut self, expression: &Sql, if_null: &str) -> Result<i32, H::Error> {
+        let value = self.host.evaluate(expression)?;
+        self.host.integer(value)?.ok_or_else(|| Self::error(state::NULL_VALUE_NOT_ALLOWED, if_null))
+    }
+
+    fn text(&mut self, expression: &Sql) -> Result<Option<String>, H::Error> {
+        let value = self.host.evaluate(expression)?;
+        self.host.text(&value)
+    }
+
+    fn block(&mut self, block: &Block) -> Result<Flow, H::Error> {
+        let program = self.program;
+        for &id in &block.variables {
+            let (variable, target) = (&program.variables[id], Target::whole(id));
+            self.go(variable.line, "during statement block local variable initialization");
+            match (&variable.default, &variable.cursor) {
+                (Some(default), _) => self.host.assign_expression(&target, default)?,
+                (None, Some(_)) => self.host.set(id, Constant::Text(variable.name.clone())),
+                (None, None) => self.host.assign(&target, H::constant(Constant::Null))?,
+            }
+        }
+        let flow = match &block.exceptions {
+            Some(exceptions) => self.with_handlers(block, exceptions)?,
+            None => self.statements(&block.body)?,
+        };
+        Ok(if flow == Flow::Exit(block.label) { Flow::Next } else { flow })
+    }
+
+    fn statements(&mut self, statements: &[Statement]) -> Result<Flow, H::Error> {
+        for statement in statements {
+            let place = statement.place();
+            self.step(place)?;
+            let flow = self.statement(&statement.kind, place)?;
+            if flow != Flow::Next {
+                return Ok(flow);
+            }
+        }
+        Ok(Flow::Next)
+    }
+
+    fn statement(&mut self, kind: &Kind, place: Place) -> Result<Flow, H::Error> {
+        let done = match kind {
+            Kind::Block(block) => return self.block(block),
+            Kind::If(branches) => return Ok(self.branch(branches)?.unwrap_or(Flow::Next)),
+            Kind::Case(operand, branches) => {
+                if let Some((variable, value)) = operand {
+                    self.host.assign_expression(&Target::whole(*variable), value)?;
+                }
+                return self.branch(branches)?.ok_or_else(Self::case_not_found);
+            }
+            Kind::Loop(repeated) => return self.repeat(repeated, place),
+            Kind::Exit { label, continues, condition } => {
+                let leaves = condition.as_ref().map_or(Ok(true), |condition| self.is_true(condition))?;
+                let flow = if *continues { Flow::Continue(*label) } else { Flow::Exit(*label) };
+                return Ok(if leaves { flow } else { Flow::Next });
+            }
+            Kind::Return(expression) => {
+                self.result = expression.as_ref().map(|expression| self.host.evaluate(expression)).transpose()?;
+                self.result.iter().try_for_each(|value| self.host.check_result(value))?;
+                return Ok(Flow::Return);
+            }
+            Kind::Assign(target, expression) => self.host.assign_expression(target, expression),
+            Kind::ReturnNext(expression) => {
+                let value = expression.as_ref().map(|expression| self.host.evaluate(expression)).transpose()?;
+                self.host.return_next(value)
+            }
+            Kind::ReturnQuery(query) => self.return_query(query),
+            Kind::Raise(raise) => self.raise(raise),
+            Kind::Assert(condition, message) => self.assert(condition, message.as_ref()),
+            Kind::Execute(query, into) => self.execute(query, into.as_ref()),
+            Kind::Perform(query) => self.perform(query),
+            Kind::Call(statement) => self.host.call(statement),
+            Kind::Do(statement) => self.host.execute(&host::Command::Static(statement), None).map(drop),
+            Kind::Diagnostics { is_stacked, items } => self.diagnostics(*is_stacked, items),
+            Kind::OpenBound { cursor, arguments } => self.open_bound(*cursor, arguments).map(drop),
+            Kind::Open { cursor, scroll, query } => self.open(*cursor, *scroll, query),
+            Kind::Fetch(fetch) => self.fetch(fetch),
+            Kind::Close(cursor) => self.cursor_name(*cursor).and_then(|name| self.host.close_cursor(&name)),
+            Kind::EndTransaction { commits, chains } => self.host.end_transaction(*commits, *chains),
+        };
+        done.map(|()| Flow::Next)
+    }
+
+    /// Runs the first arm whose condition is true, or else the ELSE part. Returns `None` if nothing ran.
+    fn branch(&mut self, branches: &Branches) -> Result<Option<Flow>, H::Error> {
+        for (condition, body) in &branches.arms {
+            if self.is_true(condition)? {
+                return self.statements(body).map(Some);
+            }
+        }
+        branches.otherwise.as_ref().map(|body| self.statements(body)).transpose()
+    }
+
+    fn case_not_found() -> H::Error {
+        let report = Report::new(state::CASE_NOT_FOUND, "case not found");
+        H::error(report.with(Item::Hint, "CASE statement is missing ELSE part."))
+    }
+}

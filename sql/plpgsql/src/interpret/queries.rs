@@ -1,0 +1,131 @@
+//! SQL statements and cursors (manual, 43.5 and 43.7).
+
+use super::{
+    Interpreter,
+    host::{Command, CommandKind, Constant, Host, Outcome},
+};
+use crate::{
+    program::{Fetch, IntoClause, Query, Sql, Target, VariableId},
+    report::{Item, Report, state},
+};
+
+impl<H: Host> Interpreter<'_, H> {
+    /// Evaluates the text and the parameters of an EXECUTE.
+    pub(super) fn command<'q>(&mut self, query: &'q Query) -> Result<Command<'q, H::Value>, H::Error> {
+        match query {
+            Query::Static(sql) => Ok(Command::Static(sql)),
+            Query::Dynamic { text, using } => {
+                let is_null = || Self::error(state::NULL_VALUE_NOT_ALLOWED, "query string argument of EXECUTE is null");
+                let text = self.text(text)?.ok_or_else(is_null)?;
+                let values = using.iter().map(|value| self.host.evaluate(value)).collect::<Result<_, _>>()?;
+                Ok(Command::Dynamic(text.into(), values))
+            }
+        }
+    }
+
+    fn note_count(&mut self, count: u64) {
+        self.row_count = count;
+        self.set_found(count > 0);
+    }
+
+    pub(super) fn perform(&mut self, query: &Sql) -> Result<(), H::Error> {
+        let count = self.host.execute(&Command::Static(query), None)?.count;
+        self.note_count(count);
+        Ok(())
+    }
+
+    pub(super) fn return_query(&mut self, query: &Query) -> Result<(), H::Error> {
+        let command = self.command(query)?;
+        let count = self.host.return_query(&command)?;
+        self.note_count(count);
+        Ok(())
+    }
+
+    /// Runs an SQL statement or EXECUTE. Only the former stops early for INTO and sets FOUND.
+    pub(super) fn execute(&mut self, query: &Query, into: Option<&IntoClause>) -> Result<(), H::Error> {
+        let (command, is_static) = (self.command(query)?, matches!(query, Query::Static(_)));
+        let limit = into.filter(|_| is_static).map(|into| 1 + u64::from(into.is_strict));
+        let Outcome { kind, count, first } = self.host.execute(&command, limit)?;
+        self.row_count = count;
+        if is_static && kind != CommandKind::Utility {
+            self.set_found(count > 0);
+        }
+        let (into, row) = match (into, first) {
+            (Some(into), Some(row)) => (into, row),
+            (Some(_), None) => {
+                return Err(Self::error(state::SYNTAX_ERROR, "INTO used with a command that cannot return data"));
+            }
+            (None, Some(_)) if is_static => {
+                let report = Report::new(state::SYNTAX_ERROR, "query has no destination for result data");
+                let hint = "If you want to discard the results of a SELECT, use PERFORM instead.";
+                return Err(H::error(if kind == CommandKind::Query { report.with(Item::Hint, hint) } else { report }));
+            }
+            (None, _) => return Ok(()),
+        };
+        let mut report = match count {
+            0 if into.is_strict => Report::new(state::NO_DATA_FOUND, "query returned no rows"),
+            2.. if into.is_strict || (is_static && kind == CommandKind::Write) => {
+                let report = Report::new(state::TOO_MANY_ROWS, "query returned more than one row");
+                let hint = "Make sure the query returns a single row, or use LIMIT 1.";
+                if is_static { report.with(Item::Hint, hint) } else { report }
+            }
+            _ => return self.host.assign_row(&into.destination, row),
+        };
+        if self.program.options.prints_strict_parameters
+            && let Some(parameters) = self.host.describe_parameters(&command)?
+        {
+            report = report.with(Item::Detail, format!("parameters: {parameters}"));
+        }
+        Err(H::error(report))
+    }
+
+    /// Returns the name in a cursor variable. Fails with 22004 if it is NULL.
+    pub(super) fn cursor_name(&self, cursor: VariableId) -> Result<String, H::Error> {
+        self.host.text(&self.host.read(cursor))?.ok_or_else(|| {
+            let message = format!("cursor variable \"{}\" is null", self.program.variables[cursor].name);
+            Self::error(state::NULL_VALUE_NOT_ALLOWED, message)
+        })
+    }
+
+    /// Returns the name under which a variable's cursor is to be opened; `None` if one must be generated.
+    fn unused_name(&self, cursor: VariableId) -> Result<Option<String>, H::Error> {
+        match self.host.text(&self.host.read(cursor))? {
+            Some(name) if self.host.has_cursor(&name) => {
+                Err(Self::error(state::DUPLICATE_CURSOR, format!("cursor \"{name}\" already in use")))
+            }
+            Some(name) => Ok(Some(name)),
+            None => self.program.variables[cursor].check_assignable().map(|()| None).map_err(H::error),
+        }
+    }
+
+    pub(super) fn open(&mut self, cursor: VariableId, scroll: Option<bool>, query: &Query) -> Result<(), H::Error> {
+        let (name, command) = (self.unused_name(cursor)?, self.command(query)?);
+        let name = self.host.open_cursor(name, &command, scroll)?;
+        self.host.set(cursor, Constant::Text(name));
+        Ok(())
+    }
+
+    /// Opens a cursor that was declared with its query. Returns the cursor's name.
+    pub(super) fn open_bound(&mut self, cursor: VariableId, arguments: &[Sql]) -> Result<String, H::Error> {
+        let (program, name) = (self.program, self.unused_name(cursor)?);
+        let unbound = || Self::error(state::SYNTAX_ERROR, "the cursor has no query");
+        let bound = program.variables[cursor].cursor.as_ref().ok_or_else(unbound)?;
+        for (parameter, argument) in bound.parameters.iter().zip(arguments) {
+            self.host.assign_expression(&Target::whole(*parameter), argument)?;
+        }
+        let name = self.host.open_cursor(name, &Command::Static(&bound.query), bound.scroll)?;
+        self.host.set(cursor, Constant::Text(name.clone()));
+        Ok(name)
+    }
+
+    pub(super) fn fetch(&mut self, fetch: &Fetch) -> Result<(), H::Error> {
+        let name = self.cursor_name(fetch.cursor)?;
+        let distance = match &fetch.expression {
+            Some(expression) => i64::from(self.integer(expression, "relative or absolute cursor position is null")?),
+            None => fetch.count,
+        };
+        let count = self.host.fetch(&name, (fetch.direction, distance), fetch.into.as_ref())?;
+        self.note_count(count);
+        Ok(())
+    }
+}

@@ -1,0 +1,114 @@
+//! Lists of statements, and the choice of a statement by its first tokens.
+
+use super::{MAX_NESTING, Parser, Result, Returns};
+use crate::{
+    program::{Kind, Statement},
+    report::{Item, Report, state},
+};
+
+impl Parser<'_> {
+    /// Parses statements up to the keyword that ends their list.
+    pub(super) fn statements(&mut self) -> Result<Vec<Statement>> {
+        if self.nesting == MAX_NESTING {
+            return Err(self.error_at(self.at, state::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded"));
+        }
+        self.nesting += 1;
+        let mut statements = Vec::new();
+        while self.is_assignment() || !matches!(self.peek(), "end" | "else" | "elsif" | "elseif" | "when" | "exception")
+        {
+            if !self.eat("null") {
+                statements.push(self.statement()?);
+            }
+            self.expect(";")?;
+        }
+        self.nesting -= 1;
+        Ok(statements)
+    }
+
+    /// Returns whether the next tokens begin an assignment. Its variable may have the name of an unreserved keyword.
+    fn is_assignment(&self) -> bool {
+        self.is_name(self.at) && matches!(self.keyword(self.at + 1), ":=" | "=" | "[" | ".")
+    }
+
+    /// Parses a statement without its semicolon.
+    fn statement(&mut self) -> Result<Statement> {
+        let label = self.label()?;
+        let line = self.line_of(self.at);
+        let kind = match self.peek() {
+            "declare" | "begin" => Kind::Block(Box::new(self.block(label)?)),
+            "loop" | "while" | "for" | "foreach" => Kind::Loop(Box::new(self.repetition(label)?)),
+            _ if !label.is_empty() => return Err(self.syntax_error()),
+            _ if self.is_assignment() => self.assignment()?,
+            "perform" => self.perform()?,
+            "call" => Kind::Call(self.sql_statement(";")?),
+            "do" => Kind::Do(self.sql_statement(";")?),
+            _ => self.keyword_statement()?,
+        };
+        Ok(Statement { line, kind })
+    }
+
+    /// Parses a statement that begins with a keyword of PL/pgSQL, or else an SQL statement.
+    fn keyword_statement(&mut self) -> Result<Kind> {
+        let keyword = self.peek();
+        self.at += 1;
+        match keyword {
+            "if" => self.if_statement(),
+            "case" => self.case_statement(),
+            "exit" | "continue" => self.exit(keyword == "continue"),
+            "return" => self.return_statement(),
+            "raise" => self.raise(),
+            "assert" => Ok(Kind::Assert(self.expression(&[",", ";"])?, self.optional_expression(",", &[";"])?)),
+            "execute" => self.execute(),
+            "get" => self.diagnostics(),
+            "open" => self.open(),
+            "fetch" | "move" => self.fetch(keyword == "move"),
+            "close" => self.cursor_variable().map(Kind::Close),
+            "commit" | "rollback" => {
+                let has_clause = self.eat("and");
+                let chains = has_clause && !self.eat("no");
+                if has_clause {
+                    self.expect("chain")?;
+                }
+                Ok(Kind::EndTransaction { commits: keyword == "commit", chains })
+            }
+            _ => {
+                self.at -= 1;
+                if self.is_name(self.at) { self.plain_statement() } else { Err(self.syntax_error()) }
+            }
+        }
+    }
+
+    fn return_statement(&mut self) -> Result<Kind> {
+        let (start, returns) = (self.at - 1, self.signature.returns);
+        let form = self.peek();
+        if matches!(form, "next" | "query") {
+            self.at += 1;
+            if !self.signature.is_set {
+                let message = format!("cannot use RETURN {} in a non-SETOF function", form.to_uppercase());
+                return Err(self.error_at(start, state::DATATYPE_MISMATCH, message));
+            }
+            return match form {
+                "query" => self.query(";").map(Kind::ReturnQuery),
+                _ if returns != Returns::Outputs => self.expression(&[";"]).map(Some).map(Kind::ReturnNext),
+                _ if self.peek() == ";" => Ok(Kind::ReturnNext(None)),
+                _ => Err(self.no_parameter("RETURN NEXT", state::DATATYPE_MISMATCH, "function with OUT parameters")),
+            };
+        }
+        let (state, function) = match returns {
+            _ if self.signature.is_set => (state::DATATYPE_MISMATCH, "function returning set"),
+            Returns::Value | Returns::Trigger => return self.expression(&[";"]).map(Some).map(Kind::Return),
+            Returns::Void => (state::DATATYPE_MISMATCH, "function returning void"),
+            Returns::Nothing => (state::SYNTAX_ERROR, "a procedure"),
+            Returns::Outputs => (state::DATATYPE_MISMATCH, "function with OUT parameters"),
+        };
+        if form == ";" {
+            return Ok(Kind::Return(None));
+        }
+        let error = self.no_parameter("RETURN", state, function);
+        Err(if self.signature.is_set { error.with(Item::Hint, "Use RETURN NEXT or RETURN QUERY.") } else { error })
+    }
+
+    fn no_parameter(&self, statement: &str, state: &str, function: &str) -> Report {
+        self.error_at(self.at, state, format!("{statement} cannot have a parameter in {function}"))
+    }
+}

@@ -1,0 +1,77 @@
+-- Loops over rows, cursors and large results in PL/pgSQL.
+\pset format unaligned
+\pset tuples_only on
+create table t (id int primary key, n int);
+insert into t select g, g from generate_series(1, 2000) g;
+-- A loop does not compute the rows behind its last batch, and does not see its own writes.
+create function first_of_many() returns bigint language plpgsql as $$
+declare r record;
+begin
+  for r in select generate_series(1, 10000000000) as g loop exit when r.g = 2000; end loop;
+  return r.g;
+end $$;
+select first_of_many();
+do $$
+declare r t; total int := 0;
+begin
+  for r in select * from t order by id loop
+    total := total + r.n;
+    if r.id % 500 = 1 then update t set n = 0 where id = r.id + 499; end if;
+  end loop;
+  raise notice '% % %', total, r, found;
+  for r in select * from t where false loop end loop;
+  raise notice '% %', r, found;
+  for r in delete from t where id > 1998 returning * loop total := 0; end loop;
+  raise notice '%', total;
+end $$;
+select count(*) from pg_cursors;
+do $$ declare r record; begin for r in update t set n = 1 loop end loop; end $$;
+\set VERBOSITY sqlstate
+do $$ declare r record; begin for r in select * from t loop drop table t; end loop; end $$;
+\set VERBOSITY default
+-- A loop outlives its transaction.
+create table done (id int);
+do $$
+declare r record;
+begin
+  for r in select id from t where id <= 30 order by id loop
+    insert into done values (r.id);
+    if r.id % 10 = 0 then commit; else rollback; end if;
+  end loop;
+end $$;
+select * from done order by id;
+do $$ declare r record; begin for r in delete from done returning * loop commit; end loop; end $$;
+do $$ begin begin commit; exception when division_by_zero then null; end; end $$;
+-- Cursors.
+do $$
+declare
+  between_ids scroll cursor (low int, high int) for select id from t where id between low and high order by id;
+  other refcursor; x int; count int;
+begin
+  open between_ids(high := 7, low := 3);
+  fetch last from between_ids into x; raise notice '%', x;
+  fetch relative -2 from between_ids into x; raise notice '%', x;
+  move forward all in between_ids; get diagnostics count = row_count;
+  fetch between_ids into x; raise notice '% % %', count, x, found;
+  close between_ids;
+  for r in between_ids(1, 2) loop raise notice '%', r; end loop;
+  open other for execute 'select $1 + 1' using 4;
+  fetch other into x; raise notice '%', x;
+  close other;
+  fetch other into x;
+exception when invalid_cursor_name then raise notice 'closed';
+end $$;
+create function opened(c refcursor) returns refcursor language plpgsql as $$
+declare low int := 1996; begin open c for select id from t where id > low order by id; return c; end $$;
+begin;
+select opened('rest');
+fetch all from rest;
+select opened('rest');
+rollback;
+-- A set larger than the part that is kept in memory.
+create function many(n int) returns table (id int, filler text) language plpgsql as $$
+begin
+  return query select g, repeat('x', 100) from generate_series(1, n) g;
+  id := 0; return next;
+end $$;
+select count(*), sum(id), count(filler), bool_and(id = place % 20001) from many(20000) with ordinality m (id, filler, place);
