@@ -188,6 +188,7 @@ fn make(id: u32, catalog: &CatalogSnapshot, names: &mut AnalyzerCatalog, made: &
         .iter()
         .chain(operators.map(|operator| &operator.id))
         .for_each(|needed| make(*needed, catalog, names, made));
+    names.set_default_collation(catalog.default_collation());
     let configurations =
         object.objects.iter().filter_map(|id| catalog.object(*id)).filter(|own| own.kind.is_text_search());
     for part in crate::snapshot::callees::with_callees(configurations, catalog) {
@@ -197,7 +198,6 @@ fn make(id: u32, catalog: &CatalogSnapshot, names: &mut AnalyzerCatalog, made: &
             _ = names.add_schema(&part.schema).and_then(|()| names.add_object(part.id, &part.statements, &[]));
         }
     }
-    names.set_default_collation(catalog.default_collation());
     let add = if object.tables.is_empty() { AnalyzerCatalog::add_object } else { AnalyzerCatalog::add_bare_domain };
     let added =
         names.add_schema(&object.schema).and_then(|()| add(names, id, &object.statements, object.statement_path()));

@@ -53,8 +53,8 @@ pub use config::{GatewayConfig, Startup};
 pub use field::Field;
 pub use gateway::Gateway;
 pub use login::{LoginRequest, RequiredCredential, Verifier};
-pub use session::FunctionCall;
 pub use pg::Encoding;
+pub use session::FunctionCall;
 pub use session::{
     CopyFormat, LocalSession, RowBatch, RowShape, Session, StatementDescription, Step, TransactionStatus,
 };

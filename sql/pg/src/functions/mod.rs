@@ -2,11 +2,11 @@
 
 pub mod call_scope;
 pub mod check_table;
-pub(crate) mod filtering_dictionaries;
+pub(crate) mod collations;
 pub(crate) mod column_size;
 pub(crate) mod conversion;
 pub(crate) mod current_of;
-pub(crate) mod collations;
+pub(crate) mod filtering_dictionaries;
 pub mod host;
 pub(crate) mod information_schema;
 pub mod interrupt;

@@ -19,8 +19,8 @@ pub mod locator;
 pub mod row;
 mod shards;
 pub mod table;
-mod xmin;
 pub mod vector;
+mod xmin;
 
 pub use decoder::{KeyDecoder, RowDecoder};
 pub use index::{Entry, ExclusionKey, GuardKeys, IndexCodec, IndexDefinition, KeyForm, TermKind};
