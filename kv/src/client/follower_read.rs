@@ -7,11 +7,14 @@
 //!   leader ──► answer        if the leader is silent, the next replica tried answers if it can
 //! ```
 //!
+//! A series of small reads at a current snapshot goes the same way ([`Txn::repeating`]). A read that still reaches the
+//! leader asks it to publish the snapshot's timestamp, so that the own replica can answer the next ones.
+//!
 //! A refusal by the local store does not update the region map, because it says nothing about the leader.
 
 use std::time::Duration;
 
-use proto::{Timestamp, wire::kv_request::Body};
+use proto::{StoreId, Timestamp, wire::kv_request::Body};
 
 use super::{Client, Route, Txn, route::Deadline};
 use crate::{Error, Reply};
@@ -24,6 +27,29 @@ pub(crate) enum ReadSource {
     Leader,
     /// Any replica that has all commits up to the read's timestamp.
     Nearest,
+    /// This node's replica if it has all commits up to the read's timestamp, and otherwise the leader, which then
+    /// publishes that timestamp to its followers.
+    Repeated,
+}
+
+impl Txn {
+    /// Returns a handle for one of many small reads at this snapshot, such as those of a loop. Its reads by keys and by
+    /// spans go to this node's replicas where possible, which saves a round trip each.
+    #[must_use]
+    pub fn repeating(&self) -> Txn {
+        Txn { is_repeating: true, ..self.clone() }
+    }
+
+    /// Returns the replicas that may answer a read by keys or by spans. A follower may lack the transaction's spilled
+    /// writes and bulk-loaded keys, because both can be stored below a timestamp that was published before.
+    pub(super) fn read_source(&self) -> ReadSource {
+        match self.inner.from {
+            ReadSource::Leader if self.is_repeating && self.substitute.is_none() && !self.has_spilled() => {
+                ReadSource::Repeated
+            }
+            from => from,
+        }
+    }
 }
 
 impl Client {
@@ -42,11 +68,15 @@ impl Client {
         self.timestamp().await
     }
 
+    /// Returns this node's store if it has a replica of the region, and the leader is elsewhere.
+    pub(super) fn own_follower(&self, route: &Route) -> Option<StoreId> {
+        self.inner.rpc.local_store().filter(|own| *own != route.store && route.region.peer_on(*own).is_some())
+    }
+
     /// Sends a read to this node's own replica of a region whose leader is elsewhere. Returns `None` if there is no
     /// such replica, or it refuses.
     pub(super) async fn ask_own(&self, route: &Route, body: Body, deadline: Deadline) -> Option<Reply> {
-        let own = self.inner.rpc.local_store().filter(|own| *own != route.store)?;
-        route.region.peer_on(own)?;
+        let own = self.own_follower(route)?;
         let request = self.request(route, body, self.remaining(deadline), ReadSource::Nearest);
         self.trips.iter().for_each(|trips| trips.add(route.region.id));
         let reply = self.inner.rpc.call(own, request).await.ok()?;

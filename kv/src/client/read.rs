@@ -74,12 +74,12 @@ impl Client {
         let mut rest = keys;
         let mut backoff = Backoff::ROUTING;
         let mut wait = LockWait::reading_keys(ts);
-        let mut ask_near = from == ReadSource::Nearest;
+        let mut ask_near = from != ReadSource::Leader;
         while !rest.is_empty() {
             let route = self.locate(&rest[0], deadline).await?;
             let inside = rest.partition_point(|k| route.region.range.contains(k)).max(1);
             let request = GetRequest { keys: rest[..inside].to_vec(), read_ts: ts.0, own, passed: wait.passed() };
-            let near = match std::mem::take(&mut ask_near) {
+            let near = match std::mem::take(&mut ask_near) && self.own_follower(&route).is_some() {
                 true => Box::pin(self.ask_own(&route, Body::Get(request.clone()), deadline)).await,
                 false => None,
             };
@@ -99,7 +99,7 @@ impl Client {
                     }
                     found.append(&mut pairs);
                     rest.drain(..inside);
-                    ask_near = from == ReadSource::Nearest;
+                    ask_near = from != ReadSource::Leader;
                 }
                 Err(KeyErrorClass::Locked(lock)) => self.clear_lock(&lock, &mut wait, deadline).await?,
                 Err(refusal) => return Err(unexpected(refusal)),

@@ -142,6 +142,7 @@ impl Client {
             region_id: route.region.id.0,
             epoch: Some(route.region.epoch.into()),
             any_replica: from == ReadSource::Nearest,
+            resolves: from == ReadSource::Repeated && self.own_follower(route).is_some(),
             ..RequestHeader::default()
         };
         KvRequest { header: Some(header), body: Some(body) }

@@ -93,6 +93,7 @@ impl Txn {
             // Read again if buffered writes were moved to the stores during the read. They may have arrived too late
             // for it, and are no longer in the buffer either.
             if parts_left(&state) != before {
+                at.from = self.inner.from;
                 continue;
             }
             if state.buffer.len() > 0 || state.spilled.is_some() || state.reads.is_some() {
@@ -236,14 +237,14 @@ impl Client {
         mut max_bytes: u64,
     ) -> Result<Vec<SpanPage>, Error> {
         let (deadline, mut backoff, mut wait) = (self.deadline(), Backoff::ROUTING, LockWait::reading_range(ts));
-        let (mut pages, mut ask_near) = (Vec::with_capacity(spans.len()), from == ReadSource::Nearest);
+        let (mut pages, mut ask_near) = (Vec::with_capacity(spans.len()), from != ReadSource::Leader);
         while pages.len() < spans.len() && max_bytes > 0 {
             let pending = &spans[pages.len()..];
             let route = self.locate_span(pending[0], reverse, deadline).await?;
             let (spans, passed) = (parts_in(&route.region.range, pending, reverse), wait.passed());
             let (read_ts, limit, asked) = (ts.0, limit as u64, spans.len());
             let request = Body::ScanSpans(ScanSpansRequest { spans, read_ts, limit, max_bytes, reverse, own, passed });
-            let reply = match std::mem::take(&mut ask_near) {
+            let reply = match std::mem::take(&mut ask_near) && self.own_follower(&route).is_some() {
                 true => Box::pin(self.ask_own(&route, request, deadline)).await,
                 false => {
                     let attempt = self.attempt_from(&route, from, request, backoff.patience(), deadline).await;

@@ -138,6 +138,8 @@ pub struct Txn {
     pub(crate) trips: Option<RoundTrips>,
     /// If set, reads use this timestamp instead of the transaction's snapshot. Needed for bulk-loaded keys.
     pub(crate) substitute: Option<Arc<SubstituteSnapshot>>,
+    /// Whether many small reads are expected at this snapshot; see [`Txn::repeating`].
+    pub(crate) is_repeating: bool,
 }
 
 pub(crate) struct Inner {
@@ -149,7 +151,7 @@ pub(crate) struct Inner {
     known: Arc<KnownReads>,
     pub(crate) begun: Instant,
     read_only: bool,
-    from: ReadSource,
+    pub(super) from: ReadSource,
     /// Whether the transaction may have read at a later snapshot than its first.
     pub(super) renewed: AtomicBool,
     pub(crate) state: Mutex<State>,
@@ -283,6 +285,7 @@ impl Txn {
             reads_newest: true,
             trips: None,
             substitute: None,
+            is_repeating: false,
         }
     }
 
@@ -358,7 +361,7 @@ impl Txn {
     /// must protect them.
     pub fn at_fresh_snapshot(&self) -> Txn {
         self.inner.renewed.store(true, Ordering::Relaxed);
-        Txn { snapshot: Snapshot::fresh(), ..self.clone() }
+        Txn { snapshot: Snapshot::fresh(), is_repeating: false, ..self.clone() }
     }
 
     /// Returns a clone of the transaction that counts its read and row lock requests in `trips`, for EXPLAIN ANALYZE.
@@ -438,7 +441,7 @@ impl Txn {
     }
 
     pub(super) fn at(&self, ts: Timestamp) -> PointReadOptions {
-        PointReadOptions { ts, from: self.inner.from, own: self.own_writes() }
+        PointReadOptions { ts, from: self.read_source(), own: self.own_writes() }
     }
 
     /// The values of several keys, in the order asked; regions are asked in parallel.

@@ -14,6 +14,8 @@
 //! A new leader need not know R: before its first 1PC it takes a timestamp from PD, which is above R. Every replica
 //! checks the safe point itself, as always after taking its snapshot.
 //!
+//! A client that makes many reads at one snapshot can ask the leader to publish that snapshot's timestamp at once.
+//!
 //! Hibernating regions are skipped. Their last published timestamp stays valid, and a newer read goes to the leader,
 //! which wakes the region.
 
@@ -92,6 +94,16 @@ impl Service {
 }
 
 impl Call<'_> {
+    /// Lets the region's followers serve reads at `read_ts`, to which `max_ts` has been raised. Does nothing while a
+    /// write in flight may commit at or below it; the caller's next read asks again.
+    pub(super) fn publish(&self, read_ts: Timestamp) {
+        if let Some(region) = self.inner.store.leased(&self.target)
+            && self.inner.concurrency.in_flight_in(&region.range, read_ts).is_none()
+        {
+            self.inner.store.resolve(read_ts, vec![(region.id, region.epoch)]);
+        }
+    }
+
     /// Serves a get as a follower read. Returns `None` if that is not possible but this store may be the leader, so
     /// that the caller serves it as a leader read.
     pub(super) async fn get_past(&self, request: &GetRequest) -> Result<Option<Reply>, RegionError> {

@@ -144,6 +144,8 @@ struct Call<'a> {
     deadline: Instant,
     /// Whether a follower may answer.
     any_replica: bool,
+    /// Whether the leader is to publish the read's timestamp for follower reads.
+    resolves: bool,
     caller: Caller,
 }
 
@@ -300,7 +302,8 @@ impl Inner {
             return Err(RegionError::region_not_found(PD_REGION));
         }
         let (deadline, any_replica) = (self.clock.now() + limit, header.any_replica);
-        let call = Call { inner: self, target, deadline, any_replica, caller: header.into() };
+        let call =
+            Call { inner: self, target, deadline, any_replica, resolves: header.resolves, caller: header.into() };
         // Box all futures except that of `Get`, so that this function's future is no larger than a point read needs.
         let mut reply = match body {
             Body::Get(request) => call.get(request).await,

@@ -227,6 +227,9 @@ impl Call<'_> {
         while let Some(write) = in_flight(concurrency, read_ts) {
             self.within("waiting for a write in flight", write.done()).await?;
         }
+        if self.resolves {
+            self.publish(read_ts);
+        }
         Ok(Ok(()))
     }
 

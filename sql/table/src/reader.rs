@@ -120,6 +120,10 @@ impl Reader {
         fresh.old_snapshots.iter_mut().for_each(|(.., txn)| *txn = txn.at_fresh_snapshot());
         fresh
     }
+    /// Marks this reader's reads as part of a long series at its snapshot; see [`kv::Txn::repeating`].
+    pub fn repeating(self) -> Self {
+        Reader { main: self.main.repeating(), ..self }
+    }
     /// Returns a reader that sees only the transaction's writes so far, so that a statement does not read the rows that
     /// it writes itself.
     pub fn as_statement(&self) -> Self {
