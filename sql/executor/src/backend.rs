@@ -52,9 +52,12 @@ pub trait WriteBackend {
 
 impl dyn Backend + '_ {
     /// Blocks on a future and returns its output; see [`Backend::block_on`].
+    #[inline(always)]
     pub fn wait<T>(&self, future: impl Future<Output = T>) -> SqlResult<T> {
-        let mut output = None;
-        self.block_on(std::pin::pin!(async { output = Some(future.await) }))?;
+        // The future is pinned where it is, because one of `kv` has kilobytes and an async block would copy it twice.
+        let (mut future, mut output) = (std::pin::pin!(future), None);
+        let polled = std::future::poll_fn(|context| future.as_mut().poll(context).map(|done| output = Some(done)));
+        self.block_on(std::pin::pin!(polled))?;
         output.ok_or_else(|| catalog::error::SqlError::internal("a wait ended before its future"))
     }
 }

@@ -59,6 +59,8 @@ pub struct Runtime<'a> {
     /// Set when analysis parses a literal whose value may depend on the clock, the time zone or `DateStyle`, such as
     /// `'now'::timestamp`.
     pub(crate) has_read_time: Cell<bool>,
+    /// The warnings about the function body that was validated last.
+    pub(crate) warnings: RefCell<Vec<Error>>,
     _retention: Option<RetainTypesGuard>,
 }
 
@@ -99,7 +101,7 @@ fn no_functions() -> Error {
 
 /// Returns whether a value of this type may contain a date or time: true for date/time, range and composite types, and
 /// arrays of them.
-fn may_contain_time(oid: u32) -> bool {
+pub(crate) fn may_contain_time(oid: u32) -> bool {
     rupg_pgcatalog::builtin::type_by_oid(rupg_func::base_type(oid))
         .is_some_and(|row| matches!(row.category, b'D' | b'R' | b'C') || may_contain_time(row.elem))
 }
@@ -142,6 +144,7 @@ impl<'a> Runtime<'a> {
             paths: RefCell::default(),
             scope: None,
             has_read_time: Cell::new(false),
+            warnings: RefCell::default(),
             _retention: None,
         }
     }
@@ -384,6 +387,26 @@ impl rupg_func::Session for Runtime<'_> {
     }
 }
 
+impl crate::parse::plpgsql::BodyEnv for Runtime<'_> {
+    fn named_collation(&self, name: &[String], of: u32) -> Result<u32> {
+        let names = self.names().filter(|names| names.type_collation(of).is_some());
+        let names = names.ok_or_else(|| crate::catalog::collations::not_collatable(of))?;
+        names.find_collation(name, &rupg_func::Session::schemas(self)).map(|own| own.oid)
+    }
+    fn column_collation(&self, table: u32, column: &str) -> Option<u32> {
+        let names = self.names()?;
+        let (at, own) =
+            names.catalog().relation(table)?.columns.iter().enumerate().find(|(_, own)| own.name == column)?;
+        names.column_collation((table, at), own.ty).map(|own| own.oid).filter(|own| *own != crate::collation::DEFAULT)
+    }
+    fn system_table(&self, name: &str) -> Option<usize> {
+        crate::catalog::relations::place(crate::catalog::relations::PG_CATALOG, name)
+    }
+    fn custom_settings(&self) -> &std::collections::BTreeMap<String, String> {
+        &self.facts.extensions
+    }
+}
+
 impl rupg_analyze::Env for Runtime<'_> {
     fn search_path(&self) -> Vec<u32> {
         let schemas = rupg_func::Session::schemas(self);
@@ -420,7 +443,7 @@ impl rupg_analyze::Env for Runtime<'_> {
             .filter(|_| !self.names().is_some_and(|names| names.is_read_by_view(name)))
     }
     fn check_function(&self, function: &rupg_catalog::Function) -> Result<()> {
-        crate::parse::plpgsql::validate(function, self)
+        crate::parse::plpgsql::validate(function, self).map(|warnings| *self.warnings.borrow_mut() = warnings)
     }
     fn check_function_bodies(&self) -> bool {
         self.facts.check_bodies

@@ -27,4 +27,4 @@ pub use program::{
     Destination, Direction, Options, Program, Scope, Sql, SqlMode, Step, Subscript, Target, Type, TypeClass, Variable,
     VariableConflict, VariableId,
 };
-pub use report::{Item, Level, Report};
+pub use report::{ExtraCheck, Item, Level, Report};

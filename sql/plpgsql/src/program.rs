@@ -29,11 +29,13 @@ pub struct Type {
     pub modifier: i32,
     /// What kind of values the type has.
     pub class: TypeClass,
+    /// `pg_collation.oid` of the collation that a declaration has chosen, or 0.
+    pub collation: u32,
 }
 
 impl Type {
     /// The type `record`.
-    pub const RECORD: Type = Type { oid: 2249, modifier: -1, class: TypeClass::Record };
+    pub const RECORD: Type = Type { oid: 2249, modifier: -1, class: TypeClass::Record, collation: 0 };
     pub(crate) const BOOLEAN: Type = Type::scalar(16);
     pub(crate) const INTEGER: Type = Type::scalar(23);
     pub(crate) const TEXT: Type = Type::scalar(25);
@@ -41,7 +43,7 @@ impl Type {
 
     /// Returns the scalar type with this oid and no modifier.
     pub const fn scalar(oid: u32) -> Type {
-        Type { oid, modifier: -1, class: TypeClass::Scalar }
+        Type { oid, modifier: -1, class: TypeClass::Scalar, collation: 0 }
     }
 
     /// Returns whether a variable of this type has fields.
@@ -59,8 +61,6 @@ pub struct Variable {
     pub data_type: Type,
     /// The variable is declared NOT NULL.
     pub is_not_null: bool,
-    /// The name in the variable's COLLATE clause, as written.
-    pub collation: Option<String>,
     pub(crate) is_constant: bool,
     pub(crate) default: Option<Sql>,
     pub(crate) cursor: Option<BoundCursor>,
@@ -261,6 +261,8 @@ pub struct Program {
     pub sql_count: usize,
     /// The options in effect.
     pub options: Options,
+    /// A report for each declaration that hides a variable, for the extra check `shadowed_variables`.
+    pub shadowing: Vec<Report>,
     pub(crate) names: Vec<Name>,
     pub(crate) body: Block,
     pub(crate) found: VariableId,
@@ -307,7 +309,7 @@ pub(crate) struct Place {
 
 #[derive(Debug)]
 pub(crate) struct Statement {
-    pub line: u32,
+    pub place: Place,
     pub kind: Kind,
 }
 
@@ -458,8 +460,8 @@ pub(crate) enum Kind {
 }
 
 impl Statement {
-    pub fn place(&self) -> Place {
-        let activity = match &self.kind {
+    pub fn new(line: u32, kind: Kind) -> Self {
+        let activity = match &kind {
             Kind::Block(_) => "at statement block",
             Kind::Assign(..) => "at assignment",
             Kind::If(_) => "at IF",
@@ -494,6 +496,6 @@ impl Statement {
             Kind::EndTransaction { commits: true, .. } => "at COMMIT",
             Kind::EndTransaction { .. } => "at ROLLBACK",
         };
-        Place { line: self.line, activity }
+        Statement { place: Place { line, activity }, kind }
     }
 }

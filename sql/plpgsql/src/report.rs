@@ -40,6 +40,15 @@ pub enum Level {
     Warning,
 }
 
+/// What a check does that `plpgsql.extra_warnings` or `plpgsql.extra_errors` has turned on (manual, 43.12.2).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ExtraCheck {
+    /// It sends a warning.
+    Warning,
+    /// It fails.
+    Error,
+}
+
 /// An error or a message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
@@ -91,6 +100,7 @@ pub(crate) mod state {
     pub const NO_RETURN_STATEMENT: &str = "2F005";
     pub const SYNTAX_ERROR: &str = "42601";
     pub const UNDEFINED_OBJECT: &str = "42704";
+    pub const DUPLICATE_ALIAS: &str = "42712";
     pub const DATATYPE_MISMATCH: &str = "42804";
     pub const DUPLICATE_CURSOR: &str = "42P03";
     pub const INVALID_FUNCTION_DEFINITION: &str = "42P13";

@@ -198,6 +198,7 @@ impl Execution<'_> {
     }
 
     /// Blocks the session's thread until a storage future completes, and converts its error to a `SqlError`.
+    #[inline(always)]
     pub fn wait<T, E: Into<SqlError>>(&self, future: impl Future<Output = Result<T, E>>) -> SqlResult<T> {
         self.backend.wait(future)?.map_err(Into::into)
     }

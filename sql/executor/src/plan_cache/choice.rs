@@ -19,7 +19,7 @@ use super::CachedQuery;
 /// PostgreSQL.
 const VOTES_FOR_GENERIC: u32 = 4;
 
-/// The values of the setting `plan_cache_mode`.
+/// How a statement with parameters chooses its plan. The first three are the values of the setting `plan_cache_mode`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PlanCacheMode {
     /// Choose between generic and custom plans by their estimated costs.
@@ -29,6 +29,8 @@ pub enum PlanCacheMode {
     ForceGeneric,
     /// A new plan for each execution with parameters.
     ForceCustom,
+    /// A new plan for each execution, unless the generic plan reads only by unique keys. For PL/pgSQL's EXECUTE.
+    GenericByKeys,
 }
 
 /// The settings that a plan depends on, in addition to its statement and the statistics.
@@ -139,11 +141,17 @@ impl CachedQuery {
             history = PlanHistory { settings, ..PlanHistory::default() };
             *self.plans.lock() = history.clone();
         }
-        let is_adopted = mode == PlanCacheMode::Auto && history.votes >= VOTES_FOR_GENERIC;
-        if is_adopted || parameters.is_empty() || mode == PlanCacheMode::ForceGeneric {
+        let is_adopted = match mode {
+            PlanCacheMode::Auto => history.votes >= VOTES_FOR_GENERIC,
+            PlanCacheMode::GenericByKeys => history.generic.as_ref().is_some_and(|plan| plan.reads_by_unique_keys),
+            PlanCacheMode::ForceGeneric => true,
+            PlanCacheMode::ForceCustom => false,
+        };
+        if is_adopted || parameters.is_empty() {
             return history.generic.map_or_else(|| self.make_generic(settings, maker), Ok);
         }
-        if mode == PlanCacheMode::Auto && history.has_run && !history.lacks_generic && history.generic.is_none() {
+        if mode != PlanCacheMode::ForceCustom && history.has_run && !history.lacks_generic && history.generic.is_none()
+        {
             match self.make_generic(settings, maker) {
                 Ok(plan) if plan.reads_by_unique_keys => return Ok(plan),
                 Ok(_) => {}

@@ -57,6 +57,12 @@ pub struct CachedQuery {
     for_cursor: std::sync::OnceLock<Option<Arc<CachedQuery>>>,
 }
 
+impl AsRef<Statement> for CachedQuery {
+    fn as_ref(&self) -> &Statement {
+        &self.statement
+    }
+}
+
 impl CachedQuery {
     /// Caches `statement`, which was analysed against `catalog`. `text` is shown to sessions that wait for its locks.
     /// Fails with 42809 if the statement modifies a materialized view.

@@ -555,6 +555,7 @@ impl AnalyzerCatalog {
         let collation = self.take_domain_collation((&mut node, parsed.text()), facts)?;
         let node = &node;
         let mut defined = rupg_analyze::define(node, parsed.text(), &runtime, &mut changed, OWNER);
+        defined.messages.extend(runtime.warnings.take().into_iter().map(rupg_analyze::Message::Warning));
         drop(runtime);
         let is_unchecked_function = matches!(node, Node::CreateFunctionStmt(_)) && !facts.check_bodies;
         if defined.result.is_err() && (is_unchecked_function || matches!(node, Node::RuleStmt(_))) {

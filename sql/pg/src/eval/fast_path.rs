@@ -7,7 +7,7 @@ use std::cmp::Ordering;
 
 use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_types::{
-    Numeric, Value,
+    ArrayDim, Numeric, Value,
     oid::{self, FLOAT4, FLOAT8, INT2, INT4, INT8, NAME, NUMERIC, TEXT},
 };
 
@@ -65,6 +65,25 @@ fn of_operator(name: &str, left: u32, right: u32) -> Option<FastPath> {
 }
 
 fn of_function(function: &ProcRow) -> Option<FastPath> {
+    of_array_bound(function).or_else(|| of_unary(function))
+}
+
+/// The functions that return a bound of an array. Their kernels would get a copy of the array, which makes a loop like
+/// `WHILE n <= array_length(a, 1)` quadratic.
+fn of_array_bound(function: &ProcRow) -> Option<FastPath> {
+    fn bound(array: &Value, number: &Value, of: fn(&ArrayDim) -> i32) -> Option<Value> {
+        let Value::Array(array) = array else { return None };
+        array.dims.get(usize::try_from(number.as_i64()? - 1).ok()?).map(|dimension| Value::Int4(of(dimension)))
+    }
+    Some(FastPath::Binary(match function.name {
+        "array_length" => |a, b, _| bound(a, b, |dimension| dimension.len),
+        "array_lower" => |a, b, _| bound(a, b, |dimension| dimension.lower),
+        "array_upper" => |a, b, _| bound(a, b, |dimension| dimension.lower + (dimension.len - 1)),
+        _ => return None,
+    }))
+}
+
+fn of_unary(function: &ProcRow) -> Option<FastPath> {
     Some(FastPath::Unary(match (function.name, function.argtypes) {
         ("int2" | "int4" | "int8", [INT2 | INT4 | INT8]) => |a, to| integer(a.as_i64()?, to),
         ("numeric", [INT2 | INT4 | INT8]) => |a, _| Some(Decimal::of(a)?.into()),
@@ -129,7 +148,7 @@ pub(crate) fn float(value: &Value) -> Option<f64> {
 }
 
 #[inline]
-fn integer(number: i64, type_oid: u32) -> Option<Value> {
+pub(crate) fn integer(number: i64, type_oid: u32) -> Option<Value> {
     match type_oid {
         INT8 => Some(Value::Int8(number)),
         INT4 => number.try_into().ok().map(Value::Int4),

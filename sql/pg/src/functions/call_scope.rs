@@ -84,6 +84,11 @@ impl CallScope {
         CallScope { snapshot: SnapshotChoice::Statement, ..self.clone() }
     }
 
+    /// Returns this context for a statement in which no procedure may end the transaction.
+    pub(crate) fn atomic(&self) -> Self {
+        CallScope { is_atomic: true, ..self.clone() }
+    }
+
     /// Returns the context for the body of a function that is called from this context.
     pub(crate) fn of_function(&self, is_volatile: bool, may_commit: bool) -> Self {
         let snapshot = match &self.snapshot {

@@ -10,7 +10,7 @@ use crate::{
     catalog::{authority::Authority, session_snapshot::ValueSettings},
     functions::call_scope::CallScope,
     parse::cursor::CursorMotion,
-    query::statement::{Column, Rows, Statement},
+    query::statement::Statement,
 };
 
 /// An analysed statement from a function's body. It is valid only while the session's user, search path and catalog
@@ -18,6 +18,8 @@ use crate::{
 pub struct NestedStatement {
     /// The analysed statement.
     pub statement: Statement,
+    /// The statement is that of PL/pgSQL's EXECUTE, whose plan is to suit the values of its parameters.
+    pub is_dynamic: bool,
     /// The session's cache of the statement's plans.
     pub plans: OnceCell<Box<dyn Any>>,
 }
@@ -28,6 +30,15 @@ pub struct SuspendedQuery(pub Box<dyn Any + Send>);
 
 /// The receiver of a statement's rows. It runs while the session is busy, so it must not call the [`Host`].
 pub type RowSink<'a> = dyn FnMut(Vec<Value>) -> Result<()> + 'a;
+
+/// Rows of a cursor.
+#[derive(Debug, Default)]
+pub struct RowBatch {
+    /// The values of all columns, row after row.
+    pub values: Vec<Value>,
+    /// The number of rows.
+    pub count: u64,
+}
 
 /// A queue of values that spills to disk.
 pub trait ValueStore: Send {
@@ -91,14 +102,16 @@ pub trait StatementHost {
         scope: &CallScope,
         scroll: Option<bool>,
     ) -> Result<()>;
-    /// Returns the columns of a cursor. Fails with 34000 if it does not exist.
-    fn cursor_columns(&self, name: &str) -> Result<Vec<Column>>;
-    /// Runs FETCH, or MOVE if `keep_rows` is false. Returns the rows and their count. Fails with 34000 if the cursor
-    /// does not exist, and with 55000 if it cannot move that way.
-    fn fetch_cursor(&self, name: &str, motion: CursorMotion, keep_rows: bool) -> Result<(Rows, u64)>;
-    /// Appends up to `most` of a cursor's next rows to `rows`, fewer if they are large, and none at its end. After an
-    /// error, `rows` has those before the failing one.
-    fn read_cursor(&self, name: &str, most: u64, rows: &mut Rows) -> Result<()>;
+    /// Opens the pinned cursor of a FOR loop over a statement whose tables are already locked, and returns its name.
+    fn open_loop(&self, statement: &NestedStatement, parameters: &[Value], scope: &CallScope) -> Result<String>;
+    /// Returns the statement of a cursor. Fails with 34000 if it does not exist.
+    fn cursor_statement(&self, name: &str) -> Result<Arc<dyn AsRef<Statement>>>;
+    /// Runs FETCH, or MOVE if `keep_rows` is false, which only counts. Fails with 34000 if the cursor does not exist,
+    /// and with 55000 if it cannot move that way.
+    fn fetch_cursor(&self, name: &str, motion: CursorMotion, keep_rows: bool) -> Result<RowBatch>;
+    /// Replaces `rows` with up to `most` of a cursor's next rows, fewer if they are large, and none at its end. After
+    /// an error, `rows` has those before the failing one.
+    fn read_cursor(&self, name: &str, most: u64, rows: &mut RowBatch) -> Result<()>;
     /// Closes a cursor. Fails with 34000 if it does not exist.
     fn close_cursor(&self, name: &str) -> Result<()>;
     /// Pins or unpins a cursor. The cursor of a running PL/pgSQL FOR loop is pinned, so that it survives a COMMIT

@@ -1,10 +1,10 @@
 //! Parses the body of a PL/pgSQL function or of DO: supplies the crate `plpgsql` with tokens, types and SQL's grammar.
 
-use std::cell::RefCell;
+use std::{cell::RefCell, collections::BTreeMap};
 
 use plpgsql::{
-    Item, Options, Parameter, Program, Report, Resolver, Returns, Signature, Token, TokenKind, Type, TypeClass,
-    TypeName,
+    ExtraCheck, Item, Options, Parameter, Program, Report, Resolver, Returns, Signature, Token, TokenKind, Type,
+    TypeClass, TypeName,
 };
 use rupg_analyze::{Env, types};
 use rupg_catalog::{FIRST_NORMAL_OID, Function};
@@ -46,6 +46,19 @@ const OBJECTS: [(Item, Object); 5] = [
     (Item::DataType, Object::Datatype),
     (Item::Constraint, Object::Constraint),
 ];
+
+/// What the parser asks about the catalog and the session, besides the questions of rupg's analyser.
+pub(crate) trait BodyEnv: Env {
+    /// Resolves the name in a COLLATE clause for the type `of`. Fails with 42704 for an unknown collation, and with
+    /// 42804 if the type has none.
+    fn named_collation(&self, name: &[String], of: u32) -> Result<u32>;
+    /// Returns the oid of the collation of a table's column, unless it has none or the default one.
+    fn column_collation(&self, table: u32, column: &str) -> Option<u32>;
+    /// Returns the position of a table of `pg_catalog` among PostgreSQL 15's system relations.
+    fn system_table(&self, name: &str) -> Option<usize>;
+    /// Returns the session's settings that have a dot in their names.
+    fn custom_settings(&self) -> &BTreeMap<String, String>;
+}
 
 /// The types that a body declares, each with what its name meant when the body was parsed.
 pub(crate) type DeclaredTypes = Vec<(TypeName, Option<Type>)>;
@@ -93,33 +106,54 @@ fn variable_type(of: u32, modifier: i32) -> Type {
         _ if types::is_complex(types::base(of)) => TypeClass::Composite,
         _ => TypeClass::Scalar,
     };
-    Type { oid: of, modifier, class }
+    Type { oid: of, modifier, class, collation: 0 }
+}
+
+/// Returns the type of a variable with the row type of a system table. rupg's type has the columns of a later
+/// PostgreSQL, so this is a `record` whose modifier is the result of [`BodyEnv::system_table`].
+fn system_row_type(of: u32, env: &dyn BodyEnv) -> Type {
+    let place = types::row(of).and_then(|row| env.system_table(row.name));
+    place.map_or(Type::RECORD, |place| Type { modifier: place as i32, class: TypeClass::Composite, ..Type::RECORD })
+}
+
+/// Looks up `table.column%TYPE`, which has the column's collation.
+fn column_type(parts: &[&str], env: &dyn BodyEnv) -> Result<Option<Type>> {
+    let Some((column, table)) = parts.split_last() else { return Ok(None) };
+    let Some((of, modifier)) = rupg_analyze::column_type(env, table, column)? else { return Ok(None) };
+    let collation = rupg_analyze::relation_by_names(env, table)?.and_then(|table| env.column_collation(table, column));
+    Ok(Some(Type { collation: collation.unwrap_or(0), ..variable_type(of, modifier) }))
 }
 
 /// Looks up the type of a declaration; see [`Resolver::data_type`].
-pub(crate) fn declared_type(name: &TypeName, env: &dyn Env) -> Result<Option<Type>> {
+pub(crate) fn declared_type(name: &TypeName, env: &dyn BodyEnv) -> Result<Option<Type>> {
     let found = match name {
-        TypeName::Written(text) => Some(rupg_analyze::parse_type(text, env)??),
-        TypeName::Column(parts) => match Vec::from_iter(parts.iter().map(String::as_str)).split_last() {
-            Some((column, table)) => rupg_analyze::column_type(env, table, column)?,
-            None => None,
-        },
+        TypeName::Written(text) => {
+            let (of, modifier) = rupg_analyze::parse_type(text, env)??;
+            Some(variable_type(of, modifier))
+        }
+        TypeName::Column(parts) => column_type(&Vec::from_iter(parts.iter().map(String::as_str)), env)?,
         TypeName::Row(parts) => {
             let row = rupg_analyze::relation_row_type(env, &Vec::from_iter(parts.iter().map(String::as_str)))?;
             let message = || format!("relation \"{}\" does not exist", parts.join("."));
-            Some((row.ok_or_else(|| Error::new(SqlState::UNDEFINED_TABLE, message()))?, -1))
+            Some(variable_type(row.ok_or_else(|| Error::new(SqlState::UNDEFINED_TABLE, message()))?, -1))
         }
     };
-    Ok(found.map(|(of, modifier)| match variable_type(of, modifier) {
-        // The row types of system tables have the columns of a later PostgreSQL than the tables themselves. So such a
-        // variable takes the fields of the row that it is given.
-        Type { class: TypeClass::Composite, .. } if of < FIRST_NORMAL_OID => Type::RECORD,
-        other => other,
-    }))
+    let is_system = |it: &Type| it.class == TypeClass::Composite && it.oid < FIRST_NORMAL_OID;
+    Ok(found.map(|it| if is_system(&it) { system_row_type(it.oid, env) } else { it }))
+}
+
+/// Returns what the extra check `name` does under these custom settings; `None` if it is off.
+pub(crate) fn extra_check(name: &str, settings: &BTreeMap<String, String>) -> Option<ExtraCheck> {
+    let is_listed = |setting: &str| {
+        let mut items = settings.get(setting).into_iter().flat_map(|list| list.split(',')).map(str::trim);
+        items.any(|item| item.eq_ignore_ascii_case(name) || item.eq_ignore_ascii_case("all"))
+    };
+    let levels = [("plpgsql.extra_errors", ExtraCheck::Error), ("plpgsql.extra_warnings", ExtraCheck::Warning)];
+    levels.into_iter().find(|(setting, _)| is_listed(setting)).map(|(_, level)| level)
 }
 
 struct CatalogResolver<'a> {
-    env: &'a dyn Env,
+    env: &'a dyn BodyEnv,
     checks_syntax: bool,
     declared: RefCell<DeclaredTypes>,
 }
@@ -131,17 +165,17 @@ impl Resolver for CatalogResolver<'_> {
         Ok(found)
     }
 
-    fn check_variable(&self, name: &str, of: Type, collation: Option<&str>) -> Result<(), Report> {
-        let error = if of.oid != oid::RECORD && types::row(of.oid).is_some_and(|row| row.kind == b'p') {
-            let message = format!("variable \"{name}\" has pseudo-type {}", types::name(of.oid));
-            Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
-        } else if collation.is_some() && !types::collatable(of.oid) {
-            let message = format!("collations are not supported by type {}", types::name(of.oid));
-            Error::new(SqlState::DATATYPE_MISMATCH, message)
-        } else {
+    fn check_variable(&self, name: &str, of: Type) -> Result<(), Report> {
+        if of.oid == oid::RECORD || types::row(of.oid).is_none_or(|row| row.kind != b'p') {
             return Ok(());
-        };
-        Err(report_of(&error))
+        }
+        let message = format!("variable \"{name}\" has pseudo-type {}", types::name(of.oid));
+        Err(report_of(&Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)))
+    }
+
+    fn collation(&self, name: &[&str], of: Type) -> Result<u32, Report> {
+        let name = Vec::from_iter(name.iter().map(|part| (*part).to_owned()));
+        self.env.named_collation(&name, of.oid).map_err(|error| report_of(&error))
     }
 
     fn check_syntax(&self, statement: &str) -> Result<(), Report> {
@@ -177,7 +211,7 @@ fn tokens(source: &str) -> Result<Vec<Token>> {
 pub(crate) fn program(
     source: &str,
     signature: &Signature,
-    env: &dyn Env,
+    env: &dyn BodyEnv,
     checks_syntax: bool,
 ) -> Result<(Program, DeclaredTypes)> {
     let resolver = CatalogResolver { env, checks_syntax, declared: RefCell::default() };
@@ -214,17 +248,19 @@ pub(crate) fn signature(function: &Function, parameters: &[u32], gives: u32, opt
     if returns == Returns::Value && types::is_polymorphic(function.rettype) {
         variables.push(variable(vec!["$0".to_owned()], gives));
     }
-    Signature { name: function.name.clone(), parameters: variables, returns, is_set: function.retset, options }
+    let (name, is_set) = (function.name.clone(), function.retset);
+    Signature { name, parameters: variables, returns, is_set, is_validated: false, options }
 }
 
 /// Returns the signature of the code of DO.
 pub(crate) fn inline_signature(options: Options) -> Signature {
-    Signature { name: INLINE_NAME.to_owned(), parameters: Vec::new(), returns: Returns::Void, is_set: false, options }
+    let (name, returns) = (INLINE_NAME.to_owned(), Returns::Void);
+    Signature { name, parameters: Vec::new(), returns, is_set: false, is_validated: true, options }
 }
 
 /// Checks the body of a new function: its syntax, that of its SQL, and the types that it declares. Integers stand in
-/// for polymorphic types.
-pub(crate) fn validate(function: &Function, env: &dyn Env) -> Result<()> {
+/// for polymorphic types. Returns the warnings.
+pub(crate) fn validate(function: &Function, env: &dyn BodyEnv) -> Result<Vec<Error>> {
     const INT4_RANGE: u32 = 3904;
     const INT4_MULTIRANGE: u32 = 4451;
     if function.rettype == oid::TRIGGER && !function.argtypes.is_empty() {
@@ -243,18 +279,31 @@ pub(crate) fn validate(function: &Function, env: &dyn Env) -> Result<()> {
     };
     let parameters = Vec::from_iter(declared_parameters(function).iter().copied().map(example));
     let signature = signature(function, &parameters, example(function.rettype), Options::default());
-    program(&function.src, &signature, env, true).map(drop)
+    let (program, _) = program(&function.src, &Signature { is_validated: true, ..signature }, env, true)?;
+    let mut shadowing = program.shadowing.into_iter().map(error_of);
+    match extra_check("shadowed_variables", env.custom_settings()) {
+        Some(ExtraCheck::Error) => shadowing.next().map_or(Ok(Vec::new()), Err),
+        Some(ExtraCheck::Warning) => {
+            let statement = function.body.as_ref().map_or("", |body| body.text.as_str());
+            Ok(shadowing.map(|warning| in_statement(warning, &function.src, statement)).collect())
+        }
+        None => Ok(Vec::new()),
+    }
 }
 
-/// Checks the code of DO like the body of a new function. The position of an error refers to `statement`, unless the
-/// code is quoted there with escapes.
-pub(crate) fn validate_inline(code: &str, statement: &str, env: &dyn Env) -> Result<()> {
-    program(code, &inline_signature(Options::default()), env, true).map(drop).map_err(|error| {
-        match error.position().zip(statement.find(code)) {
-            Some((inner, start)) => error.with_position(Some(start + inner)),
-            None => in_source(error, code),
-        }
-    })
+/// Moves an error's position from `code` to the statement that quotes it. If that has escapes, `code` becomes the
+/// error's internal query instead.
+fn in_statement(error: Error, code: &str, statement: &str) -> Error {
+    match error.position().zip(statement.find(code)) {
+        Some((inner, start)) => error.with_position(Some(start + inner)),
+        None => in_source(error, code),
+    }
+}
+
+/// Checks the code of the DO `statement` like the body of a new function.
+pub(crate) fn validate_inline(code: &str, statement: &str, env: &dyn BodyEnv) -> Result<()> {
+    let parsed = program(code, &inline_signature(Options::default()), env, true);
+    parsed.map(drop).map_err(|error| in_statement(error, code, statement))
 }
 
 /// Returns the code of DO. Fails with 0A000 or 42704 for a language other than PL/pgSQL.

@@ -15,7 +15,7 @@ use rupg_common::{Error, Result};
 use rupg_func::Session;
 use rupg_pgcatalog::builtin;
 
-use super::plpgsql::{self, TypeCache};
+use super::plpgsql::{self, DynamicQueries, TypeCache};
 use crate::{
     AnalyzerCatalog, Statement,
     analyze::{fold, sql_body::SqlBody},
@@ -64,6 +64,7 @@ pub(super) struct CatalogView {
     /// A number that identifies this `CatalogView` within the thread.
     pub generation: u64,
     pub types: TypeCache,
+    pub dynamic_queries: DynamicQueries,
     pub sql_functions: RefCell<Vec<Rc<SqlFunction>>>,
 }
 
@@ -98,6 +99,11 @@ pub(super) struct PreparedStatement {
 
 impl PreparedStatement {
     pub(super) fn new(statement: Statement, runtime: &Runtime<'_>) -> Result<Rc<Self>> {
+        PreparedStatement::of_kind(statement, false, runtime)
+    }
+
+    /// Prepares a statement of a body, or with `is_dynamic` one of EXECUTE.
+    pub(super) fn of_kind(statement: Statement, is_dynamic: bool, runtime: &Runtime<'_>) -> Result<Rc<Self>> {
         let query = statement.query();
         let compile = |target: &tree::Target| fold::expression(target.expr.clone(), None, runtime).map(Scalar::new);
         let expressions =
@@ -107,7 +113,7 @@ impl PreparedStatement {
             expressions,
             types: statement.types().collect(),
             writing_command: statement.writing_command().or(is_call.then_some("CALL")),
-            nested: NestedStatement { statement, plans: OnceCell::new() },
+            nested: NestedStatement { statement, is_dynamic, plans: OnceCell::new() },
         }))
     }
 }
@@ -191,6 +197,7 @@ impl Routines {
             names,
             generation,
             types: TypeCache::default(),
+            dynamic_queries: DynamicQueries::default(),
             sql_functions: RefCell::default(),
         });
         push_front(&mut self.views.borrow_mut(), &view, MAX_VIEWS);

@@ -111,7 +111,8 @@ impl<'a> Frame<'a> {
         }
     }
 
-    /// Runs a statement whose tables are already locked; see [`StatementHost::execute`].
+    /// Runs a statement whose tables are already locked; see [`StatementHost::execute`]. A procedure that EXECUTE calls
+    /// may not end the transaction.
     pub(super) fn run_into(
         &self,
         prepared: &PreparedStatement,
@@ -120,8 +121,13 @@ impl<'a> Frame<'a> {
         sink: &mut RowSink<'_>,
     ) -> Result<u64> {
         let (runtime, statement) = (self.runtime(), &prepared.nested.statement);
+        let atomic = prepared.nested.is_dynamic.then(|| runtime.call_scope().atomic());
+        let scope = atomic.as_ref().unwrap_or(runtime.call_scope());
         let count = if let Some(expressions) = &prepared.expressions {
-            let mut environment = RowEnvironment::new(&[], parameters, &runtime);
+            let own = atomic
+                .as_ref()
+                .map(|scope| runtime.for_body(&self.view().names, scope, Rc::<Routines>::clone(&self.routines)));
+            let mut environment = RowEnvironment::new(&[], parameters, own.as_ref().unwrap_or(&runtime));
             sink(expressions.iter().map(|expression| expression.eval(&mut environment)).collect::<Result<_>>()?)?;
             1
         } else if runtime.host().statements().is_none() && statement.relations().is_empty() {
@@ -133,7 +139,7 @@ impl<'a> Frame<'a> {
             rows.into_iter().try_for_each(sink)?;
             count
         } else {
-            self.session()?.execute(&prepared.nested, parameters, runtime.call_scope(), limit, sink)?
+            self.session()?.execute(&prepared.nested, parameters, scope, limit, sink)?
         };
         self.refresh().map(|()| count)
     }

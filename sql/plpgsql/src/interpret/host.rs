@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use crate::{
     program::{Destination, Direction, Sql, Target, VariableId},
-    report::{Level, Report},
+    report::{ExtraCheck, Level, Report},
 };
 
 /// A value that the language itself produces.
@@ -79,6 +79,8 @@ pub trait Host {
     fn check_interrupts(&self) -> Result<(), Self::Error>;
     /// Returns the setting `plpgsql.check_asserts`.
     fn checks_assertions(&self) -> bool;
+    /// Returns what the extra check with this name does; `None` if it is off.
+    fn extra_check(&self, name: &str) -> Option<ExtraCheck>;
     /// Sends a message to the client.
     fn notify(&self, level: Level, report: Report);
 
@@ -153,8 +155,8 @@ pub trait Host {
 
     /// Checks that RETURN may return a value like this.
     fn check_result(&self, value: &Self::Value) -> Result<(), Self::Error>;
-    /// Adds a value to the function's set, or without one the current values of its output parameters.
-    fn return_next(&mut self, value: Option<Self::Value>) -> Result<(), Self::Error>;
+    /// Adds an expression's value to the function's set, or without one the current values of its output parameters.
+    fn return_next(&mut self, expression: Option<&Sql>) -> Result<(), Self::Error>;
     /// Adds the rows of a query to the function's set, and returns their number.
     fn return_query(&mut self, command: &Command<'_, Self::Value>) -> Result<u64, Self::Error>;
     /// Ends the call with the value of its RETURN statement, if that has one.

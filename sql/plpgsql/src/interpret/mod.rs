@@ -133,9 +133,8 @@ impl<H: Host> Interpreter<'_, H> {
 
     fn statements(&mut self, statements: &[Statement]) -> Result<Flow, H::Error> {
         for statement in statements {
-            let place = statement.place();
-            self.step(place)?;
-            let flow = self.statement(&statement.kind, place)?;
+            self.step(statement.place)?;
+            let flow = self.statement(&statement.kind, statement.place)?;
             if flow != Flow::Next {
                 return Ok(flow);
             }
@@ -165,10 +164,7 @@ impl<H: Host> Interpreter<'_, H> {
                 return Ok(Flow::Return);
             }
             Kind::Assign(target, expression) => self.host.assign_expression(target, expression),
-            Kind::ReturnNext(expression) => {
-                let value = expression.as_ref().map(|expression| self.host.evaluate(expression)).transpose()?;
-                self.host.return_next(value)
-            }
+            Kind::ReturnNext(expression) => self.host.return_next(expression.as_ref()),
             Kind::ReturnQuery(query) => self.return_query(query),
             Kind::Raise(raise) => self.raise(raise),
             Kind::Assert(condition, message) => self.assert(condition, message.as_ref()),

@@ -3,10 +3,11 @@
 use super::{
     Interpreter,
     host::{Command, CommandKind, Constant, Host, Outcome},
+    stack::call_stack,
 };
 use crate::{
     program::{Fetch, IntoClause, Query, Sql, Target, VariableId},
-    report::{Item, Report, state},
+    report::{ExtraCheck, Item, Level, Report, state},
 };
 
 impl<H: Host> Interpreter<'_, H> {
@@ -44,7 +45,8 @@ impl<H: Host> Interpreter<'_, H> {
     /// Runs an SQL statement or EXECUTE. Only the former stops early for INTO and sets FOUND.
     pub(super) fn execute(&mut self, query: &Query, into: Option<&IntoClause>) -> Result<(), H::Error> {
         let (command, is_static) = (self.command(query)?, matches!(query, Query::Static(_)));
-        let limit = into.filter(|_| is_static).map(|into| 1 + u64::from(into.is_strict));
+        let check = into.filter(|_| is_static).and_then(|_| self.host.extra_check("too_many_rows"));
+        let limit = into.filter(|_| is_static).map(|into| 1 + u64::from(into.is_strict || check.is_some()));
         let Outcome { kind, count, first } = self.host.execute(&command, limit)?;
         self.row_count = count;
         if is_static && kind != CommandKind::Utility {
@@ -62,9 +64,10 @@ impl<H: Host> Interpreter<'_, H> {
             }
             (None, _) => return Ok(()),
         };
+        let is_refused = into.is_strict || (is_static && kind == CommandKind::Write);
         let mut report = match count {
             0 if into.is_strict => Report::new(state::NO_DATA_FOUND, "query returned no rows"),
-            2.. if into.is_strict || (is_static && kind == CommandKind::Write) => {
+            2.. if is_refused || check.is_some() => {
                 let report = Report::new(state::TOO_MANY_ROWS, "query returned more than one row");
                 let hint = "Make sure the query returns a single row, or use LIMIT 1.";
                 if is_static { report.with(Item::Hint, hint) } else { report }
@@ -76,7 +79,11 @@ impl<H: Host> Interpreter<'_, H> {
         {
             report = report.with(Item::Detail, format!("parameters: {parameters}"));
         }
-        Err(H::error(report))
+        if is_refused || check == Some(ExtraCheck::Error) {
+            return Err(H::error(report));
+        }
+        self.host.notify(Level::Warning, report.with(Item::Stack, call_stack()));
+        self.host.assign_row(&into.destination, row)
     }
 
     /// Returns the name in a cursor variable. Fails with 22004 if it is NULL.

@@ -58,7 +58,14 @@ impl<'a> Parser<'a> {
 
     fn new_name(&mut self) -> Result<&'a str> {
         let name = self.name()?;
-        if self.is_declared_here(name) { Err(self.error_near(self.at - 1, "duplicate declaration")) } else { Ok(name) }
+        if self.is_declared_here(name) {
+            return Err(self.error_near(self.at - 1, "duplicate declaration"));
+        }
+        if self.program.lookup(self.scope, &[name]).is_some() {
+            let message = format!("variable \"{name}\" shadows a previously defined variable");
+            self.program.shadowing.push(self.error_at(self.at - 1, state::DUPLICATE_ALIAS, message));
+        }
+        Ok(name)
     }
 
     /// Parses one declaration without its semicolon. Returns `None` for an alias.
@@ -84,15 +91,12 @@ impl<'a> Parser<'a> {
 
     fn variable_declaration(&mut self, name: &str) -> Result<VariableId> {
         let is_constant = self.eat("constant");
-        let data_type = self.data_type(name)?;
-        let mut collation = None;
+        let mut data_type = self.data_type(name)?;
         if self.eat("collate") {
-            let (start, count) = (self.at, self.dotted_name(self.at).len());
-            self.at += (2 * count).checked_sub(1).ok_or_else(|| self.syntax_error())?;
-            let written = self.text(start..self.at);
-            let checked = self.resolver.check_variable(name, data_type, Some(written));
-            checked.map_err(|error| error.at(self.token(start - 1).span.start))?;
-            collation = Some(written.to_owned());
+            let (keyword, parts) = (self.token(self.at - 1), self.dotted_name(self.at));
+            self.at += (2 * parts.len()).checked_sub(1).ok_or_else(|| self.syntax_error())?;
+            data_type.collation =
+                self.resolver.collation(&parts, data_type).map_err(|error| error.at(keyword.span.start))?;
         }
         let (constraint, is_not_null) = (self.at, self.eat("not"));
         if is_not_null {
@@ -106,8 +110,7 @@ impl<'a> Parser<'a> {
         }
         let id = self.declare(name, data_type);
         let variable = &mut self.program.variables[id];
-        (variable.is_constant, variable.is_not_null) = (is_constant, is_not_null);
-        (variable.collation, variable.default) = (collation, default);
+        (variable.is_constant, variable.is_not_null, variable.default) = (is_constant, is_not_null, default);
         Ok(id)
     }
 
@@ -148,7 +151,7 @@ impl<'a> Parser<'a> {
             Some(data_type) => data_type,
             None => self.written_type()?,
         };
-        self.resolver.check_variable(name, data_type, None).map(|()| data_type)
+        self.resolver.check_variable(name, data_type).map(|()| data_type)
     }
 
     /// Parses `name%TYPE` or `name%ROWTYPE`, if that is next and the name is known.

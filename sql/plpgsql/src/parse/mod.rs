@@ -69,8 +69,10 @@ pub trait Resolver {
     /// Looks up a type. Returns `None` for a column that does not exist, and fails for another unknown name. The
     /// position of an error refers to the text of [`TypeName::Written`].
     fn data_type(&self, name: &TypeName) -> std::result::Result<Option<Type>, Report>;
-    /// Fails unless a variable may have this type, and this collation if it is not `None`.
-    fn check_variable(&self, name: &str, of: Type, collation: Option<&str>) -> std::result::Result<(), Report>;
+    /// Fails unless the variable `name` may have this type.
+    fn check_variable(&self, name: &str, of: Type) -> std::result::Result<(), Report>;
+    /// Returns the oid of the collation with this dotted name. Fails if there is none, or if the type has no collations.
+    fn collation(&self, name: &[&str], of: Type) -> std::result::Result<u32, Report>;
     /// Checks the syntax of an SQL statement. The position of an error refers to `statement`.
     fn check_syntax(&self, statement: &str) -> std::result::Result<(), Report>;
     /// Returns the SQLSTATEs of the errors with this condition name.
@@ -112,14 +114,16 @@ pub struct Signature {
     pub returns: Returns,
     /// The function returns a set.
     pub is_set: bool,
+    /// The body is parsed by the statement that contains it, CREATE FUNCTION or DO, and not for a call.
+    pub is_validated: bool,
     /// The options that apply unless the body sets them.
     pub options: Options,
 }
 
 /// Parses a body. `tokens` are those of `source`.
 ///
-/// Fails with 42601 for a syntax error, and with the errors of `resolver`. An error has either a position in `source`,
-/// or a context that names the line.
+/// Fails with 42601 for a syntax error, and with the errors of `resolver`. An error may have a position in `source`.
+/// It has a context that names the line, unless it has a position and the body is being validated.
 pub fn parse(
     source: &str,
     mut tokens: Vec<Token>,
@@ -140,7 +144,7 @@ pub fn parse(
     };
     match parser.function() {
         Ok(()) => Ok(parser.program),
-        Err(error) if error.position.is_some() => Err(error),
+        Err(error) if error.position.is_some() && signature.is_validated => Err(error),
         Err(error) => {
             let line = parser.line_of(parser.at.saturating_sub(1));
             let name = &signature.name;
@@ -301,7 +305,7 @@ impl<'a> Parser<'a> {
 
     /// Returns the error for a next token that should name a variable.
     fn not_a_variable(&self) -> Report {
-        match self.dotted_name(self.at).join(".") {
+        match Vec::from_iter(self.dotted_name(self.at).into_iter().take(3)).join(".") {
             name if name.is_empty() => self.syntax_error(),
             name => self.error_at(self.at, state::SYNTAX_ERROR, format!("\"{name}\" is not a known variable")),
         }
@@ -333,7 +337,6 @@ impl<'a> Parser<'a> {
             name: name.to_owned(),
             data_type,
             is_not_null: false,
-            collation: None,
             is_constant: false,
             default: None,
             cursor: None,

@@ -44,7 +44,7 @@ impl Parser<'_> {
             "do" => Kind::Do(self.sql_statement(";")?),
             _ => self.keyword_statement()?,
         };
-        Ok(Statement { line, kind })
+        Ok(Statement::new(line, kind))
     }
 
     /// Parses a statement that begins with a keyword of PL/pgSQL, or else an SQL statement.

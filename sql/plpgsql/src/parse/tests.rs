@@ -9,8 +9,11 @@ impl Resolver for AnyType {
     fn data_type(&self, name: &TypeName) -> Result<Option<Type>> {
         Ok(Some(if *name == TypeName::Written("record".to_owned()) { Type::RECORD } else { Type::INTEGER }))
     }
-    fn check_variable(&self, _: &str, _: Type, _: Option<&str>) -> Result<()> {
+    fn check_variable(&self, _: &str, _: Type) -> Result<()> {
         Ok(())
+    }
+    fn collation(&self, _: &[&str], _: Type) -> Result<u32> {
+        Ok(0)
     }
     fn check_syntax(&self, _: &str) -> Result<()> {
         Ok(())
@@ -30,7 +33,14 @@ fn parsed(source: &str) -> Result<Program> {
     };
     let parameters = vec![Parameter { names: vec!["n".to_owned()], data_type: Type::INTEGER }];
     let options = Options::default();
-    let signature = Signature { name: "f".to_owned(), parameters, returns: Returns::Void, is_set: false, options };
+    let signature = Signature {
+        name: "f".to_owned(),
+        parameters,
+        returns: Returns::Void,
+        is_set: false,
+        is_validated: true,
+        options,
+    };
     parse(source, source.split(' ').map(token).collect(), &signature, &AnyType)
 }
 

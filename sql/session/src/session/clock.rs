@@ -31,6 +31,7 @@ impl fmt::Debug for StatementClock {
 
 impl pg::session_snapshot::SessionClock for StatementClock {
     fn now(&self) -> i64 {
+        super::nested_reads::note_observation();
         to_epoch(self.wall.wall_us() as i64)
     }
 

@@ -235,7 +235,7 @@ impl Session {
                 self.assign("client_encoding", Some(charset_name.value.as_str()), false)?;
             }
             Set::SetTransaction { modes, session: false, snapshot: None } => {
-                if self.transaction.status() == TransactionStatus::Idle {
+                if self.transaction.status() == TransactionStatus::Idle && !self.is_in_function() {
                     let message = "SET TRANSACTION can only be used in transaction blocks";
                     let warning = SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message);
                     self.notices.push(warning);
@@ -332,12 +332,7 @@ impl Session {
     async fn discard(&mut self, object: &DiscardObject) -> SqlResult<RunningStatement> {
         match object {
             DiscardObject::ALL => {
-                if self.in_block() {
-                    return Err(SqlError::new(
-                        SqlState::ACTIVE_SQL_TRANSACTION,
-                        "DISCARD ALL cannot run inside a transaction block",
-                    ));
-                }
+                self.check_top_level("DISCARD ALL")?;
                 [SESSION_AUTHORIZATION, ROLE].into_iter().try_for_each(|name| self.assign(name, None, false))?;
                 self.statements.clear();
                 self.portals.clear();

@@ -222,37 +222,35 @@ impl Session {
         Ok(())
     }
 
-    /// Runs a PL/pgSQL FETCH, or a MOVE if `keeps_rows` is false. Returns the fetched rows and the row count.
+    /// Runs a PL/pgSQL FETCH, or a MOVE if `keeps_rows` is false.
     pub(super) fn fetch_cursor(
         &mut self,
         name: &str,
         motion: CursorMotion,
         keeps_rows: bool,
-    ) -> SqlResult<(pg::Rows, u64)> {
+    ) -> SqlResult<pg::host::RowBatch> {
         self.with_portal(name, |session, portal| {
             let source =
                 portal.query_rows().ok_or_else(|| SqlError::unsupported("FETCH from such a portal in a function"))?;
             if !keeps_rows {
-                return session.move_over(source, motion).map(|count| (Vec::new(), count));
+                return session.move_over(source, motion).map(|count| pg::host::RowBatch { values: Vec::new(), count });
             }
             let (mut left, mut buffer) = (session.seek(source, motion)?, RowBuffer::default());
             while left != 0 {
                 session.read_rows(source, &mut left, &mut buffer)?;
             }
-            let (mut values, width) = (buffer.values.into_iter(), source.query.column_types.len());
-            Ok(((0..buffer.count).map(|_| values.by_ref().take(width).collect()).collect(), buffer.count as u64))
+            Ok(pg::host::RowBatch { values: buffer.values, count: buffer.count as u64 })
         })
     }
 
-    /// Appends the next batch of a PL/pgSQL FOR loop to `rows`: up to `most` rows, also those before an error.
-    pub(super) fn read_cursor(&mut self, name: &str, most: u64, rows: &mut pg::Rows) -> SqlResult<()> {
+    /// Reads the next batch of a PL/pgSQL FOR loop into `rows`: up to `most` rows, also those before an error.
+    pub(super) fn read_cursor(&mut self, name: &str, most: u64, rows: &mut pg::host::RowBatch) -> SqlResult<()> {
         self.with_portal(name, |session, portal| {
             let source =
                 portal.query_rows().ok_or_else(|| SqlError::internal("a loop over a portal without a query"))?;
-            let mut buffer = RowBuffer::default();
+            let mut buffer = RowBuffer::reusing(std::mem::take(&mut rows.values));
             let result = session.read_rows(source, &mut most.cast_signed(), &mut buffer);
-            let (mut values, width) = (buffer.values.into_iter(), source.query.column_types.len());
-            rows.extend((0..buffer.count).map(|_| values.by_ref().take(width).collect::<Vec<_>>()));
+            (rows.values, rows.count) = (buffer.values, buffer.count as u64);
             result
         })
     }

@@ -16,7 +16,7 @@ use catalog::{
 };
 use pg::{CallScope, Value, authority::Authority, host::StatementHost, session_snapshot::ValueSettings};
 
-use super::{Session, host::SessionHost};
+use super::{Session, host::SessionHost, nested_reads::note_observation};
 
 /// The state that a `SessionHost` keeps across the function calls of a statement.
 #[derive(Default)]
@@ -39,6 +39,14 @@ impl SessionHost<'_> {
     /// Runs `work`, which may change the session, on behalf of a function. Details that the user may not see are
     /// removed from the error, because the function can catch and read it.
     pub(super) fn request<T>(&self, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
+        note_observation();
+        let result = self.read_request(work);
+        note_observation();
+        result
+    }
+
+    /// Like [`Self::request`], for work that only reads tables, so that it can share its snapshot with other reads.
+    pub(super) fn read_request<T>(&self, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
         let result = work(&mut self.session.borrow_mut());
         self.calls.catalog.take();
         self.calls.has_requested.set(true);
@@ -46,6 +54,7 @@ impl SessionHost<'_> {
     }
 
     fn usable_sequence(&self, schema: &str, name: &str, used: SequenceUse<'_>) -> pg::Result<Sequence> {
+        note_observation();
         let catalog = self.function_catalog();
         let sequence = catalog.resolve_sequence(Some(schema), name).map_err(outside)?;
         catalog.check_sequence(sequence, used).map_err(outside)?;

@@ -8,7 +8,10 @@ use pg::{AnalyzerCatalog, CallScope, Runtime};
 use planner::plan::{SystemRelation, SystemScan};
 use table::reader::Reader;
 
-use super::Session;
+use super::{
+    Session,
+    nested_reads::{NestedReads, note_observation, only_reads},
+};
 use crate::cancel::StatementGuard;
 
 /// The interface through which a running statement and its functions access the session. A nested statement borrows the
@@ -19,6 +22,7 @@ pub(super) struct SessionHost<'a> {
     pub scope: HostScope<'a>,
     pub calls: super::function_host::HostState,
     pub inserts: super::write_host::NestedInserts,
+    pub reads: NestedReads,
 }
 
 /// The context in which expressions are evaluated. The default value means that no query is running.
@@ -56,6 +60,7 @@ impl Session {
             scope,
             calls: Default::default(),
             inserts: Default::default(),
+            reads: Default::default(),
         };
         let result = work(&host, &Runtime::new(&facts, names, &host));
         let result = match (result, host.verify_carried_keys()) {
@@ -76,6 +81,9 @@ impl Session {
 
 impl Backend for SessionHost<'_> {
     fn block_on(&self, future: Pin<&mut (dyn Future<Output = ()> + '_)>) -> SqlResult<()> {
+        if !self.scope.query.is_some_and(only_reads) {
+            note_observation();
+        }
         self.guard.block_on(future)
     }
 
@@ -84,6 +92,7 @@ impl Backend for SessionHost<'_> {
     }
 
     fn system_table(&self, scan: &SystemScan, txn: &kv::Txn) -> SqlResult<Arc<SystemTable>> {
+        note_observation();
         let session = self.session.borrow();
         if let SystemRelation::Table { name, .. } = &scan.relation
             && let Some(rows) = session.own_table(name)?

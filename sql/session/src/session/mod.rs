@@ -67,6 +67,7 @@ mod large_objects;
 mod local;
 mod log_settings;
 mod nested;
+mod nested_reads;
 mod old_snapshot;
 mod output;
 mod portal;

@@ -1,4 +1,5 @@
-//! The statements of functions (PostgreSQL's SPI): queries, cursors, schema changes, subtransactions, and COMMIT in a procedure.
+//! The statements of functions (PostgreSQL's SPI): queries, cursors, schema changes, subtransactions, and COMMIT in a
+//! procedure.
 
 use std::sync::Arc;
 
@@ -8,21 +9,18 @@ use catalog::{
 };
 use executor::{
     execution::Demand,
-    plan_cache::{CachedQuery, ValidCatalog},
+    plan_cache::{CachedQuery, PlanCacheMode, ValidCatalog},
 };
 use pg::{
-    AnalyzerCatalog, CallScope, CursorMotion, Rows, Value,
-    call_scope::SnapshotChoice,
-    host::{NestedStatement, RowSink, StatementHost, SuspendedQuery, ValueStore, invalid_termination},
+    AnalyzerCatalog, CallScope, CursorMotion, Value,
+    host::{NestedStatement, RowBatch, RowSink, StatementHost, SuspendedQuery, ValueStore, invalid_termination},
 };
-use table::{
-    reader::Reader,
-    spill::{RecordCursor, RowStore},
-};
+use table::spill::{RecordCursor, RowStore};
 
 use super::{
     Session,
     host::SessionHost,
+    nested_reads::{note_observation, only_reads},
     query::{QueryOptions, RunningQuery},
 };
 use crate::thread;
@@ -78,19 +76,30 @@ impl SessionHost<'_> {
     }
 
     /// Returns the options for a query that a function runs. `scope` determines which snapshot the query reads.
-    fn nested_options(&self, session: &mut Session, scope: &CallScope) -> SqlResult<QueryOptions> {
-        let reader = match scope.snapshot() {
-            SnapshotChoice::Fresh => None,
-            SnapshotChoice::Statement => self.scope.reader.cloned(),
-            SnapshotChoice::Shared(shared) => {
-                if shared.get().is_none() {
-                    let (reader, _) = self.guard.block_on(session.reader())??;
-                    shared.get_or_init(|| Box::new(reader.within(&session.transaction.fills).as_statement()));
-                }
-                shared.get().and_then(|reader| reader.downcast_ref::<Reader>()).cloned()
-            }
-        };
-        Ok(QueryOptions { reader, scope: scope.of_statement(), ..QueryOptions::default() })
+    fn nested_options(
+        &self,
+        session: &mut Session,
+        statement: &NestedStatement,
+        scope: &CallScope,
+    ) -> SqlResult<QueryOptions> {
+        let reader = self.nested_reader(session, self.cached_query(statement)?, scope)?;
+        let plan_cache_mode = statement.is_dynamic.then_some(PlanCacheMode::GenericByKeys);
+        Ok(QueryOptions { reader, scope: scope.of_statement(), plan_cache_mode, ..QueryOptions::default() })
+    }
+
+    /// Runs `work`, which locks, starts or continues `query`, on behalf of a function.
+    fn query_request<T>(&self, query: &CachedQuery, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
+        let observe = || (!only_reads(query)).then(note_observation);
+        observe();
+        let result = self.read_request(work);
+        observe();
+        result
+    }
+
+    /// Runs `work`, which moves the cursor `name`, on behalf of a function.
+    fn cursor_request<T>(&self, name: &str, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
+        let query = self.session.borrow().cursor_query(name).map_err(outside)?;
+        self.query_request(&query, work)
     }
 }
 
@@ -126,7 +135,7 @@ impl StatementHost for SessionHost<'_> {
 
     fn lock(&self, statement: &NestedStatement) -> pg::Result<bool> {
         let query = self.cached_query(statement)?;
-        self.request(|session| session.lock_query(query))
+        self.query_request(query, |session| session.lock_query(query))
     }
 
     fn execute(
@@ -139,14 +148,17 @@ impl StatementHost for SessionHost<'_> {
     ) -> pg::Result<u64> {
         let (query, mut rows) = (self.cached_query(statement)?, 0);
         let demand = limit.filter(|_| !query.writes).map_or(Demand::All, Demand::AtMost);
-        self.request(|session| {
+        self.query_request(query, |session| {
             // A CALL with output arguments runs as a nested query, and may commit. So run the postponed uniqueness
             // checks of earlier INSERTs first.
             if self.scope.may_commit && !query.statement().query().out_args.is_empty() {
                 self.verify_carried_keys()?;
             }
-            let options =
-                QueryOptions { demand, may_commit: self.scope.may_commit, ..self.nested_options(session, scope)? };
+            let options = QueryOptions {
+                demand,
+                may_commit: self.scope.may_commit,
+                ..self.nested_options(session, statement, scope)?
+            };
             let mut running = session.start_query(query, parameters.to_vec(), options)?;
             running.executor.state.writes.may_carry_keys = self.may_carry_keys(query);
             session.fetch_rows(&mut running, |executor, _| {
@@ -168,8 +180,8 @@ impl StatementHost for SessionHost<'_> {
         let query = self.cached_query(statement)?;
         // A query that locks rows must fetch them one at a time, so that it locks none that the caller never reads.
         let demand = if query.statement().locks_rows() { Demand::About(1) } else { Demand::All };
-        self.request(|session| {
-            let options = QueryOptions { demand, ..self.nested_options(session, scope)? };
+        self.query_request(query, |session| {
+            let options = QueryOptions { demand, ..self.nested_options(session, statement, scope)? };
             let running = session.start_query(query, parameters.to_vec(), options)?;
             if !query.locks.is_empty() {
                 running.fix_snapshot(session)?;
@@ -255,23 +267,35 @@ impl StatementHost for SessionHost<'_> {
         scroll: Option<bool>,
     ) -> pg::Result<()> {
         let query = self.cached_query(statement)?;
-        self.request(|session| {
-            let options = self.nested_options(session, scope)?;
+        self.query_request(query, |session| {
+            let options = self.nested_options(session, statement, scope)?;
             let running = session.start_query(query.for_cursor(), parameters.to_vec(), options)?;
             session.open_cursor(name.to_owned(), running, scroll)
         })
     }
 
-    fn cursor_columns(&self, name: &str) -> pg::Result<Vec<pg::Column>> {
-        self.session.borrow().cursor_query(name).map(|query| query.statement().columns()).map_err(outside)
+    fn open_loop(&self, statement: &NestedStatement, parameters: &[Value], scope: &CallScope) -> pg::Result<String> {
+        let query = self.cached_query(statement)?;
+        self.query_request(query, |session| {
+            let options = self.nested_options(session, statement, scope)?;
+            let (running, name) =
+                (session.start_query(query, parameters.to_vec(), options)?, session.new_cursor_name());
+            session.open_cursor(name.clone(), running, Some(false))?;
+            session.pin_cursor(&name, true);
+            Ok(name)
+        })
     }
 
-    fn fetch_cursor(&self, name: &str, motion: CursorMotion, keep_rows: bool) -> pg::Result<(Rows, u64)> {
-        self.request(|session| session.fetch_cursor(name, motion, keep_rows))
+    fn cursor_statement(&self, name: &str) -> pg::Result<Arc<dyn AsRef<pg::Statement>>> {
+        Ok(self.session.borrow().cursor_query(name).map_err(outside)?)
     }
 
-    fn read_cursor(&self, name: &str, most: u64, rows: &mut Rows) -> pg::Result<()> {
-        self.request(|session| session.read_cursor(name, most, rows))
+    fn fetch_cursor(&self, name: &str, motion: CursorMotion, keep_rows: bool) -> pg::Result<RowBatch> {
+        self.cursor_request(name, |session| session.fetch_cursor(name, motion, keep_rows))
+    }
+
+    fn read_cursor(&self, name: &str, most: u64, rows: &mut RowBatch) -> pg::Result<()> {
+        self.cursor_request(name, |session| session.read_cursor(name, most, rows))
     }
 
     fn close_cursor(&self, name: &str) -> pg::Result<()> {
@@ -284,6 +308,21 @@ impl StatementHost for SessionHost<'_> {
 }
 
 impl Session {
+    /// Returns whether a function, a procedure or DO has issued the current statement.
+    pub(super) fn is_in_function(&self) -> bool {
+        !self.transaction.active_queries.is_empty()
+    }
+
+    /// Fails with 25001 in a transaction block and in a function. `command` names the statement for the message.
+    pub(super) fn check_top_level(&self, command: &str) -> SqlResult<()> {
+        let place = match (self.in_block(), self.is_in_function()) {
+            (true, _) => "run inside a transaction block",
+            (false, true) => "be executed from a function",
+            (false, false) => return Ok(()),
+        };
+        Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, format!("{command} cannot {place}")))
+    }
+
     /// Sets the savepoint of a PL/pgSQL block with EXCEPTION, and returns its position.
     ///
     /// The enclosing statements may be writing to newly created tables, which they do in separate KV transactions. Each

@@ -32,6 +32,12 @@ impl RowBuffer {
         RowBuffer { discards: true, ..RowBuffer::default() }
     }
 
+    /// Creates an empty buffer in the memory of `values`.
+    pub fn reusing(mut values: Vec<Value>) -> Self {
+        values.clear();
+        RowBuffer { values, ..RowBuffer::default() }
+    }
+
     /// Adds a row. Returns whether the buffer can take another one.
     pub fn push(&mut self, row: impl Iterator<Item = Value>) -> bool {
         self.count += 1;

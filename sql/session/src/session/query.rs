@@ -14,7 +14,7 @@ use catalog::{
 use executor::{
     Executor,
     execution::Demand,
-    plan_cache::{CachedPlan, CachedQuery, PlanMaker, PlanSettings},
+    plan_cache::{CachedPlan, CachedQuery, PlanCacheMode, PlanMaker, PlanSettings},
 };
 use kv::Txn;
 use pg::{CallScope, Runtime, Value};
@@ -43,6 +43,8 @@ pub(super) struct QueryOptions {
     pub demand: Demand,
     /// The plan for these parameters, if the caller has made it and taken its locks.
     pub plan: Option<Arc<CachedPlan>>,
+    /// The choice of plans, unless the setting `plan_cache_mode` makes it.
+    pub plan_cache_mode: Option<PlanCacheMode>,
     /// Whether to measure the plan's nodes, for EXPLAIN ANALYZE.
     pub instruments: bool,
     /// Whether the query may run COMMIT: it is a CALL or DO outside of a transaction block.
@@ -181,7 +183,8 @@ impl Session {
         let settings = PlanSettings { columnar: typed.columnar, wanted_rows: options.demand.rows() };
         let mut maker =
             SessionPlanMaker { session: self, query, settings, parameters, read_ts: None, has_dead_rows: false };
-        let plan = query.plan(parameters, settings, typed.plan_cache_mode, &mut maker)?;
+        let mode = options.plan_cache_mode.unwrap_or(typed.plan_cache_mode);
+        let plan = query.plan(parameters, settings, mode, &mut maker)?;
         let has_newer_index =
             |table| matches!(query.catalog().readable_at(table, read_ts), Cow::Owned(older) if older != *table);
         let has_dead_rows = maker.session.may_have_dead_rows(&plan.scanned, query.catalog());

@@ -90,6 +90,7 @@ impl WriteBackend for SessionHost<'_> {
     }
 
     fn run_action(&self, statement: foreign::Statement, queue: &mut Option<Box<TriggerQueue>>) -> SqlResult<()> {
+        super::nested_reads::note_observation();
         let mut session = self.session.borrow_mut();
         let depth = session.settings.frames();
         session.enter_frame(&[], Some(statement.owner))?;

@@ -422,7 +422,7 @@ impl<'a> Derivation<'a> {
     }
 
     /// Replaces a marker with its operand. A marker with a name is a COLLATE clause, and one with an oid gives the
-    /// parameter of a function its implicit collation.
+    /// parameter or the variable of a function its implicit collation.
     fn marker(&mut self, expr: &mut Expr) -> Result<Derived> {
         let ExprKind::Func(call) = &mut expr.kind else { return Ok(Derived::default()) };
         let (Some(name), Some(mut operand)) = (call.args.pop(), call.args.pop()) else {
@@ -431,6 +431,9 @@ impl<'a> Derivation<'a> {
         let (inner, at) = (self.expr(&mut operand)?, name.location);
         let strength = match name.as_const() {
             Some(Value::Oid(own)) => self.names.collation(*own).map_or(inner.strength, Strength::Implicit),
+            Some(Value::Text(own)) if let Ok(own) = own.parse() => {
+                self.names.collation(own).map_or(inner.strength, Strength::Implicit)
+            }
             _ if self.names.type_collation(operand.ty).is_none() => {
                 return Err(not_collatable(operand.ty).with_position(at));
             }

@@ -20,7 +20,7 @@ use crate::{
         operators::{Operator, Strategy},
         overrides,
     },
-    oids::{SQL, object_of},
+    oids::{PLPGSQL, SQL, object_of},
     parse::{parsed::not_yet, regex_locale},
 };
 
@@ -38,11 +38,11 @@ const EXTREMES: [&str; 8] =
 const SUBSTRING_SEARCHES: [&str; 7] =
     ["strpos", "position", "replace", "split_part", "string_to_array", "string_to_table", "starts_with"];
 
-/// Returns the number of parameters of a user-defined SQL function whose body is a string. Returns `None` for other
+/// Returns the number of parameters of a user-defined function whose body is a string. Returns `None` for other
 /// functions: a parsed body had its collations fixed at creation.
 pub(super) fn string_body_parameters(function: u32, names: &AnalyzerCatalog) -> Option<usize> {
     let known = object_of(function).and_then(|_| names.catalog().function(function))?;
-    (known.lang == SQL && known.kind == b'f' && !known.src.is_empty()).then_some(known.argtypes.len())
+    (matches!(known.lang, SQL | PLPGSQL) && known.kind == b'f' && !known.src.is_empty()).then_some(known.argtypes.len())
 }
 
 /// The rewriting of one operation, whose inputs have the common collation `inputs`.
@@ -199,7 +199,7 @@ impl Lowering<'_> {
         Ok(())
     }
 
-    /// Passes the collation on to an SQL function with `count` parameters. The extra argument follows the declared
+    /// Passes the collation on to a function with `count` parameters. The extra argument follows the declared
     /// ones, so that a column definition list stays last.
     fn pass_on(&self, call: &mut Func, count: usize) -> Result<()> {
         let Some(collation) = self.inputs.collation().filter(|own| own.oid != DEFAULT) else { return Ok(()) };

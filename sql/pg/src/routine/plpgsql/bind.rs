@@ -15,21 +15,19 @@ use std::{
 };
 
 use plpgsql::{TypeClass, VariableConflict, VariableId};
-use rupg_analyze::{Env, figure_colname};
+use rupg_analyze::{Env, figure_colname, types};
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::{Alias, CommonTableExpr, List, Node, RangeVar, SelectStmt, WindowDef};
 use rupg_types::{Value, oid};
 
-use super::{
-    Call,
-    types::{Shape, Typed},
-};
+use super::{Call, types::Shape};
 use crate::{
     analyze::compat::utility_parameters::reference,
     compat::source::scope::{Scope, is_star},
     parse::{
+        collate::MARKER,
         in_lists::children,
-        parsed::quoted,
+        parsed::{not_yet, quoted},
         tokens::{Edits, Tokens},
     },
 };
@@ -38,19 +36,22 @@ use crate::{
 const SYSTEM_COLUMNS: [&str; 6] = ["tableoid", "ctid", "xmin", "xmax", "cmin", "cmax"];
 
 /// The variable, or the field of one, that a parameter stands for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Parameter {
     pub variable: VariableId,
-    pub field: Option<usize>,
+    /// The field's position at the time of analysis, and its name.
+    pub field: Option<(usize, String)>,
     pub oid: u32,
     pub type_mod: i32,
+    /// The oid of the collation, or 0 for that of the type.
+    collation: u32,
 }
 
 /// How the variables of a statement have been rewritten, and what that depends on.
 #[derive(Default)]
 pub(super) struct Binding {
     pub parameters: Vec<Parameter>,
-    /// The shapes that the variables among the parameters had, unless they are scalars.
+    /// The shapes that the variables had which are parameters as a whole, unless they are scalars.
     shapes: Vec<(VariableId, Option<Rc<Shape>>)>,
     /// The variable in WHERE CURRENT OF with its value, which has become a part of the text.
     cursor: Option<(VariableId, Value)>,
@@ -64,17 +65,29 @@ impl Binding {
             && self.cursor.as_ref().is_none_or(|(id, name)| call.values[*id] == *name)
     }
 
-    /// Returns the current values of the parameters.
-    pub(super) fn arguments(&self, call: &Call<'_, '_>) -> impl Iterator<Item = Typed> {
-        let values = &call.values;
-        self.parameters.iter().map(move |parameter| {
-            let value = match (&values[parameter.variable], parameter.field) {
-                (whole, None) => whole.clone(),
-                (Value::Record(row), Some(at)) => row.values.get(at).cloned().unwrap_or(Value::Null),
-                (_, Some(_)) => Value::Null,
-            };
-            Typed { value, oid: parameter.oid, type_mod: parameter.type_mod }
+    /// Returns the current value of the parameter at a 0-based position. A field is found by its name. Fails with 42703
+    /// if its record has lost it, and with 42804 if its type has changed since the analysis.
+    #[inline]
+    pub(super) fn argument(&self, position: usize, call: &Call<'_, '_>) -> Result<Value> {
+        let Parameter { variable, field, oid: analysed, .. } = &self.parameters[position];
+        let Some((at, name)) = field else { return Ok(call.values[*variable].clone()) };
+        let known = call.shapes[*variable].as_ref().filter(|it| it.fields.get(*at).is_some_and(|it| it.name == *name));
+        let (shape, at) = known.map_or_else(|| call.field(*variable, name), |shape| Ok((shape, *at)))?;
+        if shape.fields[at].oid != *analysed {
+            let ([now, before], number) = ([shape.fields[at].oid, *analysed].map(types::name), position + 1);
+            let message =
+                format!("type of parameter {number} ({now}) does not match that when preparing the plan ({before})");
+            return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+        }
+        Ok(match &call.values[*variable] {
+            Value::Record(row) => row.values.get(at).cloned().unwrap_or(Value::Null),
+            _ => Value::Null,
         })
+    }
+
+    /// Returns the current values of all parameters. Fails like [`Binding::argument`].
+    pub(super) fn arguments(&self, call: &Call<'_, '_>) -> Result<Vec<Value>> {
+        (0..self.parameters.len()).map(|position| self.argument(position, call)).collect()
     }
 }
 
@@ -98,6 +111,10 @@ struct Mentions {
     with_queries: Vec<CommonTableExpr>,
     /// The name behind WHERE CURRENT OF.
     cursor: Option<String>,
+    /// The columns that ON CONFLICT names to find its index.
+    arbiter_columns: Vec<(i32, String)>,
+    /// The statement is CALL, whose output arguments must stay bare parameters.
+    is_call: bool,
 }
 
 fn frame_offsets(window: &mut WindowDef) -> impl Iterator<Item = &mut Node> {
@@ -140,9 +157,15 @@ impl Mentions {
             Node::CommonTableExpr(query) => self.with_queries.push(CommonTableExpr::clone(query)),
             Node::CurrentOfExpr(current) => self.cursor = current.cursor_name.as_deref().map(str::to_owned),
             Node::InsertStmt(insert) if insert.returningClause.is_some() || insert.onConflictClause.is_some() => {
+                let infer = insert.onConflictClause.as_ref().and_then(|clause| clause.infer.as_ref());
+                for key in infer.iter().flat_map(|infer| infer.indexElems.iter().flatten()) {
+                    let Node::IndexElem(key) = key else { continue };
+                    self.arbiter_columns.extend(key.name.as_deref().map(|name| (key.location, name.to_owned())));
+                }
                 self.qualifiers.insert("excluded".to_owned());
                 self.table(insert.relation.as_deref());
             }
+            Node::CallStmt(_) => self.is_call = true,
             Node::UpdateStmt(update) => self.table(update.relation.as_deref()),
             Node::DeleteStmt(delete) => self.table(delete.relation.as_deref()),
             Node::MergeStmt(merge) => self.table(merge.relation.as_deref()),
@@ -231,6 +254,13 @@ struct Candidate {
     yields: bool,
 }
 
+/// Returns error 42702 for a name at this byte offset that is both a variable and a column.
+fn ambiguous(name: &str, at: usize) -> Error {
+    Error::new(SqlState::AMBIGUOUS_COLUMN, format!("column reference \"{name}\" is ambiguous"))
+        .with_detail("It could refer to either a PL/pgSQL variable or a table column.")
+        .at(at)
+}
+
 impl Call<'_, '_> {
     /// Rewrites the variables of a statement, and analyses it. `tree` is parsed from `text`. `analyse` gets a rewritten
     /// text with the types of its parameters, and may be called several times.
@@ -247,6 +277,10 @@ impl Call<'_, '_> {
         let mut candidates = self.candidates(&tokens, &mentions, scope)?;
         let refuses = self.function.program.options.variable_conflict == VariableConflict::Error;
         let start = |candidate: &Candidate| tokens.span(candidate.tokens.clone()).start;
+        let is_variable = |(_, name): &&(i32, String)| self.function.program.lookup(scope, &[name.as_str()]).is_some();
+        if let Some((at, name)) = mentions.arbiter_columns.iter().find(is_variable).filter(|_| refuses) {
+            return Err(ambiguous(name, usize::try_from(*at).unwrap_or(0)));
+        }
         // The conflict that may have caused an error. It is certain once the statement works with the variables.
         let mut suspected = None;
         loop {
@@ -254,14 +288,7 @@ impl Call<'_, '_> {
             let types = Vec::from_iter(binding.parameters.iter().map(|parameter| parameter.oid));
             let attempt = analyse(edits.apply(text).as_deref().unwrap_or(text), &types);
             let is_conflict = |it: &&Candidate| refuses && !it.is_replaced && !it.yields && it.parameter.is_ok();
-            let conflict = candidates.iter().find(is_conflict).map(|it| {
-                Error::new(
-                    SqlState::AMBIGUOUS_COLUMN,
-                    format!("column reference \"{}\" is ambiguous", it.names.join(".")),
-                )
-                .with_detail("It could refer to either a PL/pgSQL variable or a table column.")
-                .at(start(it))
-            });
+            let conflict = candidates.iter().find(is_conflict).map(|it| ambiguous(&it.names.join("."), start(it)));
             let error = match attempt {
                 Ok(result) => return suspected.or(conflict).map_or(Ok((result, binding, edits)), Err),
                 Err(error) => edits.locate(error),
@@ -278,6 +305,20 @@ impl Call<'_, '_> {
                 return Err(error);
             }
         }
+    }
+
+    /// Describes a variable, or a field of it, as a parameter.
+    fn parameter(&self, variable: VariableId, field: Option<&str>) -> Result<Parameter> {
+        let Some(name) = field else {
+            let ((oid, type_mod), collation) = (self.type_of(variable), self.function.collation_of(variable));
+            return Ok(Parameter { variable, field: None, oid, type_mod, collation });
+        };
+        let (shape, at) = self.field(variable, name).map_err(|error| match SYSTEM_COLUMNS.contains(&name) {
+            true if error.state() == SqlState::UNDEFINED_COLUMN => not_yet(&format!("{name} as a field of a record")),
+            _ => error,
+        })?;
+        let (own, collation) = (&shape.fields[at], shape.collations.get(at).copied().unwrap_or(0));
+        Ok(Parameter { variable, field: Some((at, name.to_owned())), oid: own.oid, type_mod: own.type_mod, collation })
     }
 
     /// Finds the references that name a variable. Those that cannot be a column are marked as replaced.
@@ -297,16 +338,8 @@ impl Call<'_, '_> {
                 continue;
             };
             let parameter = match parts[used..] {
-                [] | ["*"] => {
-                    let (oid, type_mod) = self.type_of(variable);
-                    Ok(Parameter { variable, field: None, oid, type_mod })
-                }
-                [name] => self.field(variable, name).map(|(shape, at)| Parameter {
-                    variable,
-                    field: Some(at),
-                    oid: shape.fields[at].oid,
-                    type_mod: shape.fields[at].type_mod,
-                }),
+                [] | ["*"] => self.parameter(variable, None),
+                [name] => self.parameter(variable, Some(name)),
                 _ => continue,
             };
             let is_column = || {
@@ -340,23 +373,26 @@ impl Call<'_, '_> {
         scope: plpgsql::Scope,
     ) -> (Binding, Edits) {
         let (program, mut binding, mut edits) = (&self.function.program, Binding::default(), Edits::default());
+        let view = self.frame.view();
         let replaced = || candidates.iter().filter(|candidate| candidate.is_replaced);
         for candidate in replaced() {
-            let Ok(parameter) = candidate.parameter else { continue };
-            let variable = &program.variables[parameter.variable];
-            let number = 1 + binding.parameters.iter().position(|known| *known == parameter).unwrap_or_else(|| {
-                binding.parameters.push(parameter);
+            let Ok(parameter) = &candidate.parameter else { continue };
+            let number = 1 + binding.parameters.iter().position(|known| known == parameter).unwrap_or_else(|| {
+                binding.parameters.push(parameter.clone());
                 binding.parameters.len() - 1
             });
-            if variable.data_type.class != TypeClass::Scalar
+            if program.variables[parameter.variable].data_type.class != TypeClass::Scalar
+                && parameter.field.is_none()
                 && binding.shapes.iter().all(|it| it.0 != parameter.variable)
             {
                 binding.shapes.push((parameter.variable, self.shapes[parameter.variable].clone()));
             }
-            let text = match &variable.collation {
-                Some(collation) => format!(" (${number} COLLATE {collation}) "),
-                None if candidate.is_expanded => format!(" ${number}.* "),
-                None => format!(" ${number} "),
+            let collation = parameter.collation;
+            let of_type = view.names.type_collation(parameter.oid).filter(|_| collation != 0 && !mentions.is_call);
+            let text = match of_type {
+                Some(own) if own.oid != collation => format!(" (pg_catalog.{MARKER}(${number}, '{collation}')) "),
+                _ if candidate.is_expanded => format!(" ${number}.* "),
+                _ => format!(" ${number} "),
             };
             edits.replace(tokens.span(candidate.tokens.clone()), text);
         }

@@ -1,5 +1,5 @@
-//! The parsed functions of a session. A function is parsed once for each combination of argument types and for each
-//! trigger, and again only if its definition or the meaning of a type that it declares has changed.
+//! The parsed functions of a session. A function is parsed once for each combination of argument types, for each
+//! collation and for each trigger. It is parsed again only if its definition or a type that it declares has changed.
 
 use std::{
     cell::RefCell,
@@ -49,6 +49,8 @@ struct Form {
     /// The session's process id. Sessions share nothing, because a statement keeps the objects that it first found.
     session: Option<i32>,
     arguments: Vec<u32>,
+    /// The oid of the collation that the arguments of the call have in common, unless it is the default.
+    collation: Option<u32>,
     trigger: Option<u32>,
 }
 
@@ -99,17 +101,20 @@ fn is_same_definition(one: &Function, other: &Function) -> bool {
 }
 
 impl Compiled {
-    /// Returns the parsed form of a function, for these types of its arguments and its result, or for a trigger.
+    /// Returns the parsed form of a function, for these types of its arguments and its result and this collation, or
+    /// for a trigger.
     pub(super) fn of(
         frame: &Frame<'_>,
         known: &Function,
         (arguments, gives): (&[u32], u32),
+        collation: Option<u32>,
         trigger: Option<u32>,
     ) -> Result<Rc<Self>> {
         let runtime = frame.runtime();
         let session = runtime.host().statements().map(|_| runtime.facts.pid);
         let is_form = |it: &Compiled| {
-            (it.form.session, it.form.trigger, it.gives) == (session, trigger, gives) && it.form.arguments == arguments
+            (it.form.session, it.form.collation, it.form.trigger, it.gives) == (session, collation, trigger, gives)
+                && it.form.arguments == arguments
         };
         let cached = FUNCTIONS.with_borrow(|all| all.get(&known.oid)?.iter().find(|it| is_form(it)).cloned());
         if let Some(cached) = cached
@@ -118,7 +123,7 @@ impl Compiled {
         {
             return Ok(cached);
         }
-        let form = Form { session, arguments: arguments.to_vec(), trigger };
+        let form = Form { session, arguments: arguments.to_vec(), collation, trigger };
         let compiled = Rc::new(Compiled::function(frame, known, form, gives)?);
         FUNCTIONS.with_borrow_mut(|all| {
             if all.len() >= MAX_FUNCTIONS {
@@ -218,8 +223,16 @@ impl Compiled {
         is_same
     }
 
+    /// Returns the oid of a variable's collation: the declared one, or else that of the call. 0 if neither is set.
+    pub(super) fn collation_of(&self, id: VariableId) -> u32 {
+        match self.program.variables[id].data_type.collation {
+            0 => self.form.collation.unwrap_or(0),
+            declared => declared,
+        }
+    }
+
     /// Returns the row type of a trigger's table.
-    pub(super) fn table_shape(&self, table: &Relation) -> Rc<Shape> {
+    pub(super) fn table_shape(&self, frame: &Frame<'_>, table: &Relation) -> Rc<Shape> {
         let columns = || table.columns.iter().map(|column| (&column.name, column.ty, column.typmod));
         let is_current =
             |shape: &Rc<Shape>| {
@@ -231,7 +244,7 @@ impl Compiled {
         let mut cached = self.table.borrow_mut();
         let shape = cached.take().filter(is_current).unwrap_or_else(|| {
             let fields = columns().map(|(name, oid, type_mod)| Field { name: name.clone(), oid, type_mod });
-            Shape::new(table.row_type, fields.collect())
+            Shape::of_relation(frame, (table.row_type, table.oid), fields.collect())
         });
         Rc::clone(cached.insert(shape))
     }

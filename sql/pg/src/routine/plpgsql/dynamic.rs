@@ -1,17 +1,19 @@
-//! EXECUTE (manual, 43.5.4), and the utility statements of a function. Neither is cached.
+//! EXECUTE (manual, 43.5.4), and the utility statements of a function.
 //!
 //! The session runs a utility statement from its text. So the variables and parameters in the query of CREATE TABLE AS,
 //! EXPLAIN or DECLARE are written into that text as constants.
 
-use std::rc::Rc;
+use std::{cell::RefCell, rc::Rc};
 
 use plpgsql::{Sql, SqlMode};
+use rupg_analyze::Expr;
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::{ExecuteStmt, ExplainStmt, Node, ObjectType};
 use rupg_types::{Value, oid};
 
 use super::{
     Call,
+    bind::Parameter,
     query::{Purpose, Query, Source, in_sql, parse_one, with_statement},
     types::{Shape, Typed},
 };
@@ -23,20 +25,68 @@ use crate::{
     },
     compat::column_definitions::Field,
     ddl::Utility,
+    functions::host::RowBatch,
     parse::{
         parsed::{not_yet, parse, quoted, table_name},
         plpgsql::inline_code,
-        walk::each_node,
+        walk::{each_node, visit},
     },
     routine::{
         cache::PreparedStatement,
         frame::{Frame, command_name},
         stack::StackGuard,
     },
+    runtime::may_contain_time,
 };
+
+/// The most statements of EXECUTE that are kept for one version of the catalog.
+const MAX_DYNAMIC_QUERIES: usize = 16;
+/// The length in bytes of the longest such statement.
+const MAX_DYNAMIC_BYTES: usize = 4096;
+
+/// The latest statements of EXECUTE that another analysis would not change, each with its text and the types of its
+/// parameters, the newest first.
+#[derive(Default)]
+pub(in crate::routine) struct DynamicQueries(RefCell<Vec<(Rc<str>, Vec<u32>, Rc<Query>)>>);
+
+impl DynamicQueries {
+    fn get(&self, text: &str, values: &[Typed]) -> Option<Rc<Query>> {
+        let (all, types) = (self.0.borrow(), || values.iter().map(|typed| &typed.oid));
+        all.iter().find(|(own, of, _)| **own == *text && of.iter().eq(types())).map(|(.., query)| Rc::clone(query))
+    }
+
+    /// Keeps a query, unless it may depend on more than the catalog: on the time, a setting or a user's function.
+    fn insert(&self, text: &Rc<str>, values: &[Typed], query: &Rc<Query>) {
+        let is_time = |expr: &Expr| expr.as_const().is_some() && may_contain_time(expr.ty);
+        let mut is_stable = text.len() <= MAX_DYNAMIC_BYTES && !query.statements().any(Statement::calls_users);
+        for statement in query.statements() {
+            visit(statement.query(), &mut |query| {
+                let has_time = |expr: &Expr| expr.find(0, &mut |expr, _| is_time(expr).then_some(())).is_some();
+                is_stable = is_stable && !query.exprs().into_iter().any(has_time);
+            });
+        }
+        if is_stable {
+            let mut all = self.0.borrow_mut();
+            all.truncate(MAX_DYNAMIC_QUERIES - 1);
+            all.insert(0, (Rc::clone(text), values.iter().map(|typed| typed.oid).collect(), Rc::clone(query)));
+        }
+    }
+}
+
+fn source_of(query: Rc<Query>, values: &[Typed]) -> Source {
+    Source::Query(query, values.iter().map(|typed| typed.value.clone()).collect())
+}
 
 /// Runs the statements of an EXECUTE up to the last one, and returns that one's source.
 pub(super) fn execute(frame: &Frame<'_>, text: &Rc<str>, values: &[Typed], purpose: Purpose) -> Result<Source> {
+    // The name of a transition table means something else in each trigger.
+    let is_shared = frame.runtime().call_scope().tables.is_empty();
+    if is_shared && let Some(query) = frame.view().dynamic_queries.get(text, values) {
+        purpose.check(&query, text)?;
+        if in_sql(SqlMode::Statement, text, || query.lock(frame))? {
+            return Ok(source_of(query, values));
+        }
+    }
     let statements = in_sql(SqlMode::Statement, text, || parse(text))?;
     match purpose {
         _ if statements.len() == 1 => {}
@@ -46,7 +96,7 @@ pub(super) fn execute(frame: &Frame<'_>, text: &Rc<str>, values: &[Typed], purpo
         }
         Purpose::ReturnQuery => return Err(not_yet("RETURN QUERY EXECUTE of other than one statement")),
     }
-    if statements.last().is_some_and(|last| last.select_into().is_some()) {
+    if purpose == Purpose::Execute && statements.last().is_some_and(|last| last.select_into().is_some()) {
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "EXECUTE of SELECT ... INTO is not implemented")
             .with_hint("You might want to use EXECUTE ... INTO or EXECUTE CREATE TABLE ... AS instead."));
     }
@@ -60,7 +110,10 @@ pub(super) fn execute(frame: &Frame<'_>, text: &Rc<str>, values: &[Typed], purpo
             in_sql(SqlMode::Statement, text, || utility(frame, parsed, values, false))?
         };
         if let Source::Query(query, _) = &source {
-            purpose.check(query)?;
+            purpose.check(query, text)?;
+            if is_shared && statements.len() == 1 && parsed.kind() == Kind::Rows {
+                frame.view().dynamic_queries.insert(text, values, query);
+            }
         }
     }
     Ok(source)
@@ -71,9 +124,9 @@ pub(super) fn query(frame: &Frame<'_>, parsed: &ParsedStatement, values: &[Typed
     frame.cover(parsed.text())?;
     let types = Vec::from_iter(values.iter().map(|typed| typed.oid));
     loop {
-        let query = Query::new(frame, parsed, Query::analyse(frame, parsed, &types)?)?;
+        let query = Query::new(frame, parsed, Query::analyse(frame, parsed, &types)?, true)?;
         if query.lock(frame)? {
-            return Ok(Source::Query(Rc::new(query), values.iter().map(|typed| typed.value.clone()).collect()));
+            return Ok(source_of(Rc::new(query), values));
         }
     }
 }
@@ -84,7 +137,8 @@ fn check_utility(parsed: &ParsedStatement, purpose: Purpose, transactions: &str)
     match &parsed.node {
         Node::ExplainStmt(_) | Node::VariableShowStmt(_) | Node::ExecuteStmt(_) => Ok(()),
         Node::FetchStmt(fetch) if !fetch.ismove => Ok(()),
-        _ if purpose != Purpose::Execute => purpose.check_without_rows(&command_name(parsed.text())),
+        _ if parsed.select_into().is_some() => purpose.check_without_rows("SELECT INTO", parsed.text()),
+        _ if purpose != Purpose::Execute => purpose.check_without_rows(&command_name(parsed.text()), parsed.text()),
         Node::TransactionStmt(_) => Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, transactions)),
         Node::CopyStmt(copy) if copy.filename.is_none() => {
             Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot COPY to/from client in PL/pgSQL"))
@@ -120,9 +174,15 @@ fn utility(frame: &Frame<'_>, parsed: &ParsedStatement, values: &[Typed], may_co
         }
         Node::FetchStmt(_) => {
             let (fetch, session) = (Fetch::parse(parsed.text())?, frame.session()?);
-            let shape = Shape::of_columns(session.cursor_columns(&fetch.name)?);
-            let (rows, count) = session.fetch_cursor(&fetch.name, fetch.motion, !fetch.moves)?;
-            frame.refresh().map(|()| if fetch.moves { Source::Count(count) } else { Source::Rows(shape, rows) })
+            let shape = Shape::of_result((*session.cursor_statement(&fetch.name)?).as_ref());
+            let RowBatch { values, count } = session.fetch_cursor(&fetch.name, fetch.motion, !fetch.moves)?;
+            frame.refresh()?;
+            if fetch.moves {
+                return Ok(Source::Count(count));
+            }
+            let mut values = values.into_iter();
+            let rows = (0..count).map(|_| values.by_ref().take(shape.fields.len()).collect()).collect();
+            Ok(Source::Rows(shape, rows))
         }
         Node::ExecuteStmt(statement) => prepared_statement(frame, statement, parsed.text()),
         _ => frame.run_utility(&with_constants(frame, parsed.text(), values)?).map(Source::Count),
@@ -234,7 +294,8 @@ impl Call<'_, '_> {
             };
             let analyse = |text: &str, types: &[u32]| Query::analyse(self.frame, &parse_one(text)?, types);
             let (_, binding, edits) = self.bind((&query, parse_one(&query)?.node), sql.scope, analyse)?;
-            let values = Vec::from_iter(binding.arguments(self));
+            let typed = |(value, own): (Value, &Parameter)| Typed { value, oid: own.oid, type_mod: own.type_mod };
+            let values = Vec::from_iter(binding.arguments(self)?.into_iter().zip(&binding.parameters).map(typed));
             Ok((edits.apply(text).map_or(Ok(parsed), |text| parse_one(&text))?, values))
         })?;
         check_utility(&parsed, purpose, "unsupported transaction command in PL/pgSQL")?;

@@ -1,6 +1,6 @@
 //! The interface through which the interpreter reaches a running call.
 
-use plpgsql::{Command, Constant, Destination, Direction, Host, Outcome, Report, Sql, Target, VariableId};
+use plpgsql::{Command, Constant, Destination, Direction, ExtraCheck, Host, Outcome, Report, Sql, Target, VariableId};
 use rupg_common::{Error, Level, Result, SqlState};
 use rupg_types::{Value, oid};
 
@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     functions::host::invalid_termination,
-    parse::plpgsql::{condition_states, error_of, report_of},
+    parse::plpgsql::{condition_states, error_of, extra_check, report_of},
 };
 
 impl Host for Call<'_, '_> {
@@ -51,6 +51,11 @@ impl Host for Call<'_, '_> {
     fn checks_assertions(&self) -> bool {
         is_on("plpgsql.check_asserts", true, &self.frame.runtime())
     }
+    fn extra_check(&self, name: &str) -> Option<ExtraCheck> {
+        let runtime = self.frame.runtime();
+        let now = runtime.host().value_settings();
+        extra_check(name, now.as_ref().map_or(&runtime.facts.extensions, |now| &now.extensions))
+    }
     fn notify(&self, level: plpgsql::Level, report: Report) {
         let level = match level {
             plpgsql::Level::Debug => Level::Debug,
@@ -76,7 +81,7 @@ impl Host for Call<'_, '_> {
         self.store_expression(target, expression)
     }
     fn assign_row(&mut self, destination: &Destination, row: Row) -> Result<()> {
-        self.store_row(destination, row)
+        self.store_row(destination, &row.shape, row.values)
     }
     fn assign_element(&mut self, destination: &Destination, value: Typed) -> Result<()> {
         self.store_array_element(destination, value)
@@ -124,7 +129,7 @@ impl Host for Call<'_, '_> {
     }
 
     fn has_cursor(&self, name: &str) -> bool {
-        self.frame.session().is_ok_and(|session| session.cursor_columns(name).is_ok())
+        self.frame.session().is_ok_and(|session| session.cursor_statement(name).is_ok())
     }
     fn open_cursor(
         &mut self,
@@ -144,7 +149,8 @@ impl Host for Call<'_, '_> {
     fn check_result(&self, value: &Typed) -> Result<()> {
         self.check_is_row(value)
     }
-    fn return_next(&mut self, value: Option<Typed>) -> Result<()> {
+    fn return_next(&mut self, expression: Option<&Sql>) -> Result<()> {
+        let value = expression.map(|expression| self.next_result(expression)).transpose()?;
         self.add_result(value)
     }
     fn return_query(&mut self, command: &Command<'_, Typed>) -> Result<u64> {

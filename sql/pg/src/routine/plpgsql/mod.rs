@@ -19,7 +19,7 @@ mod rows;
 mod types;
 mod variables;
 
-use std::rc::Rc;
+use std::{rc::Rc, sync::Arc};
 
 use plpgsql::TypeClass;
 use rupg_catalog::Function;
@@ -31,9 +31,13 @@ use self::{
     results::Results,
     types::{Shape, Typed},
 };
-pub(super) use self::{compiled::clear_cache, results::ResultSet, types::TypeCache};
+pub(super) use self::{compiled::clear_cache, dynamic::DynamicQueries, results::ResultSet, types::TypeCache};
 use super::frame::Frame;
-use crate::{compat::column_definitions::Field, functions::trigger_functions::TriggerCall};
+use crate::{
+    Statement,
+    compat::column_definitions::Field,
+    functions::{collations, trigger_functions::TriggerCall},
+};
 
 /// One running call of a function.
 struct Call<'a, 'b> {
@@ -46,12 +50,15 @@ struct Call<'a, 'b> {
     results: Results,
     /// The number of running FOR loops over a statement that writes.
     writing_loops: usize,
+    /// The statement of the cursor that was fetched from last, with its columns.
+    fetched: Option<(Arc<dyn AsRef<Statement>>, Rc<Shape>)>,
 }
 
 impl<'a, 'b> Call<'a, 'b> {
     fn new(frame: &'a Frame<'b>, function: &'a Compiled, results: Results) -> Self {
         let count = function.program.variables.len();
-        Call { frame, function, values: vec![Value::Null; count], shapes: vec![None; count], results, writing_loops: 0 }
+        let (values, shapes) = ((0..count).map(|_| Value::Null).collect(), vec![None; count]);
+        Call { frame, function, values, shapes, results, writing_loops: 0, fetched: None }
     }
 
     fn run(mut self) -> Result<ResultSet> {
@@ -70,8 +77,9 @@ pub(super) fn function(
     arguments: &[Value],
     list: Option<Vec<Field>>,
 ) -> Result<ResultSet> {
+    let collation = collations::of_routine(known.argtypes.len(), types).1;
     let types = types.get(..known.argtypes.len()).unwrap_or(types);
-    let function = Compiled::of(frame, known, (types, gives), None)?;
+    let function = Compiled::of(frame, known, (types, gives), collation, None)?;
     let mut call = Call::new(frame, &function, Results::of_function(frame, &function, list)?);
     let outputs = function.outputs.iter().map(|id| (*id, Value::Null, oid::RECORD));
     let inputs = function.inputs.iter().zip(arguments).zip(types).map(|((id, value), of)| (*id, value.clone(), *of));
@@ -95,8 +103,8 @@ pub(super) fn inline(frame: &Frame<'_>, code: &str, checks_syntax: bool) -> Resu
 /// Runs a trigger function. Returns its row, or `None` for NULL.
 pub(super) fn trigger(frame: &Frame<'_>, known: &Function, event: TriggerCall<'_>) -> Result<Option<Vec<Value>>> {
     let TriggerCall { trigger, when, level, op, table, schema, new, old } = event;
-    let function = Compiled::of(frame, known, (&[], oid::TRIGGER), Some(trigger.oid))?;
-    let shape = function.table_shape(table);
+    let function = Compiled::of(frame, known, (&[], oid::TRIGGER), None, Some(trigger.oid))?;
+    let shape = function.table_shape(frame, table);
     let mut call = Call::new(frame, &function, Results::of_trigger(Rc::clone(&shape)));
     let [new, old] = [new, old].map(|row| row.map_or(Value::Null, |row| shape.row(row)));
     let arguments = Vec::from_iter(trigger.args.iter().map(|argument| Some(Value::Text(argument.clone()))));

@@ -3,13 +3,18 @@
 //! A statement is analysed when it first runs, and kept until something that it uses changes. A *simple* expression,
 //! one without a table or a subquery, is evaluated directly on the variables.
 
-use std::{cell::Cell, rc::Rc, sync::Arc};
+use std::{
+    cell::{Cell, OnceCell},
+    rc::Rc,
+    sync::Arc,
+};
 
 use plpgsql::{Command, CommandKind, Destination, Outcome, Sql, SqlMode, StackEntry, Step, Target, VariableId};
 use rupg_analyze::{Expr, ExprKind, types};
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::Session;
 use rupg_pgcatalog::builtin;
+use rupg_sql::nodes::Node;
 use rupg_types::{Value, oid};
 
 use super::{
@@ -20,8 +25,8 @@ use super::{
     variables::Row,
 };
 use crate::{
-    AnalyzerCatalog, Kind, ParsedStatement, Rows, Statement, WriteKind,
-    eval::{self, ColumnId, RowEnvironment, Scalar},
+    AnalyzerCatalog, Kind, ParsedStatement, Rows, Runtime, Statement, WriteKind,
+    eval::{self, ColumnId, Environment, Scalar, SubplanId},
     functions::{host::RowSink, overrides},
     oids::{self, SQL},
     parse::{newer_keywords, parsed::parse, plpgsql::in_source, tokens::Edits, walk::visit},
@@ -33,8 +38,17 @@ const MAX_FORMS: usize = 4;
 /// `pg_proc.oid` of `array_append`.
 const ARRAY_APPEND: u32 = 378;
 /// The types whose input and output look up an object of the catalog.
-const OBJECT_TYPES: [u32; 7] =
-    [oid::REGCLASS, oid::REGTYPE, oid::REGPROC, oid::REGPROCEDURE, oid::REGOPER, oid::REGOPERATOR, oid::REGNAMESPACE];
+const OBJECT_TYPES: [u32; 9] = [
+    oid::REGCONFIG,
+    oid::REGDICTIONARY,
+    oid::REGCLASS,
+    oid::REGTYPE,
+    oid::REGPROC,
+    oid::REGPROCEDURE,
+    oid::REGOPER,
+    oid::REGOPERATOR,
+    oid::REGNAMESPACE,
+];
 
 /// An analysed query, write or CALL.
 pub(super) struct Query {
@@ -45,6 +59,10 @@ pub(super) struct Query {
     /// The columns of the result; `None` if the statement returns no rows by its form.
     pub columns: Option<Rc<Shape>>,
     pub kind: CommandKind,
+    /// Running the query shows in the session: it calls a volatile or a user's function, or locks rows.
+    pub has_effects: bool,
+    /// The query reads a system table.
+    pub reads_catalog: bool,
     /// The command's name for messages.
     tag: &'static str,
 }
@@ -68,8 +86,14 @@ impl Query {
         statements
     }
 
-    /// Prepares the result of [`Query::analyse`] for running. Fails with 42501 if a privilege is missing.
-    pub(super) fn new(frame: &Frame<'_>, parsed: &ParsedStatement, statements: Vec<(Statement, bool)>) -> Result<Self> {
+    /// Prepares the result of [`Query::analyse`] for running. `is_dynamic` is true for EXECUTE. Fails with 42501 if a
+    /// privilege is missing.
+    pub(super) fn new(
+        frame: &Frame<'_>,
+        parsed: &ParsedStatement,
+        statements: Vec<(Statement, bool)>,
+        is_dynamic: bool,
+    ) -> Result<Self> {
         let main = statements.iter().position(|(_, is_main)| *is_main);
         let columns = main.map(|at| &statements[at].0).and_then(|statement| {
             let query = statement.query();
@@ -77,7 +101,7 @@ impl Query {
                 Some(write) => write.returning.is_some(),
                 None => !parsed.is_call() || !query.out_args.is_empty(),
             };
-            has_rows.then(|| Shape::of_columns(statement.columns()))
+            has_rows.then(|| Shape::of_result(statement))
         });
         let (kind, tag) = match parsed.write_kind() {
             Some(WriteKind::Insert) => (CommandKind::Write, "INSERT"),
@@ -89,9 +113,17 @@ impl Query {
         };
         let prepare = |(statement, _): (Statement, bool)| {
             statement.check_privileges()?;
-            PreparedStatement::new(statement, &frame.runtime())
+            PreparedStatement::of_kind(statement, is_dynamic, &frame.runtime())
         };
-        Ok(Query { parts: statements.into_iter().map(prepare).collect::<Result<_>>()?, main, columns, kind, tag })
+        let has_effects = statements.iter().any(|(it, _)| it.is_volatile() || it.calls_users() || it.locks_rows());
+        let reads_catalog = statements.iter().any(|(it, _)| it.relations().into_iter().any(oids::is_system));
+        let parts = statements.into_iter().map(prepare).collect::<Result<_>>()?;
+        Ok(Query { parts, main, columns, kind, has_effects, reads_catalog, tag })
+    }
+
+    /// Returns the analysed statements.
+    pub(super) fn statements(&self) -> impl Iterator<Item = &Statement> {
+        self.parts.iter().map(|part| &part.nested.statement)
     }
 
     /// Returns the statement, unless rules have made several of it.
@@ -133,12 +165,13 @@ impl Query {
 pub(super) struct BoundQuery {
     query: Rc<Query>,
     pub binding: Binding,
-    /// The value of a simple expression. Its registers are the variables.
-    simple: Option<Scalar>,
+    /// A simple expression with its type and type modifier. Its registers are the variables, and its subplans are the
+    /// parameters that stand for fields.
+    simple: Option<(Scalar, u32, i32)>,
+    /// For an assignment of a string constant: the constant, and its value once it has been read as the target's type.
+    pub literal: Option<(String, OnceCell<Typed>)>,
     /// If the expression appends to the array in a variable: that variable, and the new element.
     pub append: Option<(VariableId, Scalar)>,
-    /// Evaluating the expression may run statements or change settings.
-    has_effects: bool,
     /// The generation of the catalog view in which the query was last found to be valid.
     checked: Cell<u64>,
     /// The analyser's catalog and the search path at the time of analysis.
@@ -150,7 +183,7 @@ pub(super) struct BoundQuery {
 
 impl BoundQuery {
     fn new(frame: &Frame<'_>, query: Query, binding: Binding, mode: SqlMode) -> Result<Self> {
-        let (runtime, statements) = (frame.runtime(), || query.parts.iter().map(|part| &part.nested.statement));
+        let runtime = frame.runtime();
         let simple = match query.single().and_then(|only| only.expressions.as_deref()) {
             Some([only]) if mode != SqlMode::Statement => Some(on_variables(only.expr().clone(), &binding)),
             _ => None,
@@ -163,8 +196,9 @@ impl BoundQuery {
             }
             _ => None,
         });
-        let has_effects = statements().any(|statement| statement.is_volatile() || statement.calls_users());
-        let looks_up_objects = statements().any(looks_up_objects);
+        let looks_up_objects = query.reads_catalog || query.statements().any(looks_up_objects);
+        let column = query.columns.as_ref().and_then(|columns| columns.fields.first());
+        let simple = simple.zip(column).map(|(expr, column)| (Scalar::new(expr), column.oid, column.type_mod));
         if let Some(session) = runtime.host().statements() {
             // The first check ties a statement to the catalog that it was analysed with.
             query.parts.iter().try_for_each(|part| session.is_valid(&part.nested, false).map(drop))?;
@@ -172,9 +206,9 @@ impl BoundQuery {
         Ok(BoundQuery {
             query: Rc::new(query),
             binding,
-            simple: simple.map(Scalar::new),
+            simple,
+            literal: None,
             append,
-            has_effects,
             checked: Cell::new(frame.generation()),
             names: Arc::clone(runtime.shared_names()?),
             path: runtime.schemas(),
@@ -203,14 +237,49 @@ fn on_variables(mut expr: Expr, binding: &Binding) -> Expr {
     expr.each_mut(0, &mut |expr, _| {
         let ExprKind::Param(number) = expr.kind else { return false };
         let Some(parameter) = binding.parameters.get(number.wrapping_sub(1)) else { return true };
-        let register = ColumnId(parameter.variable as u32);
         expr.kind = match parameter.field {
-            Some(at) => ExprKind::FieldSelect(Box::new(eval::column(register, oid::RECORD, -1)), at),
-            None => eval::column(register, expr.ty, -1).kind,
+            Some(_) => eval::subplan(SubplanId(number as u32 - 1), expr.ty, -1).kind,
+            None => eval::column(ColumnId(parameter.variable as u32), expr.ty, -1).kind,
         };
         true
     });
     expr
+}
+
+/// The inputs of a simple expression.
+struct Variables<'a, 'b> {
+    call: &'a Call<'a, 'b>,
+    binding: &'a Binding,
+    runtime: &'a Runtime<'a>,
+}
+
+impl Environment for Variables<'_, '_> {
+    fn registers(&self) -> &[Value] {
+        &self.call.values
+    }
+    fn parameters(&self) -> &[Value] {
+        &[]
+    }
+    fn runtime(&self) -> &Runtime<'_> {
+        self.runtime
+    }
+    fn subplan(&mut self, id: SubplanId) -> Result<Value> {
+        self.binding.argument(id.index(), self.call)
+    }
+}
+
+/// Returns the string constant that is the whole select list of a query without other clauses.
+fn only_literal(parsed: &ParsedStatement) -> Option<String> {
+    let Node::SelectStmt(select) = &parsed.node else { return None };
+    let [Some(Node::ResTarget(target))] = &select.targetList[..] else { return None };
+    let Some(Node::A_Const(constant)) = &target.val else { return None };
+    if let Some(Node::String(text)) = &constant.val { Some(text.to_string()) } else { None }
+}
+
+/// Returns whether the input and the output of a type look up an object of the catalog.
+pub(super) fn names_object(of: u32) -> bool {
+    let of = types::base(of);
+    OBJECT_TYPES.contains(&of) || OBJECT_TYPES.contains(&types::base(types::element(of)))
 }
 
 /// Returns whether a statement may find objects by name or by oid while it runs. So may an SQL function that the
@@ -225,13 +294,7 @@ fn looks_up_objects(statement: &Statement) -> bool {
         }
         (None, None) => true,
     };
-    let names_object = |of: u32| {
-        let of = types::base(of);
-        OBJECT_TYPES.contains(&of) || OBJECT_TYPES.contains(&types::base(types::element(of)))
-    };
-    let mut found = statement.query().funcs.iter().any(is_lookup)
-        || statement.relations().into_iter().any(oids::is_system)
-        || statement.parameters().contains(&oid::RECORD);
+    let mut found = statement.query().funcs.iter().any(is_lookup) || statement.parameters().contains(&oid::RECORD);
     visit(statement.query(), &mut |query| {
         let mut is_typed = |expr: &Expr, _| names_object(expr.ty).then_some(());
         found = found || query.exprs().into_iter().any(|expr| expr.find(0, &mut is_typed).is_some());
@@ -287,21 +350,22 @@ pub(super) enum Purpose {
 }
 
 impl Purpose {
-    /// Fails if the caller needs rows. `tag` names the command that returns none.
-    pub(super) fn check_without_rows(self, tag: &str) -> Result<()> {
+    /// Fails if the caller needs rows. `tag` names the command that returns none, and `text` is its text.
+    pub(super) fn check_without_rows(self, tag: &str, text: &str) -> Result<()> {
         match self {
             Purpose::Execute => Ok(()),
             Purpose::Cursor => {
                 Err(Error::new(SqlState::INVALID_CURSOR_DEFINITION, format!("cannot open {tag} query as cursor")))
             }
             Purpose::ReturnQuery => {
-                Err(Error::new(SqlState::SYNTAX_ERROR, format!("{tag} query does not return tuples")))
+                let error = Error::new(SqlState::SYNTAX_ERROR, format!("{tag} query does not return tuples"));
+                Err(error.with_context(SqlMode::Statement.describe(text)))
             }
         }
     }
 
-    pub(super) fn check(self, query: &Query) -> Result<()> {
-        if query.columns.is_some() { Ok(()) } else { self.check_without_rows(query.tag) }
+    pub(super) fn check(self, query: &Query, text: &str) -> Result<()> {
+        if query.columns.is_some() { Ok(()) } else { self.check_without_rows(query.tag, text) }
     }
 }
 
@@ -388,8 +452,10 @@ impl Call<'_, '_> {
         }
         let analyse = |text: &str, types: &[u32]| Query::analyse(self.frame, &parse_one(text)?, types);
         let (statements, binding, _) = self.bind((text, parsed.node.clone()), sql.scope, analyse)?;
-        let query = Query::new(self.frame, &parsed, statements).map_err(|error| error.with_position(None))?;
-        BoundQuery::new(self.frame, query, binding, sql.mode).map(Some)
+        let query = Query::new(self.frame, &parsed, statements, false).map_err(|error| error.with_position(None))?;
+        let bound = BoundQuery::new(self.frame, query, binding, sql.mode)?;
+        let literal = only_literal(&parsed).filter(|_| sql.mode == SqlMode::Assignment && bound.simple.is_some());
+        Ok(Some(BoundQuery { literal: literal.map(|text| (text, OnceCell::new())), ..bound }))
     }
 
     #[inline]
@@ -400,8 +466,9 @@ impl Call<'_, '_> {
     /// Evaluates a simple expression of `bound`.
     #[inline]
     pub(super) fn compute(&self, expression: &Scalar, bound: &BoundQuery) -> Result<Value> {
-        let value = expression.eval(&mut RowEnvironment::new(&self.values, &[], &self.frame.runtime()))?;
-        if bound.has_effects {
+        let runtime = self.frame.runtime();
+        let value = expression.eval(&mut Variables { call: self, binding: &bound.binding, runtime: &runtime })?;
+        if bound.query.has_effects {
             self.frame.refresh()?;
         }
         Ok(value)
@@ -417,14 +484,15 @@ impl Call<'_, '_> {
 
     #[inline]
     pub(super) fn value_of_query(&self, sql: &Sql, bound: &BoundQuery) -> Result<Typed> {
-        match (&bound.simple, bound.query.columns.as_ref().and_then(|columns| columns.fields.first())) {
-            (Some(simple), Some(column)) => {
-                Ok(Typed { value: self.compute(simple, bound)?, oid: column.oid, type_mod: column.type_mod })
+        match &bound.simple {
+            Some((simple, oid, type_mod)) => {
+                Ok(Typed { value: self.compute(simple, bound)?, oid: *oid, type_mod: *type_mod })
             }
-            _ => self.value_from_executor(sql),
+            None => self.value_from_executor(sql),
         }
     }
 
+    #[inline(never)]
     fn value_from_executor(&self, sql: &Sql) -> Result<Typed> {
         let Outcome { count, first, .. } = self.outcome(&Command::Static(sql), Some(2))?;
         let Row { shape, values } = first.ok_or_else(|| Error::internal("an expression without a result"))?;
@@ -447,22 +515,23 @@ impl Call<'_, '_> {
     fn locked(&self, sql: &Sql, purpose: Purpose) -> Result<Option<Rc<BoundQuery>>> {
         loop {
             let Some(bound) = self.bound(sql)? else { return Ok(None) };
-            purpose.check(&bound.query)?;
+            purpose.check(&bound.query, &sql.text)?;
             if in_sql(sql.mode, &sql.text, || bound.query.lock(self.frame))? {
                 return Ok(Some(bound));
             }
         }
     }
 
-    fn source_of(&self, bound: &BoundQuery) -> Source {
-        Source::Query(Rc::clone(&bound.query), bound.binding.arguments(self).map(|it| it.value).collect())
+    fn source_of(&self, sql: &Sql, bound: &BoundQuery) -> Result<Source> {
+        let arguments = bound.binding.arguments(self).map_err(|error| error.with_context(sql.mode.describe(&sql.text)));
+        Ok(Source::Query(Rc::clone(&bound.query), arguments?))
     }
 
     /// Makes a statement ready to run. A utility statement runs at once.
     pub(super) fn source(&self, command: &Command<'_, Typed>, purpose: Purpose) -> Result<Source> {
         match command {
             Command::Static(sql) => match self.locked(sql, purpose)? {
-                Some(bound) => Ok(self.source_of(&bound)),
+                Some(bound) => self.source_of(sql, &bound),
                 None => self.utility(sql, purpose),
             },
             Command::Dynamic(text, values) => dynamic::execute(self.frame, text, values, purpose),
@@ -502,11 +571,11 @@ impl Call<'_, '_> {
             };
             let variable = parameter.variable;
             self.function.program.variables[variable].check_assignable().map_err(crate::parse::plpgsql::error_of)?;
-            let field = parameter.field.zip(self.shapes[variable].as_ref()).map(|(at, shape)| &shape.fields[at].name);
-            targets.push(Target { variable, path: Vec::from_iter(field.cloned().map(Step::Field)) });
+            let path = Vec::from_iter(parameter.field.iter().map(|(_, name)| Step::Field(name.clone())));
+            targets.push(Target { variable, path });
         }
-        match self.first_row(self.source_of(&bound), (sql.mode, &sql.text), None)?.first {
-            Some(row) => self.store_row(&Destination::List(targets), row),
+        match self.first_row(self.source_of(sql, &bound)?, (sql.mode, &sql.text), None)?.first {
+            Some(row) => self.store_row(&Destination::List(targets), &row.shape, row.values),
             None => Ok(()),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, rc::Rc};
 
-use plpgsql::Command;
+use plpgsql::{Command, Sql, TypeClass};
 use rupg_analyze::types;
 use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Record, Value, oid};
@@ -35,6 +35,11 @@ pub(in crate::routine) struct ResultSet {
 }
 
 impl ResultSet {
+    /// Creates a set whose values can spill to disk, if there is a session.
+    fn spilling(frame: &Frame<'_>) -> Self {
+        ResultSet { rest: frame.session().ok().map(|session| session.new_store()), ..ResultSet::default() }
+    }
+
     fn push(&mut self, value: Value) -> Result<()> {
         match &mut self.rest {
             Some(rest) if self.bytes > MAX_KEPT_BYTES => return rest.push(&value),
@@ -87,8 +92,7 @@ impl Results {
             gives if types::is_complex(types::base(gives)) => Some(Shape::of_type(frame, gives)?),
             _ => None,
         };
-        let session = frame.runtime().host().statements().filter(|_| function.is_set);
-        let values = ResultSet { rest: session.map(|session| session.new_store()), ..ResultSet::default() };
+        let values = if function.is_set { ResultSet::spilling(frame) } else { ResultSet::default() };
         Ok(Results { values, is_row: expected.is_some() || function.gives == oid::RECORD, expected, is_bare })
     }
 
@@ -118,6 +122,13 @@ impl Call<'_, '_> {
         }
         let message = "cannot return non-composite value from function returning composite type";
         Err(Error::new(SqlState::DATATYPE_MISMATCH, message))
+    }
+
+    /// Evaluates the expression of RETURN NEXT. Fails with 55000 for a record variable that has no value.
+    pub(super) fn next_result(&self, expression: &Sql) -> Result<Typed> {
+        let is_record = |id: &usize| self.function.program.variables[*id].data_type.class == TypeClass::Record;
+        expression.variable.filter(is_record).map(|id| self.shape_of(id)).transpose()?;
+        self.value_of_expression(expression)
     }
 
     /// Returns the current values of the output parameters, as one value.
@@ -187,9 +198,12 @@ impl Call<'_, '_> {
                     values.push(if is_row { expected.row(row) } else { row.pop().unwrap_or(Value::Null) })
                 });
             }
-            let rows = source.collect(frame)?;
-            let count = rows.len() as u64;
-            rows.into_iter().try_for_each(|row| self.add_result(Some(Typed::new(returned.row(row), oid::RECORD))))?;
+            // A cast may call a function, which the session cannot run while it hands out rows.
+            let mut rows = ResultSet::spilling(frame);
+            let count = source.run(frame, None, &mut |row| rows.push(returned.row(row)))?;
+            while let Some(row) = rows.pop()? {
+                self.add_result(Some(Typed::new(row, oid::RECORD)))?;
+            }
             Ok(count)
         })
     }

@@ -3,7 +3,7 @@
 //! A loop reads its query in batches through a cursor of the session. So it needs little memory, outlives a COMMIT, and
 //! keeps its tables from being altered.
 
-use std::{rc::Rc, vec};
+use std::{rc::Rc, sync::Arc};
 
 use plpgsql::{Command, CommandKind, Destination, Direction};
 use rupg_common::{Error, Result};
@@ -13,14 +13,10 @@ use super::{
     Call, dynamic,
     query::{Purpose, Source, in_sql, parse_one, text_of},
     types::{Shape, Typed},
-    variables::Row,
 };
 use crate::{
-    CursorMotion, Rows,
-    catalog::types::shown_with,
-    oids,
-    parse::parsed::quoted,
-    routine::{cache::PreparedStatement, frame::Frame},
+    CursorMotion, Rows, catalog::types::shown_with, functions::host::RowBatch, parse::parsed::quoted,
+    routine::frame::Frame,
 };
 
 /// The size of a loop's first batch. It is PostgreSQL's, because functions and row locks show how far a query has run.
@@ -33,13 +29,15 @@ const LARGE_BATCH: u64 = 512;
 /// The remaining rows of a FOR loop.
 pub(super) struct LoopRows {
     shape: Rc<Shape>,
-    batch: vec::IntoIter<Vec<Value>>,
+    batch: RowBatch,
+    /// The number of rows of `batch` that the loop has taken.
+    taken: usize,
     /// The pinned cursor that has the rows behind `batch`.
     cursor: Option<String>,
     /// The sizes of the next batch and of all later ones.
     sizes: [u64; 2],
-    /// Whether the loop gets the rows before one that cannot be computed, as if they were read one by one.
-    postpones_errors: bool,
+    /// Whether PostgreSQL would read the rows one by one.
+    reads_singly: bool,
     /// The error to raise at the end of `batch`.
     error: Option<Error>,
     has_started: bool,
@@ -50,30 +48,32 @@ impl LoopRows {
     fn new(shape: Rc<Shape>, rows: Rows, cursor: Option<String>) -> Self {
         LoopRows {
             shape,
-            batch: rows.into_iter(),
+            batch: RowBatch { count: rows.len() as u64, values: rows.into_iter().flatten().collect() },
+            taken: 0,
             cursor,
             sizes: [1, 1],
-            postpones_errors: false,
+            reads_singly: true,
             error: None,
             has_started: false,
             writes: false,
         }
     }
 
-    fn next(&mut self, frame: &Frame<'_>) -> Result<Option<Vec<Value>>> {
-        if let (0, Some(cursor), None) = (self.batch.len(), &self.cursor, &self.error) {
-            let mut rows = Rows::new();
-            match frame.session()?.read_cursor(cursor, self.sizes[0], &mut rows) {
-                Err(error) if self.postpones_errors && error.state().class() == "22" => self.error = Some(error),
+    /// Reads the next batch. If that goes further than PostgreSQL would, the error of a row waits until the loop gets
+    /// to that row.
+    #[inline(never)]
+    fn refill(&mut self, frame: &Frame<'_>) -> Result<()> {
+        if let (Some(cursor), None) = (&self.cursor, &self.error) {
+            let is_ahead = self.reads_singly || self.sizes[0] > VISIBLE_BATCH;
+            (self.batch.count, self.taken) = (0, 0);
+            match frame.session()?.read_cursor(cursor, self.sizes[0], &mut self.batch) {
+                Err(error) if is_ahead && matches!(error.state().class(), "21" | "22") => self.error = Some(error),
                 other => other?,
             }
-            (self.batch, self.sizes[0]) = (rows.into_iter(), self.sizes[1]);
+            self.sizes[0] = self.sizes[1];
             frame.refresh()?;
         }
-        match self.batch.next() {
-            None => self.error.take().map_or(Ok(None), Err),
-            row => Ok(row),
-        }
+        self.error.take_if(|_| self.taken as u64 == self.batch.count).map_or(Ok(()), Err)
     }
 }
 
@@ -89,19 +89,6 @@ fn query_over(frame: &Frame<'_>, shape: &Shape, rows: Rows) -> Result<Source> {
     dynamic::query(frame, &parse_one(&text)?, &[Typed::new(Value::Array(Box::new(array)), oid::RECORD_ARRAY)])
 }
 
-/// Opens a cursor over a statement whose tables are locked, and returns the cursor's name.
-fn open(
-    frame: &Frame<'_>,
-    name: Option<String>,
-    (statement, parameters): (&PreparedStatement, &[Value]),
-    scroll: Option<bool>,
-) -> Result<String> {
-    let session = frame.session()?;
-    let name = name.unwrap_or_else(|| session.new_cursor_name());
-    session.open_cursor(&name, &statement.nested, parameters, frame.runtime().call_scope(), scroll)?;
-    frame.refresh().map(|()| name)
-}
-
 fn columns(source: &Source) -> Result<Rc<Shape>> {
     source.columns().ok_or_else(|| Error::internal("a cursor over a statement without rows"))
 }
@@ -112,26 +99,21 @@ impl Call<'_, '_> {
         let (shape, runtime) = (columns(&source)?, frame.runtime());
         let writes = matches!(&source, Source::Query(query, _) if query.kind == CommandKind::Write);
         // A system table shows the catalog of the moment when it is read, which the loop's body may change.
-        let is_streamed = |it: &&Rc<PreparedStatement>| {
-            it.expressions.is_none()
-                && runtime.host().statements().is_some()
-                && !it.nested.statement.relations().into_iter().any(oids::is_system)
-        };
-        let rows = if let Source::Query(query, parameters) = &source
-            && let Some(prepared) = query.single().filter(is_streamed)
+        let rows = if let (Source::Query(query, parameters), Some(session)) = (&source, runtime.host().statements())
+            && let Some(prepared) = query.single().filter(|it| it.expressions.is_none() && !query.reads_catalog)
         {
-            let name = in_sql(mode, text, || open(frame, None, (prepared, parameters), Some(false)))?;
-            frame.session()?.pin_cursor(&name, true);
-            let (statement, is_atomic) = (&prepared.nested.statement, runtime.call_scope().is_atomic);
-            let sizes = match statement.is_volatile() || statement.calls_users() || statement.locks_rows() {
-                true if is_atomic => [FIRST_BATCH, VISIBLE_BATCH],
-                // Where COMMIT is possible, PostgreSQL reads one row at a time.
-                true => [1, 1],
+            let name = in_sql(mode, text, || session.open_loop(&prepared.nested, parameters, runtime.call_scope()))?;
+            frame.refresh()?;
+            // Where COMMIT is possible, PostgreSQL reads one row at a time.
+            let reads_singly = !runtime.call_scope().is_atomic;
+            let sizes = match query.has_effects {
+                true if reads_singly => [1, 1],
+                true => [FIRST_BATCH, VISIBLE_BATCH],
                 false => [FIRST_BATCH, LARGE_BATCH],
             };
-            LoopRows { sizes, postpones_errors: !is_atomic, ..LoopRows::new(shape, Rows::new(), Some(name)) }
+            LoopRows { sizes, reads_singly, ..LoopRows::new(shape, Rows::new(), Some(name)) }
         } else {
-            LoopRows::new(shape, source.collect(frame)?, None)
+            LoopRows::new(shape, in_sql(mode, text, || source.collect(frame))?, None)
         };
         self.writing_loops += usize::from(writes);
         Ok(LoopRows { writes, ..rows })
@@ -140,19 +122,25 @@ impl Call<'_, '_> {
     /// Starts a loop over an open cursor. It reads one row at a time, so that the cursor is on the loop's row.
     pub(super) fn start_cursor_loop(&self, name: &str) -> Result<LoopRows> {
         let session = self.frame.session()?;
-        let shape = Shape::of_columns(session.cursor_columns(name)?);
+        let shape = Shape::of_result((*session.cursor_statement(name)?).as_ref());
         session.pin_cursor(name, true);
         Ok(LoopRows::new(shape, Rows::new(), Some(name.to_owned())))
     }
 
     pub(super) fn advance_loop(&mut self, rows: &mut LoopRows, destination: &Destination) -> Result<bool> {
-        let next = rows.next(self.frame)?;
-        let (is_first, has_row) = (!std::mem::replace(&mut rows.has_started, true), next.is_some());
-        if has_row || is_first {
-            let values = next.unwrap_or_else(|| rows.shape.nulls());
-            self.store_row(destination, Row { shape: Rc::clone(&rows.shape), values })?;
+        if rows.taken as u64 == rows.batch.count {
+            rows.refill(self.frame)?;
         }
-        Ok(has_row)
+        let is_first = !std::mem::replace(&mut rows.has_started, true);
+        if rows.taken as u64 == rows.batch.count {
+            let stored = is_first.then(|| self.store_row(destination, &rows.shape, rows.shape.nulls()));
+            return stored.transpose().map(|_| false);
+        }
+        let width = rows.shape.fields.len();
+        let row = &mut rows.batch.values[rows.taken * width..][..width];
+        rows.taken += 1;
+        let values = row.iter_mut().map(|value| std::mem::replace(value, Value::Null));
+        self.store_row(destination, &rows.shape, values).map(|()| true)
     }
 
     pub(super) fn end_loop(&mut self, rows: LoopRows) {
@@ -178,7 +166,10 @@ impl Call<'_, '_> {
             }
             match &source {
                 Source::Query(query, parameters) if let Some(prepared) = query.single() => {
-                    open(frame, name, (prepared, parameters), scroll)
+                    let session = frame.session()?;
+                    let name = name.unwrap_or_else(|| session.new_cursor_name());
+                    session.open_cursor(&name, &prepared.nested, parameters, frame.runtime().call_scope(), scroll)?;
+                    frame.refresh().map(|()| name)
                 }
                 _ => Err(Error::internal("a cursor without a query")),
             }
@@ -198,11 +189,16 @@ impl Call<'_, '_> {
             Direction::Relative => CursorMotion::ToRelative(distance),
         };
         let session = self.frame.session()?;
-        let (mut rows, count) = session.fetch_cursor(name, motion, destination.is_some())?;
+        let RowBatch { values, count } = session.fetch_cursor(name, motion, destination.is_some())?;
         self.frame.refresh()?;
         if let Some(destination) = destination {
-            let shape = Shape::of_columns(session.cursor_columns(name)?);
-            self.store_row(destination, Row { values: rows.pop().unwrap_or_else(|| shape.nulls()), shape })?;
+            let statement = session.cursor_statement(name)?;
+            let shape = match self.fetched.take() {
+                Some((known, shape)) if Arc::ptr_eq(&known, &statement) => shape,
+                _ => Shape::of_result((*statement).as_ref()),
+            };
+            self.store_row(destination, &shape, if count == 0 { shape.nulls() } else { values })?;
+            self.fetched = Some((statement, shape));
         }
         Ok(count)
     }

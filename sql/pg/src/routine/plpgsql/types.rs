@@ -2,18 +2,23 @@
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, sync::Arc};
 
-use rupg_analyze::types;
+use plpgsql::Type;
+use rupg_analyze::{Env, types};
 use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Record, Value, oid};
 
 use crate::{
     Column, Statement,
     analyze::privileges::Authorship,
+    catalog::relations,
     compat::{column_definitions::Field, nested_domains, pg15},
-    eval::{RowEnvironment, Scalar},
+    eval::{RowEnvironment, Scalar, fast_path},
     extensions::base_type::forms,
     routine::frame::Frame,
 };
+
+/// The lowest oid that `initdb` assigns. No type below it is a domain.
+const FIRST_INITDB_OID: u32 = 10_000;
 
 /// A value with its type.
 #[derive(Clone, Debug)]
@@ -43,19 +48,47 @@ pub(super) struct Shape {
     /// `record` for a row without a named type.
     pub oid: u32,
     pub fields: Vec<Field>,
+    /// The oid of each field's collation, or 0. Empty if all fields follow their types.
+    pub collations: Vec<u32>,
     /// The names that a row without a named type carries.
     names: Option<Arc<[String]>>,
 }
 
 impl Shape {
     pub(super) fn new(oid: u32, fields: Vec<Field>) -> Rc<Self> {
-        let names = (oid == oid::RECORD).then(|| fields.iter().map(|field| field.name.clone()).collect());
-        Rc::new(Shape { oid, fields, names })
+        Shape::collated(oid, fields, Vec::new())
     }
 
-    pub(super) fn of_columns(columns: Vec<Column>) -> Rc<Self> {
+    fn collated(oid: u32, fields: Vec<Field>, collations: Vec<u32>) -> Rc<Self> {
+        let names = (oid == oid::RECORD).then(|| fields.iter().map(|field| field.name.clone()).collect());
+        Rc::new(Shape { oid, fields, collations, names })
+    }
+
+    /// Returns the shape of a statement's rows.
+    pub(super) fn of_result(statement: &Statement) -> Rc<Self> {
         let field = |column: Column| Field { name: column.name, oid: column.oid, type_mod: column.type_mod };
-        Shape::new(oid::RECORD, columns.into_iter().map(field).collect())
+        let fields = Vec::from_iter(statement.columns().into_iter().map(field));
+        let collations = (0..fields.len()).map(|at| statement.collation(at).map_or(0, |own| own.oid)).collect();
+        Shape::collated(oid::RECORD, fields, collations)
+    }
+
+    /// Returns the shape of the row type `of`, whose fields are the columns of `relation`.
+    pub(super) fn of_relation(frame: &Frame<'_>, (of, relation): (u32, u32), fields: Vec<Field>) -> Rc<Self> {
+        let view = frame.view();
+        let collation = |(at, field): (usize, &Field)| view.names.column_collation((relation, at), field.oid);
+        let collations = fields.iter().enumerate().map(|it| collation(it).map_or(0, |own| own.oid)).collect();
+        Shape::collated(of, fields, collations)
+    }
+
+    /// Returns the shape of a variable of a composite type. That of a system table's row is a `record` whose modifier
+    /// names the table.
+    pub(super) fn of_variable(frame: &Frame<'_>, declared: Type) -> Result<Rc<Self>> {
+        let place = usize::try_from(declared.modifier).ok().filter(|_| declared.oid == oid::RECORD);
+        let Some(table) = place.and_then(|place| relations::all().get(place)) else {
+            return Shape::of_type(frame, declared.oid);
+        };
+        let field = |(name, oid): &(&str, u32)| Field { name: (*name).to_owned(), oid: *oid, type_mod: -1 };
+        Ok(Shape::new(oid::RECORD, table.columns.iter().map(field).collect()))
     }
 
     /// Returns the shape of a row of the type `of`. Fields without a name are `f1`, `f2` and so on.
@@ -81,8 +114,8 @@ impl Shape {
         let base = types::base(of);
         let unknown = || Error::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {of} does not exist"));
         let fields = rupg_analyze::row_type_fields(&*frame.runtime(), base).ok_or_else(unknown)?;
-        let shape =
-            Shape::new(base, fields.into_iter().map(|(name, oid, type_mod)| Field { name, oid, type_mod }).collect());
+        let fields = fields.into_iter().map(|(name, oid, type_mod)| Field { name, oid, type_mod }).collect();
+        let shape = Shape::of_relation(frame, (base, types::row(base).map_or(0, |row| row.relid)), fields);
         view.types.shapes.borrow_mut().insert(of, Rc::clone(&shape));
         Ok(shape)
     }
@@ -98,7 +131,7 @@ impl Shape {
     }
 
     /// Pairs the values of a row with the types of their fields.
-    pub(super) fn typed(&self, values: Vec<Value>) -> impl Iterator<Item = Typed> {
+    pub(super) fn typed(&self, values: impl IntoIterator<Item = Value>) -> impl Iterator<Item = Typed> {
         let typed = |(value, field): (Value, &Field)| Typed { value, oid: field.oid, type_mod: field.type_mod };
         values.into_iter().zip(&self.fields).map(typed)
     }
@@ -128,7 +161,27 @@ pub(super) fn cast(frame: &Frame<'_>, typed: Typed, to: u32, type_mod: i32) -> R
     if typed.oid == to && (type_mod < 0 || type_mod == typed.type_mod) {
         return Ok(typed.value);
     }
-    convert(frame, typed, to, type_mod)
+    match typed.value {
+        Value::Null if to < FIRST_INITDB_OID => Ok(Value::Null),
+        Value::Int2(_) | Value::Int4(_) | Value::Int8(_)
+            if matches!(typed.oid, oid::INT2 | oid::INT4 | oid::INT8)
+                && let Some(value) = typed.value.as_i64().and_then(|number| fast_path::integer(number, to)) =>
+        {
+            Ok(value)
+        }
+        _ => convert(frame, typed, to, type_mod),
+    }
+}
+
+/// Reads a string constant as a value of the type that it is assigned to, like the analyser. The constraints of a
+/// domain are not checked.
+pub(super) fn read_literal(frame: &Frame<'_>, text: &str, (to, type_mod): (u32, i32)) -> Result<Typed> {
+    let runtime = frame.runtime();
+    runtime.activate();
+    let (base, type_mod) = types::base_typmod(to, type_mod);
+    let value = runtime.input(base, text, if base == oid::INTERVAL { type_mod } else { -1 });
+    let value = value.map_err(|error| pg15::worded(error).at(0))?;
+    Ok(Typed { value: cast(frame, Typed::new(value, base), base, type_mod)?, oid: base, type_mod })
 }
 
 fn convert(frame: &Frame<'_>, typed: Typed, to: u32, type_mod: i32) -> Result<Value> {

@@ -2,19 +2,22 @@
 
 use std::rc::Rc;
 
-use plpgsql::{Destination, Sql, SqlMode, Step, Subscript, Target, TypeClass, VariableId};
+use plpgsql::{
+    Destination, ExtraCheck, Host, Item, Level, Report, Sql, SqlMode, Step, Subscript, Target, TypeClass, VariableId,
+};
 use rupg_analyze::{Expr, ExprKind, types};
 use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Array, ArrayDim, Value, oid};
 
 use super::{
     Call,
-    types::{Shape, Typed, cast},
+    query::{BoundQuery, in_sql, names_object},
+    types::{Shape, Typed, cast, read_literal},
 };
 use crate::{
     eval::{RowEnvironment, Scalar},
     extensions::base_type,
-    parse::{json_subscripts, parsed::not_yet},
+    parse::{json_subscripts, parsed::not_yet, plpgsql::error_of},
 };
 
 const NO_ROW: &str = "cannot assign non-composite value to a record variable";
@@ -49,6 +52,7 @@ impl Call<'_, '_> {
         let declared = self.function.program.variables[id].data_type;
         match (declared.class, &self.shapes[id]) {
             (TypeClass::Record | TypeClass::Any, Some(shape)) => (shape.oid, -1),
+            (TypeClass::Composite, _) => (declared.oid, -1),
             _ => (declared.oid, declared.modifier),
         }
     }
@@ -58,15 +62,19 @@ impl Call<'_, '_> {
         Typed { value: self.values[id].clone(), oid, type_mod }
     }
 
-    /// Returns the shape of a variable and the position of a field in it. Fails with 55000 for a record that has no
-    /// value yet, and with 42703 for an unknown field.
+    /// Returns the shape of a variable that has fields. Fails with 55000 for a record that has no value yet.
+    pub(super) fn shape_of(&self, id: VariableId) -> Result<&Rc<Shape>> {
+        self.shapes[id].as_ref().ok_or_else(|| {
+            let message = format!("record \"{}\" is not assigned yet", self.function.program.variables[id].name);
+            Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .with_detail("The tuple structure of a not-yet-assigned record is indeterminate.")
+        })
+    }
+
+    /// Returns the shape of a variable and the position of a field in it. Fails like [`Call::shape_of`], and with 42703
+    /// for an unknown field.
     pub(super) fn field(&self, id: VariableId, name: &str) -> Result<(&Rc<Shape>, usize)> {
-        let variable = &self.function.program.variables[id].name;
-        let Some(shape) = &self.shapes[id] else {
-            let message = format!("record \"{variable}\" is not assigned yet");
-            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                .with_detail("The tuple structure of a not-yet-assigned record is indeterminate."));
-        };
+        let (variable, shape) = (&self.function.program.variables[id].name, self.shape_of(id)?);
         match shape.fields.iter().position(|field| field.name == name) {
             Some(at) => Ok((shape, at)),
             None => {
@@ -76,7 +84,20 @@ impl Call<'_, '_> {
     }
 
     /// Assigns a whole variable.
+    #[inline]
     pub(super) fn store(&mut self, id: VariableId, typed: Typed) -> Result<()> {
+        let variable = &self.function.program.variables[id];
+        let declared = variable.data_type;
+        if declared.class != TypeClass::Scalar || variable.is_not_null {
+            return self.store_checked(id, typed);
+        }
+        self.values[id] = cast(self.frame, typed, declared.oid, declared.modifier)?;
+        Ok(())
+    }
+
+    /// Assigns a whole variable that has a shape, or is declared NOT NULL.
+    #[inline(never)]
+    fn store_checked(&mut self, id: VariableId, typed: Typed) -> Result<()> {
         let (frame, function) = (self.frame, self.function);
         let variable = &function.program.variables[id];
         let declared = variable.data_type;
@@ -84,17 +105,24 @@ impl Call<'_, '_> {
             (TypeClass::Scalar, value) => {
                 (cast(frame, Typed { value, ..typed }, declared.oid, declared.modifier)?, None)
             }
-            (TypeClass::Composite, value) => {
-                let shape = Shape::of_type(frame, declared.oid)?;
+            (TypeClass::Composite, Value::Record(row)) if declared.oid == oid::RECORD => {
+                let shape = Shape::of_variable(frame, declared)?;
+                (shape.cast_row(frame, Typed::fields(*row))?, Some(shape))
+            }
+            (TypeClass::Composite, value) if declared.oid != oid::RECORD || value.is_null() => {
+                let shape = Shape::of_variable(frame, declared)?;
                 (cast(frame, Typed { value, ..typed }, declared.oid, -1)?, Some(shape))
             }
-            (TypeClass::Any, value) => (value, Some(Shape::new(typed.oid, Vec::new()))),
+            (TypeClass::Any, value) => {
+                let known = self.shapes[id].clone().filter(|shape| shape.oid == typed.oid);
+                (value, known.or_else(|| Some(Shape::new(typed.oid, Vec::new()))))
+            }
             (TypeClass::Record, Value::Null) => (Value::Null, None),
             (TypeClass::Record, Value::Record(row)) => {
                 let shape = Shape::of_row(frame, typed.oid, &row)?;
                 (shape.row(row.values), Some(shape))
             }
-            (TypeClass::Record, _) => return Err(mismatch(NO_ROW)),
+            (TypeClass::Record | TypeClass::Composite, _) => return Err(mismatch(NO_ROW)),
         };
         if variable.is_not_null && value.is_null() {
             let message = format!("null value cannot be assigned to variable \"{}\" declared NOT NULL", variable.name);
@@ -106,12 +134,14 @@ impl Call<'_, '_> {
 
     /// Assigns a variable or a part of it. A field or an element is changed in place, unless a domain must check the
     /// whole value first. After an error the variable is unchanged.
+    #[inline]
     pub(super) fn store_target(&mut self, target: &Target, new: Typed) -> Result<()> {
-        let id = target.variable;
-        if target.path.is_empty() {
-            return self.store(id, new);
-        }
-        let (of, type_mod) = self.type_of(id);
+        if target.path.is_empty() { self.store(target.variable, new) } else { self.store_part(target, new) }
+    }
+
+    #[inline(never)]
+    fn store_part(&mut self, target: &Target, new: Typed) -> Result<()> {
+        let (id, (of, type_mod)) = (target.variable, self.type_of(target.variable));
         let is_domain = types::base(of) != of;
         match &target.path[..] {
             [Step::Field(name)] if !is_domain && self.function.program.variables[id].data_type.is_row() => {
@@ -194,8 +224,36 @@ impl Call<'_, '_> {
             let element = self.compute(element, &bound)?;
             return self.store_element(id, index, element);
         }
-        let value = self.value_of_query(expression, &bound)?;
+        let value = match bound.literal {
+            Some(_) => self.value_of_literal(target, expression, &bound)?,
+            None => self.value_of_query(expression, &bound)?,
+        };
         self.store_target(target, value)
+    }
+
+    /// Returns the value of an assignment's string constant. As in PostgreSQL it is read only once, so `'now'` stays
+    /// the time of the first assignment.
+    #[inline(never)]
+    fn value_of_literal(&self, target: &Target, sql: &Sql, bound: &BoundQuery) -> Result<Typed> {
+        let declared = self.function.program.variables[target.variable].data_type;
+        let of = match &target.path[..] {
+            [] if declared.class == TypeClass::Scalar => Some((declared.oid, declared.modifier)),
+            [Step::Field(name)] if declared.is_row() => {
+                self.field(target.variable, name).map(|(it, at)| Some((it.fields[at].oid, it.fields[at].type_mod)))?
+            }
+            _ => None,
+        };
+        let Some(((text, known), of)) = bound.literal.as_ref().zip(of) else { return self.value_of_query(sql, bound) };
+        if let Some(value) = known.get() {
+            return Ok(value.clone());
+        }
+        let locate = |error: Error| {
+            let position = error.position().map(|_| sql.offset_in_text(0));
+            error.with_position(position)
+        };
+        let value = in_sql(sql.mode, &sql.text, || read_literal(self.frame, text, of).map_err(locate))?;
+        // The name of an object is read each time, because the object may be dropped and created again.
+        Ok(if names_object(of.0) { value } else { known.get_or_init(|| value).clone() })
     }
 
     fn subscript(&self, expression: &Sql) -> Result<i32> {
@@ -291,24 +349,57 @@ impl Call<'_, '_> {
         json_subscripts::set_element(&[old, path, cast(self.frame, new, oid::JSONB, -1)?])
     }
 
-    pub(super) fn store_row(&mut self, destination: &Destination, Row { shape, values }: Row) -> Result<()> {
+    /// Assigns a row whose columns are `shape`.
+    pub(super) fn store_row(
+        &mut self,
+        destination: &Destination,
+        shape: &Rc<Shape>,
+        values: impl IntoIterator<Item = Value>,
+    ) -> Result<()> {
         let id = match destination {
-            Destination::List(targets) => return self.store_list(targets, shape.typed(values)),
+            Destination::List(targets) => {
+                self.check_width(shape.fields.len(), targets.len())?;
+                return self.store_list(targets, shape.typed(values));
+            }
             Destination::Row(id) => *id,
         };
         let declared = self.function.program.variables[id].data_type;
         if declared.class == TypeClass::Composite {
-            let own = Shape::of_type(self.frame, declared.oid)?;
+            let own = Shape::of_variable(self.frame, declared)?;
+            self.check_width(shape.fields.len(), own.fields.len())?;
             let row = own.cast_row(self.frame, shape.typed(values))?;
-            return self.store(id, Typed::new(row, own.oid));
+            if own.oid != declared.oid {
+                return self.store(id, Typed::new(row, own.oid));
+            }
+            (self.values[id], self.shapes[id]) = (row, Some(own));
+            return Ok(());
         }
         match &mut self.values[id] {
-            Value::Record(row) if self.shapes[id].as_ref() == Some(&shape) => row.values = values,
+            Value::Record(row) if self.shapes[id].as_ref() == Some(shape) => {
+                row.values.iter_mut().zip(values).for_each(|(field, value)| *field = value);
+            }
             other => {
-                *other = shape.row(values);
-                self.shapes[id] = Some(shape);
+                *other = shape.row(values.into_iter().collect());
+                self.shapes[id] = Some(Rc::clone(shape));
             }
         }
+        Ok(())
+    }
+
+    /// Applies the extra check `strict_multi_assignment` to an assignment of `columns` values to `targets` variables.
+    fn check_width(&self, columns: usize, targets: usize) -> Result<()> {
+        const CHECK: &str = "strict_multi_assignment";
+        let Some(check) = (columns != targets).then(|| self.extra_check(CHECK)).flatten() else { return Ok(()) };
+        let setting = if check == ExtraCheck::Error { "extra_errors" } else { "extra_warnings" };
+        let message = "number of source and target fields in assignment does not match";
+        let report = Report::new(SqlState::DATATYPE_MISMATCH.as_str(), message)
+            .with(Item::Detail, format!("{CHECK} check of {setting} is active."))
+            .with(Item::Hint, "Make sure the query returns the exact list of columns.");
+        if check == ExtraCheck::Error {
+            return Err(error_of(report));
+        }
+        let report = report.with(Item::Stack, plpgsql::call_stack());
+        (0..targets.saturating_sub(columns).max(1)).for_each(|_| self.notify(Level::Warning, report.clone()));
         Ok(())
     }
 

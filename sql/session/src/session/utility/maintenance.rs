@@ -16,7 +16,7 @@ use pg::maintenance::{Maintenance, MaintenanceTarget, RelationName};
 use super::{UtilityStatement, shared};
 use crate::session::log_settings::LogClass;
 use crate::{
-    session::{Session, TransactionStatus, portal::RunningStatement},
+    session::{Session, portal::RunningStatement},
     table_locks::TableLockRequest,
 };
 
@@ -33,11 +33,7 @@ impl UtilityStatement for Maintenance {
     }
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
-            if let Some(what) = self.alone.filter(|_| session.transaction.status() == TransactionStatus::InTransaction)
-            {
-                let message = format!("{what} cannot run inside a transaction block");
-                return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
-            }
+            self.alone.map_or(Ok(()), |what| session.check_top_level(what))?;
             let catalog = session.snapshot();
             self.kept.iter().try_for_each(|kept| check(&catalog, kept))?;
             for (table, is_named) in tables(self, &catalog) {
