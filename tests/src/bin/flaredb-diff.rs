@@ -16,7 +16,7 @@ const USAGE: &str = "usage: ./dev compat diff [--fast] [ARGUMENTS]
 
   --programs N             so many whole programs instead, one for each seed from --seed on
   --replay-programs FILE   the programs of a file, as differences are printed
-  --show-known             also prints the differences of the kinds in tests/known_failures.txt
+  --show-known             also prints the differences that SQL leaves unspecified
   --no-integrity-check     for a server without flaredb.check_table
   --print                  prints the programs and runs nothing";
 

@@ -44,7 +44,7 @@ async fn every_answer_is_certain() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn random_programs_differ_only_in_known_kinds() {
+async fn random_programs_agree() {
     let options = program::Options { workers: 2, checks_integrity: true, shows_known: false, columnar: "auto" };
     let seeds = [1, 2, 3, 4, 6, 7, 11, 12, 13, 14, 17, 18, 19, 21, 23, 24, 26, 30, 31, 34];
     let summary = program::compare_programs(seeds.into_iter(), options, &|_| {}).await.expect("the servers start");

@@ -5,7 +5,7 @@
 pub type TableId = usize;
 
 /// Something that a part of a generated statement does, such as writing a table. The comparison uses these facts to
-/// recognise known failures and unspecified outcomes.
+/// recognise unspecified outcomes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fact {
     /// The statement creates the function, view, cursor or prepared statement with this name.

@@ -4,7 +4,7 @@
 //!   seed ─► generate ─► steps of up to three sessions ─► server (PostgreSQL) ─► trace ─┐
 //!                                  ▲                 └─► server (FlareDB) ────► trace ─┴─► compare
 //!                                  └──────────── shrink ◄── a difference ◄───────────────────┘
-//!                                                  └─► known: a listed kind, or a failure with its script
+//!                                                  └─► an unspecified outcome, or a failure with its script
 //! ```
 //!
 //! A program creates a schema, and then reads, writes and alters it. Its steps run one at a time. While a session waits for a lock, the
@@ -13,16 +13,16 @@
 //!
 //! Behaviour that SQL leaves unspecified does not count as a difference. Rows are compared as multisets. If an outcome
 //! could depend on the order in which a statement visits rows, PostgreSQL reruns the program with other plans and
-//! physical row orders. `compare` has the remaining rules. After an unspecified outcome or a known failure, the program
-//! is rerun without the step that caused it, so that the step cannot mask other differences.
+//! physical row orders. `compare` and `cached_plans` have the remaining rules. After an unspecified outcome, the
+//! program is rerun without the step that caused it, so that the step cannot mask other differences.
 //!
 //! A statement that needs a missing feature (see `refusal`) is counted. PostgreSQL runs a failing statement in its
 //! place, and the comparison continues.
 
+mod cached_plans;
 mod compare;
 mod fact;
 mod generate;
-mod known;
 mod refusal;
 mod run;
 mod server;

@@ -7,22 +7,21 @@ use futures::future::try_join_all;
 use parking_lot::Mutex;
 
 use super::{
-    Fact,
+    Fact, cached_plans,
     compare::{Comparison, Verdict, common_prefix},
     generate::generate,
-    known,
     refusal::missing_feature,
     server::ROLES,
     shrink::Shrinker,
     step::{self, Action, Isolation, Step},
     tester::Tester,
 };
-use crate::{diff::answer::Answer, known_failures, postgres::Postgres};
+use crate::{diff::answer::Answer, postgres::Postgres};
 
 /// The number of example seeds shown on each line of the summary.
 const SEEDS_SHOWN: usize = 5;
-/// The maximum number of runs of one program. After a tolerated difference (a known failure, or an outcome that SQL
-/// leaves unspecified), the program is rerun without the step that caused it.
+/// The maximum number of runs of one program. After an outcome that SQL leaves unspecified, the program is
+/// rerun without the step that caused it.
 const ROUNDS_MAX: usize = 5;
 
 /// The options for running generated test programs on both servers.
@@ -32,8 +31,7 @@ pub struct Options {
     pub workers: usize,
     /// Whether each program ends with `flaredb.check_table`.
     pub checks_integrity: bool,
-    /// Whether to also print the programs whose differences are tolerated: known failures, and outcomes that SQL leaves
-    /// unspecified.
+    /// Whether to also print the programs whose differences are tolerated, because SQL leaves the outcome unspecified.
     pub shows_known: bool,
     /// The value of the setting `flaredb.columnar` in all sessions. If it is `auto`, some programs use `force` instead.
     pub columnar: &'static str,
@@ -53,7 +51,7 @@ pub struct Summary {
     pub errors: usize,
     /// The number of statements that waited for a lock on both servers.
     pub waits: usize,
-    /// An SQL script for each difference between the two servers that is not listed as a known failure.
+    /// An SQL script for each difference between the two servers that is not tolerated.
     pub failures: Vec<String>,
     /// The number of mismatches between the servers that a second run did not reproduce.
     pub races: usize,
@@ -106,7 +104,6 @@ async fn start_postgres() -> Result<Postgres> {
 
 struct Run<'a> {
     options: Options,
-    known_kinds: Vec<String>,
     summary: Mutex<Summary>,
     found: &'a (dyn Fn(&str) + Sync),
 }
@@ -118,8 +115,7 @@ pub async fn compare_programs(
     options: Options,
     found: &(dyn Fn(&str) + Sync),
 ) -> Result<Summary> {
-    let known_kinds = known_failures::all().into_iter().map(|failure| failure.kind).collect();
-    let run = Run { options, known_kinds, summary: Mutex::default(), found };
+    let run = Run { options, summary: Mutex::default(), found };
     let (postgres, seeds) = (start_postgres().await?, Mutex::new(seeds));
     let next_seed = || seeds.lock().next();
     let (postgres, shared, next_seed) = (&postgres, &run, &next_seed);
@@ -168,9 +164,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Shrinks a program on which the servers differ, and records the result. If the difference is tolerated (a known
-    /// failure or an unspecified outcome), returns the position of the step that caused it. Returns `None` for a real
-    /// failure.
+    /// Shrinks a program on which the servers differ, and records the result. If the outcome is unspecified, returns
+    /// the position of the step that caused it. Returns `None` for a real failure.
     async fn classify(
         &self,
         tester: &mut Tester,
@@ -178,7 +173,7 @@ impl Run<'_> {
         program: &[Step],
         comparison: Comparison,
     ) -> Result<Option<usize>> {
-        let suspects = Vec::from_iter(known::causes(&comparison, &self.known_kinds).into_iter().map(|(_, at)| at));
+        let suspects = Vec::from_iter(cached_plans::cause(&comparison));
         let mut shrinker = Shrinker::new(tester, program.to_vec(), comparison);
         if !shrinker.repeats().await? {
             (self.found)(&format!(
@@ -192,15 +187,15 @@ impl Run<'_> {
             return Ok(None);
         }
         shrinker.isolate(&suspects).await?;
-        let mut kind = shrinker.known_kind(&self.known_kinds).await?;
-        if kind.is_none() {
+        let mut cause = shrinker.cached_plan_cause();
+        if cause.is_none() {
             shrinker.simplify().await?;
-            kind = shrinker.known_kind(&self.known_kinds).await?;
+            cause = shrinker.cached_plan_cause();
         }
         let (program, origins, comparison) = (shrinker.program, shrinker.origins, shrinker.comparison);
-        if let Some((kind, cause)) = kind {
-            self.accept(seed, format!("known: {kind}"), &comparison);
-            return Ok(Some(cause));
+        if cause.is_some() {
+            self.accept(seed, "left open: when PL/pgSQL analyses a statement again".to_owned(), &comparison);
+            return Ok(cause);
         }
         // The program calls a counter function (1, 2, 3, …), so the order in which rows are visited decides which row
         // gets which number. Not every order can be tried on PostgreSQL, so accept answers that are permutations of
@@ -245,8 +240,8 @@ fn command(seed: u64, columnar: &str) -> String {
     format!("./dev compat diff --programs 1 --seed {seed} --columnar {columnar}")
 }
 
-/// Runs the test programs in `text`, one per paragraph, and returns those on which the servers differ. Known failures
-/// are returned too, because they can be recognised only in generated programs.
+/// Runs the test programs in `text`, one per paragraph, and returns those on which the servers differ. The causes in
+/// `cached_plans` are returned too, because they can be recognised only in generated programs.
 pub async fn replay_programs(text: &str, checks_integrity: bool) -> Result<Vec<String>> {
     let postgres = start_postgres().await?;
     let mut tester = Tester::new(&postgres, 0).await?;

@@ -3,9 +3,8 @@
 use anyhow::Result;
 
 use super::{
-    Fact,
+    Fact, cached_plans,
     compare::{Comparison, Symptom, Verdict},
-    known,
     server::Trace,
     step::{Action, Step},
     tester::Tester,
@@ -43,7 +42,7 @@ impl<'a> Shrinker<'a> {
 
     /// Shrinks the test program until each remaining step is needed to reproduce the mismatch between the servers.
     /// Parts of a step that have an effect, such as writing a table, are removed too if they are not needed. The result
-    /// is small enough to recognise a known failure.
+    /// is small enough to recognise a tolerated cause.
     ///
     /// `suspects` are the positions of the steps that probably cause the mismatch. A good guess saves most attempts.
     pub async fn isolate(&mut self, suspects: &[usize]) -> Result<()> {
@@ -66,11 +65,10 @@ impl<'a> Shrinker<'a> {
         Ok(())
     }
 
-    /// Returns the first known failure in `listed` that explains the mismatch between the servers. Also returns the
-    /// position of the responsible statement in the program before shrinking.
-    pub async fn known_kind(&mut self, listed: &[String]) -> Result<Option<(&'static str, usize)>> {
-        let causes = known::causes(&self.comparison, listed);
-        Ok(causes.into_iter().find_map(|(kind, at)| Some((kind, *self.origins.get(at)?))))
+    /// If the age of a cached PL/pgSQL statement explains the mismatch between the servers, returns the position of the
+    /// responsible step in the program before shrinking.
+    pub fn cached_plan_cause(&self) -> Option<usize> {
+        self.origins.get(cached_plans::cause(&self.comparison)?).copied()
     }
 
     /// Shrinks the remaining statement text, to make the report easier to read.
