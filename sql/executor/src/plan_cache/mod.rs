@@ -111,10 +111,24 @@ impl CachedQuery {
     /// [`CachedQuery::column_types`] does not count.
     pub fn for_cursor(self: &Arc<Self>) -> &Arc<Self> {
         let extended = self.for_cursor.get_or_init(|| {
-            CachedQuery::new(self.statement.with_cursor_columns()?, Arc::clone(&self.text), &self.catalog).ok()
+            let places = self.cursor_key_table().map(|table| {
+                Vec::from_iter(table.key.iter().filter_map(|key| table.visible().position(|(at, _)| at == *key)))
+            });
+            let statement = self.statement.with_cursor_columns(places.as_deref())?;
+            CachedQuery::new(statement, Arc::clone(&self.text), &self.catalog).ok()
         });
         extended.iter().filter(|_| self.is_shared.load(Ordering::Relaxed)).for_each(|query| query.share());
         extended.as_ref().unwrap_or(self)
+    }
+
+    /// Returns the table of a cursor whose hidden columns are a primary key. That is so if it reads one table without
+    /// children and locks no rows, and the key has only plain types.
+    pub fn cursor_key_table(&self) -> Option<&Table> {
+        let [scanned] = self.statement.cursor_tables()[..] else { return None };
+        let table = self.catalog.by_id(oids::id_of(scanned.oid)?)?;
+        let is_plain =
+            table.key.iter().all(|at| !table.columns[*at].hidden && !table.columns[*at].column_type.is_opaque());
+        (is_plain && !self.locks_rows && !table.family.has_others_rows()).then_some(table)
     }
 
     /// The analysed statement.

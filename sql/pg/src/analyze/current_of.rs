@@ -1,9 +1,12 @@
 //! WHERE CURRENT OF: the hidden columns through which a cursor reports its row, and the condition that selects it.
 //!
 //! ```text
-//!   cursor      SELECT a FROM t               →  SELECT a, hidden tableoid, hidden row key FROM t
+//!   cursor      SELECT a FROM t               →  SELECT a, hidden address FROM t
 //!   statement   DELETE FROM t WHERE CURRENT OF c  →  DELETE FROM t WHERE row key = current_of('c', 't'::regclass)
 //! ```
+//!
+//! A row's address is its `tableoid` and its storage key. Where the primary key identifies the row as well, it serves
+//! instead, because indexes and the columnar engine can supply it.
 
 use rupg_analyze::{Expr, ExprKind, FromItem, Func, FuncForm, Query, Target, Var};
 use rupg_common::{Error, Result, SqlState};
@@ -25,7 +28,7 @@ const TABLE_OID: i16 = -6;
 /// The `pg_operator.oid` and the `pg_proc.oid` of `bytea = bytea`.
 const BYTEA_EQUAL: (u32, u32) = (1955, 1948);
 
-/// A table whose current row a cursor reports, in two hidden columns: `tableoid` and the row's storage key.
+/// A table whose current row a cursor reports in hidden columns.
 #[derive(Clone, Copy, Debug)]
 pub struct CursorTable {
     /// The table's oid.
@@ -39,7 +42,7 @@ pub fn is_hidden_column(target: &Target) -> bool {
     target.junk && target.name == HIDDEN
 }
 
-fn system_column(relation: usize, attnum: i16, type_oid: u32) -> Expr {
+fn column(relation: usize, attnum: i16, type_oid: u32) -> Expr {
     Expr::new(ExprKind::Var(Var { relation, attnum, levels_up: 0 }), type_oid)
 }
 
@@ -52,7 +55,7 @@ pub(crate) fn lower(query: &mut Query) -> Result<()> {
                 let table = Expr::new(ExprKind::Const(Value::Oid(cursor.table)), oid::OID);
                 let args = cursor.args.iter().take(1).cloned().chain([table]).collect();
                 let key = Expr::new(ExprKind::Func(plain_call(OWN_FUNCTIONS + current_of::OID, args)), oid::BYTEA);
-                let equal = plain_call(BYTEA_EQUAL.1, vec![system_column(0, CTID, oid::BYTEA), key]);
+                let equal = plain_call(BYTEA_EQUAL.1, vec![column(0, CTID, oid::BYTEA), key]);
                 expr.kind = ExprKind::Func(Func { form: FuncForm::Operator(BYTEA_EQUAL.0), ..equal });
                 is_found = true;
             }
@@ -103,14 +106,25 @@ impl Statement {
     }
 
     /// Returns this query with the hidden columns of [`Statement::cursor_tables`]; `None` if there are none.
-    pub fn with_cursor_columns(&self) -> Option<Statement> {
-        let columns = self
-            .cursor_relations()
-            .flat_map(|(at, _)| [system_column(at, TABLE_OID, oid::OID), system_column(at, CTID, oid::BYTEA)]);
-        let hidden = Vec::from_iter(columns.map(|expr| Target { name: HIDDEN.into(), expr, origin: None, junk: true }));
+    ///
+    /// A table's hidden columns are its `tableoid` and the row's storage key. If `primary_key` is given, they are the
+    /// only table's columns at these positions.
+    pub fn with_cursor_columns(&self, primary_key: Option<&[usize]>) -> Option<Statement> {
+        let mut hidden = Vec::new();
+        for (at, _) in self.cursor_relations() {
+            let key_column = |place: &usize| {
+                let own = self.query.relations[at].columns.get(*place)?;
+                Some(Expr { typmod: own.typmod, ..column(at, i16::try_from(place + 1).ok()?, own.ty) })
+            };
+            match primary_key {
+                Some(places) => hidden.extend(places.iter().map(key_column).collect::<Option<Vec<_>>>()?),
+                None => hidden.extend([column(at, TABLE_OID, oid::OID), column(at, CTID, oid::BYTEA)]),
+            }
+        }
         (!hidden.is_empty()).then(|| {
             let mut statement = self.clone();
-            statement.query.targets.extend(hidden);
+            let target = |expr| Target { name: HIDDEN.into(), expr, origin: None, junk: true };
+            statement.query.targets.extend(hidden.into_iter().map(target));
             statement
         })
     }

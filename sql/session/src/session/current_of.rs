@@ -3,10 +3,15 @@
 use catalog::{
     CatalogSnapshot, Table,
     error::{SqlError, SqlResult, SqlState},
+    types::values,
 };
-use pg::{Statement, Value, WriteKind, current_of::CursorTable, oids::id_of};
+use pg::{
+    Statement, Value, WriteKind,
+    current_of::CursorTable,
+    oids::{id_of, oid_of},
+};
 use proto::keyspace::PREFIX_LEN;
-use table::{dead_rows::is_dead, write::locking::concurrent_change};
+use table::{codec::TableCodec, dead_rows::is_dead, write::locking::concurrent_change};
 
 use super::{host::SessionHost, portal::HoldState};
 
@@ -35,6 +40,13 @@ fn place_of(target: &Table, (cursor, query): (&str, &Statement), catalog: &Catal
     Err(invalid_state(cursor, problem))
 }
 
+/// Returns the storage key of the row that has this primary key.
+fn storage_key(table: &Table, primary_key: &[Value]) -> SqlResult<Vec<u8>> {
+    let datum = |(value, at): (&Value, &usize)| values::datum(value.clone(), table.columns[*at].column_type);
+    let datums = primary_key.iter().zip(&table.key).map(datum).collect::<SqlResult<Vec<_>>>()?;
+    Ok(TableCodec::new(table).key_of(&datums)?.to_vec())
+}
+
 impl SessionHost<'_> {
     /// Returns the storage key of a cursor's current row. `arguments` are the cursor's name and the oid of the table
     /// that the statement changes. Fails with 34000 for an unknown cursor, and with 24000 if it is on no row of that
@@ -60,11 +72,12 @@ impl SessionHost<'_> {
         }
         let place = place_of(table_of(*target)?, (name.as_str(), source.query.statement()), &catalog)?;
         let address = source.rows.address().ok_or_else(|| invalid_state(name, "is not positioned on a row"))?;
-        let (member, key) = match address.get(2 * place..) {
-            Some([Value::Oid(member), Value::Bytea(key), ..]) => (table_of(*member)?, key),
+        let (member, key) = match (source.query.cursor_key_table(), address.get(2 * place..)) {
+            (Some(table), _) => (table_of(oid_of(table.id))?, storage_key(table, address)?),
+            (_, Some([Value::Oid(member), Value::Bytea(key), ..])) => (table_of(*member)?, key.clone()),
             _ => return Err(SqlError::internal("a cursor lacks its hidden columns")),
         };
-        if is_dead(key) {
+        if is_dead(&key) {
             return Err(concurrent_change());
         }
         // Take the key's prefix from the table, because ROLLBACK TO may have moved its rows to new storage.
