@@ -13,3 +13,6 @@ TABLE t ORDER BY id;
 -- Rows of a named type are compared as records, in which NULLs are equal.
 SELECT ROW(1, 2)::span = ROW(1, 2)::span, ROW(1, NULL)::span = ROW(1, NULL)::span, ROW(1, 2)::span <> ROW(1, NULL)::span,
   ROW(1, NULL)::span IN (ROW(1, NULL)::span, ROW(2, 3)::span);
+PREPARE whole(int) AS SELECT $1;
+\set VERBOSITY sqlstate
+EXECUTE whole(to_jsonb(1));

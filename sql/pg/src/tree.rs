@@ -72,6 +72,11 @@ pub fn function(oid: u32) -> Option<Function> {
     })
 }
 
+/// Returns whether a built-in assignment cast converts the type `from` to the type `to`.
+pub fn is_assignable(from: u32, to: u32) -> bool {
+    rupg_analyze::can_coerce(&[from], &[to], rupg_analyze::Context::Assignment)
+}
+
 /// The declared type of a function's first argument.
 pub fn first_argument_type(function: u32) -> Option<u32> {
     builtin::proc_by_oid(function)?.argtypes.first().copied()

@@ -1,9 +1,9 @@
 //! Computes the arguments of EXECUTE. Constants and other simple expressions need no plan.
 
-use std::ops::ControlFlow;
+use std::{ops::ControlFlow, sync::Arc};
 
 use catalog::{
-    analyzer_catalog,
+    CatalogSnapshot, analyzer_catalog,
     error::{SqlError, SqlResult, SqlState},
     system::functions,
     types::{Datum, PgType, values},
@@ -29,20 +29,39 @@ fn text_of(argument: &Expr) -> String {
     argument.to_string()
 }
 
+fn type_name(oid: u32, catalog: &Arc<CatalogSnapshot>) -> SqlResult<String> {
+    match functions::call("format_type", catalog, &[Datum::Oid(oid), Datum::Int4(-1)]).transpose()? {
+        Some(Datum::Text(name)) => Ok(name.as_str().to_owned()),
+        _ => Err(SqlError::internal("a parameter's type has no name")),
+    }
+}
+
 impl Session {
-    /// Computes an argument of EXECUTE in the executor, as a value of type `to`. Fails with 0A000 for a subquery.
-    pub(super) async fn planned_argument(&mut self, argument: &Expr, to: PgType) -> SqlResult<Datum> {
+    fn analyse_text(&self, text: &str, catalog: &Arc<CatalogSnapshot>) -> SqlResult<pg::Statement> {
+        let parsed = pg::parse(text)?.pop().ok_or_else(|| SqlError::internal("an empty argument"))?;
+        Ok(pg::Statement::new(&parsed, analyzer_catalog::of(text, catalog)?, &[], false, &self.facts())?)
+    }
+
+    /// Computes the argument of EXECUTE for the parameter `number`, from 1, as a value of type `to`. Fails with 42804
+    /// if no assignment cast gives that type, and with 0A000 for a subquery.
+    pub(super) async fn planned_argument(&mut self, argument: &Expr, number: usize, to: PgType) -> SqlResult<Datum> {
         thread::enter().await?;
         let query = loop {
-            let catalog = self.snapshot();
-            let type_name = functions::call("format_type", &catalog, &[Datum::Oid(to.oid()), Datum::Int4(-1)]);
-            let Some(Datum::Text(type_name)) = type_name.transpose()? else {
-                return Err(SqlError::internal("a parameter's type has no name"));
-            };
-            let text = format!("SELECT CAST(({}) AS {})", text_of(argument), type_name.as_str());
-            let parsed = pg::parse(&text)?.pop().ok_or_else(|| SqlError::internal("an empty argument"))?;
-            let statement =
-                pg::Statement::new(&parsed, analyzer_catalog::of(&text, &catalog)?, &[], false, &self.facts())?;
+            let (catalog, argument) = (self.snapshot(), text_of(argument));
+            let wanted = type_name(to.oid(), &catalog)?;
+            // The cast that computes the value is explicit, and so allows more than PostgreSQL does.
+            let typed =
+                self.analyse_text(&format!("SELECT pg_catalog.pg_typeof({argument}), NULL::{wanted}"), &catalog)?;
+            let given = typed.query().targets.first().and_then(|call| Some(call.expr.children().first()?.ty));
+            if let Some(given) = given.filter(|given| !pg::tree::is_assignable(*given, to.oid())) {
+                let given = type_name(given, &catalog)?;
+                let message =
+                    format!("parameter ${number} of type {given} cannot be coerced to the expected type {wanted}");
+                return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message)
+                    .with_hint("You will need to rewrite or cast the expression."));
+            }
+            let text = format!("SELECT CAST(({argument}) AS {wanted})");
+            let statement = self.analyse_text(&text, &catalog)?;
             let mut queries = 0;
             pg::tree::visit_queries(statement.query(), &mut |_| queries += 1);
             if queries > 1 {
