@@ -11,7 +11,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::PgType,
 };
-use pg::ddl::ForeignKeyClause;
+use pg::{CastContext, ddl::ForeignKeyClause};
 
 use super::{PendingDdl, constraint::DdlTransaction, index::joined, validate};
 use crate::gateway::Gateway;
@@ -153,14 +153,50 @@ fn named(
     }
 }
 
-/// Fails with 42804 if the referencing and the referenced column have incompatible types.
+/// Returns whether the types of a referencing and a referenced column are equal or both character strings, or
+/// whether an integer references an integer or a `numeric`.
+fn is_alike(from: PgType, to: PgType) -> bool {
+    let texts = |pg_type: PgType| matches!(pg_type, PgType::Text | PgType::Varchar | PgType::Bpchar);
+    from == to || (from.is_integer() && (to.is_integer() || to == PgType::Numeric)) || (texts(from) && texts(to))
+}
+
+/// Returns whether a foreign key of `child` converts between types that are not [alike](is_alike).
+pub(super) fn is_mixed(catalog: &CatalogSnapshot, child: &TableDescriptor, key: &ForeignKeyDescriptor) -> bool {
+    let of = |table: &TableDescriptor, at: usize| table.columns[at].column_type.pg_type.below_domains();
+    catalog.by_id(key.parent).is_some_and(|parent| {
+        key.columns.iter().zip(&key.referenced).any(|(own, other)| !is_alike(of(child, *own), of(parent, *other)))
+    })
+}
+
+/// Returns whether each value of either type equals at most one of the other, whatever the session's settings are.
+/// Foreign keys need that, because they convert a value and then search for it.
+fn converts_exactly(from: PgType, to: PgType) -> bool {
+    use PgType::{Date, Float4, Float8, Int2, Int4, Name, Other, Text, Timestamp, Varchar};
+    use pg::oid::{BIT, CIDR, INET, VARBIT};
+    matches!(
+        (from, to),
+        (Int2 | Float8, Float4)
+            | (Int2 | Int4 | Float4, Float8)
+            | (Date, Timestamp)
+            | (Timestamp, Date)
+            | (Name, Text | Varchar)
+            | (Text, Name)
+    ) || matches!((from, to), (Other(CIDR | INET), Other(CIDR | INET)) | (Other(BIT | VARBIT), Other(BIT | VARBIT)))
+}
+
+/// Fails with 42804 if the referencing and the referenced column have incompatible types, and with 0A000 if comparing
+/// them rounds or depends on the time zone.
 fn check_types(name: &str, own: (&TableDescriptor, usize), other: (&TableDescriptor, usize)) -> SqlResult<()> {
     let [own, other] = [own, other].map(|(table, at)| &table.columns[at]);
     let [a, b] = [own, other].map(|column| column.column_type.pg_type);
     let [from, to] = [a, b].map(PgType::below_domains);
-    let texts = |pg_type: PgType| matches!(pg_type, PgType::Text | PgType::Varchar | PgType::Bpchar);
-    if from == to || (from.is_integer() && (to.is_integer() || to == PgType::Numeric)) || (texts(from) && texts(to)) {
+    if is_alike(from, to) || converts_exactly(from, to) {
         return Ok(());
+    }
+    let is_time = |of: PgType| matches!(of, PgType::Date | PgType::Timestamp | PgType::TimestampTz);
+    if (is_time(from) && is_time(to)) || pg::Builtin::cast(from.oid(), (to.oid(), -1), CastContext::Implicit).is_some()
+    {
+        return Err(SqlError::unsupported(format!("a foreign key from {} to {}", a.sql_name(), b.sql_name())));
     }
     let message = format!("foreign key constraint \"{name}\" cannot be implemented");
     Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message).with_detail(format!(

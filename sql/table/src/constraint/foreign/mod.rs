@@ -164,6 +164,7 @@ fn converted(values: &[Datum], from: &[PgType], to: &[PgType]) -> SqlResult<Opti
             || from != to && to.below_domains() == PgType::Bpchar && text::without_padding(value, *from).ends_with(' ');
         match exactly(value, *from, to.plain(), &DEFAULT_SETTINGS) {
             Ok(_) if is_padded() => Ok(None),
+            Ok(new) if is_cut(value, &new, *from, *to) => Ok(None),
             Ok(value) => Ok(Some(value)),
             Err(error) if error.sqlstate.0.starts_with("22") || error.sqlstate == SqlState::CHECK_VIOLATION => Ok(None),
             Err(error) => Err(error),
@@ -172,11 +173,28 @@ fn converted(values: &[Datum], from: &[PgType], to: &[PgType]) -> SqlResult<Opti
     values.iter().zip(from.iter().zip(to)).map(one).collect()
 }
 
+/// Returns whether converting `value` to `new` has lost a part of it: a time of day, digits of a float, or the end of a
+/// long name.
+fn is_cut(value: &Datum, new: &Datum, from: PgType, to: PgType) -> bool {
+    from != to
+        && matches!(to.below_domains(), PgType::Date | PgType::Float4 | PgType::Name)
+        && !exactly(new, to, from.below_domains().plain(), &DEFAULT_SETTINGS).is_ok_and(|back| back == *value)
+}
+
 /// Converts a value to the column type `to`. Unlike a cast, it fails rather than round 1.5 to an integer, because it
 /// converts through the value's text form.
 fn exactly(value: &Datum, from: PgType, to: ColumnType, settings: &FormatSettings) -> SqlResult<Datum> {
     if value.is_null() || (from == to.pg_type && from != PgType::Bpchar) {
         return to.fit(value.clone());
+    }
+    // The shortest text of a float is not its exact value, so another float type would read a different number.
+    let float = match (value, to.pg_type.below_domains()) {
+        (Datum::Float4(number), PgType::Float8) => Some(Datum::Float8(f64::from(*number))),
+        (Datum::Float8(number), PgType::Float4) => Some(Datum::Float4(*number as f32)),
+        _ => None,
+    };
+    if let Some(float) = float {
+        return exactly(&float, to.pg_type.below_domains(), to, settings);
     }
     let out_of_range =
         |_| SqlError::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, format!("{} out of range", to.pg_type.sql_name()));
