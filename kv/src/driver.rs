@@ -81,6 +81,8 @@ pub trait Pd: Send + Sync + 'static {
     async fn stores(&self) -> Result<Vec<StoreStatus>, PdError>;
     /// The current cluster version, which says which formats may be written.
     async fn cluster_version(&self) -> Result<proto::wire::ClusterVersion, PdError>;
+    /// The latest cluster version that this node has learned, which may lag behind PD's. Sends no request.
+    fn known_cluster_version(&self) -> proto::wire::ClusterVersion;
     /// Returns PD's running operators (changes to regions), and with `finished` also the recently finished ones.
     async fn operators(&self, finished: bool) -> Result<Vec<OperatorStatus>, PdError>;
     /// Asks PD to split regions at `keys`. Returns the ids of the split operations that PD has started; none if all

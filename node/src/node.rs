@@ -248,6 +248,7 @@ impl Node {
             book: self.book.clone(),
             clock: self.drivers.clock.clone(),
             spawn: self.drivers.spawn.clone(),
+            version: self.drivers.version.clone(),
         };
         Ok(PdClient::new(ClusterId(record.cluster_id), drivers, region.as_ref().unwrap_or(founded)))
     }

@@ -1,6 +1,9 @@
 //! Tracks the cluster version that this node has learned, and persists it in the node's data directory.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
 
 use parking_lot::Mutex;
 use proto::wire::{Build, ClusterVersion};
@@ -14,12 +17,19 @@ pub struct NodeVersion {
     /// The cluster version stored in the data directory; `None` until a new directory has joined a cluster.
     synced: Mutex<Option<ClusterVersion>>,
     sync: SyncVersion,
+    /// A copy of `synced` that needs no lock, because each written row reads it: `target`, then `active`, in 32 bits each.
+    current: AtomicU64,
+}
+
+fn pack(version: ClusterVersion) -> u64 {
+    u64::from(version.target) << 32 | u64::from(version.active)
 }
 
 impl NodeVersion {
     /// Creates a node's view of the cluster version. `synced` is the version stored in its data directory.
     pub fn new(build: Build, synced: Option<ClusterVersion>, sync: SyncVersion) -> Arc<NodeVersion> {
-        Arc::new(NodeVersion { build, synced: Mutex::new(synced), sync })
+        let current = AtomicU64::new(pack(ClusterVersion::or_first(synced)));
+        Arc::new(NodeVersion { build, synced: Mutex::new(synced), sync, current })
     }
 
     /// Creates a `NodeVersion` that does not persist the cluster version, for a node with in-memory engines.
@@ -35,7 +45,8 @@ impl NodeVersion {
     /// Returns the latest cluster version that this node has learned. The cluster version gates features during
     /// upgrades.
     pub fn current(&self) -> ClusterVersion {
-        ClusterVersion::or_first(*self.synced.lock())
+        let packed = self.current.load(Ordering::Acquire);
+        ClusterVersion { active: packed as u32, target: (packed >> 32) as u32 }
     }
 
     /// Adopts a cluster version learned at bootstrap or from PD, and syncs it to disk if it is new.
@@ -48,6 +59,7 @@ impl NodeVersion {
             self.build.check(latest)?;
             (self.sync)(latest)?;
             *synced = Some(latest);
+            self.current.store(pack(latest), Ordering::Release);
         }
         Ok(())
     }

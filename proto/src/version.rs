@@ -17,7 +17,7 @@ use crate::wire::{Build, ClusterVersion, Store};
 /// The oldest cluster version that this build supports.
 pub const OLDEST: u32 = 1;
 /// The newest cluster version that this build supports.
-pub const LATEST: u32 = 2;
+pub const LATEST: u32 = 3;
 
 /// A data format or behaviour that older builds do not know, and that is therefore enabled by the cluster version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,20 +38,27 @@ pub enum Feature {
     RowTypeColumns,
     /// Casts, statistics objects, text search configurations and large objects.
     ExtendedObjects,
+    /// The types `halfvec` and `ltree` of extensions.
+    ExtensionTypes,
+    /// The system column `xmin`, which each row stores as its first field.
+    RowVersions,
+    /// Foreign keys between columns of different types, other than among integers and among character strings.
+    MixedForeignKeys,
 }
 
 impl Feature {
     /// The first cluster version that has the feature.
     pub fn since(self) -> u32 {
         match self {
-            Feature::HashShardedIndexes
-            | Feature::SystemSettings
-            | Feature::NamespaceGrants
-            | Feature::Collations
+            Feature::HashShardedIndexes | Feature::SystemSettings | Feature::NamespaceGrants => 2,
+            Feature::Collations
             | Feature::ExclusionConstraints
             | Feature::VectorIndexes
             | Feature::RowTypeColumns
-            | Feature::ExtendedObjects => 2,
+            | Feature::ExtendedObjects
+            | Feature::ExtensionTypes
+            | Feature::RowVersions
+            | Feature::MixedForeignKeys => 3,
         }
     }
 
@@ -66,6 +73,9 @@ impl Feature {
             Feature::VectorIndexes => "a vector index",
             Feature::RowTypeColumns => "a column of a row type",
             Feature::ExtendedObjects => "this kind of object",
+            Feature::ExtensionTypes => "a type of this extension",
+            Feature::RowVersions => "the system column xmin",
+            Feature::MixedForeignKeys => "a foreign key between these types",
         }
     }
 }
@@ -102,6 +112,12 @@ impl ClusterVersion {
     /// Returns whether the active cluster version allows nodes to use `feature`.
     pub fn allows(self, feature: Feature) -> bool {
         self.active >= feature.since()
+    }
+
+    /// Returns whether `feature` is allowed, or an upgrade that allows it can no longer be undone. Every node has seen
+    /// this before any node sees [`ClusterVersion::allows`].
+    pub fn targets(self, feature: Feature) -> bool {
+        self.target >= feature.since()
     }
 }
 

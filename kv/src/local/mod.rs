@@ -354,7 +354,11 @@ impl LocalPd {
 #[async_trait]
 impl Pd for LocalPd {
     async fn cluster_version(&self) -> Result<proto::wire::ClusterVersion, PdError> {
-        Ok(proto::wire::ClusterVersion::at(proto::version::LATEST))
+        Ok(self.known_cluster_version())
+    }
+
+    fn known_cluster_version(&self) -> proto::wire::ClusterVersion {
+        proto::wire::ClusterVersion::at(proto::version::LATEST)
     }
 
     async fn timestamp(&self) -> Result<Timestamp, PdError> {

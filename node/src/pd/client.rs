@@ -33,7 +33,7 @@ use raftstore::Instant;
 use tokio::sync::{Notify, oneshot};
 
 use super::role::{MAX_WAIT_MS, PdRole};
-use crate::{AddressBook, CallError, NodeRpc};
+use crate::{AddressBook, CallError, NodeRpc, NodeVersion};
 
 /// How long a call keeps searching for PD: the time of several elections.
 const DEADLINE: Duration = Duration::from_secs(10);
@@ -68,6 +68,8 @@ pub struct PdClientDrivers {
     pub clock: Arc<dyn Clock>,
     /// Starts background tasks.
     pub spawn: Arc<dyn Spawn>,
+    /// The cluster version as this node knows it.
+    pub version: Arc<NodeVersion>,
 }
 
 /// A client of PD. Cheap to clone.
@@ -455,6 +457,10 @@ fn odd_answer() -> PdError {
 impl kv::Pd for PdClient {
     async fn cluster_version(&self) -> Result<wire::ClusterVersion, PdError> {
         Ok(wire::ClusterVersion::or_first(self.cluster_status().await?.version))
+    }
+
+    fn known_cluster_version(&self) -> wire::ClusterVersion {
+        self.inner.drivers.version.current()
     }
 
     async fn timestamp(&self) -> Result<Timestamp, PdError> {

@@ -73,10 +73,15 @@ impl CatalogChanges {
         let has_class_terms = |table: &Table| {
             table.expression_indexes.iter().any(|index| index.entries == crate::descriptor::IndexEntryKind::ClassTerms)
         };
+        let is_new_type = |object: &Object| {
+            object.kind == ObjectKind::Type
+                && object.extension.is_some()
+                && matches!(&*object.name, "halfvec" | "ltree")
+        };
         let roles = self.roles.as_deref();
         let uses = [
             (Feature::HashShardedIndexes, self.put.iter().any(is_sharded)),
-            (Feature::RowTypeColumns, self.put.iter().any(|table| table.row_types().next().is_some())),
+            (Feature::ExtensionTypes, self.put_objects.iter().any(is_new_type)),
             (
                 Feature::ExclusionConstraints,
                 self.put.iter().any(|table| table.has_exclusion() || has_class_terms(table)),

@@ -162,7 +162,7 @@ const KINDS: [ObjectKind; 13] = [
     ObjectKind::Condition,
 ];
 
-/// The kinds that need cluster version 2, each with the number that records store.
+/// The kinds that need cluster version 3, each with the number that records store.
 const EXTENDED_KINDS: [(ObjectKind, u32); 4] = [
     (ObjectKind::Cast, 60),
     (ObjectKind::Statistics, 61),

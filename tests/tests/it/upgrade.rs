@@ -12,19 +12,42 @@ use tests::{
 
 const OLD: &str = "--cluster-versions=1-1";
 const NEW: &str = "--cluster-versions=1-2";
-const NEXT: &str = "--cluster-versions=2-2";
+const NEXT: &str = "--cluster-versions=2-3";
 
-/// One statement for each storage format that needs cluster version 2.
-const GATED: &[&str] = &[
-    "CREATE INDEX ON t (v) WITH (hash_shards = 4)",
-    "CREATE TABLE history (was t)",
-    "CREATE TABLE stay (days daterange, EXCLUDE USING gist (days WITH &&))",
-    "ALTER SYSTEM SET log_statement = 'ddl'",
-    "CREATE TEXT SEARCH CONFIGURATION words (COPY = english)",
-    "SELECT lo_create(0)",
-    "GRANT SELECT ON NAMESPACE n TO PUBLIC",
-    "CREATE TABLE collated (k text COLLATE \"de-x-icu\" PRIMARY KEY)",
+/// One statement for each gated feature, with the cluster version that it needs.
+const GATED: &[(u32, &str)] = &[
+    (2, "CREATE INDEX ON t (v) WITH (hash_shards = 4)"),
+    (2, "ALTER SYSTEM SET log_statement = 'ddl'"),
+    (2, "GRANT SELECT ON NAMESPACE n TO PUBLIC"),
+    (3, "CREATE TABLE collated (k text COLLATE \"de-x-icu\" PRIMARY KEY)"),
+    (3, "CREATE TABLE stay (days daterange, EXCLUDE USING gist (days WITH &&))"),
+    (3, "CREATE EXTENSION vector; CREATE TABLE near (v vector(2)); CREATE INDEX ON near USING hnsw (v vector_l2_ops)"),
+    (3, "CREATE TABLE history (was t)"),
+    (3, "CREATE TYPE change AS (was t); CREATE TABLE changes (c change)"),
+    (3, "CREATE TEXT SEARCH CONFIGURATION words (COPY = english)"),
+    (3, "SELECT lo_create(0)"),
+    (3, "CREATE EXTENSION ltree"),
+    (3, "SELECT xmin FROM t"),
+    (3, "CREATE TABLE days (day date PRIMARY KEY, start timestamp REFERENCES days)"),
 ];
+
+/// Finalizes the upgrade to `version`, which all nodes must support. Asserts that this enables the statements of that
+/// version, and no others.
+async fn finalize_to(cluster: &Cluster, version: u32) {
+    let client = cluster.nodes()[0].connect().await.unwrap();
+    for (_, statement) in GATED.iter().filter(|(since, _)| *since >= version) {
+        assert_eq!(refusal(&client, statement).await, "55000", "{statement}");
+    }
+    wait::until("the upgrade is finalized", READY_LIMIT, || async {
+        let answer = cluster.nodes()[0].ctl(&["cluster", "finalize-upgrade"])?;
+        ensure!(answer["cluster_version"] == version, "PD knows no new build yet");
+        Ok(())
+    })
+    .await;
+    for (_, statement) in GATED.iter().filter(|(since, _)| *since == version) {
+        rows(&client, statement).await;
+    }
+}
 
 /// Restarts a node so that it acts as another release, and writes a row through it.
 async fn restart_as(cluster: &mut Cluster, index: usize, build: &str) {
@@ -84,18 +107,8 @@ async fn an_upgrade_can_be_undone_until_it_is_finalized() {
     restart_as(&mut cluster, 0, NEW).await;
     restart_as(&mut cluster, 2, NEW).await;
 
+    finalize_to(&cluster, 2).await;
     let client = cluster.nodes()[0].connect().await.unwrap();
-    for statement in GATED {
-        assert_eq!(refusal(&client, statement).await, "55000", "{statement}");
-    }
-    wait::until("the upgrade is finalized", READY_LIMIT, || async {
-        ensure!(finalize(&cluster)?["cluster_version"] == 2, "PD knows no new build yet");
-        Ok(())
-    })
-    .await;
-    for statement in GATED {
-        rows(&client, statement).await;
-    }
     assert_eq!(rows(&client, "SELECT count(*) FROM t WHERE v = 1").await, "4");
 
     cluster.kill(2);
@@ -108,4 +121,19 @@ async fn an_upgrade_can_be_undone_until_it_is_finalized() {
     assert!(!wait::until("an old build has been turned away", READY_LIMIT, ended).await.success());
     assert!(cluster.nodes()[newcomer].log().contains("this build is too old"));
     assert_eq!(rows(&client, "SELECT count(*) FROM flaredb.stores").await, "3");
+}
+
+#[tokio::test]
+async fn version_three_enables_its_features() {
+    let mut cluster = Cluster::launch_with(1, &[NEW], false);
+    cluster.wait_ready().await;
+    cluster.nodes()[0].ctl(&["cluster", "wait-ready"]).expect("the node serves");
+    rows(&cluster.nodes()[0].connect().await.unwrap(), "CREATE TABLE t (k serial PRIMARY KEY, v int)").await;
+    restart_as(&mut cluster, 0, NEXT).await;
+    finalize_to(&cluster, 3).await;
+
+    // Only the row that was written before the upgrade has no `xmin` of its own.
+    let client = cluster.nodes()[0].connect().await.unwrap();
+    rows(&client, "INSERT INTO t (v) VALUES (2)").await;
+    assert_eq!(rows(&client, "SELECT v FROM t WHERE xmin = 2").await, "1");
 }

@@ -29,7 +29,7 @@ const OWNED: [(&str, &str, &str); 9] = [
     ("pg_type", "typowner", "typacl"),
 ];
 
-/// The same for the kinds of objects that need cluster version 2.
+/// The same for the kinds of objects that need cluster version 3.
 const EXTENDED_OWNED: [(&str, &str, &str); 3] =
     [("pg_statistic_ext", "stxowner", ""), ("pg_ts_config", "cfgowner", ""), ("pg_ts_dict", "dictowner", "")];
 

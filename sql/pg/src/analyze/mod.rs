@@ -16,6 +16,7 @@ pub(crate) mod privileges;
 pub mod qualifiers;
 mod renamed_labels;
 pub(crate) mod row_security;
+mod row_versions;
 pub mod securables;
 pub(crate) mod sql_body;
 pub mod system_rows;

@@ -67,7 +67,7 @@ const CLASSES: [(Class, ObjectType, &str); 17] = [
     (Class::Database, ObjectType::OBJECT_DATABASE, "ALTER DATABASE"),
 ];
 
-/// The rest of `Class`: the kinds of objects that need cluster version 2.
+/// The rest of `Class`: the kinds of objects that need cluster version 3.
 const EXTENDED_CLASSES: [(Class, ObjectType, &str); 4] = [
     (Class::Statistics, ObjectType::OBJECT_STATISTIC_EXT, "ALTER STATISTICS"),
     (Class::TextSearchConfiguration, ObjectType::OBJECT_TSCONFIGURATION, "ALTER TEXT SEARCH CONFIGURATION"),

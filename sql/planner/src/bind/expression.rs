@@ -91,23 +91,11 @@ impl Binder<'_, '_> {
         let value =
             relation.ok_or_else(|| SqlError::internal("a column of no relation"))?.attribute(var.attnum, source.ty)?;
         if var.attnum == super::scope::XMIN && eval::as_column(&value).is_some() {
-            self.check_no_transaction_ids()?;
+            self.state.request.statement.check_xmin_uses()?;
         }
         // Use the analyser's type for the column, which is more exact for extension types.
         let column = eval::as_column(&value).filter(|_| var.attnum > 0);
         Ok(column.map_or(value, |column| eval::column(column, source.ty, source.typmod)))
-    }
-
-    /// Fails with 0A000 if a statement that reads a table's `xmin` also asks for transaction ids or their age. The
-    /// values of `xmin` are unrelated to those, so comparing them would give wrong answers.
-    fn check_no_transaction_ids(&self) -> SqlResult<()> {
-        const BODIES: [&str; 4] =
-            ["xid_age", "pg_current_xact_id", "pg_current_xact_id_if_assigned", "pg_current_snapshot"];
-        let mut called = self.state.request.statement.query().funcs.iter().filter_map(|oid| pg::tree::function(*oid));
-        called.find(|function| BODIES.contains(&function.body)).map_or(Ok(()), |function| {
-            Err(SqlError::unsupported(format_args!("xmin of a table together with {}()", function.name))
-                .with_hint("xmin identifies a row version. Compare it only with an earlier value of xmin."))
-        })
     }
 
     /// Adds an aggregate call to the query level whose rows it aggregates, and returns its register.

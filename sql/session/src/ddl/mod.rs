@@ -22,6 +22,7 @@ pub mod alter_table;
 pub mod authorize;
 pub mod backfill;
 pub mod check;
+pub mod cluster_version;
 pub mod collation;
 pub mod column;
 pub mod comment;

@@ -200,7 +200,7 @@ impl<'a> Copier<'a> {
     /// Copies all rows of a snapshot.
     pub(super) async fn copy(&mut self, reader: &Txn) -> SqlResult<()> {
         let client = self.gateway.client();
-        let xmin = Xmin::of_writer(reader.start_ts());
+        let xmin = Xmin::of_writer(reader);
         let mut writer = BulkWriter::new(client.clone(), self.target.clone(), xmin, &self.gateway.config().spill);
         let mut scan = reader.scan(ScanOptions { range: self.old.rows(), ..Default::default() });
         while let Some(page) = scan.next_page().await? {

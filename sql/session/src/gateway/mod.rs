@@ -354,7 +354,7 @@ impl Gateway {
 
     /// Fails with 55000 if the cluster version does not allow one of the features yet.
     pub(crate) async fn check_cluster_version(&self, features: &[proto::version::Feature]) -> SqlResult<()> {
-        if features.is_empty() {
+        if features.iter().all(|feature| self.config.pd.known_cluster_version().allows(*feature)) {
             return Ok(());
         }
         let version = self.config.pd.cluster_version().await?;

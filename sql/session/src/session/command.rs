@@ -399,7 +399,7 @@ impl Session {
                     settings: &self.settings.format,
                 })?,
                 Err(error) if error.sqlstate != SqlState::FEATURE_NOT_SUPPORTED => return Err(error),
-                Err(_) => self.planned_argument(argument, *pg_type).boxed().await?,
+                Err(_) => self.planned_argument(argument, params.len() + 1, *pg_type).boxed().await?,
             });
         }
         Ok((prepared, params))
@@ -595,6 +595,8 @@ impl Session {
         ddl::row_type::expect_unchanged(&before, &mut pending);
         foreign_key::settle(&before, &mut pending)?;
         comment::settle(&before, &mut pending);
+        let features = ddl::cluster_version::gated_features(&before, &pending);
+        self.gateway.check_cluster_version(&features).boxed().await?;
         crate::ddl::placement::check(&self.gateway, &before, &pending, self.backend.database.id).boxed().await?;
         let ddl = if let SchemaStatement::Ddl(ddl, _) = statement { Some(ddl) } else { None };
         self.check_tables_not_in_use(ddl, (&*before, &pending), tag).boxed().await?;

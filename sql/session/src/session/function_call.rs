@@ -65,7 +65,7 @@ impl Session {
             if let Step::Rows(batch) = step
                 && !batch.is_empty()
             {
-                batch.encode_row(0, &[result_format], &mut row)?;
+                batch.encode_row_in(0, &[result_format], self.client_encoding(), &mut row)?;
             }
         }
         // A row begins with the number of its columns.

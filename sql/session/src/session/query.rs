@@ -22,7 +22,7 @@ use planner::{
     PlanRequest,
     plan::{ColumnarMode, Plan},
 };
-use proto::Timestamp;
+use proto::{Timestamp, version::Feature};
 use table::reader::{OpenFills, Reader};
 
 use super::{
@@ -86,6 +86,9 @@ impl PlanMaker for SessionPlanMaker<'_> {
         let example_parameters = if parameters.is_none() { self.parameters } else { &[] };
         let (gateway, statement) = (Arc::clone(&self.session.gateway), query.statement());
         gateway.planner().count_run();
+        if !gateway.config().pd.known_cluster_version().allows(Feature::RowVersions) && statement.reads_xmin() {
+            thread::block_on(Box::pin(gateway.check_cluster_version(&[Feature::RowVersions])))??;
+        }
         self.session.with_runtime(
             statement.names(),
             HostScope { query: Some(query), ..HostScope::default() },

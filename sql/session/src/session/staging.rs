@@ -63,7 +63,7 @@ impl Session {
     /// `may_stage`, which callers set for an autocommit statement with many rows.
     pub(super) async fn begin_load(&mut self, table: &Table, may_stage: bool) -> SqlResult<Option<BulkWriter>> {
         let (storage, gateway) = (table.storage_id, Arc::clone(&self.gateway));
-        let xmin = table::codec::Xmin::of_writer(self.txn().await?.start_ts());
+        let xmin = table::codec::Xmin::of_writer(&self.txn().await?);
         let writer = |table: &Table| {
             BulkWriter::new(gateway.client().clone(), Target::new(Arc::clone(table)), xmin, &gateway.config().spill)
         };

@@ -149,7 +149,7 @@ impl RowWriter<'_> {
     }
 
     fn value(&self, row: &[Datum]) -> SqlResult<Bytes> {
-        self.target.codec.stamped_value(row, crate::codec::Xmin::of_writer(self.txn.start_ts()))
+        self.target.codec.stamped_value(row, crate::codec::Xmin::of_writer(self.txn))
     }
 
     fn put_unique(&self, key: &Bytes, value: Bytes, row: &[Datum]) -> SqlResult<()> {

@@ -178,7 +178,7 @@ impl<'a> ModifyTableCall<'a, '_> {
 
     /// Returns the `xmin` of the row versions that the statement writes to `table`.
     fn new_xmin(&self, table: &ResultTable) -> Xmin {
-        Xmin::of_writer(self.session.reader.txn(table.table().storage_id).start_ts())
+        Xmin::of_writer(self.session.reader.txn(table.table().storage_id))
     }
 
     /// Returns the stored value of the row that is being updated or deleted.
