@@ -790,11 +790,11 @@ pub fn add(names: &mut AnalyzerCatalog, table: &TableDescriptor, snapshot: &Cata
     });
     let uniques: Vec<UniqueKey> = key.into_iter().chain(uniques).chain(on_expressions).collect();
     let name = (table.schema.as_str(), table.name.as_str());
+    add_collations(names, table);
     match &table.family.partitioned_by {
         None => names.add_table(table.id, name, &columns, &uniques)?,
         Some(by) => names.add_partitioned(table.id, name, &columns, &uniques, by)?,
     }
-    add_collations(names, table);
     for (index, _) in table.exclusions() {
         names.add_exclusion(table.id, oids::of(index.id), &index.name)?;
     }

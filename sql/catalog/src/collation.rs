@@ -5,7 +5,7 @@
 
 use pg::{
     ObjectKind,
-    collation::{Collation, DEFAULT, Definition, KEY_VERSION, names_locale},
+    collation::{Collation, DatabaseLocale, KEY_VERSION, names_locale},
     oids::object_of,
 };
 
@@ -33,17 +33,23 @@ impl ColumnType {
 }
 
 impl CatalogSnapshot {
-    /// Returns the locale of the database with this id, or `None` if it orders texts by their bytes.
-    pub fn database_locale(&self, database: u32) -> Option<Definition> {
-        let object = self.object(database).filter(|object| object.kind == ObjectKind::Database)?;
-        Definition::parse(object.statements.get(1)?)
+    /// Returns the locale of the database with this id.
+    pub fn database_locale(&self, database: u32) -> DatabaseLocale {
+        DatabaseLocale::of_stored(self.stored_locale(database))
+    }
+
+    fn stored_locale(&self, database: u32) -> &[String] {
+        let object = self.object(database).filter(|object| object.kind == ObjectKind::Database);
+        object.and_then(|object| object.statements.get(1..)).unwrap_or_default()
     }
 
     /// Returns the collation "default" of this catalog's database.
     pub fn default_collation(&self) -> Collation {
-        let locale = self.database_locale(self.searched().database);
-        // CREATE DATABASE has checked the locale.
-        locale.and_then(|locale| Collation::new(DEFAULT, &locale).ok()).unwrap_or_default()
+        match self.stored_locale(self.searched().database) {
+            [] => Collation::default(),
+            // CREATE DATABASE has checked the locale.
+            stored => DatabaseLocale::of_stored(stored).collation().unwrap_or_default(),
+        }
     }
 
     /// Returns the ids of the user-defined collations that a stored definition names.

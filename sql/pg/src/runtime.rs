@@ -451,7 +451,12 @@ impl rupg_analyze::Env for Runtime<'_> {
         rupg_func::deparse_constant(text, self)
     }
     fn compare(&self, oid: u32, a: &Value, b: &Value) -> Result<std::cmp::Ordering> {
-        crate::compat::partition_keys::compare(oid, a, b, self)
+        let collators = self.names().map_or(&[][..], |names| &names.collations.of_bounds[..]);
+        let Some((_, Some(collator))) = collators.iter().find(|(of, _)| *of == oid) else {
+            return crate::compat::partition_keys::compare(oid, a, b, self);
+        };
+        let [a, b] = [a, b].map(|bound| collator.keyed(bound, crate::functions::collations::runtime::text_form(oid)));
+        crate::compat::partition_keys::compare(crate::collation::key_type(oid), &a, &b, self)
     }
     fn deparse(&self, text: &str, relation: u32) -> Result<String> {
         rupg_func::deparse_relation_expression(text, relation, self)

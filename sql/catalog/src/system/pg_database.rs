@@ -1,13 +1,12 @@
 //! The rows of `pg_database`, one for each database.
 
-use pg::collation::{Definition, Provider};
-
 use super::table::{SystemTable, int4, oid, text, truth};
 use crate::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, oids};
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_database");
     for database in snapshot.databases() {
+        let locale = snapshot.database_locale(database.id);
         rows.push(&[
             ("oid", oid(oids::database(database.id))),
             ("datname", text(database.name)),
@@ -20,13 +19,11 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ("datfrozenxid", text("0")),
             ("datminmxid", text("0")),
             ("dattablespace", oid(oids::TABLESPACE)),
-            ("datcollate", text("C")),
-            ("datctype", text("C.UTF-8")),
+            ("datcollate", text(&locale.collate)),
+            ("datctype", text(&locale.ctype)),
         ]);
-        let Some(Definition { provider, locale, .. }) = snapshot.database_locale(database.id) else { continue };
-        match provider {
-            Provider::Icu => rows.amend(&[("datlocprovider", text("i")), ("daticulocale", text(locale))]),
-            Provider::Libc => rows.amend(&[("datcollate", text(&locale)), ("datctype", text(&locale))]),
+        if let Some(icu) = locale.icu {
+            rows.amend(&[("datlocprovider", text("i")), ("daticulocale", text(icu))]);
         }
     }
     Ok(rows)

@@ -194,8 +194,8 @@ impl Binder<'_> {
         if query.with_ties || !query.grouping_sets.is_empty() || query.has_target_srfs() {
             return Err(refused("such a clause"));
         }
-        if pg::collation::has_collated_items(query) {
-            return Err(refused("such a clause under a collation"));
+        if pg::collation::merges_texts(query) {
+            return Err(refused("grouping under a nondeterministic collation"));
         }
         let mut plan = match &query.set_op {
             Some(op) => self.set_operation(query, op)?,
@@ -242,27 +242,26 @@ impl Binder<'_> {
         if query.sort.is_empty() {
             return Ok(plan);
         }
-        let mut keys = Vec::new();
-        for item in &query.sort {
-            let (mut value, target) = (columns[item.target].clone(), &query.targets[item.target].expr);
-            if let Some(collator) = pg::collation::Collator::of_item(item) {
-                let texts = pg::eval::column(pg::eval::ColumnId(0), target.ty, target.typmod);
-                value = self.interpret_over(collator.key_of(texts), vec![value])?;
-            }
-            keys.push(sort_key(item, &value)?);
-        }
-        let plan = plan.sort(keys).map_err(from_datafusion)?;
+        let keys = query.sort.iter().map(|item| self.sort_key(query, item, &columns[item.target]));
+        let plan = plan.sort(keys.collect::<SqlResult<Vec<_>>>()?).map_err(from_datafusion)?;
         // Preserve the order of a subquery in FROM for the outer query, as PostgreSQL does.
         match count(query.limit.as_ref())?.is_none() && self.level().in_from {
             true => Ok(OrderedSubquery::plan(plan.build().map_err(from_datafusion)?).into()),
             false => Ok(plan),
         }
     }
-}
 
-fn sort_key(item: &SortGroup, value: &ArrowEncoding) -> SqlResult<SortExpr> {
-    let descends = pg::tree::descends(item.operator).ok_or_else(|| refused("an order by this operator"))?;
-    Ok(SortExpr::new(value.key()?, !descends, item.nulls_first))
+    /// Returns the sort key for an item of `query`, whose target has been bound to `value`.
+    fn sort_key(&mut self, query: &Query, item: &SortGroup, value: &ArrowEncoding) -> SqlResult<SortExpr> {
+        let descends = pg::tree::descends(item.operator).ok_or_else(|| refused("an order by this operator"))?;
+        let (mut value, target) = (value.clone(), &query.targets[item.target].expr);
+        if let Some(collator) = pg::collation::Collator::of_item(item) {
+            self.activate_names();
+            let texts = pg::eval::column(pg::eval::ColumnId(0), target.ty, target.typmod);
+            value = self.interpret_over(collator.key_of(texts), vec![value])?;
+        }
+        Ok(SortExpr::new(value.key()?, !descends, item.nulls_first))
+    }
 }
 
 /// Returns the value of a constant LIMIT or OFFSET; `None` if it is NULL or absent.

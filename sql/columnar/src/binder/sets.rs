@@ -25,7 +25,7 @@ use super::{
     from_datafusion,
     function::{self, Kernel},
     group::group_key,
-    refused, sort_key,
+    refused,
 };
 
 impl Binder<'_> {
@@ -110,7 +110,7 @@ impl Binder<'_> {
     ) -> SqlResult<(LogicalPlanBuilder, Vec<ArrowEncoding>)> {
         let mut parts = Vec::new();
         for item in query.sort.iter().filter(|item| query.distinct.iter().all(|key| key.target != item.target)) {
-            let key = sort_key(item, &columns[item.target])?;
+            let key = self.sort_key(query, item, &columns[item.target])?;
             parts.push((key.expr, SortOptions::new(!key.asc, key.nulls_first)));
         }
         let places = Vec::from_iter(columns.iter().map(|column| {

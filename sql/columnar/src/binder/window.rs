@@ -20,8 +20,8 @@ use datafusion::{
         row_number::row_number_udwf,
     },
     logical_expr::{
-        Expr as Df, LogicalPlanBuilder, SortExpr, WindowFrame, WindowFrameBound, WindowFrameUnits,
-        WindowFunctionDefinition, cast,
+        Expr as Df, LogicalPlanBuilder, WindowFrame, WindowFrameBound, WindowFrameUnits, WindowFunctionDefinition,
+        cast,
         expr::{WindowFunction, WindowFunctionParams},
         lit,
     },
@@ -107,9 +107,8 @@ impl Binder<'_> {
             .collect::<SqlResult<_>>()?;
         let mut order_by = Vec::with_capacity(clause.order.len());
         for item in &clause.order {
-            let Some(descends) = tree::descends(item.operator) else { return Ok(None) };
-            let key = self.scalar(&query.targets[item.target].expr)?.key()?;
-            order_by.push(SortExpr::new(key, !descends, item.nulls_first));
+            let value = self.scalar(&query.targets[item.target].expr)?;
+            order_by.push(self.sort_key(query, item, &value)?);
         }
         let params = WindowFunctionParams {
             args,

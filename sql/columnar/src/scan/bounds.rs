@@ -92,8 +92,9 @@ pub fn analyse(filters: &[Expr], table: &TableDescriptor, form: &KeyForm) -> Key
     let mut spans = 1;
     for (at, _) in form.columns() {
         // Stop at a type that is stored in PostgreSQL's binary format (opaque). Arrow compares those bytes, whose order
-        // differs from the key order. The same holds for collated text.
-        if table.columns[*at].column_type.is_opaque() || table.columns[*at].collator.is_some() {
+        // differs from the key order.
+        let collator = table.columns[*at].collator;
+        if table.columns[*at].column_type.is_opaque() || collator.is_some_and(|own| !own.is_deterministic()) {
             break;
         }
         let name = &table.columns[*at].name;
@@ -107,7 +108,8 @@ pub fn analyse(filters: &[Expr], table: &TableDescriptor, form: &KeyForm) -> Key
             bounds.fixed.push(values);
             continue;
         }
-        for (lower, bound) in conjuncts.iter().flat_map(|filter| ranges(filter, name)) {
+        // A filter on a collated column itself compares bytes, whose order is not that of its keys.
+        for (lower, bound) in conjuncts.iter().filter(|_| collator.is_none()).flat_map(|filter| ranges(filter, name)) {
             let side = if lower { &mut bounds.lower } else { &mut bounds.upper };
             side.get_or_insert(bound);
         }

@@ -150,6 +150,12 @@ impl Execution<'_> {
         Ok(keys.iter().try_for_each(|key| key.order.encode(self.get(key.column), self.runtime, bytes))?)
     }
 
+    /// Like [`Execution::encode_key`], but the bytes tell only whether two rows have equal keys.
+    pub fn encode_group(&self, keys: &[SortKey], bytes: &mut Vec<u8>) -> SqlResult<()> {
+        bytes.clear();
+        Ok(keys.iter().try_for_each(|key| key.order.encode_for_equality(self.get(key.column), self.runtime, bytes))?)
+    }
+
     /// Appends one part of a hash key to `bytes`. For NULL it appends nothing and returns `false`.
     pub fn encode_part(&mut self, part: &Scalar, order: &eval::SortOrder, bytes: &mut Vec<u8>) -> SqlResult<bool> {
         let computed;

@@ -36,7 +36,7 @@ impl Operator for DistinctState {
 
     fn next(&mut self, node: NodeRef<Distinct>, execution: &mut Execution) -> SqlResult<bool> {
         while self.input.next(&node.input, execution)? {
-            execution.encode_key(&node.keys, &mut self.key)?;
+            execution.encode_group(&node.keys, &mut self.key)?;
             self.incomparable.check_current(&node.keys, execution)?;
             if node.is_sorted {
                 if starts_group(&mut self.last_key, &self.key) {

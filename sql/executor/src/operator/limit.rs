@@ -32,7 +32,7 @@ impl Operator for LimitState {
             if self.last_key.is_none() || !self.input.next(&node.input, execution)? {
                 return Ok(false);
             }
-            execution.encode_key(&node.ties, &mut self.key)?;
+            execution.encode_group(&node.ties, &mut self.key)?;
             return Ok(self.last_key.as_ref() == Some(&self.key));
         }
         for _ in 0..=std::mem::take(&mut self.to_skip) {
@@ -42,7 +42,7 @@ impl Operator for LimitState {
         }
         self.to_yield = self.to_yield.map(|rows| rows - 1);
         if self.to_yield == Some(0) && !node.ties.is_empty() {
-            execution.encode_key(&node.ties, self.last_key.insert(Vec::new()))?;
+            execution.encode_group(&node.ties, self.last_key.insert(Vec::new()))?;
         }
         Ok(true)
     }

@@ -51,7 +51,7 @@ impl Operator for RecursiveUnionState {
             execution.copy_from(branch, node.columns.iter().copied());
             let spill = &execution.state.spill;
             if let Some(keys) = &node.distinct {
-                execution.encode_key(keys, &mut self.record)?;
+                execution.encode_group(keys, &mut self.record)?;
                 if !self.distinct_rows.get_or_insert_with(|| KeySet::new(spill)).insert(&self.record)? {
                     continue;
                 }

@@ -8,7 +8,7 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin::{AggregateRow, ProcRow};
 use rupg_types::Value;
 
-use crate::{Runtime, eval::function::Function};
+use crate::{Runtime, eval::function::Function, functions::collations};
 
 struct SupportFunctions {
     forward: Function,
@@ -16,8 +16,22 @@ struct SupportFunctions {
     /// The final function and its number of arguments. The first argument is the state; any others (FINALFUNC_EXTRA)
     /// are passed as NULL.
     last: Option<(Function, usize)>,
+    /// The made-up type of the call's extra argument, if it passes a collation on to these functions.
+    collation: Option<u32>,
     has_initial_value: bool,
     is_unbounded: bool,
+}
+
+impl SupportFunctions {
+    /// Returns the values of an input row that `function` takes.
+    fn inputs_of<'a>(&self, function: &Function, row: &'a [Value]) -> &'a [Value] {
+        &row[..row.len() - usize::from(self.collation.is_some() && !takes_collation(function.row.oid))]
+    }
+}
+
+/// Returns true for a function in SQL or PL/pgSQL, which takes the collation of its call as an extra argument.
+fn takes_collation(function: u32) -> bool {
+    crate::oids::object_of(function).is_some() && !crate::extensions::is_native(function)
 }
 
 #[derive(Clone)]
@@ -36,6 +50,8 @@ impl Transition {
         is_moving: bool,
         runtime: &Runtime<'_>,
     ) -> Result<Self> {
+        let collation = arguments.last().copied().filter(|of| collations::is_collation_type(*of));
+        let arguments = &arguments[..arguments.len() - usize::from(collation.is_some())];
         let catalog = Env::catalog(runtime).filter(|_| is_moving);
         let moving =
             catalog.and_then(|catalog| catalog.aggregates().find(|it| it.function == row.fnoid && it.minvtransfn != 0));
@@ -49,13 +65,18 @@ impl Transition {
             false => declared,
         };
         let all = [&[state_type], arguments].concat();
-        let step = |function| Function::new(function, all.clone(), state_type, runtime);
+        let support = |function: u32, types: &[u32], result: u32| {
+            let collation = collation.filter(|_| takes_collation(function));
+            Function::new(function, types.iter().copied().chain(collation).collect(), result, runtime)
+        };
+        let step = |function| support(function, &all, state_type);
         let of_last = if has_extra { &all[..] } else { &all[..1] };
-        let last = (last != 0).then(|| Function::new(last, of_last.to_vec(), result, runtime)).transpose()?;
+        let last = (last != 0).then(|| support(last, of_last, result)).transpose()?;
         let functions = Arc::new(SupportFunctions {
             forward: step(forward)?,
             inverse: moving.map(|it| step(it.minvtransfn)).transpose()?,
             last: last.map(|function| (function, of_last.len())),
+            collation,
             has_initial_value: initial.is_some(),
             is_unbounded: row.sortop == 0 && types::row(state_type).is_some_and(|row| row.len < 0),
         });
@@ -81,7 +102,7 @@ impl Transition {
         self.count += 1;
         match arguments.first() {
             Some(first) if self.count == 1 && forward.row.strict && !has_initial_value => self.state = first.clone(),
-            _ => apply(forward, &mut self.state, arguments, runtime)?,
+            _ => apply(forward, &mut self.state, self.functions.inputs_of(forward, arguments), runtime)?,
         }
         if self.is_invertible() && self.state.is_null() {
             let message = "moving-aggregate transition function must not return null";
@@ -97,6 +118,7 @@ impl Transition {
             Some(inverse) if inverse.skips(arguments) => Ok(true),
             Some(inverse) if self.count > 1 => {
                 self.count -= 1;
+                let arguments = self.functions.inputs_of(inverse, arguments);
                 apply(inverse, &mut self.state, arguments, runtime).map(|()| !self.state.is_null())
             }
             _ => Ok(false),
@@ -107,6 +129,8 @@ impl Transition {
         let Some((function, count)) = &self.functions.last else { return Ok(self.state.clone()) };
         let mut arguments = vec![self.state.clone()];
         arguments.resize(*count, Value::Null);
+        // Only the type of the extra argument matters.
+        arguments.extend(self.functions.collation.filter(|_| takes_collation(function.row.oid)).map(Value::Oid));
         function.call(&arguments, runtime)
     }
 }

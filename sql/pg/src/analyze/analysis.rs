@@ -177,14 +177,20 @@ impl Statement {
         facts: &SessionSnapshot,
     ) -> Result<Self> {
         if let Some((corrected, edits)) = parsed.corrected(declared, || Runtime::naming(facts, &names))? {
-            return Self::new(&corrected, names, declared, extended, facts).map_err(|error| edits.locate(error));
+            let analysed = Self::new(&corrected, Arc::clone(&names), declared, extended, facts);
+            let mut statement = analysed.map_err(|error| edits.locate(error))?;
+            if parsed.has_collate && parsed.quotes.is_none() {
+                let clauses =
+                    crate::parse::collate::conflict_collations(&parsed.text[..parsed.range.end], &parsed.node);
+                names.match_arbiters(&mut statement.query, &clauses, &facts.schemas)?;
+            }
+            return Ok(statement);
         }
         if let Some(cast) = names.with_casts(parsed, &Params { types: declared.to_vec(), variable: extended }, facts)? {
             return Self::new(&cast.parsed, names, declared, extended, facts).map_err(|error| cast.locate(error));
         }
         parsed.later_syntax.clone().filter(|_| facts.user.authority.is_some()).map_or(Ok(()), Err)?;
         let (mut node, names) = said(parsed, names)?;
-
         if let Node::MergeStmt(merge) = &*node
             && merge.withClause.as_ref().is_some_and(|with| with.recursive)
         {
@@ -325,7 +331,6 @@ impl Statement {
         each_query(&mut query, &mut overrides::put_in);
         let collations = collations::put_in(&mut query, names, runtime, || rupg_func::Session::schemas(runtime))?;
         let collations = collations.into_iter().map(|own| (own.collation(), own.is_conflict())).collect();
-
         let names = system::put_in(&mut query, names)?;
         system::settle_table_oids(&mut query);
         let statement = Statement { query, names, refusal, collations };

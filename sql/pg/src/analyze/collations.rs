@@ -1,14 +1,14 @@
 //! CREATE, ALTER, DROP and COMMENT ON COLLATION, and the collations of domains and views. The rupg library has none of
 //! these statements, so they change only the collations that an analyser catalog keeps beside the library's own.
 
-use rupg_catalog::{Catalog, ObjRef, PG_COLLATION};
+use rupg_catalog::{Catalog, ObjRef, PG_COLLATION, RangePart};
 use rupg_common::{Error, Result, SqlState};
-use rupg_sql::nodes::{DefineStmt, DropStmt, Node, ObjectType};
+use rupg_sql::nodes::{CreateRangeStmt, DefineStmt, DropStmt, Node, ObjectType};
 
 use crate::{
     Address, AnalyzerCatalog, DefinitionOutcome, Object, ObjectKind, SessionSnapshot,
     catalog::collations::{UserCollation, not_collatable},
-    collation::{Collation, DEFAULT, Definition, Provider},
+    collation::{Collation, Collator, DEFAULT, Definition, Provider},
     ddl::policy::words,
     functions::collations,
     oids::{self, object_of},
@@ -38,14 +38,19 @@ fn definition_in(create: &DefineStmt) -> Result<Definition> {
     const OPTIONS: [&str; 6] = ["provider", "locale", "lc_collate", "lc_ctype", "deterministic", "version"];
     let mut values: [Option<String>; 6] = Default::default();
     for node in create.definition.iter().flatten() {
-        let (Node::DefElem(element), Some(said)) = (node, option(node)) else { continue };
-        let syntax = |message: String| Error::new(SqlState::SYNTAX_ERROR, message).with_position(said.at);
-        let Some(at) = OPTIONS.iter().position(|known| *known == said.name) else {
-            return Err(syntax(format!("collation attribute \"{}\" not recognized", said.name)));
+        let Node::DefElem(element) = node else { continue };
+        let (name, place) = (element.defname.as_deref().unwrap_or_default(), usize::try_from(element.location).ok());
+        let syntax = |message: String| Error::new(SqlState::SYNTAX_ERROR, message).with_position(place);
+        if name == "from" {
+            return Err(Error::new(SqlState::SYNTAX_ERROR, "conflicting or redundant options")
+                .with_detail("FROM cannot be specified together with any other options."));
+        }
+        let Some(at) = OPTIONS.iter().position(|known| *known == name) else {
+            return Err(syntax(format!("collation attribute \"{name}\" not recognized")));
         };
-        let value = match (&element.arg, &said.said) {
+        let value = match (&element.arg, option(node).map(|own| own.said)) {
             (Some(Node::TypeName(name)), _) => words(&name.names).join("."),
-            (_, CopyOptionValue::Text(text)) => text.clone(),
+            (_, Some(CopyOptionValue::Text(text))) => text,
             _ => "true".to_owned(),
         };
         if values[at].replace(value).is_some() {
@@ -231,6 +236,7 @@ impl AnalyzerCatalog {
             Node::CompositeTypeStmt(_) | Node::AlterTableStmt(_) if collate::names_locale(text) => {
                 return Err(not_yet("a collation with a locale on an attribute of a type"));
             }
+            Node::CreateRangeStmt(range) => return self.check_range_option(range, facts).map(|()| None),
             _ => None,
         };
         let Some(clause) = clause else { return Ok(None) };
@@ -238,6 +244,43 @@ impl AnalyzerCatalog {
         let found = found.map_err(|error| error.with_position(usize::try_from(clause.location).ok()))?;
         clause.collname = vec![Some(Node::String("default".into()))];
         Ok(Some(found))
+    }
+
+    /// Fails with 0A000 if a range type names a collation that the rupg library does not know.
+    fn check_range_option(&self, range: &CreateRangeStmt, facts: &SessionSnapshot) -> Result<()> {
+        for option in range.params.iter().flatten() {
+            if let Node::DefElem(option) = option
+                && let (Some("collation"), Some(Node::TypeName(name))) = (option.defname.as_deref(), &option.arg)
+                && !collate::is_basic(&words(&name.names))
+            {
+                self.find_collation(&words(&name.names), &facts.schemas)?;
+                return Err(not_yet("a range type over texts in the order of a locale"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails with 0A000 if `changed` has a range type in addition to this catalog whose bounds are not in byte order.
+    /// The rupg library compares the bounds of ranges itself.
+    pub(crate) fn check_range_collation(&self, changed: &Catalog) -> Result<()> {
+        crate::catalog::types::use_names(self);
+        let new = changed.types().filter(|row| self.catalog().type_by_oid(row.oid).is_none());
+        for row in new {
+            if let Some(RangePart::Range(range)) = &row.range
+                && [0, DEFAULT].contains(&range.collation)
+                && collations::collator_of_type(range.subtype, self).is_some()
+            {
+                return Err(not_yet("a range type over texts in the order of a locale")
+                    .with_hint("Create the type with the option COLLATION = \"C\"."));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the collator of the values of a type, which may be rows, unless a column gives them another collation.
+    pub fn type_collator(&self, of: u32) -> Option<Collator> {
+        crate::catalog::types::use_names(self);
+        collations::collator_of_type(of, self)
     }
 
     /// Records the collation of the domain that `changed` has in addition to this catalog.
@@ -278,16 +321,14 @@ impl AnalyzerCatalog {
     pub fn view_collations(&self, id: u32, facts: &SessionSnapshot) -> Result<Vec<Option<u32>>> {
         let (runtime, oid) = (Runtime::naming(facts, self), oids::oid_of_relation(id));
         let view = self.catalog().relation(oid).and_then(|relation| Some((relation, relation.view.as_ref()?)));
-        let view = view.filter(|(_, view)| {
-            self.has_collations() || collate::may_have_clause(&view.text) || !self.collations.objects.is_empty()
-        });
-        let Some((view, _)) = view else { return Ok(Vec::new()) };
+        let mut texts = self.catalog().relations().filter_map(|relation| relation.view.as_ref());
+        let is_collated = self.has_declared_collations() || texts.any(|view| collate::may_have_clause(&view.text));
+        let Some((view, _)) = view.filter(|_| is_collated) else { return Ok(Vec::new()) };
         let Some(mut query) = rupg_analyze::view_query(&runtime, oid)? else { return Ok(Vec::new()) };
         let targets = collations::put_in(&mut query, self, &runtime, || facts.schemas.clone())?;
         if let Some((_, column)) = targets.iter().zip(&view.columns).find(|(own, _)| own.is_conflict()) {
             let message = format!("could not determine which collation to use for view column \"{}\"", column.name);
-            return Err(Error::new(SqlState::INDETERMINATE_COLLATION, message)
-                .with_hint("Use the COLLATE clause to set the collation explicitly."));
+            return Err(collations::runtime::indeterminate(message));
         }
         Ok(targets.iter().map(|own| own.collation().map(|own| own.oid).filter(|oid| *oid != DEFAULT)).collect())
     }

@@ -570,6 +570,9 @@ impl AnalyzerCatalog {
             return self.run_then_check(parsed, create, facts);
         }
         defined.result.map_err(pg15::worded)?;
+        if matches!(node, Node::CreateRangeStmt(_)) {
+            self.check_range_collation(&changed)?;
+        }
         self.set_domain_collation(&changed, collation);
         detached.map_or(Ok(()), |detached| detached.attach(&mut changed))?;
         linked.map_or(Ok(()), |linked| linked.mend(&mut changed))?;

@@ -12,7 +12,10 @@ use crate::{
         types,
     },
     oids::{OWNER, oid_of},
-    parse::parsed::{parse, qualified, quoted},
+    parse::{
+        collate,
+        parsed::{parse, qualified, quoted},
+    },
     runtime::Runtime,
 };
 
@@ -76,7 +79,17 @@ impl AnalyzerCatalog {
         let catalog = self.catalog_mut();
         catalog.set_next_oid(oid_of(id));
         if by.is_some() || columns.iter().any(|column| column.generated.is_some()) {
-            self.make(&self.definition((schema, name), columns, by))?;
+            let definition = self.definition((schema, name), columns, by);
+            // The rupg library can keep a collation of the partition key only if no order but that of bytes is in play.
+            let is_collated = self.collations.default.collator.is_some()
+                || self
+                    .collations
+                    .columns
+                    .iter()
+                    .any(|((table, _), own)| *table == oid_of(id) && own.collator.is_some())
+                || by.is_some_and(collate::names_locale);
+            let marked = is_collated.then(|| collate::with_marked_partition_key(&definition)).flatten();
+            self.make(&marked.unwrap_or(definition))?;
         } else {
             catalog.create_table(new)?;
         }
@@ -85,9 +98,27 @@ impl AnalyzerCatalog {
         self.forget_types();
         self.note(namespace, schema, name)?;
         let table = qualified(schema, name);
+        self.add_uniques(&table, columns, uniques)?;
+        self.catalog_mut().set_next_oid(others);
+        for column in columns {
+            if let Some(default) = &column.default {
+                let column = quoted(&column.name);
+                self.extend(&format!("ALTER TABLE {table} ALTER COLUMN {column} SET DEFAULT {default}"))?;
+            }
+        }
+        for (number, always) in (1..).zip(columns).filter_map(|(number, column)| Some((number, column.identity?))) {
+            self.catalog_mut().set_identity(oid_of(id), number, if always { b'a' } else { b'd' })?;
+        }
+        Ok(())
+    }
+
+    /// Adds the unique indexes of a new table. `table` is its qualified name as SQL.
+    fn add_uniques(&mut self, table: &str, columns: &[NewColumn], uniques: &[UniqueKey]) -> Result<()> {
         for (unique, definition) in uniques.iter().filter_map(|unique| Some((unique, unique.definition.as_deref()?))) {
             self.catalog_mut().set_next_oid(unique.oid);
-            self.make(crate::parse::collate::without_key_collations(definition).as_deref().unwrap_or(definition))?;
+            let (bare, clauses) = collate::without_key_collations(definition).unzip();
+            self.make(bare.as_deref().unwrap_or(definition))?;
+            self.set_index_collations(unique.oid, &clauses.unwrap_or_default())?;
         }
         for unique in uniques.iter().filter(|unique| unique.definition.is_none()) {
             // Leave a gap before the index's oid: the rupg library first creates a NOT NULL constraint for each primary
@@ -102,16 +133,7 @@ impl AnalyzerCatalog {
                 true => format!("ALTER TABLE {table} ADD CONSTRAINT {name} {kind} ({of}){deferral}"),
                 false => format!("CREATE UNIQUE INDEX {name} ON {table} ({of})"),
             })?;
-        }
-        self.catalog_mut().set_next_oid(others);
-        for column in columns {
-            if let Some(default) = &column.default {
-                let column = quoted(&column.name);
-                self.extend(&format!("ALTER TABLE {table} ALTER COLUMN {column} SET DEFAULT {default}"))?;
-            }
-        }
-        for (number, always) in (1..).zip(columns).filter_map(|(number, column)| Some((number, column.identity?))) {
-            self.catalog_mut().set_identity(oid_of(id), number, if always { b'a' } else { b'd' })?;
+            self.set_index_collations(unique.oid, &[])?;
         }
         Ok(())
     }

@@ -38,6 +38,8 @@ pub(crate) struct Collations {
     pub columns: BTreeMap<(u32, usize), Collation>,
     /// The domains with a COLLATE clause, by oid.
     pub domains: BTreeMap<u32, Collation>,
+    /// While a partition is being attached: the type and the collator of each column of its parent's key.
+    pub of_bounds: Vec<(u32, Option<Collator>)>,
     /// Deparsed texts name the user-defined collations by id, as stored definitions do.
     pub shows_ids: bool,
 }
@@ -70,8 +72,12 @@ impl AnalyzerCatalog {
 
     /// Returns false if all texts are in byte order and follow their types, unless a COLLATE clause says otherwise.
     pub(crate) fn has_collations(&self) -> bool {
-        let own = &self.collations;
-        own.default.collator.is_some() || !own.columns.is_empty() || !own.domains.is_empty()
+        self.collations.default.collator.is_some() || self.has_declared_collations()
+    }
+
+    /// Returns true if some column or domain has a collation of its own.
+    pub(crate) fn has_declared_collations(&self) -> bool {
+        !self.collations.columns.is_empty() || !self.collations.domains.is_empty()
     }
 
     /// Looks up a collation by oid.

@@ -1,20 +1,22 @@
 //! Collators, which turn texts into keys whose bytes have the order of a collation.
 
 use std::{
+    cell::Cell,
     fmt,
     sync::{PoisonError, RwLock},
 };
 
 use icu_collator::CollatorBorrowed;
-use rupg_analyze::types;
-use rupg_common::{Error, Result};
-use rupg_types::{Value, oid};
+use rupg_common::{Error, Result, SqlState};
 
-use super::{Definition, key_type};
+use super::{Definition, Provider};
 
 /// The version of the keys that this build computes. It must change with the versions of `icu_collator` and its data,
-/// and with the options that a locale is translated to. Indexes record it.
+/// with the options that a locale is translated to, and with [`punctuation_level`]. Indexes record it.
 pub const KEY_VERSION: &str = "icu4x-2.4.1";
+
+/// The number of collators at which a process refuses to open another locale, because collators are never freed.
+const MAX_COLLATORS: usize = 100_000;
 
 /// All collators that this process has used, indexed by their ids. Like row types, they are never freed.
 static COLLATORS: RwLock<Vec<&'static Entry>> = RwLock::new(Vec::new());
@@ -52,12 +54,15 @@ impl fmt::Debug for Collator {
 }
 
 impl Collator {
-    /// Returns the collator of a definition that is not bytewise. Fails with 22023 for an invalid locale, and with
-    /// 0A000 for an unsupported option.
+    /// Returns the collator of a definition that is not bytewise. Fails with 22023 for an invalid locale, with
+    /// 0A000 for an unsupported option, and with 54000 if the process has too many collators.
     pub fn new(definition: &Definition) -> Result<Self> {
         let is_it = |rules: &Rules| matches!(rules, Rules::Locale(known, _) if known == definition);
         match Self::find(is_it) {
             Some(known) => Ok(known),
+            None if Self::by_id(MAX_COLLATORS as u32).is_some() => {
+                Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many different collations are in use"))
+            }
             None => Ok(Self::add(is_it, Rules::Locale(definition.clone(), Box::new(definition.open()?)))),
         }
     }
@@ -96,7 +101,21 @@ impl Collator {
     }
 
     pub(super) fn by_id(id: u32) -> Option<Self> {
-        COLLATORS.read().unwrap_or_else(PoisonError::into_inner).get(id as usize).copied().map(Collator)
+        // This runs for each row, on many threads at once, so it avoids the lock.
+        thread_local!(static LAST: Cell<Option<Collator>> = const { Cell::new(None) });
+        if LAST.get().is_none_or(|last| last.id() != id) {
+            let all = COLLATORS.read().unwrap_or_else(PoisonError::into_inner);
+            LAST.set(all.get(id as usize).copied().map(Collator));
+        }
+        LAST.get()
+    }
+
+    /// For the collator of a row, returns those of its fields.
+    pub(super) fn fields(self) -> Option<&'static [Option<Collator>]> {
+        match &self.0.rules {
+            Rules::Locale(..) => None,
+            Rules::Fields(fields) => Some(fields),
+        }
     }
 
     /// The definition of the collation. `None` for the collator of a row.
@@ -120,11 +139,14 @@ impl Collator {
         }
     }
 
-    /// Returns ICU's sort key of a text. It has no zero byte.
+    /// Returns bytes that compare as the text does in the locale. None of them is zero.
     pub(crate) fn sort_key(self, text: &str) -> Vec<u8> {
-        let mut key = Vec::with_capacity(3 * text.len() + 8);
-        if let Rules::Locale(_, collator) = &self.0.rules {
+        let mut key = Vec::with_capacity(3 * text.len() + 16);
+        if let Rules::Locale(definition, collator) = &self.0.rules {
             let Ok(()) = collator.write_sort_key_to(text, &mut key);
+            if definition.provider == Provider::Libc {
+                punctuation_level(text, &mut key);
+            }
         }
         key
     }
@@ -144,80 +166,37 @@ impl Collator {
     pub fn text_in(key: &[u8]) -> Option<&[u8]> {
         key.get(key.iter().rposition(|byte| *byte == 0)? + 1..)
     }
-
-    /// Replaces each text within a value with its [`Collator::key`]. `is_padded` is true for the type `character` and
-    /// its arrays, whose trailing blanks do not count.
-    pub(crate) fn keyed(self, value: &Value, is_padded: bool) -> Value {
-        let key = |collator: Collator, text: &str, is_padded| Value::Bytea(collator.key(unpadded(text, is_padded)));
-        self.changed(value, is_padded, &key, key_type)
-    }
-
-    /// Puts the sort key in hexadecimal digits and a blank before each text within a value. The results keep their
-    /// type, and their bytes have the order of the collation. [`Collator::unprefixed`] restores the value.
-    pub(crate) fn prefixed(self, value: &Value, is_padded: bool) -> Value {
-        let prefixed = |collator: Collator, text: &str, is_padded| {
-            let key = collator.sort_key(unpadded(text, is_padded));
-            let digits = key.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-            let digits = digits.filter_map(|digit| char::from_digit(digit.into(), 16));
-            Value::Text(digits.chain([' ']).chain(text.chars()).collect())
-        };
-        self.changed(value, is_padded, &prefixed, |of| of)
-    }
-
-    /// Undoes [`Collator::prefixed`].
-    pub(crate) fn unprefixed(self, value: &Value) -> Value {
-        let rest = |_: Collator, text: &str, _| Value::text(text.split_once(' ').map_or(text, |(_, rest)| rest));
-        self.changed(value, false, &rest, |of| of)
-    }
-
-    /// Returns a value with `change` applied to each of its texts that has a collator. `changed_type` gives the new
-    /// types of the fields of rows.
-    fn changed(self, value: &Value, is_padded: bool, change: Change<'_>, changed_type: fn(u32) -> u32) -> Value {
-        match value {
-            Value::Text(text) => change(self, text, is_padded),
-            Value::Array(array) => {
-                let mut array = array.clone();
-                for element in array.values.iter_mut().flatten() {
-                    *element = self.changed(element, is_padded, change, changed_type);
-                }
-                Value::Array(array)
-            }
-            Value::Record(row) => {
-                let mut row = rupg_types::Record::clone(row);
-                for (at, (of, field)) in row.types.iter_mut().zip(&mut row.values).enumerate() {
-                    let collator = match &self.0.rules {
-                        Rules::Fields(fields) => fields.get(at).copied().flatten(),
-                        Rules::Locale(..) => Some(self).filter(|_| types::collatable(*of) || super::is_row(*of)),
-                    };
-                    if let Some(collator) = collator {
-                        *field = collator.changed(field, Self::is_padded(*of), change, changed_type);
-                        *of = changed_type(*of);
-                    }
-                }
-                Value::Record(Box::new(row))
-            }
-            other => other.clone(),
-        }
-    }
-
-    /// Returns true for the type `character`, and for its arrays and domains.
-    pub(crate) fn is_padded(of: u32) -> bool {
-        let base = types::base(of);
-        base == oid::BPCHAR || types::base(types::element(base)) == oid::BPCHAR
-    }
 }
 
-/// Computes the replacement of a text from its collator, the text, and whether it has the type `character`.
-type Change<'a> = &'a dyn Fn(Collator, &str, bool) -> Value;
-
-fn unpadded(text: &str, is_padded: bool) -> &str {
-    if is_padded { text.trim_end_matches(' ') } else { text }
+/// Appends the last level of a sort key for a locale of the GNU C library. That library looks at blanks, punctuation
+/// and symbols only if all else is equal. They then sort before letters and digits, and by their code points.
+///
+/// The level lists each such character after the number of other characters before it.
+fn punctuation_level(text: &str, key: &mut Vec<u8>) {
+    const LEVEL_SEPARATOR: u8 = 1;
+    const EMPTY_RUN: u8 = 2;
+    let mut run = EMPTY_RUN;
+    key.push(LEVEL_SEPARATOR);
+    for letter in text.chars() {
+        // The ranges are spelled out, because the standard library's classes change with its version of Unicode.
+        let is_punctuation = match letter {
+            '$' | '0'..='9' | 'A'..='Z' | 'a'..='z' => false,
+            _ => matches!(letter, '\x01'..='\u{bf}' | '\u{2000}'..='\u{2bff}' | '\u{1f000}'..='\u{1faff}'),
+        };
+        run += u8::from(!is_punctuation);
+        if is_punctuation || run == u8::MAX {
+            key.push(std::mem::replace(&mut run, EMPTY_RUN));
+        }
+        if is_punctuation {
+            key.extend_from_slice(letter.encode_utf8(&mut [0; 4]).as_bytes());
+        }
+    }
+    key.push(run);
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::collation::Provider;
 
     fn hex(stored: &str, text: &str) -> String {
         Collator::of_stored(stored).unwrap().key(text).iter().map(|byte| format!("{byte:02x}")).collect()
@@ -228,6 +207,18 @@ mod tests {
     fn keys_keep_their_bytes() {
         assert_eq!(KEY_VERSION, "icu4x-2.4.1");
         assert_eq!(hex("icu:deterministic:und", "abc"), "2b2d2f0107010700616263");
+    }
+
+    /// The order is that of `strcoll` in the GNU C library 2.36.
+    #[test]
+    fn a_libc_locale_looks_at_punctuation_last() {
+        let collator = Collator::new(&Definition::new(Provider::Libc, "en_US.UTF-8")).unwrap();
+        let texts = ["", "$b", "1-1", "11", "a", "A", " ab", "a b", "a-b", "a_b", "a’b", "ab", "ab.", "aB", "äb", "_z"];
+        for pair in texts.windows(2) {
+            assert!(collator.key(pair[0]) < collator.key(pair[1]), "{pair:?}");
+        }
+        let long = |before: usize| collator.key(&format!("{}-{}", "a".repeat(before), "a".repeat(600 - before)));
+        assert!((0..600).all(|before| long(before) < long(before + 1)));
     }
 
     #[test]

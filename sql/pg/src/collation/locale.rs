@@ -14,7 +14,9 @@ use super::predefined::is_language;
 use crate::parse::parsed::not_yet;
 
 /// ICU's older names of the keywords and values of a locale, as in `@colStrength=secondary`, and their short forms.
-const OLD_SPELLINGS: [(&str, &str); 17] = [
+const OLD_SPELLINGS: [(&str, &str); 19] = [
+    ("colbackwards", "kb"),
+    ("colreorder", "kr"),
     ("colstrength", "ks"),
     ("colalternate", "ka"),
     ("colcaselevel", "kc"),
@@ -113,14 +115,17 @@ impl Definition {
         let (mut tag, keywords) = match self.provider {
             Provider::Icu => split(&self.locale),
             Provider::Libc => {
-                // The GNU C library looks at blanks and punctuation only if the letters are equal.
-                options.strength = Some(Strength::Quaternary);
+                // The GNU C library passes over blanks, punctuation and symbols, except those of currencies.
                 options.alternate_handling = Some(AlternateHandling::Shifted);
-                options.max_variable = Some(MaxVariable::Currency);
+                options.max_variable = Some(MaxVariable::Symbol);
                 (self.libc_tag().ok_or_else(|| self.invalid())?, Vec::new())
             }
         };
-        if tag.ends_with("-posix") || tag.contains("-x-") {
+        // ICU uses its root rules for a name that is not that of a language.
+        if !(2..=3).contains(&tag.split('-').next().unwrap_or_default().len()) && tag != "posix" {
+            tag = "und".to_owned();
+        }
+        if tag.ends_with("posix") || tag.contains("-x-") {
             return Err(not_yet(&format!("the locale \"{}\"", self.locale)));
         }
         let mut extension = "-u";
@@ -179,7 +184,7 @@ fn split(locale: &str) -> (String, Vec<(String, String)>) {
         let (key, value) = setting.split_once('=').unwrap_or((setting, ""));
         keywords.push((short(key), short(value)));
     }
-    (if matches!(tag, "" | "root") { "und" } else { tag }.to_owned(), keywords)
+    (tag.to_owned(), keywords)
 }
 
 /// Applies a keyword that `icu_collator` takes only as an option. Returns `None` for any other keyword or value.
@@ -199,7 +204,7 @@ fn set_option(options: &mut CollatorOptions, key: &str, value: &str) -> Option<(
         ("kv", "symbol") => options.max_variable = Some(MaxVariable::Symbol),
         ("kv", "currency") => options.max_variable = Some(MaxVariable::Currency),
         // The collator always normalizes.
-        ("kk", "true") => {}
+        ("kk", "true") | ("kb", "false") => {}
         _ => return None,
     }
     Some(())

@@ -11,17 +11,22 @@
 //!
 //! Text in byte order has no [`Collator`], and nothing of this applies to it.
 
+mod cases;
 mod collator;
+mod database;
 mod locale;
 mod predefined;
+mod values;
 
-use rupg_analyze::{Expr, ExprKind, Func, FuncForm, Query, SetOp, SetTree, SortGroup, types};
+use rupg_analyze::{Expr, ExprKind, Func, FuncForm, Query, SetOp, SetTree, SortGroup};
 use rupg_common::Result;
 use rupg_types::{Value, oid};
 
 pub use collator::{Collator, KEY_VERSION};
+pub use database::DatabaseLocale;
 pub use locale::{Definition, Provider};
 pub use predefined::{Predefined, predefined};
+pub(crate) use values::{TextForm, is_row, key_type, scalar_type};
 
 use crate::oids::OWN_FUNCTIONS;
 pub use crate::parse::collate::names_locale;
@@ -35,6 +40,8 @@ pub const POSIX: u32 = 951;
 
 /// The made-up `pg_proc.oid` of the function that computes [`Collator::key`]. PostgreSQL has no function with this oid.
 pub(crate) const KEY_FUNCTION: u32 = 9940;
+/// The made-up `pg_proc.oid` of the function that computes [`Collator::prefixed`].
+pub(crate) const PREFIX_FUNCTION: u32 = KEY_FUNCTION + 1;
 /// A sort or group item with a collator has this number plus the collator's id in place of its sort function. It is
 /// above all oids.
 const FIRST_COLLATED_SORT: u32 = 3_500_000_000;
@@ -77,7 +84,7 @@ impl Collation {
 impl Collator {
     /// Builds a call of one of FlareDB's functions that take a collator as their last argument.
     pub(crate) fn call(self, function: u32, mut args: Vec<Expr>, gives: u32) -> Expr {
-        args.push(Expr::new(ExprKind::Const(Value::Int8(self.id().into())), oid::INT8));
+        args.push(self.argument());
         let call = Func { oid: OWN_FUNCTIONS + function, args, form: FuncForm::Call, variadic: false, retset: false };
         Expr::new(ExprKind::Func(call), gives)
     }
@@ -90,14 +97,29 @@ impl Collator {
 
     /// If `expr` was built by [`Collator::key_of`], returns the operand and the collator.
     pub fn of_key(expr: &Expr) -> Option<(&Expr, Collator)> {
+        Self::of_call(expr, KEY_FUNCTION)
+    }
+
+    /// If `expr` is the argument of a collated `min` or `max`, returns the argument as written and the collator.
+    pub fn of_prefixed(expr: &Expr) -> Option<(&Expr, Collator)> {
+        Self::of_call(expr, PREFIX_FUNCTION)
+    }
+
+    fn of_call(expr: &Expr, function: u32) -> Option<(&Expr, Collator)> {
         let ExprKind::Func(call) = &expr.kind else { return None };
-        let ([operand, id], true) = (&call.args[..], call.oid == OWN_FUNCTIONS + KEY_FUNCTION) else { return None };
+        let ([operand, id], true) = (&call.args[..], call.oid == OWN_FUNCTIONS + function) else { return None };
         Some((operand, Collator::of_argument(id.as_const()?)?))
     }
 
-    /// Returns the collator that the last argument of a [`Collator::call`] names.
+    /// Builds the argument by which a call names this collator.
+    pub(crate) fn argument(self) -> Expr {
+        Expr::new(ExprKind::Const(Value::Int8(self.id().into())), oid::INT8)
+    }
+
+    /// Returns the collator that the value of a [`Collator::argument`] names.
     pub(crate) fn of_argument(id: &Value) -> Option<Collator> {
-        Collator::by_id(id.as_i64()?.try_into().ok()?)
+        let Value::Int8(id) = id else { return None };
+        Collator::by_id(u32::try_from(*id).ok()?)
     }
 
     /// Returns the collator of an item of ORDER BY, GROUP BY, DISTINCT or a window.
@@ -111,41 +133,26 @@ impl Collator {
     }
 }
 
-/// Returns the type that a value has after its texts were replaced with their keys.
-pub(crate) fn key_type(of: u32) -> u32 {
-    let element = types::element(types::base(of));
-    match (element, is_row(if element == 0 { of } else { element })) {
-        (0, false) => oid::BYTEA,
-        (0, true) => oid::RECORD,
-        (_, false) => oid::BYTEA_ARRAY,
-        (_, true) => oid::RECORD_ARRAY,
-    }
+/// Returns the operand of a [`Collator::key_of`], or any other expression itself. Both are NULL for the same rows.
+pub fn without_key(expr: &Expr) -> &Expr {
+    Collator::of_key(expr).map_or(expr, |(operand, _)| operand)
 }
 
-/// Returns true for `record` and composite types.
-pub(crate) fn is_row(of: u32) -> bool {
-    let base = types::base(of);
-    base == oid::RECORD || types::row(base).is_some_and(|row| row.kind == b'c')
-}
-
-/// Returns true if a query block needs a collator for anything but its final ORDER BY. Grouping under a deterministic
-/// collation needs none, because only identical texts are equal. Subqueries are not examined.
-pub fn has_collated_items(query: &Query) -> bool {
-    fn compares(operation: &SetOp) -> bool {
-        let is_in = |part: &SetTree| matches!(part, SetTree::Op(inner) if compares(inner));
-        orders(&operation.groups) || is_in(&operation.left) || is_in(&operation.right)
+/// Returns true if a query block groups values under a nondeterministic collation, so that a group may have different
+/// texts. Subqueries are not examined.
+pub fn merges_texts(query: &Query) -> bool {
+    fn merges(items: &[SortGroup]) -> bool {
+        items.iter().filter_map(Collator::of_item).any(|own| !own.is_deterministic())
     }
-    fn orders(items: &[SortGroup]) -> bool {
-        items.iter().any(|item| Collator::of_item(item).is_some())
+    fn in_set(operation: &SetOp) -> bool {
+        let is_in = |part: &SetTree| matches!(part, SetTree::Op(inner) if in_set(inner));
+        merges(&operation.groups) || is_in(&operation.left) || is_in(&operation.right)
     }
-    let merges = |items: &[SortGroup]| items.iter().filter_map(Collator::of_item).any(|own| !own.is_deterministic());
-    let mut in_aggregate = |expr: &Expr, _| {
-        matches!(&expr.kind, ExprKind::Agg(call) if orders(&call.order) || merges(&call.distinct)).then_some(())
-    };
+    let mut in_aggregate =
+        |expr: &Expr, _| matches!(&expr.kind, ExprKind::Agg(call) if merges(&call.distinct)).then_some(());
     merges(&query.group)
         || merges(&query.distinct)
-        || (query.distinct_on && orders(&query.sort))
-        || query.windows.iter().any(|window| merges(&window.partition) || orders(&window.order))
-        || query.set_op.as_ref().is_some_and(compares)
+        || query.windows.iter().any(|window| merges(&window.partition))
+        || query.set_op.as_ref().is_some_and(in_set)
         || (query.grouped && query.exprs().into_iter().any(|expr| expr.find(0, &mut in_aggregate).is_some()))
 }

@@ -4,7 +4,7 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::{Node, ObjectType, Str};
 
 use crate::{
-    collation::{Definition, Provider},
+    collation::{DatabaseLocale, Provider},
     parse::{
         copy::{CopyOptionValue, option},
         parsed::{ParsedStatement, not_yet},
@@ -24,8 +24,8 @@ pub enum DatabaseStatement {
         template: Option<String>,
         /// The character encoding (ENCODING), as written.
         encoding: Option<String>,
-        /// The collation given with LOCALE, LC_COLLATE or ICU_LOCALE.
-        collation: Option<Definition>,
+        /// The options that choose the locale.
+        locale: LocaleOptions,
         /// True if the database is marked as a template (IS_TEMPLATE).
         is_template: bool,
         /// The CONNECTION LIMIT, if given. −1 means no limit.
@@ -104,22 +104,22 @@ impl DatabaseStatement {
     }
 
     fn create(name: String, options: &[Option<Node>]) -> Result<Self> {
-        let (mut owner, mut locale, mut icu_locale, mut provider) = (None, None, None, None);
-        let (mut template, mut encoding, mut collation, mut is_template) = (None, None, None, false);
+        let (mut owner, mut template, mut encoding, mut is_template) = (None, None, None, false);
+        let mut locale = LocaleOptions::default();
         for said in options.iter().flatten().filter_map(option) {
             // DEFAULT is equivalent to omitting the option.
             let value = if let CopyOptionValue::Text(text) = said.said { Some(text) } else { None };
             match said.name.as_str() {
                 "template" => template = value,
                 "encoding" => encoding = value,
-                "locale" => locale = value,
-                "lc_collate" => collation = value,
-                "icu_locale" => icu_locale = value,
-                "locale_provider" => provider = value,
+                "locale" => locale.both = value,
+                "lc_collate" => locale.collate = value,
+                "lc_ctype" => locale.ctype = value,
+                "icu_locale" => locale.icu = value,
+                "locale_provider" => locale.provider = value,
                 "is_template" => is_template = value.is_none_or(|value| matches!(value.as_str(), "true" | "on" | "1")),
                 "owner" => owner = value,
-                "lc_ctype" | "connection_limit" | "strategy" | "oid" | "collation_version" | "tablespace"
-                | "allow_connections" => {}
+                "connection_limit" | "strategy" | "oid" | "collation_version" | "tablespace" | "allow_connections" => {}
                 other => {
                     let message = format!("option \"{other}\" not recognized");
                     return Err(Error::new(SqlState::SYNTAX_ERROR, message).with_position(said.at));
@@ -131,24 +131,46 @@ impl DatabaseStatement {
             owner,
             template,
             encoding,
-            collation: collation_of(provider, collation.or(locale), icu_locale)?,
+            locale,
             is_template,
             connection_limit: connection_limit(options)?,
         })
     }
 }
 
-/// Returns the collation that the options of CREATE DATABASE choose, or `None` for that of the template.
-fn collation_of(provider: Option<String>, libc: Option<String>, icu: Option<String>) -> Result<Option<Definition>> {
-    let invalid = |message: &str| Error::new(SqlState::INVALID_OBJECT_DEFINITION, message);
-    let unknown = |name: &str| invalid(&format!("unrecognized locale provider: {name}"));
-    match (provider.map(|name| Provider::named(&name).ok_or_else(|| unknown(&name))).transpose()?, icu) {
-        (Some(Provider::Icu), Some(locale)) => Ok(Some(Definition::new(Provider::Icu, &locale))),
-        (Some(Provider::Icu), None) => {
-            Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "ICU locale must be specified"))
+/// The options of CREATE DATABASE that choose the locale, as written.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LocaleOptions {
+    both: Option<String>,
+    collate: Option<String>,
+    ctype: Option<String>,
+    provider: Option<String>,
+    icu: Option<String>,
+}
+
+impl LocaleOptions {
+    /// Returns the locale of a database whose template has the locale `inherited`. Fails with 42P17 or 22023 for
+    /// options that do not go together, and as [`DatabaseLocale::check`] does.
+    pub fn applied_to(&self, inherited: DatabaseLocale) -> Result<DatabaseLocale> {
+        let invalid = |message: &str| Error::new(SqlState::INVALID_OBJECT_DEFINITION, message);
+        let named =
+            |name: &str| Provider::named(name).ok_or_else(|| invalid(&format!("unrecognized locale provider: {name}")));
+        let provider = self.provider.as_deref().map(named).transpose()?;
+        let is_icu = provider.map_or(inherited.icu.is_some(), |own| own == Provider::Icu);
+        let icu = self.icu.clone().or(inherited.icu.filter(|_| is_icu));
+        match (is_icu, &icu) {
+            (true, None) => return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "ICU locale must be specified")),
+            (false, Some(_)) => return Err(invalid("ICU locale cannot be specified unless locale provider is ICU")),
+            _ => {}
         }
-        (_, Some(_)) => Err(invalid("ICU locale cannot be specified unless locale provider is ICU")),
-        (_, None) => Ok(libc.map(|locale| Definition::new(Provider::Libc, &locale))),
+        let chosen = |own: &Option<String>| own.clone().or_else(|| self.both.clone()).filter(|name| !name.is_empty());
+        let (collate, ctype) = (chosen(&self.collate), chosen(&self.ctype));
+        let locale = DatabaseLocale {
+            collate: collate.unwrap_or(inherited.collate),
+            ctype: ctype.unwrap_or(inherited.ctype),
+            icu,
+        };
+        locale.check().map(|()| locale)
     }
 }
 
@@ -181,15 +203,15 @@ mod tests {
         let read = |text: &str| of(text).unwrap();
         let create = "CREATE DATABASE \"My\" WITH OWNER = ann ENCODING 'UTF8' TEMPLATE template0 LC_COLLATE = 'C'";
         let said = |text: &str| Some(text.to_owned());
-        let (template, encoding, collation) =
-            (said("template0"), said("UTF8"), Some(Definition::new(Provider::Libc, "C")));
+        let (template, encoding) = (said("template0"), said("UTF8"));
+        let locale = LocaleOptions { collate: said("C"), ..LocaleOptions::default() };
         let expected = DatabaseStatement::Create {
             connection_limit: None,
             name: "My".into(),
             owner: said("ann"),
             template,
             encoding,
-            collation,
+            locale,
             is_template: false,
         };
         assert_eq!(read(create), Some(expected));

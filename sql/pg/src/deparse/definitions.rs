@@ -189,8 +189,9 @@ impl AnalyzerCatalog {
             Some((index.oid, index.index.clone()?))
         };
         let mut names = self.clone();
-        // The catalog has a unique index without the collations of its keys.
-        if let Some((oid, _)) = found(&names).filter(|_| crate::parse::collate::may_have_clause(statement)) {
+        // The catalog has a unique index with collations that the rupg library cannot show.
+        let is_collated = self.has_declared_collations() || crate::parse::collate::may_have_clause(statement);
+        if let Some((oid, _)) = found(&names).filter(|_| is_collated) {
             names = names.without(Address::relation(oid))?;
         }
         if found(&names).is_none() {

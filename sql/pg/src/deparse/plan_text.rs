@@ -3,11 +3,13 @@
 
 use rupg_analyze::{Aggref, BoolOp, BoolTest, Case, Expr, ExprKind, Func, FuncForm, Subscript, node};
 use rupg_pgcatalog::builtin;
+use rupg_types::Value;
 
 use crate::{
     Runtime,
+    collation::Collator,
     functions::{
-        collations::written_arguments,
+        collations::{shown_operand, written_arguments},
         operators::{Operator, row_comparison},
         overrides,
     },
@@ -37,6 +39,7 @@ impl ExprPrinter<'_> {
             ExprKind::Var(_) | ExprKind::SubColumn(_) => (self.reference)(expr),
             ExprKind::Param(number) => format!("${number}"),
             ExprKind::Const(_) | ExprKind::SqlValue(_) => self.constant(expr),
+            _ if let Some(operand) = shown_operand(expr) => self.text(operand),
             ExprKind::Func(function) => self.function(function, expr),
             ExprKind::Relabel(arg, _)
             | ExprKind::CoerceViaIo(arg, _)
@@ -86,8 +89,20 @@ impl ExprPrinter<'_> {
     }
 
     fn cast(&self, argument: &Expr, cast: &Expr) -> String {
-        let null = self.constant(&Expr::constant(rupg_types::Value::Null, cast.ty, cast.typmod, None));
+        let null = self.constant(&Expr::constant(Value::Null, cast.ty, cast.typmod, None));
         format!("({}){}", self.text(argument), null.trim_start_matches("NULL"))
+    }
+
+    /// Formats an operand of a comparison with `other`. A constant collation key is shown as its text, if it has that.
+    fn operand(&self, expr: &Expr, other: &Expr) -> String {
+        let text = match (expr.as_const(), Collator::of_key(other)) {
+            (Some(Value::Bytea(key)), Some((_, collator))) if collator.is_deterministic() => Collator::text_in(key),
+            _ => None,
+        };
+        match text.map(|bytes| Value::text(String::from_utf8_lossy(bytes).into_owned())) {
+            Some(text) => self.constant(&Expr::constant(text, rupg_types::oid::TEXT, -1, None)),
+            None => self.text(expr),
+        }
     }
 
     fn function(&self, call: &Func, expr: &Expr) -> String {
@@ -95,7 +110,7 @@ impl ExprPrinter<'_> {
         match (call.form, &call.args[..]) {
             (FuncForm::Operator(operator), [only]) => format!("({} {})", name(operator), self.text(only)),
             (FuncForm::Operator(operator), [left, right, ..]) => {
-                format!("({} {} {})", self.text(left), name(operator), self.text(right))
+                format!("({} {} {})", self.operand(left, right), name(operator), self.operand(right, left))
             }
             (FuncForm::ExplicitCast | FuncForm::ImplicitCast, [first, ..]) => self.cast(first, expr),
             (_, [text]) if function_name(call.oid) == "int4in" => self.cast(text, expr),

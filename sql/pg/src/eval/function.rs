@@ -16,7 +16,7 @@ use super::{RowEnvironment, Scalar, container, fast_path, fast_path::FastPath};
 use crate::{
     Runtime,
     compat::{lsn_output, pg15},
-    functions::overrides,
+    functions::{collations, overrides},
     parse::parsed::not_yet,
     runtime::ValueStream,
     tree,
@@ -52,6 +52,8 @@ pub(crate) struct Function {
     /// True if the function may print a `pg_lsn` argument, which must then get PostgreSQL 15's format; see
     /// [`lsn_output::applies`].
     may_show_lsn: bool,
+    /// True if the last argument names a collation that makes no difference for ASCII texts.
+    ignores_cases_for_ascii: bool,
     body: Body,
     /// A template row with the types and names of the function's OUT parameters, if it has several.
     result_row: Option<Record>,
@@ -109,8 +111,18 @@ impl Function {
         } else {
             sql_body(function, &types, runtime)?
         };
-        let (fast_path, may_show_lsn) = (code.fast_path, lsn_output::applies(row, &types));
-        Ok(Function { row, result, fast_path, types, is_variadic: false, may_show_lsn, body, result_row: None })
+        let of_collation = || Some(FastPath::Binary(collations::runtime::fast_path(function, *types.first()?)?));
+        Ok(Function {
+            row,
+            result,
+            fast_path: code.fast_path.or_else(of_collation),
+            may_show_lsn: lsn_output::applies(row, &types),
+            types,
+            is_variadic: false,
+            ignores_cases_for_ascii: false,
+            body,
+            result_row: None,
+        })
     }
 
     /// Looks up the function of a call. Also returns its arguments in declared order, with defaults filled in.
@@ -119,6 +131,7 @@ impl Function {
         let arguments = rupg_analyze::expand_arguments(call)?;
         let mut function = Function::new(call.oid, arguments.iter().map(|it| it.ty).collect(), result, runtime)?;
         function.is_variadic = call.variadic;
+        function.ignores_cases_for_ascii = function.fast_path.is_some() && collations::ignores_cases_for_ascii(call);
         // For a call with the keyword VARIADIC, use the rupg library's implementation. FlareDB's replacements are not
         // told about the keyword, so they would misread the array argument.
         if call.variadic
@@ -176,6 +189,11 @@ impl Function {
     pub fn call(&self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<Value> {
         match &self.body {
             _ if self.skips(arguments) => Ok(Value::Null),
+            _ if self.ignores_cases_for_ascii
+                && let Some(value) = self.call_with_ascii(arguments) =>
+            {
+                Ok(value)
+            }
             _ if self.may_show_lsn
                 && let Some(value) = self.call_with_lsn(arguments, runtime) =>
             {
@@ -194,6 +212,18 @@ impl Function {
             }
             Body::Expression(body) => body.eval(&mut RowEnvironment::new(&[], arguments, runtime)),
             _ => Ok(self.call_set(arguments, runtime)?.into_iter().next().unwrap_or(Value::Null)),
+        }
+    }
+
+    /// Takes the fast path of a call whose last argument is a collation, if the other ones are ASCII texts.
+    fn call_with_ascii(&self, arguments: &[Value]) -> Option<Value> {
+        let is_ascii = |value: &Value| value.as_str().is_some_and(str::is_ascii);
+        match (self.fast_path?, arguments) {
+            (FastPath::Unary(compute), [text, _]) if is_ascii(text) => compute(text, self.result),
+            (FastPath::Binary(compute), [text, pattern, _]) if is_ascii(text) && is_ascii(pattern) => {
+                compute(text, pattern, self.result)
+            }
+            _ => None,
         }
     }
 

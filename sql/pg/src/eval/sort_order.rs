@@ -10,7 +10,10 @@ use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
 use super::{fast_path, function::Function, incomparable::is_anonymous, key_encoding::KeyEncoding};
-use crate::{Runtime, collation::Collator};
+use crate::{
+    Runtime,
+    collation::{Collator, TextForm},
+};
 
 /// The order of one sort or grouping key. Two types that compare alike, such as `int4` and `int8`, have equal
 /// `SortOrder`s.
@@ -96,6 +99,30 @@ impl SortOrder {
     /// Appends bytes that compare as the value does. No encoding is a prefix of another, so keys can be concatenated.
     #[inline]
     pub fn encode(&self, value: &Value, runtime: &Runtime<'_>, bytes: &mut Vec<u8>) -> Result<()> {
+        self.encode_with(self.collator, value, runtime, bytes)
+    }
+
+    /// Appends bytes that are equal exactly if the values are. Unlike [`SortOrder::encode`], it computes no sort keys
+    /// for a deterministic collation.
+    #[inline]
+    pub fn encode_for_equality(&self, value: &Value, runtime: &Runtime<'_>, bytes: &mut Vec<u8>) -> Result<()> {
+        self.encode_with(self.collator.filter(|_| self.merges_texts()), value, runtime, bytes)
+    }
+
+    /// Returns true if texts with different bytes may be equal in this order.
+    #[inline]
+    pub fn merges_texts(&self) -> bool {
+        self.collator.is_some_and(|own| !own.is_deterministic())
+    }
+
+    #[inline]
+    fn encode_with(
+        &self,
+        collator: Option<Collator>,
+        value: &Value,
+        runtime: &Runtime<'_>,
+        bytes: &mut Vec<u8>,
+    ) -> Result<()> {
         if matches!(value, Value::Null) {
             bytes.push(if self.nulls_first { 0 } else { 2 });
             return Ok(());
@@ -108,9 +135,13 @@ impl SortOrder {
         }
         bytes.push(1);
         let start = bytes.len();
-        match self.collator {
-            None => self.encoding.write(value, bytes)?,
-            Some(own) => self.encoding.write(&own.keyed(value, self.encoding == KeyEncoding::BlankPadded), bytes)?,
+        match (collator, self.encoding) {
+            (None, own) => own.write(value, bytes)?,
+            (Some(collator), own @ KeyEncoding::Jsonb) => own.write(&collator.keyed(value, TextForm::Jsonb), bytes)?,
+            (Some(collator), own @ KeyEncoding::BlankPadded) => {
+                own.write(&collator.keyed(value, TextForm::Padded), bytes)?
+            }
+            (Some(collator), own) => own.write(&collator.keyed(value, TextForm::Plain), bytes)?,
         }
         if self.descending {
             bytes[start..].iter_mut().for_each(|byte| *byte = !*byte);

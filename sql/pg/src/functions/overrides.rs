@@ -22,7 +22,9 @@ use crate::{
     compat::{column_definitions, nested_domains, partition_keys, pg15, text_search},
     extensions,
     functions::{
-        check_table, collations, information_schema, json_rows,
+        check_table, collations,
+        collations::Cases,
+        information_schema, json_rows,
         json_rows::{FORMS, Signature},
         partition_tree, sizes,
     },
@@ -145,7 +147,7 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (3425, Implementation::SessionSet(partition_tree::ancestors)),
     (UNNEST, Implementation::Set(elements)),
     (LOWER, Implementation::Text(|text| text.chars().map(text_search::lower).collect())),
-    (871, Implementation::Text(|text| text.chars().map(upper).collect())),
+    (UPPER, Implementation::Text(|text| text.chars().map(upper).collect())),
     (872, Implementation::Text(capitalized)),
     (
         1574,
@@ -180,6 +182,8 @@ const ILIKE: [u32; 4] = [1633, 1634, 1660, 1661];
 const MATCH_ARRAY: u32 = 9989;
 /// The `pg_proc.oid` of `lower(text)`.
 const LOWER: u32 = 870;
+/// The `pg_proc.oid` of `upper(text)`.
+const UPPER: u32 = 871;
 
 /// Returns FlareDB's own implementation of the built-in function with this oid, if it has one.
 fn replacement(function: u32) -> Option<Implementation> {
@@ -206,6 +210,12 @@ pub(crate) fn uses_collation(function: u32) -> bool {
         && (oid == MATCH_ARRAY
             || regex_locale::takes_pattern(oid)
             || matches!(replacement(oid), Some(Implementation::Text(_) | Implementation::Caseless)))
+}
+
+/// Returns whether a call for which [`uses_collation`] holds changes the case of whole texts, as `lower` and ILIKE do.
+pub(crate) fn changes_case(call: &Func) -> bool {
+    let oid = matching_operator(call).unwrap_or(original(call.oid));
+    matches!(replacement(oid), Some(Implementation::Text(_) | Implementation::Caseless))
 }
 
 /// If the call matches a text against an array of patterns, returns the oid of the operator's function.
@@ -480,7 +490,8 @@ pub(crate) fn call(
         return Ok(values);
     }
     let oid = original(function);
-    let (arguments, is_c) = collations::of_call(function, arguments);
+    let (arguments, cases) = collations::of_call(function, arguments);
+    let is_c = cases == Cases::Ascii;
     let call = &Call { args: call.args.get(..arguments.len()).unwrap_or(call.args), ..*call };
     let arguments = if is_c { Cow::Borrowed(arguments) } else { regex_locale::arguments(oid, arguments)? };
     let arguments = &*arguments;
@@ -494,7 +505,14 @@ pub(crate) fn call(
     };
     let value = match replacement(oid) {
         Some(Implementation::Text(_) | Implementation::Caseless) if is_c => newer()?,
-        Some(Implementation::MatchArray) => match_array(call, arguments, is_c)?,
+        Some(Implementation::Text(_)) if let (Cases::Of(collator), [Value::Text(text)]) = (cases, arguments) => {
+            Value::Text(match oid {
+                LOWER => collator.lower(text)?,
+                UPPER => collator.upper(text)?,
+                _ => collator.capitalized(text)?,
+            })
+        }
+        Some(Implementation::MatchArray) => match_array(call, arguments, cases)?,
         Some(Implementation::TextSearch) => super::filtering_dictionaries::call(oid, call, arguments)?,
         Some(Implementation::TextTokens) => return text_search::tokens(oid, call, arguments),
         Some(Implementation::Regex) => return unchanged(),
@@ -506,7 +524,7 @@ pub(crate) fn call(
             around.host.reserve((estimate(arguments, &kernel).unwrap_or(0.0) * COPIES) as usize)?;
             return unchanged();
         }
-        Some(Implementation::Caseless) => kernel(&Vec::from_iter(arguments.iter().map(lowered)))?,
+        Some(Implementation::Caseless) => kernel(&lowered(arguments, cases)?)?,
         Some(Implementation::Amended(amend)) => amend(newer()?),
         // `current_setting` may be evaluated without a session, for example in a column default or a CHECK. A custom
         // setting (one with a dot in its name) is then read from the `SessionSnapshot`.
@@ -556,14 +574,14 @@ fn in_hash_partition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     Ok(Value::Bool(partition_keys::hash(key)? % modulus == remainder))
 }
 
-/// Lower-cases the non-ASCII letters of a text, keeping the number of characters.
-fn lowered(value: &Value) -> Value {
-    let Value::Text(text) = value else { return value.clone() };
-    Value::Text(
-        text.chars()
-            .filter_map(|letter| if letter.is_ascii() { Some(letter) } else { letter.to_lowercase().next() })
-            .collect(),
-    )
+/// Lower-cases the operands of ILIKE, for the rupg library's version of it, which knows only ASCII letters.
+fn lowered(operands: &[Value], cases: Cases) -> Result<Vec<Value>> {
+    let one = |value: &Value| match (value, cases) {
+        (Value::Text(text), Cases::Unicode) => Ok(Value::Text(text.chars().map(text_search::lower).collect())),
+        (Value::Text(text), Cases::Of(collator)) => collator.lower(text).map(Value::Text),
+        _ => Ok(value.clone()),
+    };
+    operands.iter().map(one).collect()
 }
 
 /// Returns the schemas of the search path, without the session's temporary schema if that comes first.
@@ -616,7 +634,7 @@ fn elements(arguments: &[Value]) -> Result<Vec<Value>> {
 
 /// Evaluates `text op ANY (patterns)` or `text op ALL (patterns)`. The arguments are the text, the pattern array, the
 /// oid of the operator's function, and a flag that is true for ANY.
-fn match_array(call: &Call<'_>, arguments: &[Value], is_c: bool) -> Result<Value> {
+fn match_array(call: &Call<'_>, arguments: &[Value], cases: Cases) -> Result<Value> {
     let [text, Value::Array(patterns), Value::Oid(function), Value::Bool(any)] = arguments else {
         return Ok(Value::Null);
     };
@@ -627,10 +645,8 @@ fn match_array(call: &Call<'_>, arguments: &[Value], is_c: bool) -> Result<Value
             result = Value::Null;
             continue;
         };
-        let mut pair = [text.clone(), pattern.clone()];
-        if ILIKE.contains(function) && !is_c {
-            pair = pair.each_ref().map(lowered);
-        }
+        let (pair, is_c) = ([text.clone(), pattern.clone()], cases == Cases::Ascii);
+        let pair = if ILIKE.contains(function) { lowered(&pair, cases)? } else { pair.into() };
         let pair = if is_c { Cow::Borrowed(&pair[..]) } else { regex_locale::arguments(*function, &pair)? };
         if kernel(call, &pair)? == Value::Bool(*any) {
             return Ok(Value::Bool(*any));

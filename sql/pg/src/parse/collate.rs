@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, ops::Range};
 
 use rupg_analyze::figure_colname;
 use rupg_common::Result;
-use rupg_sql::nodes::{Node, ResTarget};
+use rupg_sql::nodes::{A_Expr_Kind, IndexElem, Node, PartitionElem, ResTarget};
 
 use crate::parse::{
     in_lists::children,
@@ -51,10 +51,15 @@ fn clause_names(text: &str) -> Vec<(Range<usize>, Vec<String>)> {
     names.map(|name| (tokens.span(name.clone()), parts_of(&tokens, name))).collect()
 }
 
+/// Returns true for the name of a collation that the rupg library accepts.
+pub(crate) fn is_basic(name: &[String]) -> bool {
+    let is_predefined = name.len() == 1 || name.iter().any(|part| part == "pg_catalog");
+    is_predefined && name.last().is_some_and(|name| matches!(name.as_str(), "default" | "C" | "POSIX" | "ucs_basic"))
+}
+
 /// Returns true if a COLLATE clause of the text names a collation other than "default", "C", "POSIX" and "ucs_basic".
 pub fn names_locale(text: &str) -> bool {
-    let is_basic = |name: &String| matches!(name.as_str(), "default" | "C" | "POSIX" | "ucs_basic");
-    clause_names(text).iter().any(|(_, parts)| !parts.last().is_some_and(is_basic))
+    clause_names(text).iter().any(|(_, name)| !is_basic(name))
 }
 
 /// Replaces the name in each COLLATE clause with what `new_name` returns for its parts, or fails with its error.
@@ -139,6 +144,20 @@ struct Marking<'a> {
     /// The number of markers that begin at each byte offset.
     openings: BTreeMap<usize, usize>,
     edits: Edits,
+    /// The clauses that were removed from the keys of an index or of ON CONFLICT.
+    keys: Vec<KeyCollation>,
+}
+
+/// The COLLATE clause of a key of a unique index or of ON CONFLICT. It is not part of the key's expression.
+pub(crate) struct KeyCollation {
+    /// The name of the table. Empty for an index.
+    pub table: String,
+    /// The position of the key, from 0.
+    pub position: usize,
+    /// The name of the column, unless the key is an expression.
+    pub column: Option<String>,
+    /// The dotted name of the collation.
+    pub name: Vec<String>,
 }
 
 impl Marking<'_> {
@@ -147,8 +166,10 @@ impl Marking<'_> {
             Node::CollateClause(clause) => _ = self.clause(clause.location, clause.arg.as_ref()),
             Node::ResTarget(target) => _ = self.keep_name(target),
             Node::InsertStmt(insert) => {
+                let table =
+                    insert.relation.as_ref().and_then(|own| own.relname.as_deref()).unwrap_or_default().to_owned();
                 if let Some(arbiter) = insert.onConflictClause.as_mut().and_then(|clause| clause.infer.as_mut()) {
-                    arbiter.indexElems.iter_mut().flatten().for_each(|key| self.key(key));
+                    self.key_list(&table, &mut arbiter.indexElems);
                     arbiter.whereClause.iter_mut().for_each(|condition| self.node(condition));
                 }
             }
@@ -167,13 +188,18 @@ impl Marking<'_> {
             depth += isize::from(self.tokens.word(at) == "(") - isize::from(self.tokens.word(at) == ")");
             lowest = lowest.min(depth);
         }
-        let (first, name) = (first.checked_add_signed(lowest)?, name_at(&self.tokens, keyword + 1));
+        self.mark(first.checked_add_signed(lowest)?, keyword);
+        Some(())
+    }
+
+    /// Puts a marker around the tokens from `first` up to the keyword COLLATE.
+    fn mark(&mut self, first: usize, keyword: usize) {
+        let name = name_at(&self.tokens, keyword + 1);
         let quoted =
             Vec::from_iter(parts_of(&self.tokens, name.clone()).iter().map(|part| super::parsed::quoted(part)));
         let literal = quoted.join(".").replace('\'', "''");
         *self.openings.entry(self.tokens.span(first..first + 1).start).or_default() += 1;
         self.edits.replace(self.tokens.span(keyword..name.end), format!(",'{literal}')"));
-        Some(())
     }
 
     /// Adds an alias to an output column that would otherwise be named after the marker.
@@ -186,24 +212,38 @@ impl Marking<'_> {
         Some(())
     }
 
-    /// Handles a key of a unique index or of ON CONFLICT. Its own collation is removed, so that the two match by their
-    /// expressions alone.
-    fn key(&mut self, key: &mut Node) {
-        let Node::IndexElem(key) = key else { return };
-        let clause = match &mut key.expr {
-            Some(Node::CollateClause(clause)) => {
-                clause.arg.iter_mut().for_each(|operand| self.node(operand));
-                self.tokens.at(clause.location)
+    /// Handles the keys of a unique index, or those of ON CONFLICT on `table`. Their own collations are removed, except
+    /// where ON CONFLICT names one that the rupg library can match with that of an index.
+    fn key_list(&mut self, table: &str, keys: &mut [Option<Node>]) {
+        for (position, key) in keys.iter_mut().flatten().enumerate() {
+            let Node::IndexElem(key) = key else { continue };
+            let (is_outside, column) = (!key.collation.is_empty(), key_column(key));
+            let keyword = match &mut key.expr {
+                Some(Node::CollateClause(clause)) if !is_outside => {
+                    clause.arg.iter_mut().for_each(|operand| self.node(operand));
+                    self.tokens.at(clause.location)
+                }
+                expr => {
+                    expr.iter_mut().for_each(|expr| self.node(expr));
+                    let first = self.tokens.at(key.location).filter(|_| is_outside);
+                    first.map(|first| self.tokens.until(first, &["collate"]))
+                }
+            };
+            let Some(keyword) = keyword else { continue };
+            let tokens = name_at(&self.tokens, keyword + 1);
+            let name = parts_of(&self.tokens, tokens.clone());
+            if table.is_empty() || !is_outside || !is_basic(&name) {
+                self.edits.replace(self.tokens.span(keyword..tokens.end), " ".to_owned());
+                self.keys.push(KeyCollation { table: table.to_owned(), position, column, name });
             }
-            expr => {
-                expr.iter_mut().for_each(|expr| self.node(expr));
-                let first = self.tokens.at(key.location).filter(|_| !key.collation.is_empty());
-                first.map(|first| self.tokens.until(first, &["collate"]))
-            }
-        };
-        if let Some(keyword) = clause {
-            self.edits.replace(self.tokens.span(keyword..name_at(&self.tokens, keyword + 1).end), " ".to_owned());
         }
+    }
+
+    /// Turns the COLLATE clause of a partition key into a marker around the key.
+    fn partition_key(&mut self, key: &PartitionElem) -> Option<()> {
+        let first = self.tokens.at(key.location).filter(|_| !key.collation.is_empty())?;
+        self.mark(first, self.tokens.until(first, &["collate"]));
+        Some(())
     }
 
     fn finish(mut self) -> Edits {
@@ -217,7 +257,23 @@ impl Marking<'_> {
 }
 
 fn marking(text: &str) -> Marking<'_> {
-    Marking { tokens: Tokens::new(text), openings: BTreeMap::new(), edits: Edits::default() }
+    Marking { tokens: Tokens::new(text), openings: BTreeMap::new(), edits: Edits::default(), keys: Vec::new() }
+}
+
+/// Returns the name of the column that an index key consists of, apart from a COLLATE clause.
+fn key_column(key: &IndexElem) -> Option<String> {
+    let operand = if let Some(Node::CollateClause(clause)) = &key.expr { &clause.arg } else { &key.expr };
+    match operand {
+        Some(column @ Node::ColumnRef(_)) => Some(figure_colname(Some(column))),
+        _ => key.name.as_deref().map(str::to_owned),
+    }
+}
+
+/// Returns the collations of ON CONFLICT that [`edits`] removes from a statement that was parsed from `text`.
+pub(crate) fn conflict_collations(text: &str, statement: &Node) -> Vec<KeyCollation> {
+    let mut marking = marking(text);
+    marking.node(&mut statement.clone());
+    marking.keys
 }
 
 /// Returns the edits that turn the COLLATE clauses into markers, for a statement that was parsed from `text`.
@@ -241,12 +297,27 @@ pub(crate) fn marked(text: &str) -> Option<String> {
     marking.finish().apply(text)
 }
 
-/// Returns a CREATE INDEX statement without the collations of its keys, so that ON CONFLICT can infer the index.
-pub(crate) fn without_key_collations(definition: &str) -> Option<String> {
+/// Returns a CREATE INDEX statement without the collations of its keys, so that ON CONFLICT can infer the index from
+/// their expressions. Also returns those collations.
+pub(crate) fn without_key_collations(definition: &str) -> Option<(String, Vec<KeyCollation>)> {
     let Node::RawStmt(raw) = statements(definition).pop()? else { return None };
     let Some(Node::IndexStmt(mut index)) = raw.stmt else { return None };
     let mut marking = marking(definition);
-    index.indexParams.iter_mut().flatten().for_each(|key| marking.key(key));
+    marking.key_list("", &mut index.indexParams);
+    let keys = std::mem::take(&mut marking.keys);
+    Some((marking.finish().apply(definition)?, keys))
+}
+
+/// Returns a CREATE TABLE statement in which each COLLATE clause of the partition key is a marker.
+pub(crate) fn with_marked_partition_key(definition: &str) -> Option<String> {
+    let Node::RawStmt(raw) = statements(definition).pop()? else { return None };
+    let Some(Node::CreateStmt(table)) = raw.stmt else { return None };
+    let mut marking = marking(definition);
+    for key in table.partspec?.partParams.iter().flatten() {
+        if let Node::PartitionElem(key) = key {
+            marking.partition_key(key);
+        }
+    }
     marking.finish().apply(definition)
 }
 
@@ -278,10 +349,6 @@ fn last_clause(text: &str, parentheses: Parentheses, shown: &dyn Fn(&str) -> Str
     let (comma, close) = (tokens.until(name + 2, &[","]), tokens.until(name + 2, &[]));
     let collation = shown(tokens.all.get(comma + 1)?.text()?);
     let operand = &text[tokens.span(name + 2..comma)];
-    let clause = match binds_tighter(operand) {
-        true => format!("{operand} COLLATE {collation}"),
-        false => format!("({operand}) COLLATE {collation}"),
-    };
     let is_key = || {
         let keys = (0..first).find(|at| tokens.word(*at) == "(").map_or(first, |open| open + 1);
         let mut starts = std::iter::successors(Some(keys), |start| {
@@ -289,7 +356,12 @@ fn last_clause(text: &str, parentheses: Parentheses, shown: &dyn Fn(&str) -> Str
         });
         starts.any(|start| start == first)
     };
-    let is_bare = parentheses == Parentheses::None || (parentheses == Parentheses::ExceptKeys && is_key());
+    let is_key = parentheses == Parentheses::ExceptKeys && is_key();
+    let clause = match if is_key { is_bare_key(operand) } else { binds_tighter(operand) } {
+        true => format!("{operand} COLLATE {collation}"),
+        false => format!("({operand}) COLLATE {collation}"),
+    };
+    let is_bare = parentheses == Parentheses::None || is_key;
     let range = tokens.span(first..close + 1);
     let space = if text[range.end..].starts_with(char::is_alphanumeric) { " " } else { "" };
     Some((range, if is_bare { clause + space } else { format!("({clause})") }))
@@ -297,10 +369,24 @@ fn last_clause(text: &str, parentheses: Parentheses, shown: &dyn Fn(&str) -> Str
 
 /// Returns true if a COLLATE clause after this expression applies to all of it.
 fn binds_tighter(expression: &str) -> bool {
-    let Some(Node::RawStmt(raw)) = statements(&format!("SELECT {expression} COLLATE c")).pop() else { return false };
-    let Some(Node::SelectStmt(select)) = raw.stmt else { return false };
-    let Some(Some(Node::ResTarget(target))) = select.targetList.first() else { return false };
-    matches!(target.val, Some(Node::CollateClause(_)))
+    collated_operand(expression).is_some()
+}
+
+/// Returns true if an expression needs no parentheses of its own as a key of an index or of a partitioned table.
+fn is_bare_key(expression: &str) -> bool {
+    let is_simple = |operand: Node| match operand {
+        Node::A_Expr(operation) => operation.kind == A_Expr_Kind::AEXPR_NULLIF,
+        other => matches!(other, Node::ColumnRef(_) | Node::FuncCall(_) | Node::CoalesceExpr(_) | Node::MinMaxExpr(_)),
+    };
+    !expression.starts_with('(') && collated_operand(expression).is_some_and(is_simple)
+}
+
+/// Parses an expression with a COLLATE clause after it. Returns its tree if the clause applies to all of it.
+fn collated_operand(expression: &str) -> Option<Node> {
+    let Node::RawStmt(raw) = statements(&format!("SELECT {expression} COLLATE c")).pop()? else { return None };
+    let Node::SelectStmt(mut select) = raw.stmt? else { return None };
+    let Node::ResTarget(target) = select.targetList.pop()?? else { return None };
+    if let Node::CollateClause(clause) = target.val? { clause.arg } else { None }
 }
 
 #[cfg(test)]

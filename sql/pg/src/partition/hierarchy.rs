@@ -11,10 +11,12 @@ use rupg_catalog::{PartitionBound, RangeDatum, RelKind, Relation};
 use rupg_common::{Error, Result};
 use rupg_sql::nodes::{Node, PartitionBoundSpec};
 
+use super::partition_bounds::PartitionBounds;
 use crate::{
     AnalyzerCatalog, DefinitionFunction, SessionSnapshot,
+    collation::Collator,
     oids::{id_of, oid_of},
-    parse::parsed::{parse, qualified},
+    parse::parsed::{not_yet, parse, qualified},
     runtime::Runtime,
 };
 
@@ -67,10 +69,22 @@ impl AnalyzerCatalog {
             Ok::<_, Error>(qualified(found.0, found.1))
         };
         let text = format!("ALTER TABLE {} ATTACH PARTITION {} {bound}", name(oid_of(parent))?, name(oid_of(id))?);
-        for parsed in parse(&text)? {
-            self.run(&parsed, facts)?;
+        self.collations.of_bounds = self.bound_collators(parent)?;
+        let attached = parse(&text)?.iter().try_for_each(|parsed| self.run(parsed, facts).map(drop));
+        self.collations.of_bounds.clear();
+        attached.and_then(|()| self.partition_bound(id))
+    }
+
+    /// Returns the type and the collator of each column of the partition key of the table with this id. Fails with
+    /// 0A000 if two columns of one type have different orders, because the rupg library asks for a comparison of bounds
+    /// by their type alone. Also fails as [`PartitionBounds::of`] does.
+    pub fn bound_collators(&self, id: u32) -> Result<Vec<(u32, Option<Collator>)>> {
+        let Some(bounds) = PartitionBounds::of(self, oid_of(id))? else { return Ok(Vec::new()) };
+        let all = Vec::from_iter(bounds.keys.iter().map(|key| key.ty).zip(bounds.collators));
+        match all.iter().any(|one| all.iter().any(|other| one.0 == other.0 && one.1 != other.1)) {
+            true => Err(not_yet("a partition key with different collations for one type")),
+            false => Ok(all),
         }
-        self.partition_bound(id)
     }
 
     /// Returns the bound of a partition in its stored form, with constants in ISO style and UTC.

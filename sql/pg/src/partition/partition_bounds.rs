@@ -1,6 +1,6 @@
 //! Partition bounds, and partition pruning: which partitions can hold rows with given keys (manual, 5.11.4).
 
-use std::cmp::Ordering;
+use std::{borrow::Cow, cmp::Ordering};
 
 use rupg_analyze::{Expr, ExprKind, Var, node};
 use rupg_catalog::{FIRST_NORMAL_OID, PartitionBound, RangeDatum};
@@ -9,9 +9,16 @@ use rupg_types::{Value, oid};
 
 use crate::{
     AnalyzerCatalog,
+    collation::{Collator, key_type},
     compat::partition_keys,
     eval::default_order,
-    functions::operators::{Strategy, order_class},
+    extensions::base_type,
+    functions::{
+        collations,
+        operators::{Strategy, order_class},
+        overrides,
+    },
+    parse::parsed::not_yet,
 };
 
 /// The partition key of a table and the bounds of its direct partitions.
@@ -20,9 +27,11 @@ pub struct PartitionBounds {
     /// The columns or expressions of the partition key. Their column numbers (`Var::attnum`) start at 1 and skip
     /// dropped columns.
     pub keys: Vec<Expr>,
+    /// For each key, the order of its texts unless it is that of their bytes. Hash partitioning has none.
+    pub collators: Vec<Option<Collator>>,
     /// The oids of the partitions in the order of their bounds, the default partition last.
     pub partitions: Vec<u32>,
-    /// The bound of each entry of `partitions`.
+    /// The bound of each entry of `partitions`. Collated texts are replaced with their collation keys.
     bounds: Vec<Bound>,
     /// For each key column, the type whose sort order is used to compare its values (see [`order_class`]).
     classes: Vec<u32>,
@@ -62,7 +71,8 @@ pub struct KeyTest {
     pub key: usize,
     /// How the key compares with `value`.
     pub strategy: Strategy,
-    /// The value to compare the key column with. Its type must sort like the column's type (same [`order_class`]).
+    /// The value to compare the key column with. Its type must sort like the column's type (same [`order_class`]),
+    /// or it must be the key that the column's collator has computed.
     pub value: Value,
 }
 
@@ -75,13 +85,14 @@ impl Bound {
         matches!(self, Bound::Hash { modulus, remainder } if hash % modulus == *remainder)
     }
 
-    fn read(stored: &PartitionBound) -> Result<Bound> {
-        let edge = |datum: &RangeDatum| match datum {
+    fn read(stored: &PartitionBound, of: &PartitionBounds) -> Result<Bound> {
+        let value = |key: usize, stored: &str| constant(stored).map(|value| of.collated(key, &value).into_owned());
+        let edge = |(key, datum): (usize, &RangeDatum)| match datum {
             RangeDatum::MinValue => Ok(Edge::Min),
             RangeDatum::MaxValue => Ok(Edge::Max),
-            RangeDatum::Value(stored) => constant(stored).map(Edge::Value),
+            RangeDatum::Value(stored) => value(key, stored).map(Edge::Value),
         };
-        let edges = |all: &[RangeDatum]| all.iter().map(edge).collect::<Result<Vec<_>>>();
+        let edges = |all: &[RangeDatum]| all.iter().enumerate().map(edge).collect::<Result<Vec<_>>>();
         Ok(match stored {
             PartitionBound::Default => Bound::Default,
             PartitionBound::Hash { modulus, remainder } => Bound::Hash {
@@ -89,7 +100,9 @@ impl Bound {
                 remainder: remainder.unsigned_abs().into(),
             },
             PartitionBound::List(all) => Bound::List(
-                all.iter().map(|one| one.as_deref().map_or(Ok(Value::Null), constant)).collect::<Result<_>>()?,
+                all.iter()
+                    .map(|one| one.as_deref().map_or(Ok(Value::Null), |own| value(0, own)))
+                    .collect::<Result<_>>()?,
             ),
             PartitionBound::Range { lower, upper } => Bound::Range { lower: edges(lower)?, upper: edges(upper)? },
         })
@@ -97,19 +110,32 @@ impl Bound {
 }
 
 impl PartitionBounds {
-    /// Returns the bounds of the table with this oid, or `None` if it is not partitioned.
+    /// Returns the bounds of the table with this oid, or `None` if it is not partitioned. Fails with 0A000 for hash
+    /// partitioning under a nondeterministic collation, whose hashes would depend on the version of the collator.
     pub fn of(names: &AnalyzerCatalog, table: u32) -> Result<Option<Self>> {
         let Some(relation) = names.catalog().relation(table) else { return Ok(None) };
         let Some(key) = &relation.partition_key else { return Ok(None) };
         crate::catalog::thread_types::include(names.types());
         let mut exprs = key.exprs.as_deref().map(node::read_list).transpose()?.unwrap_or_default().into_iter();
-        let keys = Vec::from_iter(key.attrs.iter().filter_map(|&attnum| match relation.column(attnum) {
+        let mut keys = Vec::from_iter(key.attrs.iter().filter_map(|&attnum| match relation.column(attnum) {
             Some(column) => Some(Expr::new(ExprKind::Var(Var { relation: 0, attnum, levels_up: 0 }), column.ty)),
             None => exprs.next(),
         }));
+        let mut collators = Vec::new();
+        for expr in &mut keys {
+            base_type::prepare(expr, names.catalog())?;
+            overrides::replace_calls(expr);
+            let collator = collations::put_into_expression(expr, table, names)?.collator();
+            let is_hashed = key.strategy == rupg_catalog::PartStrategy::Hash;
+            if is_hashed && collator.is_some_and(|own| !own.is_deterministic()) {
+                return Err(not_yet("hash partitioning under a nondeterministic collation"));
+            }
+            collators.push(collator.filter(|_| !is_hashed && is_collated_class(&key.classes, collators.len())));
+        }
         let mut this = PartitionBounds {
             classes: keys.iter().map(|key| order_class(key.ty)).collect(),
             keys,
+            collators,
             partitions: Vec::new(),
             bounds: Vec::new(),
             is_comparable: key.classes.iter().all(|class| *class < FIRST_NORMAL_OID),
@@ -117,7 +143,7 @@ impl PartitionBounds {
         let mut all = Vec::new();
         for child in names.catalog().partitions(table) {
             let Some(partition) = &child.partition_of else { continue };
-            let mut bound = Bound::read(&partition.bound)?;
+            let mut bound = Bound::read(&partition.bound, &this)?;
             if let Bound::List(values) = &mut bound {
                 values.sort_by(|left, right| this.order(0, left, right));
             }
@@ -136,6 +162,9 @@ impl PartitionBounds {
 
     /// Returns for each partition whether it can hold a row that passes all tests.
     pub fn matching(&self, tests: &[KeyTest]) -> Vec<bool> {
+        let collated = |test: &KeyTest| KeyTest { value: self.collated(test.key, &test.value).into_owned(), ..*test };
+        let has_collator = self.collators.iter().any(Option::is_some);
+        let tests = if has_collator { &Vec::from_iter(tests.iter().map(collated))[..] } else { tests };
         match self.bounds.first().filter(|_| self.is_comparable && !tests.is_empty()) {
             Some(Bound::List(_)) => self.matching_lists(tests),
             Some(Bound::Range { .. }) => self.matching_ranges(tests),
@@ -155,11 +184,14 @@ impl PartitionBounds {
                 self.bounds.iter().position(|bound| bound.has_hash(hash))
             }
             Some(Bound::List(_)) => {
-                let has = |all: &[Value]| all.binary_search_by(|value| self.order(0, value, &key[0])).is_ok();
+                let key = self.collated(0, &key[0]);
+                let has = |all: &[Value]| all.binary_search_by(|value| self.order(0, value, &key)).is_ok();
                 self.bounds.iter().position(|bound| matches!(bound, Bound::List(all) if has(all)))
             }
             Some(Bound::Range { .. }) if !key.iter().any(Value::is_null) => {
-                let place = Vec::from_iter(key.iter().cloned().map(Edge::Value));
+                let place =
+                    key.iter().enumerate().map(|(at, value)| Edge::Value(self.collated(at, value).into_owned()));
+                let place = Vec::from_iter(place);
                 let is_reached = |edge: &[Edge]| self.place_order(edge, &place).is_le();
                 let at =
                     self.bounds.partition_point(|own| matches!(own, Bound::Range { upper, .. } if is_reached(upper)));
@@ -235,12 +267,23 @@ impl PartitionBounds {
         partition_keys::hash(self.classes.iter().enumerate().map(typed).collect::<Option<Vec<_>>>()?).ok()
     }
 
-    /// Compares two values of a key column. NULL sorts last.
+    /// Returns a value of a key column in the form that the bounds have.
+    fn collated<'v>(&self, key: usize, value: &'v Value) -> Cow<'v, Value> {
+        match self.collators.get(key) {
+            Some(Some(collator)) => {
+                Cow::Owned(collator.keyed(value, collations::runtime::text_form(self.classes[key])))
+            }
+            _ => Cow::Borrowed(value),
+        }
+    }
+
+    /// Compares two values of a key column, in the form that the bounds have. NULL sorts last.
     fn order(&self, key: usize, left: &Value, right: &Value) -> Ordering {
         if left.is_null() || right.is_null() {
             return left.is_null().cmp(&right.is_null());
         }
-        default_order(self.classes[key], left, right).unwrap_or(Ordering::Equal)
+        let class = if self.collators[key].is_some() { key_type(self.classes[key]) } else { self.classes[key] };
+        default_order(class, left, right).unwrap_or(Ordering::Equal)
     }
 
     fn place_order(&self, left: &[Edge], right: &[Edge]) -> Ordering {
@@ -265,6 +308,12 @@ impl PartitionBounds {
             _ => matches!(left, Bound::Default).cmp(&matches!(right, Bound::Default)),
         }
     }
+}
+
+/// Returns false if the operator class at position `at` is one for patterns, which compares bytes.
+fn is_collated_class(classes: &[u32], at: usize) -> bool {
+    let mut all = rupg_pgcatalog::builtin::opclasses().iter();
+    !all.any(|class| Some(&class.oid) == classes.get(at) && class.name.ends_with("_pattern_ops"))
 }
 
 fn equality(tests: &[KeyTest], key: usize) -> Option<&KeyTest> {

@@ -12,8 +12,7 @@ use super::partition_bounds::PartitionBounds;
 use crate::{
     AnalyzerCatalog, Runtime,
     eval::{self, ColumnId, RowEnvironment, Scalar},
-    extensions::base_type,
-    functions::{collations, overrides},
+    parse::collate::Parentheses,
 };
 
 /// The maximum number of bytes of a value that an error message shows, as in PostgreSQL.
@@ -39,9 +38,6 @@ impl Level {
             PartitionBounds::of(names, table)?.ok_or_else(|| Error::internal("a table has no partition key"))?;
         let mut keys = Vec::new();
         for mut key in bounds.keys.iter().cloned() {
-            base_type::prepare(&mut key, names.catalog())?;
-            overrides::replace_calls(&mut key);
-            collations::put_into_expression(&mut key, table, names)?;
             key.each_mut(0, &mut |part, _| {
                 if let ExprKind::Var(var) = &part.kind {
                     let position = u32::from(var.attnum.unsigned_abs()).saturating_sub(1);
@@ -75,6 +71,7 @@ impl PartitionRouter {
             let key = level.key(&row, runtime)?;
             let Some(partition) = level.partition(&key)? else {
                 let columns = rupg_func::partition_key_columns(table, runtime)?;
+                let columns = runtime.shared_names()?.with_collate_clauses(&columns, Parentheses::None, &[]);
                 let values = shown(level.bounds.keys.iter().map(|key| key.ty), &key, runtime)?;
                 let message = format!("no partition of relation \"{}\" found for row", table.name);
                 let detail = format!("Partition key of the failing row contains ({columns}) = ({values}).");

@@ -3,6 +3,7 @@
 
 use pg::{
     Value,
+    collation::{Collator, without_key},
     eval::SortOrder,
     oid,
     operators::{Strategy, is_same, network_bounds, row_comparison},
@@ -49,8 +50,13 @@ fn keyset_arms<'a>(expr: &'a Expr, reads_row: &dyn Fn(&Expr) -> bool) -> Option<
     // Match the arms of the form `a = x AND …`. Each arm may spell `x` as a different parameter or subquery. Different
     // constants are rejected, because a separate index range for each arm is then better.
     let is_tie = |own: &Predicate| {
-        is_same(own.subject, first.subject)
-            && matches!(own.test, Test::Compare(Strategy::Equal, value) if value.as_const() == bound.as_const())
+        // Under a deterministic collation, only the inequality compares sort keys.
+        let is_bound = |value: &Expr| match (value.as_const(), Collator::of_key(first.subject)) {
+            (Some(Value::Text(text)), Some((_, by))) => bound.as_const() == Some(&Value::Bytea(by.key(text))),
+            (value, _) => value == bound.as_const(),
+        };
+        is_same(without_key(own.subject), without_key(first.subject))
+            && matches!(own.test, Test::Compare(Strategy::Equal, value) if is_bound(value))
     };
     let ties =
         ties.into_iter().map(|parts| parts.into_iter().filter_map(|part| Predicate::of(part, reads_row)).find(is_tie));

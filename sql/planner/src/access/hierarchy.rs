@@ -12,6 +12,7 @@ use catalog::{
     error::{SqlError, SqlResult},
 };
 use pg::{
+    collation::Collator,
     eval,
     oids::oid_of,
     operators::{Strategy, is_same, order_class},
@@ -155,13 +156,15 @@ impl Hierarchy {
         let conditions = self.security.iter().flatten().chain(request.conditions).filter(|own| !own.is_volatile);
         let reads_row =
             |expr: &Expr| catalog.estimator().reads(expr, |id| self.relation.columns.iter().any(|own| own.0 == id));
-        let steps = conditions.flat_map(|condition| pruning_steps(condition.expr(), keys, &reads_row)).collect();
+        let steps = conditions
+            .flat_map(|condition| pruning_steps(condition.expr(), (&keys[..], &bounds.collators[..]), &reads_row))
+            .collect();
         let mut pruning = Pruning { bounds: Arc::clone(bounds), steps, branches: Vec::new() };
         pruning.branches = pruning.by_constants()?;
         let key_order = request.goal.order.first().filter(|(expr, order)| {
             let is_key = is_same(expr, &keys[0]) && order_class(expr.ty) == order_class(keys[0].ty);
             is_key
-                && order.collator.is_none()
+                && order.collator == bounds.collators[0]
                 && order.is_encodable()
                 && pruning.branches.iter().all(|at| bounds.is_key_range(*at))
         });
@@ -246,8 +249,25 @@ fn surviving_share(pruning: &Pruning) -> f64 {
     }
 }
 
+/// The expressions of a partition key, and their collators.
+type PartitionKeys<'a> = (&'a [Expr], &'a [Option<Collator>]);
+
+/// Returns whether `predicate` tests the partition key `key` in the order of the partitions, which is that of
+/// `collator`. Texts with equal bytes are equal in any order.
+fn is_about_key(predicate: &Predicate, key: &Expr, collator: Option<Collator>) -> bool {
+    match Collator::of_key(predicate.subject) {
+        Some((texts, own)) => {
+            Some(own) == collator && is_same(texts, key) && order_class(texts.ty) == order_class(key.ty)
+        }
+        None => {
+            predicate.is_about(key)
+                && (collator.is_none() || predicate.is_list() || matches!(predicate.test, Test::IsNull(_)))
+        }
+    }
+}
+
 /// Returns the pruning steps that a condition implies for the partition `keys`.
-fn pruning_steps(condition: &Expr, keys: &[Expr], reads_row: &dyn Fn(&Expr) -> bool) -> Vec<PruningStep> {
+fn pruning_steps(condition: &Expr, keys: PartitionKeys, reads_row: &dyn Fn(&Expr) -> bool) -> Vec<PruningStep> {
     if let ExprKind::Bool(BoolOp::Or, arms) = &condition.kind {
         let steps = |arm| {
             Vec::from_iter(operands(BoolOp::And, arm).into_iter().flat_map(|own| pruning_steps(own, keys, reads_row)))
@@ -256,7 +276,8 @@ fn pruning_steps(condition: &Expr, keys: &[Expr], reads_row: &dyn Fn(&Expr) -> b
         return if arms.iter().any(Vec::is_empty) { Vec::new() } else { vec![PruningStep::Or(arms)] };
     }
     let Some(predicate) = Predicate::of(condition, reads_row) else { return Vec::new() };
-    let Some(key) = keys.iter().position(|key| predicate.is_about(key)) else { return Vec::new() };
+    let is_tested = |(key, collator): (&Expr, &Option<Collator>)| is_about_key(&predicate, key, *collator);
+    let Some(key) = keys.0.iter().zip(keys.1).position(is_tested) else { return Vec::new() };
     let compare = |strategy, value: &Expr| vec![PruningStep::Compare(key, strategy, Scalar::new(value.clone()))];
     match predicate.test {
         Test::Compare(strategy, value) => compare(strategy, value),

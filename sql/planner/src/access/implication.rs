@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 
 use pg::{
     Value,
+    collation::without_key,
     operators::{Strategy, compare, is_same},
     tree::{BoolOp, Expr, ExprKind},
 };
@@ -30,9 +31,10 @@ fn by_values(fact: &Expr, claim: &Expr, reads_row: &dyn Fn(&Expr) -> bool) -> Op
         compare(claim.class, left, right).is_some_and(|order| strategy.accepts(order))
     };
     Some(match (&fact.test, &claim.test) {
-        _ if !is_same(fact.subject, claim.subject) => false,
-        (known, Test::IsNull(is_null)) => matches!(known, Test::IsNull(true)) == *is_null,
-        _ if fact.class != claim.class => false,
+        (known, Test::IsNull(is_null)) => {
+            is_same(without_key(fact.subject), claim.subject) && matches!(known, Test::IsNull(true)) == *is_null
+        }
+        _ if !is_same(fact.subject, claim.subject) || fact.class != claim.class => false,
         (Test::Compare(known, value), Test::Compare(wanted, bound)) => {
             let all = [Ordering::Less, Ordering::Equal, Ordering::Greater];
             match compare(claim.class, value.as_const()?, bound.as_const()?)? {

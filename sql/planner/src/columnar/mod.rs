@@ -9,6 +9,7 @@ mod block;
 use std::collections::BTreeSet;
 
 use pg::{
+    collation::Collator,
     eval::as_column,
     tree::{Expr, Query},
 };
@@ -138,10 +139,12 @@ fn scan_cost(state: &PlannerState, scan: &Scan) -> f64 {
 /// first primary key column has constant bounds.
 fn input_rows(state: &PlannerState, scan: &Scan) -> f64 {
     let first = scan.table.key.first().filter(|at| !scan.table.columns[**at].column_type.is_opaque());
-    let first = first.filter(|at| scan.table.columns[**at].collator.is_none());
     let key = scan.columns.iter().find(|(_, column)| Some(*column) == first.copied().map(ScanColumn::Column));
     let is_bound = |condition: &&Expr| key.is_some_and(|(key, _)| state.estimator.columns(condition).iter().eq([key]));
-    let bounds = Vec::from_iter(scan.index_conditions().iter().filter(is_bound).cloned());
+    // The engine cannot bound a scan by a comparison of collation keys.
+    let compares_keys = |condition: &Expr| condition.find(0, &mut |part, _| Collator::of_key(part).map(drop)).is_some();
+    let bounds = scan.index_conditions().iter().filter(is_bound).filter(|own| !compares_keys(own));
+    let bounds = Vec::from_iter(bounds.cloned());
     let rows = (state.request.statistics)(&scan.table).map_or(0, |known| known.summary.rows);
     rows as f64 * state.estimator.selectivity(&bounds)
 }

@@ -96,10 +96,12 @@ fn drop_dependent_keys(grouping: &mut Grouping, tree: &JoinTree) {
     if grouping.sets.is_some() || grouping.keys.len() < 2 {
         return;
     }
+    // Under a nondeterministic collation, a group may hold several values of the primary key.
+    let is_exact_on = |key: &crate::plan::SortKey, column| key.column == column && !key.order.merges_texts();
     each_part(tree, &mut |part| {
         if let JoinTree::Table(table) = part
             && let Some(primary) = primary_key(table)
-            && primary.iter().all(|column| grouping.keys.iter().any(|key| key.column == *column))
+            && primary.iter().all(|column| grouping.keys.iter().any(|key| is_exact_on(key, *column)))
         {
             grouping
                 .keys

@@ -6,7 +6,7 @@
 use std::{borrow::Cow, mem};
 
 use catalog::error::SqlResult;
-use pg::{eval::as_column, operators::without_relabeling, tree::Expr};
+use pg::{collation::Collator, eval::as_column, operators::without_relabeling, tree::Expr};
 
 use crate::{
     access::Condition,
@@ -100,7 +100,11 @@ pub(super) fn below_targets(state: &PlannerState, block: &Block, condition: &Exp
         && keeps_call_counts(state, block, condition)
         && (!block.is_barrier || Condition::new(condition.clone(), &state.estimator).is_leakproof(&reads_row))
         && (!block.is_distinct_on || reads_only(&block.distinct))
-        && block.windows.iter().all(|window| reads_only(&window.partition));
+        && keeps_groups(condition, &block.distinct)
+        && block
+            .windows
+            .iter()
+            .all(|window| reads_only(&window.partition) && keeps_groups(condition, &window.partition));
     let moved = below_assignments(state, &block.projection, is_safe.then(|| condition.clone())?)?;
     below_assignments(state, &block.window_keys, moved)
 }
@@ -114,7 +118,21 @@ fn below_groups(state: &PlannerState, grouping: &Grouping, condition: &Expr) -> 
     if grouping.sets.is_some() || reads_calls || is_costly || state.estimator.is_volatile(condition) {
         return None;
     }
-    below_assignments(state, &grouping.inputs, condition.clone())
+    below_assignments(state, &grouping.inputs, keeps_groups(condition, &grouping.keys).then(|| condition.clone())?)
+}
+
+/// Returns whether `condition` has the same result for all rows that are equal by `keys`. For a key with a
+/// nondeterministic collation, that is certain only if the condition compares it under the same collation.
+pub(super) fn keeps_groups(condition: &Expr, keys: &[SortKey]) -> bool {
+    fn reads_bytes(expr: &Expr, key: &SortKey) -> bool {
+        let is_column = |own: &Expr| as_column(without_relabeling(own)) == Some(key.column);
+        match Collator::of_key(expr) {
+            Some((operand, collator)) if is_column(operand) => Some(collator) != key.order.collator,
+            _ => is_column(expr) || expr.children().into_iter().any(|child| reads_bytes(child, key)),
+        }
+    }
+    let mut merging = keys.iter().filter(|key| key.order.merges_texts());
+    merging.all(|key| !has_subplan(condition) && !reads_bytes(condition, key))
 }
 
 /// Returns whether a condition on the operation's result may be applied to each input instead.

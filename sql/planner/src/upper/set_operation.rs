@@ -6,7 +6,7 @@ use pg::tree::Expr;
 use super::{
     goal::Demand,
     plan_block,
-    push_down::{below_assignments, below_targets, has_row_subplan, passes_conditions},
+    push_down::{below_assignments, below_targets, has_row_subplan, keeps_groups, passes_conditions},
     stream::{Stream, common_prefix},
 };
 use crate::{
@@ -68,6 +68,7 @@ fn moves_into_inputs(state: &PlannerState, set: &SetOperation, condition: &Expr)
     };
     let appends = set.kind == SetOperator::Union && set.all;
     passes_conditions(set)
+        && keeps_groups(condition, &set.keys)
         && input_condition(state, set, &set.inputs[0], condition).is_some()
         && (!state.estimator.is_volatile(condition)
             || (!has_row_subplan(state, condition) && (appends || set.inputs.iter().all(takes))))

@@ -4,7 +4,7 @@
 use std::{iter, sync::Arc};
 
 use catalog::{
-    CatalogSnapshot, ColumnDescriptor, ForeignKeyDescriptor, TableDescriptor, analyzer_catalog,
+    CatalogSnapshot, ColumnDescriptor, TableDescriptor, analyzer_catalog,
     annotation::AnnotationKind,
     descriptor::IndexEntryKind,
     error::{SqlError, SqlResult, SqlState},
@@ -14,7 +14,7 @@ use catalog::{
 };
 use pg::{
     AnalyzerCatalog, ObjectKind,
-    collation::{Collation, DEFAULT, names_locale, predefined},
+    collation::{Collation, DEFAULT, predefined},
     oids::object_of,
 };
 use table::expression::Expression;
@@ -116,27 +116,22 @@ pub fn of_result(
     Ok(clauses)
 }
 
-/// Fails with 0A000 if a table's keys, foreign keys or partitions would not follow the collations of their columns.
+/// Fails with 0A000 if a table's indexes or partitions would not follow the collations of their columns.
 pub fn check(catalog: &CatalogSnapshot, table: &TableDescriptor) -> SqlResult<()> {
-    // Only user-defined collations can be nondeterministic.
-    let may_merge = catalog.of_kind(ObjectKind::Collation).next().is_some();
     let may_order = catalog.default_collation().collator.is_some() || table.uses_collations();
-    if !may_merge && (!may_order || table.family.partitioned_by.is_none()) {
+    if may_order && table.family.partitioned_by.is_some() {
+        analyzer_catalog::of_table(table, catalog)?.bound_collators(table.id)?;
+    }
+    // Only user-defined collations can be nondeterministic.
+    if catalog.of_kind(ObjectKind::Collation).next().is_none() {
         return Ok(());
     }
-    let collations = Collations { catalog, names: names(catalog)? };
-    collations.check_partitioning(table)?;
-    collations.check_indexes(table)?;
-    for child in table.family.referrers.iter().filter_map(|id| catalog.by_id(*id)).map(|own| &**own).chain([table]) {
-        child.foreign_keys.iter().try_for_each(|key| collations.check_foreign_key(child, key))?;
-    }
-    Ok(())
+    Collations { names: analyzer_catalog::of_table(table, catalog)? }.check_indexes(table)
 }
 
 /// Looks up the collations of columns.
-struct Collations<'a> {
-    catalog: &'a CatalogSnapshot,
-    names: AnalyzerCatalog,
+struct Collations {
+    names: Arc<AnalyzerCatalog>,
 }
 
 /// Fails with 0A000 for an operator class that compares bytes, as the classes for patterns do.
@@ -152,43 +147,19 @@ fn check_unique(of: ColumnType) -> SqlResult<()> {
     if of.has_collated_keys() { Ok(()) } else { Err(SqlError::unsupported(what())) }
 }
 
-impl Collations<'_> {
-    /// Returns the collation of the column at position `at`, or `None` if its type has none.
-    fn of(&self, table: &TableDescriptor, at: usize) -> Option<Collation> {
+impl Collations {
+    /// Returns true if the column at position `at` can have equal values with different texts.
+    fn merges_texts(&self, table: &TableDescriptor, at: usize) -> bool {
         let column = &table.columns[at];
-        match table.declared_collation(column) {
-            Some(oid) => self.names.collation(oid),
-            None => self.names.collation_for_column(column.column_type.pg_type.oid(), None, &[]).ok()?,
-        }
-    }
-
-    /// Returns the collator of the column at position `at` if different texts can be equal under it.
-    fn merging(&self, table: &TableDescriptor, at: usize) -> Option<pg::collation::Collator> {
-        self.of(table, at)?.collator.filter(|own| !own.is_deterministic())
-    }
-
-    /// The bounds of partitions are compared by their bytes.
-    fn check_partitioning(&self, table: &TableDescriptor) -> SqlResult<()> {
-        let Some(text) = &table.family.partitioned_by else { return Ok(()) };
-        let key = analyzer_catalog::tree(self.catalog, table.id, None)?.partition_key(table.id);
-        let Some(key) = key.filter(|key| key.collations.iter().any(|oid| *oid != 0)) else { return Ok(()) };
-        let columns = table.partition_columns();
-        let mut used = Vec::from_iter(columns.iter().filter_map(|name| self.of(table, table.position(name)?)));
-        if used.is_empty() {
-            used.push(self.catalog.default_collation());
-        }
-        if names_locale(text) || used.iter().any(|own| !own.is_deterministic()) {
-            return Err(SqlError::unsupported("a partition key with such a collation"));
-        }
-        if key.strategy == 'r' && used.iter().any(|own| own.collator.is_some()) {
-            return Err(SqlError::unsupported("range partitioning by text in the order of a locale")
-                .with_hint("Declare the column with COLLATE \"C\"."));
-        }
-        Ok(())
+        let collator = match table.declared_collation(column) {
+            Some(oid) => self.names.collation(oid).and_then(|own| own.collator),
+            None => self.names.type_collator(column.column_type.pg_type.oid()),
+        };
+        collator.is_some_and(|own| !own.is_deterministic())
     }
 
     fn check_indexes(&self, table: &TableDescriptor) -> SqlResult<()> {
-        let is_merging = |at: &usize| self.merging(table, *at).is_some();
+        let is_merging = |at: &usize| self.merges_texts(table, *at);
         let unique = table.indexes.iter().filter(|index| index.unique).flat_map(|index| &index.columns);
         for at in unique.map(|key| key.at).chain(table.key.iter().copied()).filter(is_merging) {
             check_unique(table.columns[at].column_type)?;
@@ -211,14 +182,5 @@ impl Collations<'_> {
             }
         }
         Ok(())
-    }
-
-    fn check_foreign_key(&self, child: &TableDescriptor, key: &ForeignKeyDescriptor) -> SqlResult<()> {
-        let Some(parent) = self.catalog.by_id(key.parent) else { return Ok(()) };
-        let mut pairs = key.columns.iter().zip(&key.referenced);
-        match pairs.all(|(own, other)| self.merging(child, *own) == self.merging(parent, *other)) {
-            true => Ok(()),
-            false => Err(SqlError::unsupported("a foreign key between a nondeterministic collation and another one")),
-        }
     }
 }

@@ -11,10 +11,7 @@ use catalog::{
     error::{Severity, SqlError, SqlResult, SqlState},
     protection::Protection,
 };
-use pg::{
-    DatabaseStatement, ObjectKind, RoleName,
-    collation::{Collation, DEFAULT, Definition},
-};
+use pg::{DatabaseStatement, ObjectKind, RoleName, collation::DatabaseLocale};
 
 use super::PendingDdl;
 use crate::gateway::Gateway;
@@ -39,11 +36,13 @@ pub async fn run(
     all: &CatalogSnapshot,
 ) -> SqlResult<Vec<SqlError>> {
     match statement {
-        DatabaseStatement::Create { name, owner, template, encoding, collation, is_template, connection_limit } => {
+        DatabaseStatement::Create { name, owner, template, encoding, locale, is_template, connection_limit } => {
             let owner = roles::resolve(&pending.catalog, &owner.clone().map_or(RoleName::Current, RoleName::Named))?;
             pending.catalog.check_member(owner)?;
             check_free(&pending.catalog, name)?;
-            let locale = locale(all, &self::template(all, template.as_deref())?, collation.as_ref())?;
+            let template = self::template(all, template.as_deref())?;
+            let locale = locale.applied_to(all.database_locale(template.id))?;
+            check_locale(all, &template, &locale)?;
             let is_utf8 = |name: &String| ["utf8", "utf-8", "unicode", "6"].contains(&name.to_lowercase().as_str());
             if let Some(encoding) = encoding.as_ref().filter(|encoding| !is_utf8(encoding)) {
                 return Err(SqlError::unsupported(format!("a database with the encoding {encoding}")));
@@ -55,7 +54,7 @@ pub async fn run(
                 schema: String::new(),
                 name: name.clone(),
                 version: 1,
-                statements: ["CREATE DATABASE".to_owned()].into_iter().chain(locale).collect(),
+                statements: ["CREATE DATABASE".to_owned()].into_iter().chain(locale.stored()).collect(),
                 path: Vec::new(),
                 tables: Vec::new(),
                 objects: Vec::new(),
@@ -128,24 +127,24 @@ pub fn template(catalog: &CatalogSnapshot, name: Option<&str>) -> SqlResult<Data
     catalog.database(name).map_err(|_| SqlError::new(SqlState::INVALID_CATALOG_NAME, message))
 }
 
-/// Returns the stored locale of a new database, which is `wanted` or its template's; `None` for the order of bytes.
-/// Fails with 42809 for an unknown locale, and with 22023 if a template that is not empty has another one.
-fn locale(all: &CatalogSnapshot, template: &Database, wanted: Option<&Definition>) -> SqlResult<Option<String>> {
-    let inherited = all.database_locale(template.id);
-    let Some(wanted) = wanted else { return Ok(inherited.map(|own| own.to_string())) };
-    Collation::new(DEFAULT, wanted).map_err(SqlError::from).map_err(|error| match error.sqlstate {
-        SqlState::FEATURE_NOT_SUPPORTED => error,
-        _ => SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("invalid locale name: \"{}\"", wanted.locale)),
-    })?;
-    let locale = Some(wanted.clone()).filter(|own| !own.is_bytewise());
-    if locale != inherited && all.of_database(template.id).tables().next().is_some() {
-        let (new, old) = (&wanted.locale, inherited.as_ref().map_or("C", |own| &own.locale));
-        let message =
-            format!("new collation ({new}) is incompatible with the collation of the template database ({old})");
-        return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
-            .with_hint("Use the same collation as in the template database, or use template0 as template."));
+/// Fails with 22023 if a new database would order or compare the texts in its template otherwise than the template.
+fn check_locale(all: &CatalogSnapshot, template: &Database, locale: &DatabaseLocale) -> SqlResult<()> {
+    let (inherited, contents) = (all.database_locale(template.id), all.of_database(template.id));
+    let is_empty =
+        contents.tables().next().is_none() && contents.of_kind(ObjectKind::Type).all(|own| own.extension.is_some());
+    if is_empty || locale.collation()? == inherited.collation()? {
+        return Ok(());
     }
-    Ok(locale.map(|own| own.to_string()))
+    let provider = |own: &DatabaseLocale| if own.icu.is_some() { "icu" } else { "libc" };
+    let (what, new, old) = match (&locale.icu, &inherited.icu) {
+        (Some(new), Some(old)) => ("ICU locale", new.as_str(), old.as_str()),
+        (None, None) if locale.collate == inherited.collate => ("LC_CTYPE", &*locale.ctype, &*inherited.ctype),
+        (None, None) => ("collation", &*locale.collate, &*inherited.collate),
+        _ => ("locale provider", provider(locale), provider(&inherited)),
+    };
+    let message = format!("new {what} ({new}) is incompatible with the {what} of the template database ({old})");
+    Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
+        .with_hint(format!("Use the same {what} as in the template database, or use template0 as template.")))
 }
 
 /// Returns the named database, if it may be dropped or renamed.

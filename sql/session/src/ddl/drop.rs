@@ -185,9 +185,8 @@ pub async fn run(
 }
 
 fn is_needed_by_tables(object: &Object) -> bool {
-    use ObjectKind::{Extension, Function, Operator, OperatorClass, Type};
-    matches!(object.kind, Type | Function | Operator | OperatorClass | Extension)
-        || object.kind == ObjectKind::Collation
+    use ObjectKind::{Collation, Extension, Function, Operator, OperatorClass, Type};
+    matches!(object.kind, Type | Function | Operator | OperatorClass | Extension | Collation)
 }
 
 /// Removes one entity. Its dependents are already removed, or will be later in the same statement.

@@ -204,7 +204,6 @@ fn merged(
     }
     check_generation(known, column, what == "column")?;
     known.value = column.value.clone().or(known.value.take());
-
     known.not_null |= column.not_null;
     Ok(Some(at))
 }

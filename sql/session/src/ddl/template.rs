@@ -159,6 +159,7 @@ pub async fn copy(
 ) -> SqlResult<()> {
     let (old, mut copy) = (all.of_database(template.id), all.of_database(new.id));
     pending.catalog.object(new.id).into_iter().for_each(|database| copy.put_object(Arc::clone(database)));
+    old.tables().try_for_each(|table| table.check_collator_versions())?;
     let ids = Arc::new(Renumbering::new(gateway, &old).await?);
     let (reader, stored) = (gateway.client().begin().await?, |schema: &str| database::stored(new.id, schema));
     if !catalog::large_object::LargeObjects::new(reader.clone(), template.id).is_empty().await? {

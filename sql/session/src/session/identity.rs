@@ -47,9 +47,8 @@ impl Session {
             self.apply_setting(&name, Some(&value), false)?;
             sources.insert(name.to_lowercase(), "client");
         }
-        if let Some(locale) = self.snapshot().database_locale(self.backend.database.id) {
-            self.settings.set_locale(&locale);
-        }
+        let locale = self.snapshot().database_locale(self.backend.database.id);
+        self.settings.set_locale(locale);
         self.settings.begin(sources);
         self.changes = self.settings.reported();
         Ok(())

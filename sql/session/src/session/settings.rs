@@ -670,12 +670,10 @@ impl Settings {
         self.typed.log = LogSettings::parse(|name| self.value(PLACES[name]));
     }
 
-    /// Shows the locale of the database in `lc_collate` and `lc_ctype`, unless it is one of ICU.
-    pub(super) fn set_locale(&mut self, locale: &pg::collation::Definition) {
-        for name in ["lc_collate", "lc_ctype"].into_iter().filter(|_| locale.provider == pg::collation::Provider::Libc)
-        {
-            self.store(PLACES[name], locale.locale.clone());
-        }
+    /// Shows the locale of the database in `lc_collate` and `lc_ctype`.
+    pub(super) fn set_locale(&mut self, locale: pg::collation::DatabaseLocale) {
+        self.store(PLACES["lc_collate"], locale.collate);
+        self.store(PLACES["lc_ctype"], locale.ctype);
     }
 
     fn store(&mut self, at: usize, value: String) -> Option<(String, String)> {

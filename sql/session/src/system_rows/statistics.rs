@@ -74,7 +74,7 @@ fn describe(
         .collect::<SqlResult<Vec<_>>>()?;
     for (at, column) in table.visible().filter(|(at, _)| snapshot.check_columns(table, &[*at], acl::SELECT).is_ok()) {
         let Some(summary) = known.summary.columns.get(&column.id) else { continue };
-        let (common, histogram) = distribution(sample.iter().map(|row| &row[at]), column.column_type, summary.distinct);
+        let (common, histogram) = distribution(sample.iter().map(|row| &row[at]), column, summary.distinct);
         let shares = Vec::from_iter(common.iter().map(|(_, count)| (*count as f32 / sample.len() as f32).to_string()));
         let of_rows = summary.distinct / known.summary.rows as f64;
         rows.push(&[
@@ -107,12 +107,13 @@ fn describe(
 /// empty for a type that `sort_key` cannot order.
 fn distribution<'a>(
     sample: impl Iterator<Item = &'a Datum>,
-    of: ColumnType,
+    column: &catalog::ColumnDescriptor,
     distinct: f64,
 ) -> (Vec<(String, usize)>, Vec<String>) {
+    let of = column.column_type;
     let mut counts = BTreeMap::<Vec<u8>, (String, usize)>::new();
     for datum in sample.filter(|datum| !datum.is_null()) {
-        if let Some(key) = sort_key(datum, of) {
+        if let Some(key) = sort_key(datum, of, column.collator) {
             let mut shown = String::new();
             texts::format(datum, of, &FormatSettings::default(), &mut shown);
             counts.entry(key).or_insert((shown, 0)).1 += 1;
@@ -135,8 +136,11 @@ fn distribution<'a>(
 }
 
 /// Encodes a value as bytes whose order is that of the values. Returns `None` for a type without such an encoding.
-fn sort_key(datum: &Datum, of: ColumnType) -> Option<Vec<u8>> {
+fn sort_key(datum: &Datum, of: ColumnType, collator: Option<pg::collation::Collator>) -> Option<Vec<u8>> {
     let oid = of.pg_type.oid();
+    if let (Datum::Text(text), Some(collator)) = (datum, collator) {
+        return Some(collator.key(text.as_str()));
+    }
     if pg::keys::has(oid) {
         let mut bytes = Vec::new();
         pg::keys::write(oid, &values::value(datum, of).ok()?, &mut bytes).ok()?;

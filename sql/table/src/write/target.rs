@@ -188,7 +188,13 @@ impl Target {
         };
         // The sort key of a nondeterministic collation does not contain its text.
         if let Some(name) = name.filter(|_| form.columns().iter().any(|(_, column)| column.merges_texts())) {
-            return violated(&self.table, name, &[]).with_detail("An equal key already exists.");
+            let columns = match self.index_of(key).and_then(IndexCodec::labels) {
+                Some(labels) => labels.to_vec(),
+                None => form.columns().iter().map(|(at, _)| self.table.columns[*at].name.clone()).collect(),
+            };
+            let detail =
+                format!("Key ({})=({}) already exists.", columns.join(", "), vec!["?"; columns.len()].join(", "));
+            return violated(&self.table, name, &[]).with_detail(detail);
         }
         if let Some(index) = self.index_of(key) {
             return match index.values(key) {

@@ -48,7 +48,7 @@ impl GroupTable {
     /// Adds the current input row to its group, or spills the row if its group is new and the table is full.
     #[inline]
     pub fn add(&mut self, node: NodeRef<Aggregate>, row: &InputRow, execution: &mut Execution) -> SqlResult<()> {
-        execution.encode_key(&self.keys, &mut self.key)?;
+        execution.encode_group(&self.keys, &mut self.key)?;
         self.incomparable.check_current(&self.keys, execution)?;
         if let Some(overflow) = &mut self.overflow {
             if let Some(group) = self.numbers.find(&self.key) {

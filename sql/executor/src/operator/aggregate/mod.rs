@@ -104,7 +104,7 @@ impl AggregateState {
         if node.keys.is_empty() {
             return Ok(false);
         }
-        execution.encode_key(&node.keys, &mut self.key)?;
+        execution.encode_group(&node.keys, &mut self.key)?;
         Ok(starts_group(&mut self.last_key, &self.key))
     }
 

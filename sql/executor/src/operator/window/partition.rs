@@ -90,7 +90,7 @@ impl PartitionReader<'_, '_> {
                 partition.input_position = InputPosition::End;
                 break;
             }
-            self.execution.encode_key(&self.node.partition, &mut partition.key)?;
+            self.execution.encode_group(&self.node.partition, &mut partition.key)?;
             match starts_group(&mut partition.partition_key, &partition.key) && partition.length > 0 {
                 true => partition.input_position = InputPosition::NextPartition,
                 false => self.append()?,
@@ -168,7 +168,7 @@ impl PartitionReader<'_, '_> {
     /// Appends the input's current row to the partition.
     fn append(&mut self) -> SqlResult<()> {
         let Partition { store, length, last_group, key, order_key, .. } = &mut *self.partition;
-        self.execution.encode_key(&self.node.order, key)?;
+        self.execution.encode_group(&self.node.order, key)?;
         let differs = starts_group(order_key, key);
         *last_group = if *length == 0 { 0 } else { *last_group + i64::from(differs) };
         *length += 1;

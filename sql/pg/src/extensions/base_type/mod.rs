@@ -150,6 +150,11 @@ pub(crate) fn keyed(expr: &Expr) -> Option<&Expr> {
     }
 }
 
+/// Returns true for the functions that implement GREATEST and LEAST for extension-defined types.
+pub(crate) fn is_extreme(function: u32) -> bool {
+    [runtime::Function::Greatest, runtime::Function::Least].iter().any(|own| own.oid() == function)
+}
+
 /// Calls `change` for each direct child of `expr`. Subqueries are skipped.
 fn each_child(expr: &mut Expr, change: &mut dyn FnMut(&mut Expr)) {
     let mut is_child = false;

@@ -3,21 +3,19 @@
 
 use std::collections::BTreeMap;
 
-use rupg_analyze::{
-    Aggref, Case, Env, Expr, ExprKind, Query, Relation, SetOp, SetTree, SortGroup, SubLinkKind, Var, types,
-};
+use rupg_analyze::{Aggref, Case, Env, Expr, ExprKind, Query, Relation, SetOp, SetTree, SortGroup, SubLinkKind, Var};
 use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
-use super::{COLLATION_FOR, lower::Lowering, merging, runtime};
+use super::{COLLATION_FOR, built_in, lower::Lowering, merging, runtime};
 use crate::{
     AnalyzerCatalog,
     catalog::collations::not_collatable,
-    collation::{Collation, Collator, DEFAULT, is_row},
+    collation::{Collation, Collator, DEFAULT, is_row, scalar_type},
     extensions::base_type,
-    oids::OWN_FUNCTIONS,
-    parse::{collate, walk::clauses_mut},
+    oids::{OWN_FUNCTIONS, object_of},
+    parse::{collate, parsed::not_yet, walk::clauses_mut},
 };
 
 /// The collation of an expression, and how strongly the expression has it.
@@ -29,27 +27,42 @@ pub(super) enum Strength {
     Implicit(Collation),
     /// The inputs have two different implicit collations. This is an error only where a collation is needed.
     Conflict(Collation, Collation),
-    /// A COLLATE clause, at this position of the text.
-    Explicit(Collation, Option<usize>),
+    /// A COLLATE clause.
+    Explicit(Collation),
 }
 
 /// What is known about the order of an expression's values.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Derived {
     pub(super) strength: Strength,
-    /// For a row, or an array of rows: the collators of the fields.
-    fields: Option<Collator>,
+    /// For `jsonb`, a row, or an array of these: the collator of the texts within, or `Some(None)` for byte order.
+    inner: Option<Option<Collator>>,
+    /// The position in the text of the column or the clause that decided `strength`.
+    at: Option<usize>,
 }
 
 impl Derived {
     fn implicit(collation: Option<Collation>) -> Self {
-        Derived { strength: collation.map_or(Strength::None, Strength::Implicit), fields: None }
+        Derived { strength: collation.map_or(Strength::None, Strength::Implicit), ..Derived::default() }
+    }
+
+    fn container(inner: Option<Collator>) -> Self {
+        Derived { inner: Some(inner), ..Derived::default() }
+    }
+
+    fn row(fields: &[Derived]) -> Self {
+        Derived::container(Collator::of_fields(&Vec::from_iter(fields.iter().map(|field| field.collator()))))
+    }
+
+    /// Returns true if no operation on the value depends on a collation.
+    pub(super) fn is_irrelevant(self) -> bool {
+        matches!(self.strength, Strength::None) && self.collator().is_none()
     }
 
     /// Returns the collation, or `None` if there is none or a conflict.
     pub(crate) fn collation(self) -> Option<Collation> {
         match self.strength {
-            Strength::Implicit(own) | Strength::Explicit(own, _) => Some(own),
+            Strength::Implicit(own) | Strength::Explicit(own) => Some(own),
             Strength::None | Strength::Conflict(..) => None,
         }
     }
@@ -59,13 +72,18 @@ impl Derived {
         matches!(self.strength, Strength::Conflict(..))
     }
 
-    pub(super) fn collator(self) -> Option<Collator> {
-        self.collation().map_or(self.fields, |own| own.collator)
+    /// Returns the order of the texts in the value, unless it is that of their bytes.
+    pub(crate) fn collator(self) -> Option<Collator> {
+        self.collation().map_or(self.inner.flatten(), |own| own.collator)
     }
 
     /// Returns what a reference to this value has, such as the column of a subquery.
     fn referenced(self) -> Self {
-        if self.is_conflict() { self } else { Derived { fields: self.fields, ..Derived::implicit(self.collation()) } }
+        if let Strength::Explicit(own) = self.strength {
+            Derived { strength: Strength::Implicit(own), ..self }
+        } else {
+            self
+        }
     }
 }
 
@@ -82,6 +100,8 @@ pub(super) struct Derivation<'a> {
     carried: Vec<Derived>,
     /// The columns of the work table of each recursive query, by its number.
     work_tables: BTreeMap<usize, Vec<Derived>>,
+    /// The name of each recursive query, by the number of its work table.
+    recursive_names: BTreeMap<usize, String>,
     /// The RETURNING list of each data-modifying WITH query, by its number.
     returned: BTreeMap<usize, Vec<Derived>>,
     /// The operand of the innermost CASE, or the VALUE of a domain.
@@ -91,8 +111,7 @@ pub(super) struct Derivation<'a> {
 }
 
 fn has_rows(of: u32) -> bool {
-    let element = types::element(types::base(of));
-    is_row(if element == 0 { of } else { element })
+    is_row(scalar_type(of))
 }
 
 impl<'a> Derivation<'a> {
@@ -105,15 +124,16 @@ impl<'a> Derivation<'a> {
             target: None,
             carried: Vec::new(),
             work_tables: BTreeMap::new(),
+            recursive_names: BTreeMap::new(),
             returned: BTreeMap::new(),
             placeholder: Derived::default(),
             compared: Vec::new(),
         }
     }
 
-    pub(super) fn over_table(mut self, expr: &mut Expr, table: u32) -> Result<()> {
+    pub(super) fn over_table(mut self, expr: &mut Expr, table: u32) -> Result<Derived> {
         self.levels.push(vec![self.table_columns(table); 2]);
-        self.expr(expr).map(drop)
+        self.expr(expr)
     }
 
     pub(super) fn over_value(mut self, expr: &mut Expr, own: Option<Collation>) -> Result<()> {
@@ -122,21 +142,20 @@ impl<'a> Derivation<'a> {
     }
 
     /// Returns what a value has from its type alone.
-    fn of_type(&self, of: u32) -> Derived {
-        if !has_rows(of) {
+    pub(super) fn of_type(&self, of: u32) -> Derived {
+        // The strings within `jsonb` always have the collation of the database.
+        if !has_rows(of) && scalar_type(of) != oid::JSONB {
             return Derived::implicit(self.names.type_collation(of));
         }
-        let fields = match self.relation_of(of) {
-            Some(relation) => row_collator(&self.table_columns(relation)),
-            None => self.names.collations.default.collator,
-        };
-        Derived { fields, ..Derived::default() }
+        match self.relation_of(of) {
+            Some(relation) => Derived::row(&self.table_columns(relation)),
+            None => Derived::container(self.names.collations.default.collator),
+        }
     }
 
     /// Returns the oid of the table or composite type whose rows a type, or its elements, have.
     fn relation_of(&self, of: u32) -> Option<u32> {
-        let element = types::element(types::base(of));
-        let row = types::row(types::base(if element == 0 { of } else { element }))?;
+        let row = rupg_analyze::types::row(scalar_type(of))?;
         self.names.catalog().relation(row.relid).map(|relation| relation.oid)
     }
 
@@ -153,17 +172,19 @@ impl<'a> Derivation<'a> {
     /// Combines the collations of two inputs. Fails with 42P21 for two different COLLATE clauses.
     fn merge(&self, one: Derived, other: Derived) -> Result<Derived> {
         use Strength::{Conflict, Explicit, Implicit};
-        let strength = match (one.strength, other.strength) {
-            (Explicit(a, _), Explicit(b, at)) if a.oid != b.oid => {
-                return Err(self.mismatch("explicit", [a, b]).with_position(at));
+        let decisive = match (one.strength, other.strength) {
+            (Explicit(a), Explicit(b)) if a.oid != b.oid => {
+                return Err(self.mismatch("explicit", [a, b]).with_position(other.at));
             }
-            (own @ Explicit(..), _) | (_, own @ Explicit(..)) => own,
-            (own @ Conflict(..), _) | (_, own @ Conflict(..)) | (own, Strength::None) | (Strength::None, own) => own,
-            (Implicit(a), Implicit(b)) if a.oid == b.oid || b.oid == DEFAULT => Implicit(a),
-            (Implicit(a), Implicit(b)) if a.oid == DEFAULT => Implicit(b),
-            (Implicit(a), Implicit(b)) => Conflict(a, b),
+            (Explicit(_), _) => one,
+            (_, Explicit(_)) | (Strength::None, _) => other,
+            (Conflict(..), _) | (_, Strength::None) => one,
+            (_, Conflict(..)) => other,
+            (Implicit(a), Implicit(b)) if a.oid == b.oid || b.oid == DEFAULT => one,
+            (Implicit(a), Implicit(_)) if a.oid == DEFAULT => other,
+            (Implicit(a), Implicit(b)) => Derived { strength: Conflict(a, b), ..other },
         };
-        Ok(Derived { strength, fields: one.fields.or(other.fields) })
+        Ok(Derived { inner: one.inner.or(other.inner), ..decisive })
     }
 
     fn merge_all(&self, all: &[Derived]) -> Result<Derived> {
@@ -176,24 +197,23 @@ impl<'a> Derivation<'a> {
         Error::new(SqlState::COLLATION_MISMATCH, message)
     }
 
-    /// Returns the collator to sort or group a value by. Fails with 42P21 if its collations conflict.
-    fn sorting(&self, value: Derived, at: Option<usize>) -> Result<Option<Collator>> {
+    /// Returns the collator to sort or group a value by. Fails with 42P21 or 42P22 if its collations conflict.
+    fn sorting(&self, value: Derived) -> Result<Option<Collator>> {
         let Strength::Conflict(one, other) = value.strength else { return Ok(value.collator()) };
+        if value.at.is_none() {
+            return Err(runtime::indeterminate("could not determine which collation to use for string comparison"));
+        }
         let hint = "You can choose the collation by applying the COLLATE clause to one or both expressions.";
-        Err(self.mismatch("implicit", [one, other]).with_hint(hint).with_position(at))
+        Err(self.mismatch("implicit", [one, other]).with_hint(hint).with_position(value.at))
     }
 
     /// Gives each item of ORDER BY, GROUP BY, DISTINCT or a window the collator of the value that it refers to.
-    fn items<'i>(
-        &self,
-        items: impl Iterator<Item = &'i mut SortGroup>,
-        values: &[(Derived, Option<usize>)],
-    ) -> Result<()> {
+    fn items<'i>(&self, items: impl Iterator<Item = &'i mut SortGroup>, values: &[Derived]) -> Result<()> {
         for item in items {
-            let Some((value, at)) = values.get(item.target) else { continue };
+            let Some(value) = values.get(item.target) else { continue };
             let is_default_order = item.sort < rupg_catalog::FIRST_NORMAL_OID
                 && builtin::operator_by_oid(item.operator).is_some_and(|row| matches!(row.name, "<" | ">"));
-            if let Some(collator) = self.sorting(*value, *at)?.filter(|_| is_default_order) {
+            if let Some(collator) = self.sorting(*value)?.filter(|_| is_default_order) {
                 collator.apply_to(item);
             }
         }
@@ -227,20 +247,17 @@ impl<'a> Derivation<'a> {
         }
         // The expressions of the relations come last, and are done.
         let count = query.exprs().len() - query.relations.iter().map(own_expressions).sum::<usize>();
-        let mut values = Vec::new();
-        for expr in query.exprs_mut().into_iter().take(count) {
-            let at = expr.place();
-            values.push((self.expr(expr)?, at));
-        }
+        let values = query.exprs_mut().into_iter().take(count).map(|expr| self.expr(expr));
+        let mut values = values.collect::<Result<Vec<_>>>()?;
         let windows = query.windows.iter_mut().flat_map(|window| window.partition.iter_mut().chain(&mut window.order));
         self.items(query.sort.iter_mut().chain(&mut query.group).chain(&mut query.distinct).chain(windows), &values)?;
         self.levels.pop();
-        let mut targets = Vec::from_iter(values.into_iter().take(query.targets.len()).map(|(own, _)| own));
+        values.truncate(query.targets.len());
         if let Some(outer_target) = outer_target {
-            targets = self.clauses(query, targets)?;
+            values = self.clauses(query, values)?;
             self.target = outer_target;
         }
-        Ok(targets)
+        Ok(values)
     }
 
     /// Applies the collations of the clauses of a data-modifying statement, whose rows have the columns `rows`. Returns
@@ -266,6 +283,7 @@ impl<'a> Derivation<'a> {
         let mut columns = Vec::from_iter(types.iter().copied().enumerate().map(|own| self.column(table, own)));
         let mut known = self.computed_columns(relation, &types)?;
         if let Some(cte) = &relation.cte {
+            self.recursive_names.extend(cte.work.map(|number| (number, cte.name.clone())));
             let work_table = cte.work.and_then(|number| self.work_tables.get(&number));
             known.extend(work_table.or(cte.write.and_then(|number| self.returned.get(&number))).into_iter().flatten());
         } else if let Some((target, name)) = &self.target {
@@ -328,13 +346,33 @@ impl<'a> Derivation<'a> {
             SetTree::Op(inner) => self.set_operation(inner, leaves),
         };
         let (left, right) = (side(&mut operation.left)?, side(&mut operation.right)?);
-        let columns = left.into_iter().zip(right).map(|(one, other)| Ok(self.merge(one, other)?.referenced()));
+        let columns = left.iter().zip(right).map(|(one, other)| Ok(self.merge(*one, other)?.referenced()));
         let columns = columns.collect::<Result<Vec<_>>>()?;
+        if let Some(name) = operation.work.and_then(|number| self.recursive_names.get(&number)) {
+            self.check_recursion(name, &left, &columns)?;
+        }
         for item in &mut operation.groups {
             let column = columns.get(item.target).copied().unwrap_or_default();
-            merging(self.sorting(column, None)?).into_iter().for_each(|collator| collator.apply_to(item));
+            merging(self.sorting(column)?).into_iter().for_each(|collator| collator.apply_to(item));
         }
         Ok(columns)
+    }
+
+    /// Fails with 42P21 unless the columns of a recursive query have the collations of its non-recursive term.
+    fn check_recursion(&self, name: &str, first: &[Derived], overall: &[Derived]) -> Result<()> {
+        let shown = |own: &Derived| own.collation().map_or("(null)", |own| self.names.collation_name(own.oid));
+        let differs = |(_, (one, other)): &(usize, (&Derived, &Derived))| {
+            one.collation().is_some() && one.collation() != other.collation()
+        };
+        let Some((number, (one, other))) = (1..).zip(first.iter().zip(overall)).find(differs) else { return Ok(()) };
+        let (at, one, other) = (one.at, shown(one), shown(other));
+        let message = format!(
+            "recursive query \"{name}\" column {number} has collation \"{one}\" in non-recursive term but collation \
+             \"{other}\" overall"
+        );
+        Err(Error::new(SqlState::COLLATION_MISMATCH, message)
+            .with_hint("Use the COLLATE clause to set the collation of the non-recursive term.")
+            .with_position(at))
     }
 
     /// Applies the collations within an expression, and returns that of its value.
@@ -342,7 +380,10 @@ impl<'a> Derivation<'a> {
         let of = expr.ty;
         let inputs = match &mut expr.kind {
             ExprKind::Func(call) if call.oid == OWN_FUNCTIONS + runtime::MARKER => return self.marker(expr),
-            ExprKind::Var(var) => return Ok(self.variable(*var).unwrap_or_else(|| self.of_type(of))),
+            ExprKind::Var(var) => {
+                let own = self.variable(*var).unwrap_or_else(|| self.of_type(of));
+                return Ok(Derived { at: expr.location.filter(|_| !own.is_conflict()), ..own });
+            }
             ExprKind::CaseTest | ExprKind::DomainValue => self.placeholder,
             ExprKind::SubColumn(at) => self.compared.get(*at).copied().unwrap_or_default(),
             ExprKind::SubLink(link) => {
@@ -359,9 +400,8 @@ impl<'a> Derivation<'a> {
                 self.with_placeholder(array, element).map(|_| array)?
             }
             ExprKind::Row(..) | ExprKind::JoinRow(_) => {
-                let fields = row_collator(&self.children(expr)?);
-                let is_anonymous = self.relation_of(of).is_none();
-                return Ok(if is_anonymous { Derived { fields, ..Derived::default() } } else { self.of_type(of) });
+                let fields = self.children(expr)?;
+                return Ok(if self.relation_of(of).is_none() { Derived::row(&fields) } else { self.of_type(of) });
             }
             ExprKind::FieldSelect(row, at) => {
                 self.expr(row)?;
@@ -370,15 +410,20 @@ impl<'a> Derivation<'a> {
             _ => self.operation(expr)?,
         };
         let own = self.of_type(of);
+        let is_routine = matches!(&expr.kind, ExprKind::Func(call) if object_of(call.oid).is_some());
+        let is_key = base_type::keyed(expr).is_some();
         Ok(match own.collation() {
-            None if has_rows(of) && self.relation_of(of).is_none() => {
-                Derived { fields: inputs.fields.or(own.fields), ..own }
+            None if has_rows(of) && self.relation_of(of).is_none() && (is_key || !is_routine) => {
+                Derived { inner: inputs.inner.or(own.inner), ..own }
             }
             None => own,
             Some(domain) if matches!(expr.kind, ExprKind::CoerceToDomain(..)) && domain.oid != DEFAULT => own,
-            Some(_) if !matches!(inputs.strength, Strength::None) => Derived { fields: None, ..inputs },
+            Some(_) if is_key && merging(inputs.collator()).is_some() => {
+                return Err(not_yet("citext with a nondeterministic collation"));
+            }
+            Some(_) if !matches!(inputs.strength, Strength::None) => Derived { inner: None, ..inputs },
             // The sort key of a type of an extension, such as `vector`, is a text in byte order.
-            Some(_) if base_type::keyed(expr).is_some() => Derived::implicit(Some(Collation::BYTEWISE)),
+            Some(_) if is_key => Derived::implicit(Some(Collation::BYTEWISE)),
             Some(_) => own,
         })
     }
@@ -386,7 +431,7 @@ impl<'a> Derivation<'a> {
     fn variable(&self, var: Var) -> Option<Derived> {
         let columns = self.levels.iter().rev().nth(var.levels_up)?.get(var.relation)?;
         match var.attnum {
-            0 => Some(Derived { fields: row_collator(columns), ..Derived::default() }),
+            0 => Some(Derived::row(columns)),
             number => columns.get(usize::try_from(number - 1).ok()?).copied(),
         }
     }
@@ -437,11 +482,11 @@ impl<'a> Derivation<'a> {
             name => {
                 let name = collate::name_parts(name.and_then(Value::as_str).unwrap_or_default());
                 let found = self.names.find_collation(&name, self.schemas);
-                Strength::Explicit(found.map_err(|error| error.with_position(at))?, at)
+                Strength::Explicit(found.map_err(|error| error.with_position(at))?)
             }
         };
         *expr = operand;
-        Ok(Derived { strength, fields: None })
+        Ok(Derived { strength, inner: None, at })
     }
 
     /// Lowers a call or another operation. Returns the common collation of its inputs.
@@ -461,28 +506,28 @@ impl<'a> Derivation<'a> {
             ExprKind::FieldStore(_) | ExprKind::Grouping(_) => Derived::default(),
             _ => self.merge_all(&children)?,
         };
-        Lowering { names: self.names, inputs }.apply(expr)?;
+        Lowering { names: self.names, inputs }.apply(expr);
         Ok(inputs)
     }
 
     /// Gives the ORDER BY and DISTINCT of an aggregate their collators, and returns the common collation of its inputs.
     fn aggregate(&self, call: &mut Aggref, children: &[Derived]) -> Result<Derived> {
         let (direct, arguments) = children.split_at(call.direct.len().min(children.len()));
-        let mut values = Vec::from_iter(arguments.iter().zip(&call.args).map(|(own, expr)| (*own, expr.place())));
+        let mut values = arguments.to_vec();
         // A hypothetical-set aggregate compares each direct argument with a sorted column.
-        for ((sorted, _), hypothetical) in values.iter_mut().zip(direct).filter(|_| call.kind == b'h') {
+        for (sorted, hypothetical) in values.iter_mut().zip(direct).filter(|_| call.kind == b'h') {
             *sorted = self.merge(*hypothetical, *sorted)?;
         }
-        self.items(call.order.iter_mut().chain(&mut call.distinct), &values)?;
+        // A count does not depend on the order of its inputs.
+        let is_exact = |own: &Derived| !own.is_conflict() && merging(own.collator()).is_none();
+        if built_in(call.oid) != "count" || !values.iter().all(is_exact) {
+            self.items(call.order.iter_mut().chain(&mut call.distinct), &values)?;
+        }
         match call.kind {
             b'h' => Ok(Derived::default()),
             _ => self.merge_all(children.get(..direct.len() + call.nargs).unwrap_or(children)),
         }
     }
-}
-
-fn row_collator(fields: &[Derived]) -> Option<Collator> {
-    Collator::of_fields(&Vec::from_iter(fields.iter().map(|field| field.collator())))
 }
 
 /// Returns how many of a query's expressions belong to this item of its FROM.

@@ -3,19 +3,20 @@
 //! ```text
 //!   a < b          key(a) < key(b)                             a = b too, if the collation is nondeterministic
 //!   max(a)         without_sort_key(max(with_sort_key(a)))
-//!   lower(a)       lower(a, "C")                               if only ASCII letters have a case
-//!   a LIKE b       0A000                                       if the collation is nondeterministic
+//!   lower(a)       lower(a, collation)                         if the collation has its own cases of letters
+//!   a LIKE b       refusal(a) LIKE b                           if the collation is nondeterministic
 //! ```
 
-use rupg_analyze::{Expr, ExprKind, Func, FuncForm};
+use rupg_analyze::{Aggref, Expr, ExprKind, Func, FuncForm};
 use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
-use super::{Derived, built_in, merging, replace, runtime, type_for};
+use super::{Derived, built_in, failing, merging, replace, runtime, type_for, written_arguments};
 use crate::{
     AnalyzerCatalog,
-    collation::{C, Collator, DEFAULT, is_row},
+    collation::{C, Collation, Collator, DEFAULT, PREFIX_FUNCTION, is_row, key_type},
+    extensions::{self, base_type},
     functions::{
         operators::{Operator, Strategy},
         overrides,
@@ -31,9 +32,8 @@ const SEARCHES: [&str; 5] = ["arraycontains", "arraycontained", "arrayoverlap", 
 /// The functions that compare two values and return a number.
 const COMPARISONS: [&str; 7] =
     ["bttextcmp", "bpcharcmp", "btnamecmp", "btnametextcmp", "bttextnamecmp", "btarraycmp", "btrecordcmp"];
-/// The functions and aggregates that return the least or the greatest of their inputs.
-const EXTREMES: [&str; 8] =
-    ["min", "max", "text_smaller", "text_larger", "bpchar_smaller", "bpchar_larger", "array_smaller", "array_larger"];
+/// The functions that return the lesser or the greater of two values, without the endings `_smaller` and `_larger`.
+const EXTREMES: [&str; 4] = ["text", "bpchar", "array", "citext"];
 /// The functions that look for one text within another.
 const SUBSTRING_SEARCHES: [&str; 7] =
     ["strpos", "position", "replace", "split_part", "string_to_array", "string_to_table", "starts_with"];
@@ -45,6 +45,24 @@ pub(super) fn string_body_parameters(function: u32, names: &AnalyzerCatalog) -> 
     (known.lang == SQL && known.kind == b'f' && !known.src.is_empty()).then_some(known.argtypes.len())
 }
 
+/// Returns true for a function that returns the least or the greatest of its arguments.
+fn is_extreme(function: u32) -> bool {
+    let name = extensions::symbol(function).unwrap_or_else(|| built_in(function));
+    let of = name.strip_suffix("_smaller").or_else(|| name.strip_suffix("_larger"));
+    base_type::is_extreme(function) || of.is_some_and(|of| EXTREMES.contains(&of))
+}
+
+/// Returns true for `min`, `max` and the aggregates that are defined like them.
+fn keeps_extreme(aggregate: u32) -> bool {
+    let row = builtin::aggregate(overrides::original(aggregate));
+    row.is_some_and(|row| is_extreme(row.transfn) && row.finalfn == 0 && row.initval.is_none())
+}
+
+/// Builds the extra argument by which a user-defined function learns the collation of its call.
+fn collation_argument(collation: Collation) -> Expr {
+    Expr::new(ExprKind::Const(Value::Oid(collation.oid)), type_for(collation.oid))
+}
+
 /// The rewriting of one operation, whose inputs have the common collation `inputs`.
 pub(super) struct Lowering<'a> {
     pub names: &'a AnalyzerCatalog,
@@ -52,8 +70,21 @@ pub(super) struct Lowering<'a> {
 }
 
 impl Lowering<'_> {
-    pub(super) fn apply(&self, expr: &mut Expr) -> Result<()> {
-        let (of, is_extreme) = (expr.ty, |function: u32| EXTREMES.contains(&built_in(function)));
+    /// Rewrites `expr`. As in PostgreSQL, an operation that the collation does not allow fails only when it runs.
+    pub(super) fn apply(&self, expr: &mut Expr) {
+        let Err(error) = self.rewrite(expr) else { return };
+        let has_variable = expr.children().iter().any(|operand| operand.as_const().is_none());
+        let (mut is_operand, mut error) = (false, Some(error));
+        expr.each_mut(0, &mut |operand, _| {
+            if let Some(error) = error.take_if(|_| is_operand && (operand.as_const().is_none() || !has_variable)) {
+                replace(operand, |own| failing(own, &error));
+            }
+            std::mem::replace(&mut is_operand, true)
+        });
+    }
+
+    fn rewrite(&self, expr: &mut Expr) -> Result<()> {
+        let of = expr.ty;
         let compared = match &mut expr.kind {
             // The comparisons of the fields are lowered already.
             ExprKind::RowCompare(rows) => {
@@ -62,18 +93,33 @@ impl Lowering<'_> {
                 keyed.for_each(|(_, compare)| *compare = BYTEA_COMPARE);
                 return Ok(());
             }
-            _ if self.inputs.collation().is_none()
-                && self.inputs.collator().is_none()
-                && !self.inputs.is_conflict() =>
+            _ if self.inputs.is_irrelevant() => return Ok(()),
+            // Of equal values, GREATEST and LEAST return the first.
+            ExprKind::MinMax { greatest, args, .. }
+                if key_type(of) == oid::BYTEA && merging(self.inputs.collator()).is_some() =>
             {
+                let function = if *greatest { runtime::GREATEST } else { runtime::LEAST };
+                let call = self.inputs.collator().map(|own| own.call(function, std::mem::take(args), of));
+                call.into_iter().for_each(|call| expr.kind = call.kind);
                 return Ok(());
             }
-            ExprKind::MinMax { args, .. } => args,
-            ExprKind::Agg(call) if is_extreme(call.oid) => &mut call.args,
-            ExprKind::Window(call) if is_extreme(call.oid) => &mut call.args,
-            ExprKind::Func(call) if is_extreme(call.oid) => &mut call.args,
+            ExprKind::MinMax { args, .. } => &mut args[..],
+            ExprKind::Agg(call) if keeps_extreme(call.oid) => {
+                let count = call.nargs;
+                &mut call.args[..count]
+            }
+            ExprKind::Window(call) if keeps_extreme(call.oid) => &mut call.args[..],
+            ExprKind::Func(call) if is_extreme(call.oid) => &mut call.args[..],
+            ExprKind::Agg(call) => return self.aggregate(call),
+            ExprKind::Window(call) => {
+                call.args.extend(self.of_aggregate(call.oid).map(collation_argument));
+                return Ok(());
+            }
             ExprKind::Func(call) => return self.call(call),
             ExprKind::Distinct { equal: function, args, .. } | ExprKind::ScalarArrayOp { func: function, args, .. } => {
+                if object_of(*function).is_some() && !extensions::is_native(*function) && self.has_other_order() {
+                    return Err(not_yet("a user-defined operator in this place under another collation"));
+                }
                 self.check_pattern(*function)?;
                 return self.comparison(function, args).map(drop);
             }
@@ -87,25 +133,52 @@ impl Lowering<'_> {
             }
             _ => return Ok(()),
         };
-        if let Some(collator) = self.collator("string comparison")? {
-            let wrap = |function: u32, own: Expr| {
-                let gives = own.ty;
-                collator.call(function, vec![own], gives)
-            };
-            compared.iter_mut().for_each(|input| replace(input, |own| wrap(runtime::PREFIXED, own)));
-            replace(expr, |own| wrap(runtime::UNPREFIXED, Expr { typmod: -1, ..own }));
+        let Some(collator) = self.collator("string comparison")? else { return Ok(()) };
+        if !collator.is_deterministic() && key_type(of) != oid::BYTEA {
+            return Err(not_yet("the least or greatest of arrays or rows under a nondeterministic collation"));
         }
+        let wrap = |function: u32, own: Expr| {
+            let gives = own.ty;
+            collator.call(function, vec![own], gives)
+        };
+        compared.iter_mut().for_each(|input| replace(input, |own| wrap(PREFIX_FUNCTION, own)));
+        replace(expr, |own| wrap(runtime::UNPREFIXED, Expr { typmod: -1, ..own }));
+        Ok(())
+    }
+
+    /// Returns true if the inputs have a collation that orders texts otherwise than the database's.
+    fn has_other_order(&self) -> bool {
+        self.inputs.collation().is_some_and(|own| own.collator != self.names.collations.default.collator)
+    }
+
+    /// Returns the collation to pass to the functions of an aggregate, if it is user-defined and needs one.
+    fn of_aggregate(&self, function: u32) -> Option<Collation> {
+        let row = object_of(function).and_then(|_| builtin::aggregate(function))?;
+        let is_routine = |own: u32| string_body_parameters(own, self.names).is_some();
+        self.inputs
+            .collation()
+            .filter(|_| self.has_other_order() && (is_routine(row.transfn) || is_routine(row.finalfn)))
+    }
+
+    /// Passes the collation on to a user-defined aggregate, as an extra argument after the declared ones.
+    fn aggregate(&self, call: &mut Aggref) -> Result<()> {
+        let Some(collation) = self.of_aggregate(call.oid) else { return Ok(()) };
+        if call.kind != b'n' {
+            return Err(not_yet("a user-defined ordered-set aggregate under another collation"));
+        }
+        let at = call.nargs;
+        call.order.iter_mut().chain(&mut call.distinct).for_each(|item| item.target += usize::from(item.target >= at));
+        call.args.insert(at, collation_argument(collation));
+        call.nargs += 1;
         Ok(())
     }
 
     /// Returns the collator of the inputs. Fails with 42P22 if their collations conflict.
     fn collator(&self, purpose: &str) -> Result<Option<Collator>> {
-        if self.inputs.is_conflict() {
-            let message = format!("could not determine which collation to use for {purpose}");
-            return Err(Error::new(SqlState::INDETERMINATE_COLLATION, message)
-                .with_hint("Use the COLLATE clause to set the collation explicitly."));
+        match self.inputs.is_conflict() {
+            true => Err(runtime::indeterminate(format!("could not determine which collation to use for {purpose}"))),
+            false => Ok(self.inputs.collator()),
         }
-        Ok(self.inputs.collator())
     }
 
     /// Makes a comparison operator compare the keys of its operands, if it needs them. Returns the oid of the new
@@ -129,8 +202,7 @@ impl Lowering<'_> {
     /// Replaces the operands that contain texts with their keys. Returns true if the first one is a `bytea` then,
     /// rather than an array or a row.
     fn compare_keys(&self, collator: Collator, operands: &mut [Expr]) -> bool {
-        let has_texts =
-            |of: u32| self.names.type_collation(of).is_some() || crate::collation::key_type(of) != oid::BYTEA;
+        let has_texts = |of: u32| self.names.type_collation(of).is_some() || key_type(of) != oid::BYTEA;
         for operand in operands.iter_mut().filter(|operand| has_texts(operand.ty)) {
             replace(operand, |own| collator.key_of(own));
         }
@@ -178,23 +250,20 @@ impl Lowering<'_> {
             name @ ("array_remove" | "array_replace") if merging(self.collator("string comparison")?).is_some() => {
                 return Err(not_yet(&format!("{name} under a nondeterministic collation")));
             }
-            name @ ("lower" | "upper") if overrides::uses_collation(call.oid) => {
-                let collator = self.collator(&format!("{name}() function"))?.filter(|own| runtime::has_own_cases(*own));
-                let function = if name == "lower" { runtime::LOWER } else { runtime::UPPER };
-                let new = collator.map(|own| own.call(function, std::mem::take(&mut call.args), oid::TEXT).kind);
-                if let Some(ExprKind::Func(new)) = new {
-                    *call = new;
-                }
-            }
+            name @ ("lower" | "upper" | "initcap") => _ = self.collator(&format!("{name}() function"))?,
             _ => {}
         }
-        let has_argument = call.args.last().is_some_and(|last| last.ty == oid::OID);
-        if self.inputs.collation().is_some_and(|own| own.is_ascii)
-            && overrides::uses_collation(call.oid)
-            && !has_argument
+        let Some(collation) = self.inputs.collation().filter(|_| overrides::uses_collation(call.oid)) else {
+            return Ok(());
+        };
+        let own_cases = collation.collator.filter(|own| own.has_own_cases() && overrides::changes_case(call));
+        let ascii = collation.is_ascii.then(|| Expr::new(ExprKind::Const(Value::Oid(C)), oid::OID));
+        if let Some(argument) = ascii.or(own_cases.map(Collator::argument))
+            && written_arguments(call).len() == call.args.len()
         {
+            // As an operator, the call could be replaced with that of its negator, which would ignore the argument.
             call.form = FuncForm::Call;
-            call.args.push(Expr::new(ExprKind::Const(Value::Oid(C)), oid::OID));
+            call.args.push(argument);
         }
         Ok(())
     }
@@ -205,8 +274,7 @@ impl Lowering<'_> {
         let Some(collation) = self.inputs.collation().filter(|own| own.oid != DEFAULT) else { return Ok(()) };
         call.args = rupg_analyze::expand_arguments(call)?.into_owned();
         call.form = FuncForm::Call;
-        let argument = Expr::new(ExprKind::Const(Value::Oid(collation.oid)), type_for(collation.oid));
-        call.args.insert(count.min(call.args.len()), argument);
+        call.args.insert(count.min(call.args.len()), collation_argument(collation));
         Ok(())
     }
 }

@@ -11,13 +11,13 @@ mod lower;
 pub(crate) mod runtime;
 
 use rupg_analyze::{Env, Expr, ExprKind, Func, Query, types};
-use rupg_common::Result;
+use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
 use crate::{
     AnalyzerCatalog,
-    collation::{C, Collation, Collator},
+    collation::{C, Collation, Collator, KEY_FUNCTION, PREFIX_FUNCTION},
     functions::overrides,
     oids::{self, OWN_FUNCTIONS, object_of},
     parse::walk::{visit, visit_mut},
@@ -53,12 +53,47 @@ pub(crate) fn of_routine(declared: usize, types: &[u32]) -> (&[u32], Option<u32>
     }
 }
 
-/// Splits the arguments of a built-in function into those that the user wrote and a flag that is true if only ASCII
-/// letters have a case. [`put_in`] passes the collation "C" as an extra last argument then.
-pub(crate) fn of_call(function: u32, arguments: &[Value]) -> (&[Value], bool) {
-    match arguments {
-        [rest @ .., Value::Oid(C)] if overrides::uses_collation(function) => (rest, true),
-        _ => (arguments, false),
+/// Returns true if values of this type are the extra argument by which a user-defined function learns its collation.
+pub(crate) fn is_collation_type(of: u32) -> bool {
+    collation_in(of).is_some()
+}
+
+/// The rules for the cases and classes of letters under which a built-in function runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cases {
+    /// Those of the locale `C.UTF-8`, and of most other locales of the C library.
+    Unicode,
+    /// Only ASCII letters have a case and a class, as under "C".
+    Ascii,
+    /// Those of a collator that [has its own](Collator::has_own_cases).
+    Of(Collator),
+}
+
+impl Cases {
+    /// Returns the rules that the last argument of a built-in function names, if [`put_in`] has added it.
+    fn of_argument(function: u32, last: Option<&Value>) -> Self {
+        match last {
+            Some(Value::Oid(C)) if overrides::uses_collation(function) => Cases::Ascii,
+            Some(id @ Value::Int8(_)) if overrides::uses_collation(function) => {
+                Collator::of_argument(id).map_or(Cases::Unicode, Cases::Of)
+            }
+            _ => Cases::Unicode,
+        }
+    }
+}
+
+/// Splits the arguments of a built-in function into those that the user wrote, and the rules for letters.
+pub(crate) fn of_call(function: u32, arguments: &[Value]) -> (&[Value], Cases) {
+    let cases = Cases::of_argument(function, arguments.last());
+    (&arguments[..arguments.len() - usize::from(cases != Cases::Unicode)], cases)
+}
+
+/// Returns true if the last argument of a call names rules for letters that make no difference for ASCII texts.
+pub(crate) fn ignores_cases_for_ascii(call: &Func) -> bool {
+    match Cases::of_argument(call.oid, call.args.last().and_then(Expr::as_const)) {
+        Cases::Unicode => false,
+        Cases::Ascii => true,
+        Cases::Of(collator) => !collator.is_turkic(),
     }
 }
 
@@ -67,8 +102,15 @@ pub(crate) fn written_arguments(call: &Func) -> &[Expr] {
     let Some((last, rest)) = call.args.split_last() else { return &[] };
     let is_added = collation_in(last.ty).is_some()
         || (overrides::is_own(call.oid) && runtime::body(overrides::original(call.oid)).is_some())
-        || (overrides::uses_collation(call.oid) && last.as_const() == Some(&Value::Oid(C)));
+        || Cases::of_argument(call.oid, last.as_const()) != Cases::Unicode;
     if is_added { rest } else { &call.args }
+}
+
+/// If `expr` only converts a value to or from the form in which its collation compares it, returns that value.
+pub(crate) fn shown_operand(expr: &Expr) -> Option<&Expr> {
+    let ExprKind::Func(call) = &expr.kind else { return None };
+    let conversions = [KEY_FUNCTION, PREFIX_FUNCTION, runtime::UNPREFIXED].map(|own| OWN_FUNCTIONS + own);
+    call.args.first().filter(|_| conversions.contains(&call.oid))
 }
 
 /// Gives the parameters in the body of an SQL function the collation of the call, by a marker with the collation's oid.
@@ -109,8 +151,7 @@ fn is_affected(query: &Query, names: &AnalyzerCatalog) -> bool {
 /// FlareDB's replacement functions have been substituted. Returns what is known about the collations of its targets,
 /// which is nothing if all follow their types.
 ///
-/// Fails with 42704 for an unknown collation, with 42P21 or 42P22 for conflicting ones, and with 0A000 for an
-/// operation that a nondeterministic collation does not allow.
+/// Fails with 42704 for an unknown collation, and with 42P21 or 42P22 for conflicting ones.
 pub(crate) fn put_in(
     query: &mut Query,
     names: &AnalyzerCatalog,
@@ -124,19 +165,31 @@ pub(crate) fn put_in(
 }
 
 /// Applies the collations of a stored expression that may read the old and the new row of the table with this oid.
-/// Errors are as for [`put_in`].
-pub(crate) fn put_into_expression(expr: &mut Expr, table: u32, names: &AnalyzerCatalog) -> Result<()> {
+/// Returns what is known about the order of its values. Errors are as for [`put_in`].
+pub(crate) fn put_into_expression(expr: &mut Expr, table: u32, names: &AnalyzerCatalog) -> Result<Derived> {
     Derivation::new(names, None, &[]).over_table(expr, table)
+}
+
+/// Returns the collator of the values of a type, unless something else gives them a collation. The types of `names`
+/// must be registered on this thread.
+pub(crate) fn collator_of_type(of: u32, names: &AnalyzerCatalog) -> Option<Collator> {
+    Derivation::new(names, None, &[]).of_type(of).collator()
 }
 
 /// Applies the collations of a CHECK constraint of a domain whose values have the collation `own`. An error is put off
 /// until the constraint is checked.
 pub(crate) fn put_into_check(check: &mut Expr, own: Option<Collation>, names: &AnalyzerCatalog) {
     if let Err(error) = Derivation::new(names, None, &[]).over_value(check, own) {
-        let message = Expr::new(ExprKind::Const(Value::text(error.message())), oid::TEXT);
-        let args = vec![message.clone(), message];
-        check.kind = ExprKind::Func(overrides::plain_call(OWN_FUNCTIONS + runtime::REFUSAL, args));
+        *check = failing(Expr::new(ExprKind::Const(Value::Bool(true)), oid::BOOL), &error);
     }
+}
+
+/// Builds an expression of the operand's type that fails with the message of `error` unless the operand is NULL.
+fn failing(operand: Expr, error: &Error) -> Expr {
+    let is_conflict = error.state() == SqlState::INDETERMINATE_COLLATION;
+    let (function, of) = (if is_conflict { runtime::CONFLICT } else { runtime::REFUSAL }, operand.ty);
+    let args = vec![operand, Expr::new(ExprKind::Const(Value::text(error.message())), oid::TEXT)];
+    Expr::new(ExprKind::Func(overrides::plain_call(OWN_FUNCTIONS + function, args)), of)
 }
 
 /// Returns the name of a built-in function, or of the one that FlareDB's function replaces. Empty for any other.

@@ -18,7 +18,7 @@ use catalog::{
 use kv::RowLockMode;
 use pg::WriteKind;
 
-use super::{at, encodings_of, exactly, name_of, removed_keys};
+use super::{at, exactly, merging, name_of, removed_keys};
 use crate::{
     constraint::{ConstraintEnforcer, Event, EventKind, EventQueue, RowChange},
     counters::Counter,
@@ -58,7 +58,7 @@ impl KeyAction<'_> {
 
     /// Returns the SQL statement that performs the referential action. Its parameters are the old parent key, followed
     /// by the new key for ON UPDATE CASCADE.
-    fn text(self) -> String {
+    fn text(self, catalog: &catalog::CatalogSnapshot) -> String {
         let KeyAction { child, key, action, on_delete } = self;
         let name = |at: &usize| quoted(&child.columns[*at].name);
         let each = |operator: &str, first: usize| {
@@ -69,8 +69,16 @@ impl KeyAction<'_> {
         let all =
             |value: &str| Vec::from_iter(key.set_by(on_delete).iter().map(|at| format!("{} = {value}", name(at))));
         let only = if child.family.partitioned_by.is_some() { "" } else { "ONLY " };
-        let (table, children) =
-            (format!("{only}{}.{}", quoted(&child.schema), quoted(&child.name)), each("=", 1).join(" AND "));
+        let table = format!("{only}{}.{}", quoted(&child.schema), quoted(&child.name));
+        let collated = |(test, at): (String, &usize)| {
+            let parent = catalog.by_id(key.parent).filter(|parent| merging(parent, *at).is_some());
+            let id = parent.and_then(|parent| pg::oids::object_of(parent.declared_collation(&parent.columns[*at])?));
+            match id.and_then(|id| catalog.object(id)) {
+                Some(own) => format!("{test} COLLATE {}.{}", quoted(&own.schema), quoted(&own.name)),
+                None => test,
+            }
+        };
+        let children = Vec::from_iter(each("=", 1).into_iter().zip(&key.referenced).map(collated)).join(" AND ");
         let assignments = match action {
             _ if self.deletes() => return format!("DELETE FROM {table} WHERE {children}"),
             Action::Cascade => each("=", 1 + key.columns.len()),
@@ -158,7 +166,7 @@ impl ConstraintEnforcer<'_> {
     }
 
     fn queue_statements(&self, queue: &mut EventQueue, action: KeyAction<'_>, events: &[Event]) -> SqlResult<()> {
-        let (parent, text) = (self.parent(action.key)?, Arc::<str>::from(action.text()));
+        let (parent, text) = (self.parent(action.key)?, Arc::<str>::from(action.text(&self.state.catalog)));
         let types = action.key.referenced.iter().map(|at| parent.columns[*at].column_type);
         let owner = self.state.catalog.protection(&Securable::table(action.child)).owner;
         for (old, new) in removed_keys(events) {
@@ -210,7 +218,7 @@ impl ConstraintEnforcer<'_> {
 
     /// For ON UPDATE CASCADE, maps each old key (encoded by [`name_of`]) to the referenced row's new values.
     fn new_keys<'e>(&self, action: KeyAction<'_>, events: &'e [Event]) -> SqlResult<BTreeMap<Bytes, &'e [Datum]>> {
-        let (encodings, mut new_keys) = (encodings_of(action.child, &action.key.columns), BTreeMap::new());
+        let (encodings, mut new_keys) = (self.child_encodings(action.child, action.key)?, BTreeMap::new());
         for (old, new) in removed_keys(events).filter(|_| !action.on_delete) {
             if let Some(old) = self.of_children(action.child, action.key, old)? {
                 new_keys.entry(name_of(&old, &encodings)).or_insert(new);
@@ -232,7 +240,7 @@ impl ConstraintEnforcer<'_> {
             key.set_by(action.on_delete).into_iter().for_each(|at| change.row[at] = Datum::Null);
             return Ok(());
         }
-        let new = new_keys.get(&name_of(&at(&change.old, &key.columns), &encodings_of(child, &key.columns)));
+        let new = new_keys.get(&name_of(&at(&change.old, &key.columns), &self.child_encodings(child, key)?));
         let new = new.ok_or_else(|| SqlError::internal("a child of no key was found"))?;
         let parent = self.parent(key)?;
         for ((at, value), referenced) in key.columns.iter().zip(*new).zip(&key.referenced) {

@@ -14,7 +14,7 @@ use catalog::{
 use kv::{OnLocked, RowLockMode, SpanOptions, Txn};
 use proto::KeyRange;
 
-use super::{at, encodings_of, name_of, parents::changed, removed_keys};
+use super::{at, merging, name_of, parents::changed, removed_keys};
 use crate::{
     codec::KeyForm,
     constraint::{ConstraintEnforcer, Event},
@@ -30,22 +30,22 @@ const ROWS_AT_ONCE: usize = 1024;
 const FIRST_ROWS: usize = 64;
 
 /// Chooses the index in which to search for referencing rows: the one that starts with the most columns of the foreign
-/// key. Only indexes that are fully built according to `readable` qualify.
+/// key, of those in `searchable`. Only indexes that are fully built according to `readable` qualify.
 ///
 /// Returns the index's position in [`Target::indexes`] (`None` for the primary key), and those leading columns.
 fn best_index(
     target: &Target,
     readable: &TableDescriptor,
-    key: &ForeignKeyDescriptor,
+    (key, searchable): (&ForeignKeyDescriptor, &[usize]),
     parent: Option<&Table>,
 ) -> (Option<usize>, Vec<usize>) {
     // On a tie, prefer an index that covers the last column of the parent's primary key. In a key such as (tenant, id),
     // the last column is the most selective.
     let last = parent.and_then(|parent| key.referenced.iter().position(|at| Some(at) == parent.key.last()));
     let rank = |leading: &[usize]| (leading.len(), last.is_some_and(|place| leading.contains(&key.columns[place])));
-    let mut best = (None, Vec::from_iter(readable.key.iter().copied().take_while(|at| key.columns.contains(at))));
+    let mut best = (None, Vec::from_iter(readable.key.iter().copied().take_while(|at| searchable.contains(at))));
     for (place, index) in target.indexes.iter().enumerate() {
-        let leading = index.leading_columns(&target.table, &key.columns);
+        let leading = index.leading_columns(&target.table, searchable);
         if rank(&leading) > rank(&best.1) && readable.stored_indexes().any(|known| known == (index.descriptor.id, true))
         {
             best = (Some(place), leading);
@@ -194,7 +194,11 @@ impl ConstraintEnforcer<'_> {
         child.check_collator_versions()?;
         let (target, view) = (Target::of(child), self.reader.at_fresh_snapshot().txn(child.storage_id).as_statement());
         let readable = self.state.catalog.readable_at(child, view.read_ts_taken());
-        let (index, leading) = best_index(&target, &readable, key, self.state.catalog.by_id(key.parent));
+        // An index cannot find the texts that are equal only under the parent's collation.
+        let encodings = self.child_encodings(child, key)?;
+        let columns = key.columns.iter().zip(&encodings).filter(|(at, own)| own.collator == merging(child, **at));
+        let searchable = Vec::from_iter(columns.map(|(at, _)| *at));
+        let (index, leading) = best_index(&target, &readable, (key, &searchable), self.state.catalog.by_id(key.parent));
         let places = Vec::from_iter(leading.iter().filter_map(|at| key.columns.iter().position(|column| column == at)));
         let primary = KeyForm::primary(child);
         let prefix_of = |values: Vec<Datum>| match index {
@@ -212,7 +216,6 @@ impl ConstraintEnforcer<'_> {
                 _ => {}
             }
         }
-        let encodings = encodings_of(child, &key.columns);
         Ok(ChildScan {
             names: wanted.iter().map(|values| name_of(values, &encodings)).collect(),
             is_exact: (0..key.columns.len()).all(|place| places.contains(&place)),

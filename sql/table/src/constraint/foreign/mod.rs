@@ -47,6 +47,16 @@ impl ConstraintEnforcer<'_> {
         self.state.catalog.by_id(key.parent).ok_or_else(|| SqlError::internal("a foreign key without a parent"))
     }
 
+    /// Returns the encodings under which [`name_of`] finds the children of a parent. As in PostgreSQL 15, texts are
+    /// compared under the parent's collation if that is nondeterministic, and otherwise under the child's.
+    fn child_encodings(&self, child: &Table, key: &ForeignKeyDescriptor) -> SqlResult<Vec<key::KeyColumn>> {
+        let (parent, mut encodings) = (self.parent(key)?, encodings_of(child, &key.columns));
+        for (encoding, at) in encodings.iter_mut().zip(&key.referenced) {
+            encoding.collator = merging(parent, *at).or(encoding.collator);
+        }
+        Ok(encodings)
+    }
+
     /// Converts a parent's key values to the types of the child's foreign key columns. Returns `None` if a value does
     /// not fit its new type, so that no child row can match.
     fn of_children(
@@ -134,15 +144,15 @@ fn types_of(table: &Table, positions: &[usize]) -> Vec<PgType> {
 /// Returns the encodings that [`name_of`] uses for the columns at `positions`.
 fn encodings_of(table: &Table, positions: &[usize]) -> Vec<key::KeyColumn> {
     let encoding = |at: &usize| {
-        let column = &table.columns[*at];
-        let collator = column.collator.filter(|collator| !collator.is_deterministic());
-        key::KeyColumn {
-            nullable: true,
-            collator,
-            ..key::KeyColumn::primary(column.column_type.pg_type.plain().key_type())
-        }
+        let of = table.columns[*at].column_type.pg_type.plain().key_type();
+        key::KeyColumn { nullable: true, collator: merging(table, *at), ..key::KeyColumn::primary(of) }
     };
     positions.iter().map(encoding).collect()
+}
+
+/// Returns the collator of the column at position `at` if it is nondeterministic.
+fn merging(table: &Table, at: usize) -> Option<pg::collation::Collator> {
+    table.columns[at].collator.filter(|collator| !collator.is_deterministic())
 }
 
 /// Encodes values as a lookup key: equal values get equal bytes.

@@ -1,0 +1,84 @@
+//! The case of letters under a collation, for `lower`, `upper`, `initcap` and ILIKE.
+
+use rupg_common::Result;
+
+use super::{Collator, Provider};
+use crate::parse::parsed::not_yet;
+
+impl Collator {
+    fn is_icu(self) -> bool {
+        self.definition().is_some_and(|own| own.provider == Provider::Icu)
+    }
+
+    fn language(self) -> &'static str {
+        self.definition().map_or("", |own| own.language())
+    }
+
+    /// Returns true for the languages in which the capital of `i` is `İ`.
+    pub(crate) fn is_turkic(self) -> bool {
+        matches!(self.language(), "tr" | "az")
+    }
+
+    /// Returns true if the cases of letters are not those of the locale `C.UTF-8`.
+    pub(crate) fn has_own_cases(self) -> bool {
+        self.is_icu() || self.is_turkic()
+    }
+
+    /// Fails with 0A000 for the letters that ICU maps by special rules of a language.
+    fn check_cases(self, text: &str, to_upper: bool) -> Result<()> {
+        let has_accent = |letter| matches!(letter, 'Ì' | 'Í' | 'Ĩ' | '\u{300}'..='\u{36f}');
+        match self.language() {
+            "lt" if text.contains(has_accent) => Err(not_yet("the case of accents under a Lithuanian collation")),
+            "el" if to_upper && !text.is_ascii() => Err(not_yet("upper() under a Greek collation")),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the text in lower case. ICU may change its length, which the C library never does.
+    pub(crate) fn lower(self, text: &str) -> Result<String> {
+        self.check_cases(text, false)?;
+        let text: &str = if self.is_turkic() { &text.replace('İ', "i").replace('I', "ı") } else { text };
+        let one = |letter: char| letter.to_lowercase().next().unwrap_or(letter);
+        Ok(if self.is_icu() { text.to_lowercase() } else { text.chars().map(one).collect() })
+    }
+
+    /// Returns the text in upper case. Only under ICU does `ß` become `SS`.
+    pub(crate) fn upper(self, text: &str) -> Result<String> {
+        self.check_cases(text, true)?;
+        let text: &str = if self.is_turkic() { &text.replace('i', "İ") } else { text };
+        let one = |letter: char| Some(letter.to_uppercase()).filter(|all| all.len() == 1)?.next();
+        Ok(if self.is_icu() { text.to_uppercase() } else { text.chars().map(|own| one(own).unwrap_or(own)).collect() })
+    }
+
+    /// Implements `initcap`. For ICU, a word goes on across an underscore, and across an apostrophe or a period between
+    /// two letters or two digits (Unicode Standard Annex 29).
+    pub(crate) fn capitalized(self, text: &str) -> Result<String> {
+        let (letters, mut result, mut at) = (Vec::from_iter(text.chars()), String::new(), 0);
+        let continues = |at: usize| {
+            let is_between =
+                |test: fn(char) -> bool| test(letters[at - 1]) && letters.get(at + 1).is_some_and(|own| test(*own));
+            match letters[at] {
+                '_' | '\u{300}'..='\u{36f}' => self.is_icu(),
+                '\'' | '’' | '.' => {
+                    self.is_icu() && (is_between(char::is_alphabetic) || is_between(char::is_numeric))
+                }
+                other => other.is_alphanumeric(),
+            }
+        };
+        while let Some(first) = letters.get(at) {
+            let is_word = first.is_alphanumeric();
+            let end = (at + 1..letters.len()).find(|at| !(is_word && continues(*at))).unwrap_or(letters.len());
+            let initial =
+                if self.language() == "el" { first.to_uppercase().collect() } else { self.upper(&first.to_string())? };
+            let (mut initial, word) = (initial.chars(), self.lower(&String::from_iter(&letters[at..end]))?);
+            result.extend(initial.next().into_iter().chain(initial.flat_map(char::to_lowercase)));
+            let rest = word.get(self.lower(&first.to_string())?.len()..).unwrap_or_default();
+            match rest.strip_prefix('j').filter(|_| self.language() == "nl" && matches!(first, 'i' | 'I')) {
+                Some(rest) => result.extend(["J", rest]),
+                None => result += rest,
+            }
+            at = end;
+        }
+        Ok(result)
+    }
+}

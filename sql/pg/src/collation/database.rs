@@ -1,0 +1,61 @@
+//! The locale of a database, from which its collation "default" follows (manual, 24.1).
+
+use rupg_common::{Error, Result, SqlState};
+
+use super::{Collation, DEFAULT, Definition, Provider};
+use crate::parse::parsed::not_yet;
+
+/// The locale of a database, as `pg_database` shows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DatabaseLocale {
+    /// LC_COLLATE: the C library's name for the order of texts.
+    pub collate: String,
+    /// LC_CTYPE: the C library's name for the cases and classes of letters.
+    pub ctype: String,
+    /// ICU_LOCALE, which takes the place of both if the provider is ICU.
+    pub icu: Option<String>,
+}
+
+impl Default for DatabaseLocale {
+    /// The locale of a database that names none: texts are in byte order, and all letters have cases.
+    fn default() -> Self {
+        DatabaseLocale { collate: "C".to_owned(), ctype: "C.UTF-8".to_owned(), icu: None }
+    }
+}
+
+impl DatabaseLocale {
+    /// Returns the stored form, which is empty for the default.
+    pub fn stored(&self) -> Vec<String> {
+        let all = [&self.collate, &self.ctype].into_iter().chain(&self.icu);
+        all.filter(|_| *self != Self::default()).cloned().collect()
+    }
+
+    /// Reads the stored form.
+    pub fn of_stored(stored: &[String]) -> Self {
+        let [collate, ctype, icu @ ..] = stored else { return Self::default() };
+        DatabaseLocale { collate: collate.clone(), ctype: ctype.clone(), icu: icu.first().cloned() }
+    }
+
+    /// Returns the collation "default". The locale must have passed [`DatabaseLocale::check`].
+    pub fn collation(&self) -> Result<Collation> {
+        if let Some(locale) = &self.icu {
+            return Collation::new(DEFAULT, &Definition::new(Provider::Icu, locale));
+        }
+        let order = Collation::new(DEFAULT, &Definition::new(Provider::Libc, &self.collate))?;
+        Ok(Collation { is_ascii: Definition::new(Provider::Libc, &self.ctype).is_ascii(), ..order })
+    }
+
+    /// Fails with 42809 for an unknown name of the C library, with 22023 for an invalid one of ICU, and with 0A000 for
+    /// a locale that FlareDB cannot follow.
+    pub fn check(&self) -> Result<()> {
+        let is_turkic = |name: &String| {
+            let invalid = |_| Error::new(SqlState::WRONG_OBJECT_TYPE, format!("invalid locale name: \"{name}\""));
+            let collation = Collation::new(DEFAULT, &Definition::new(Provider::Libc, name)).map_err(invalid)?;
+            Ok::<_, Error>(collation.collator.is_some_and(|own| own.is_turkic()))
+        };
+        if is_turkic(&self.collate)? != is_turkic(&self.ctype)? && self.icu.is_none() {
+            return Err(not_yet("a Turkic locale for only one of LC_COLLATE and LC_CTYPE"));
+        }
+        self.collation().map(drop)
+    }
+}

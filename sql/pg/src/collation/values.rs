@@ -1,0 +1,189 @@
+//! Collation keys of whole values: texts, `jsonb`, and the arrays and rows that contain them.
+
+use rupg_analyze::types;
+use rupg_types::{JsonItem, JsonTree, Record, Value, oid};
+
+use super::Collator;
+
+/// How a [`Value::Text`] of some type is compared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TextForm {
+    Plain,
+    /// `character`: trailing blanks do not count.
+    Padded,
+    /// `citext`: the case of letters does not count.
+    Caseless,
+    /// `jsonb`: the collation applies to the strings and the keys within the value.
+    Jsonb,
+}
+
+impl TextForm {
+    /// Returns the form of the texts in a built-in type, or in a domain or an array over one.
+    pub(crate) fn of(type_oid: u32) -> Self {
+        match scalar_type(type_oid) {
+            oid::BPCHAR => TextForm::Padded,
+            oid::JSONB => TextForm::Jsonb,
+            _ => TextForm::Plain,
+        }
+    }
+}
+
+/// Computes the replacement of a text from its collator and its form.
+type Change<'a> = &'a dyn Fn(Collator, &str, TextForm) -> Value;
+
+impl Collator {
+    /// Replaces each text within a value with its [`Collator::key`]. The result has the type [`key_type`], and compares
+    /// bytewise as the value does under the collation.
+    pub(crate) fn keyed(self, value: &Value, form: TextForm) -> Value {
+        let key = |collator: Collator, text: &str, form| match form {
+            TextForm::Jsonb => Value::Text(collator.with_prefix(text, form)),
+            TextForm::Padded => Value::Bytea(collator.key(text.trim_end_matches(' '))),
+            TextForm::Caseless => Value::Bytea(collator.key(&folded(text))),
+            TextForm::Plain => Value::Bytea(collator.key(text)),
+        };
+        self.changed(value, form, &key, key_type)
+    }
+
+    /// Puts the sort key in hexadecimal digits and a blank before each text within a value. The results keep their
+    /// type, and their bytes have the order of the collation. [`Collator::unprefixed`] restores the value.
+    pub(crate) fn prefixed(self, value: &Value, form: TextForm) -> Value {
+        self.changed(value, form, &|collator, text, form| Value::Text(collator.with_prefix(text, form)), |of| of)
+    }
+
+    /// Undoes [`Collator::prefixed`].
+    pub(crate) fn unprefixed(self, value: &Value, form: TextForm) -> Value {
+        let rest = |text: &str| text.split_once(' ').map_or(text, |(_, rest)| rest).to_owned();
+        let change = |_: Collator, text: &str, form| match form {
+            TextForm::Jsonb => Value::Text(with_strings(text, |literal| format!("\"{}", rest(literal)))),
+            _ => Value::Text(rest(text)),
+        };
+        self.changed(value, form, &change, |of| of)
+    }
+
+    fn with_prefix(self, text: &str, form: TextForm) -> String {
+        let key = match form {
+            TextForm::Plain => self.sort_key(text),
+            TextForm::Padded => self.sort_key(text.trim_end_matches(' ')),
+            TextForm::Caseless => self.sort_key(&folded(text)),
+            TextForm::Jsonb => {
+                let prefixed = |literal: &str| joined(&self.sort_key(&unescaped(literal)), &literal[1..]);
+                return with_strings(text, |literal| format!("\"{}", prefixed(literal)));
+            }
+        };
+        joined(&key, text)
+    }
+
+    /// Returns a value with `change` applied to each of its texts that has a collator. `changed_type` gives the new
+    /// types of the fields of rows.
+    fn changed(self, value: &Value, form: TextForm, change: Change<'_>, changed_type: fn(u32) -> u32) -> Value {
+        match value {
+            Value::Text(text) => change(self, text, form),
+            Value::Array(array) => {
+                let mut array = array.clone();
+                for element in array.values.iter_mut().flatten() {
+                    *element = self.changed(element, form, change, changed_type);
+                }
+                Value::Array(array)
+            }
+            Value::Record(row) => {
+                let mut row = Record::clone(row);
+                for (at, (of, field)) in row.types.iter_mut().zip(&mut row.values).enumerate() {
+                    let collator = match self.fields() {
+                        Some(fields) => fields.get(at).copied().flatten(),
+                        None => Some(self).filter(|_| follows_database(*of)),
+                    };
+                    if let Some(collator) = collator {
+                        *field = collator.changed(field, TextForm::of(*of), change, changed_type);
+                        *of = changed_type(*of);
+                    }
+                }
+                Value::Record(Box::new(row))
+            }
+            other => other.clone(),
+        }
+    }
+}
+
+/// Returns a text in lower case, as `citext` compares it.
+fn folded(text: &str) -> String {
+    text.chars().map(|letter| letter.to_lowercase().next().unwrap_or(letter)).collect()
+}
+
+/// Returns `key` in hexadecimal digits, a blank, and `text`.
+fn joined(key: &[u8], text: &str) -> String {
+    const DIGITS: &[u8; 16] = b"0123456789abcdef";
+    let mut all = String::with_capacity(2 * key.len() + 1 + text.len());
+    for byte in key {
+        all.extend([byte >> 4, byte & 15].map(|digit| char::from(DIGITS[usize::from(digit)])));
+    }
+    all + " " + text
+}
+
+/// Returns a JSON text with `change` applied to each of its string literals, quotes included.
+fn with_strings(json: &str, change: impl Fn(&str) -> String) -> String {
+    let (mut changed, mut rest) = (String::with_capacity(json.len()), json);
+    while let Some(start) = rest.find('"') {
+        let mut is_escaped = true;
+        let is_closing = |byte: u8| {
+            let was_escaped = is_escaped;
+            is_escaped = !was_escaped && byte == b'\\';
+            !was_escaped && byte == b'"'
+        };
+        let Some(length) = rest[start..].bytes().position(is_closing) else { break };
+        changed.extend([&rest[..start], &change(&rest[start..=start + length])]);
+        rest = &rest[start + length + 1..];
+    }
+    changed + rest
+}
+
+/// Returns the text that a string literal of JSON stands for.
+fn unescaped(literal: &str) -> String {
+    match JsonTree::parse(literal).as_ref().map(|tree| tree.item(0)) {
+        Ok(JsonItem::String(text)) => text.clone(),
+        _ => literal.to_owned(),
+    }
+}
+
+/// Returns the base type of a type, or of its elements if it is an array.
+pub(crate) fn scalar_type(of: u32) -> u32 {
+    let base = types::base(of);
+    Some(types::element(base)).filter(|element| *element != 0).map_or(base, types::base)
+}
+
+/// Returns true for `record` and composite types.
+pub(crate) fn is_row(of: u32) -> bool {
+    let base = types::base(of);
+    base == oid::RECORD || types::row(base).is_some_and(|row| row.kind == b'c')
+}
+
+/// Returns true if a field of this type, in a row of which nothing else is known, has the database's collation.
+fn follows_database(of: u32) -> bool {
+    let scalar = scalar_type(of);
+    matches!(scalar, oid::TEXT | oid::VARCHAR | oid::BPCHAR | oid::JSONB) || is_row(scalar)
+}
+
+/// Returns the type of the results of [`Collator::keyed`] for values of the type `of`.
+pub(crate) fn key_type(of: u32) -> u32 {
+    let scalar = scalar_type(of);
+    match (scalar != types::base(of), is_row(scalar)) {
+        _ if scalar == oid::JSONB => types::base(of),
+        (false, false) => oid::BYTEA,
+        (false, true) => oid::RECORD,
+        (true, false) => oid::BYTEA_ARRAY,
+        (true, true) => oid::RECORD_ARRAY,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_prefix_can_be_removed_from_each_string_of_a_document() {
+        let collator = Collator::of_stored("icu:deterministic:en").unwrap();
+        let document = Value::text(r#"{"": ["a b", "\\", "\"ä\" ", 1], "k": null}"#);
+        let prefixed = collator.prefixed(&document, TextForm::Jsonb);
+        assert!(prefixed != document && JsonTree::parse(prefixed.as_str().unwrap()).is_ok());
+        assert_eq!(collator.unprefixed(&prefixed, TextForm::Jsonb), document);
+    }
+}
