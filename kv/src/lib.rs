@@ -98,7 +98,7 @@ pub use client::{
 pub use driver::{Clock, GatewayService, Pd, PdError, Reply, Rpc, RpcError, ScanChunk, ScanSink, Spawn, StoreScan};
 pub use error::Error;
 pub use flow_control::Replication;
-pub use graphs::{DistanceToQuery, VectorGraph, VectorSearch};
+pub use graphs::{DistanceToQuery, EntrySink, KeyTest, VectorGraph, VectorSearch};
 pub use jobs::{Job, JobKind, JobScheduler};
 pub use packed::PackedRows;
 pub use proto::wire::RowLockMode;

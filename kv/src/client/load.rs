@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryStreamExt, channel::oneshot, future::BoxFuture, stream};
 use proto::{
     KeyRange, Region, StoreId, Timestamp,
-    wire::{LoadRequest, ScanRequest, kv_request::Body, kv_response, region_error},
+    wire::{LoadRequest, NearestSearch, ScanRequest, ScanResponse, kv_request::Body, kv_response, region_error},
 };
 
 use crate::{Error, SortedRun, SortedRunBuilder, error::KeyErrorClass};
@@ -25,6 +25,8 @@ use super::{
 const MAX_PARALLEL: usize = 2;
 /// Maximum bytes of rows in one load request. The SST file built from them then fits into a Raft proposal uncompressed.
 const REQUEST_BYTES: usize = 6 << 20;
+/// The pause between two requests that ask whether a graph of a vector index is built.
+const GRAPH_POLL: Duration = Duration::from_millis(20);
 
 impl Client {
     /// Bulk-loads the sorted rows `run` as versions at `ts`, which must be the start timestamp of an open transaction
@@ -85,13 +87,53 @@ impl Client {
         mut range: KeyRange,
         pushdown: Bytes,
     ) -> Result<(), Error> {
-        let (mut backoff, deadline) = (Backoff::ROUTING, self.deadline());
-        let route = Route { region: Arc::clone(region), store, known_leader: false };
         let read_ts = self.timestamp().await?.0;
         loop {
             let (part, pushdown) = (Some((&range).into()), pushdown.clone());
             let scan = ScanRequest { range: part, read_ts, keys_only: true, pushdown, ..ScanRequest::default() };
-            let request = self.request(&route, Body::Scan(scan), self.remaining(deadline), ReadSource::Nearest);
+            match self.scan_on(store, region, scan).await? {
+                page if page.more => range.start = page.resume_key,
+                _ => return Ok(()),
+            }
+        }
+    }
+
+    /// Makes the leaders build the graphs for the vector index in `range`, and waits until they are ready. `index` is
+    /// `NearestSearch.index`. Small regions get no graph, and neither do stores without memory for it.
+    pub async fn build_graphs(&self, range: KeyRange, index: Bytes) -> Result<(), Error> {
+        let reader = self.begin().await?;
+        loop {
+            let search = NearestSearch { index: index.clone(), ..NearestSearch::default() };
+            let scan = reader.scan(ScanOptions { range: range.clone(), ..ScanOptions::default() });
+            if !scan.nearest(search).awaits_graphs().await? {
+                return Ok(());
+            }
+            self.inner.clock.sleep(GRAPH_POLL).await;
+        }
+    }
+
+    /// Like [`Client::build_graphs`], for the replica of `region` on `store`. That replica need not be the leader.
+    pub async fn build_graph_on(
+        &self,
+        store: StoreId,
+        region: &Arc<Region>,
+        range: KeyRange,
+        index: Bytes,
+    ) -> Result<(), Error> {
+        let nearest = Some(Box::new(NearestSearch { index, ..NearestSearch::default() }));
+        let scan = ScanRequest { range: Some((&range).into()), nearest, ..ScanRequest::default() };
+        while self.scan_on(store, region, scan.clone()).await?.rows > 0 {
+            self.inner.clock.sleep(GRAPH_POLL).await;
+        }
+        Ok(())
+    }
+
+    /// Sends a scan request to the replica of `region` on `store`.
+    async fn scan_on(&self, store: StoreId, region: &Arc<Region>, scan: ScanRequest) -> Result<ScanResponse, Error> {
+        let (mut backoff, deadline) = (Backoff::ROUTING, self.deadline());
+        let route = Route { region: Arc::clone(region), store, known_leader: false };
+        loop {
+            let request = self.request(&route, Body::Scan(scan.clone()), self.remaining(deadline), ReadSource::Nearest);
             let reply = self.inner.rpc.call(store, request).await;
             let response = reply.map_err(|error| Error::Unavailable(error.to_string()))?.response;
             match (response.region_error, response.body) {
@@ -101,8 +143,8 @@ impl Client {
                     self.pause(&mut backoff, Duration::ZERO, deadline, &error.message).await?;
                 }
                 (Some(error), _) => return Err(Error::Unavailable(error.to_string())),
-                (None, Some(kv_response::Body::Scan(page))) if page.more => range.start = page.resume_key,
-                (None, _) => return Ok(()),
+                (None, Some(kv_response::Body::Scan(page))) => return Ok(page),
+                (None, _) => return Err(wrong_answer("scan")),
             }
         }
     }

@@ -1,6 +1,6 @@
 //! A scan over regions that returns its rows in pages, with the transaction's uncommitted writes merged in.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{FutureExt, channel::oneshot};
@@ -21,9 +21,6 @@ use super::{
     spill::SpillReadView,
     txn,
 };
-
-/// The pause between two requests that ask whether the graphs of a vector index are built.
-const GRAPH_POLL: Duration = Duration::from_millis(20);
 
 /// The key range and the options of a scan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -171,6 +168,16 @@ impl Scan {
         Ok(Some(page))
     }
 
+    /// Runs a search for no entries, which starts the builds of missing graphs. Returns whether any is not ready yet.
+    pub(super) async fn awaits_graphs(mut self) -> Result<bool, Error> {
+        let mut is_building = false;
+        while let Some(rest) = self.rest.take() {
+            let page = fetch(&self.client, self.request(rest, Timestamp::ZERO), ReadSource::Leader).await?;
+            (is_building, self.rest) = (is_building || page.response.rows > 0, page.rest);
+        }
+        Ok(is_building)
+    }
+
     fn request(&self, range: KeyRange, read_ts: Timestamp) -> ScanRequest {
         // Ask for one extra row per buffered write, because each of them may delete a row that the store returns.
         let limit = self.left.map_or(0, |left| left + self.own.len() as u64);
@@ -251,28 +258,6 @@ impl Scan {
         }
         own.for_each(|write| push_own(&mut merged, write));
         merged
-    }
-}
-
-impl Client {
-    /// Makes the leaders build the graphs for the vector index in `range`, and waits until they are ready. `index` is
-    /// `NearestSearch.index`. Small regions get no graph, and neither do stores without memory for it.
-    pub async fn build_graphs(&self, range: KeyRange, index: Bytes) -> Result<(), Error> {
-        let nearest = Some(Box::new(NearestSearch { index, ..NearestSearch::default() }));
-        loop {
-            let (read_ts, mut rest, mut is_building) = (self.timestamp().await?.0, Some(range.clone()), false);
-            while let Some(part) = rest {
-                let (range, nearest) = (Some((&part).into()), nearest.clone());
-                let request = ScanRequest { range, read_ts, nearest, ..ScanRequest::default() };
-                let page = fetch(self, request, ReadSource::Leader).await?;
-                is_building |= page.response.rows > 0;
-                rest = page.rest;
-            }
-            if !is_building {
-                return Ok(());
-            }
-            self.inner.clock.sleep(GRAPH_POLL).await;
-        }
     }
 }
 

@@ -49,10 +49,12 @@ struct Entry<G> {
     graph: G,
     /// The description of the index, as in `NearestSearch.index`.
     index: Bytes,
-    /// The range that the graph was built for.
+    /// The range that the graph was built for. A split during the build may shorten it.
     planned: KeyRange,
-    /// The range that the graph covers: `planned`, or its first part if the build ended early.
+    /// The range whose writes are tracked. Once the build has ended, it ends at `reached`.
     range: KeyRange,
+    /// The key below which the build has added all entries.
+    reached: Bytes,
     phase: Phase,
     /// The changed keys, each with the number of its last write.
     changed: BTreeMap<Bytes, u64>,
@@ -173,15 +175,33 @@ impl<G> GraphCache<G> {
         Some(Vec::from_iter(keys.take(MAX_OVERLAY + 1))).filter(|keys| keys.len() <= MAX_OVERLAY)
     }
 
+    /// Returns the part of `range` that the newest ready graph of each index covers, with the index's description.
+    pub fn ready_in(&self, range: &KeyRange) -> Vec<(KeyRange, Bytes)> {
+        let ready = self.entries.iter().filter(|(_, entry)| entry.phase != Phase::Building);
+        let parts = ready.filter_map(|(id, entry)| Some((id.0, (entry.range.intersect(range)?, entry.index.clone()))));
+        BTreeMap::from_iter(parts).into_values().collect()
+    }
+
+    /// Lets the builds that have not reached the region border `key` yet end there, so that a split wastes no work.
+    fn shorten_builds(&mut self, key: &Bytes) {
+        for (_, entry) in self.entries.range_mut(ids_of(key)).filter(|(_, entry)| entry.phase == Phase::Building) {
+            if entry.reached < *key && entry.planned.contains(key) {
+                entry.planned.end = key.clone();
+            }
+        }
+    }
+
     /// Decides whether to build a graph for `range`, which is one region's part of an index.
     pub fn need(&mut self, index: &[u8], range: &KeyRange, now: Instant) -> GraphNeed {
+        self.shorten_builds(&range.start);
+        self.shorten_builds(&range.end);
         let is_own = |entry: &&Entry<G>| entry.planned == *range && *entry.index == *index;
         if let Some(own) = self.entries.range(ids_of(&range.start)).rev().map(|(_, entry)| entry).find(is_own) {
             if own.phase == Phase::Building {
                 return GraphNeed::Wait;
             }
             // A partial graph is replaced only if the new one can be at least twice as large.
-            let can_grow = own.range != own.planned && self.bytes() + 2 * own.bytes() <= self.build_bytes();
+            let can_grow = own.reached < own.planned.end && self.bytes() + 2 * own.bytes() <= self.build_bytes();
             if !(own.needs_rebuild || can_grow) || now.since(own.created) < REBUILD_AFTER {
                 return GraphNeed::Nothing;
             }
@@ -200,7 +220,7 @@ impl<G> GraphCache<G> {
     /// Registers an empty graph for `range`, and ends the builds that overlap it. Call it before taking the snapshot
     /// that the graph is built from.
     pub fn begin_build(&mut self, graph: G, index: &[u8], range: &KeyRange, now: Instant) -> GraphId {
-        self.entries.retain(|_, entry| entry.phase != Phase::Building || entry.range.intersect(range).is_none());
+        self.entries.retain(|_, entry| entry.phase != Phase::Building || entry.planned.intersect(range).is_none());
         self.counter += 1;
         let id = (ids_of(&range.start).start().0, self.counter);
         let entry = Entry {
@@ -208,6 +228,7 @@ impl<G> GraphCache<G> {
             index: Bytes::copy_from_slice(index),
             planned: range.clone(),
             range: range.clone(),
+            reached: range.start.clone(),
             phase: Phase::Building,
             changed: BTreeMap::new(),
             changed_bytes: 0,
@@ -221,20 +242,26 @@ impl<G> GraphCache<G> {
         id
     }
 
-    /// Records a step of a build: the graph's size, and the keys that were skipped because they are locked. Returns
-    /// whether the build may go on.
-    pub fn built(&mut self, id: GraphId, graph_bytes: usize, locked: &[Bytes], now: Instant) -> bool {
+    /// Records a step of a build: the key that it has reached, the graph's size, and the keys that are locked. Returns
+    /// the range that is left; `None` if the build must end.
+    pub fn built(&mut self, id: GraphId, step: (Bytes, usize), locked: &[Bytes], now: Instant) -> Option<KeyRange> {
         self.counter += 1;
-        let Some(entry) = self.entries.get_mut(&id) else { return false };
-        (entry.graph_bytes, entry.used) = (graph_bytes, now);
+        let entry = self.entries.get_mut(&id)?;
+        ((entry.reached, entry.graph_bytes), entry.used) = (step, now);
         locked.iter().for_each(|key| entry.mark(key, self.counter));
-        self.make_room(self.build_bytes(), now)
+        let rest = KeyRange::new(entry.reached.clone(), entry.planned.end.clone());
+        (self.make_room(self.build_bytes(), now) && rest.start < rest.end).then_some(rest)
     }
 
-    /// Makes a graph ready for the keys below `end`, and drops the older graphs that it covers.
-    pub fn end_build(&mut self, id: GraphId, end: Bytes) {
+    /// Records that a build has failed. Its graph serves no key, and delays the next build of its range.
+    pub fn abandon(&mut self, id: GraphId) {
+        self.entries.entry(id).and_modify(|entry| entry.reached = entry.range.start.clone());
+    }
+
+    /// Makes a graph ready for the keys that its build has reached, and drops the older graphs that it covers.
+    pub fn end_build(&mut self, id: GraphId) {
         let Some(entry) = self.entries.get_mut(&id) else { return };
-        (entry.phase, entry.range.end) = (Phase::Ready, end);
+        (entry.phase, entry.range.end) = (Phase::Ready, entry.reached.clone());
         let (planned, range) = (entry.planned.clone(), entry.range.clone());
         let is_replaced = |old: &Entry<G>| range.covers(&old.range) || (old.range.is_empty() && old.planned == planned);
         self.entries.retain(|other, old| other.1 >= id.1 || !is_replaced(old));
@@ -309,6 +336,11 @@ mod tests {
         cache.written(&[WriteOp::Put(Cf::Data, codec::versioned(&key(suffix), Timestamp(1)), Bytes::new())]);
     }
 
+    fn end_build(cache: &mut GraphCache<char>, id: GraphId, end: &str) {
+        cache.built(id, (key(end), 0), &[], Instant::default());
+        cache.end_build(id);
+    }
+
     fn found(cache: &mut GraphCache<char>, suffix: &str) -> Option<char> {
         cache.find(b"", &key(suffix), Instant::default()).map(|(_, graph, _)| *graph)
     }
@@ -318,7 +350,7 @@ mod tests {
         let (mut cache, all, now) = (GraphCache::new(1 << 20), range("a", "z"), Instant::default());
         let id = cache.begin_build('g', b"", &all, now);
         ["b", "c", "zz"].into_iter().for_each(|suffix| write(&mut cache, suffix));
-        cache.end_build(id, key("z"));
+        end_build(&mut cache, id, "z");
         assert!(cache.begin_update(id, &all, now + UPDATE_EVERY));
         let changes = cache.next_changes(id, &all, 10);
         write(&mut cache, "c");
@@ -332,21 +364,32 @@ mod tests {
     fn the_old_graph_answers_after_a_split_until_the_new_one_is_ready() {
         let (mut cache, left, now) = (GraphCache::new(1 << 20), range("a", "m"), Instant::default());
         let old = cache.begin_build('o', b"", &range("a", "z"), now);
-        cache.end_build(old, key("z"));
+        end_build(&mut cache, old, "z");
         assert_eq!(cache.need(b"", &left, now), GraphNeed::Build);
         let new = cache.begin_build('n', b"", &left, now);
         assert_eq!((cache.need(b"", &left, now), found(&mut cache, "a")), (GraphNeed::Wait, Some('o')));
-        cache.end_build(new, key("m"));
+        end_build(&mut cache, new, "m");
         assert_eq!((found(&mut cache, "a"), found(&mut cache, "m")), (Some('n'), Some('o')));
         assert_eq!(cache.need(b"", &left, now), GraphNeed::Nothing);
+    }
+
+    #[test]
+    fn a_split_during_a_build_keeps_the_work_for_the_left_part() {
+        let (mut cache, now) = (GraphCache::new(1 << 20), Instant::default());
+        let left = cache.begin_build('l', b"", &range("a", "z"), now);
+        assert_eq!(cache.need(b"", &range("m", "z"), now), GraphNeed::Build);
+        cache.begin_build('r', b"", &range("m", "z"), now);
+        assert_eq!(cache.need(b"", &range("a", "m"), now), GraphNeed::Wait);
+        assert_eq!(cache.built(left, (key("c"), 0), &[], now), Some(range("c", "m")));
     }
 
     #[test]
     fn a_build_ends_when_memory_is_full_and_is_not_repeated() {
         let (mut cache, all, now) = (GraphCache::new(800), range("a", "z"), Instant::default());
         let id = cache.begin_build('g', b"", &all, now);
-        assert!(cache.built(id, 600, &[], now) && !cache.built(id, 700, &[], now));
-        cache.end_build(id, key("m"));
+        assert_eq!(cache.built(id, (key("k"), 600), &[], now), Some(range("k", "z")));
+        assert_eq!(cache.built(id, (key("m"), 700), &[], now), None);
+        cache.end_build(id);
         assert_eq!((found(&mut cache, "a"), found(&mut cache, "m")), (Some('g'), None));
         assert_eq!(cache.need(b"", &all, now + REBUILD_AFTER), GraphNeed::Nothing);
         assert_eq!(cache.need(b"", &range("z", "zz"), now), GraphNeed::Nothing);

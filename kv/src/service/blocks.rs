@@ -53,6 +53,15 @@ impl Call<'_> {
             return Ok(scan_refused(refused));
         }
         let watch = self.watch(range, request);
+        let snapshot = self.warm_up_snapshot(range).await?;
+        if let Err(refused) = self.check_age(read_ts).await? {
+            return Ok(scan_refused(refused));
+        }
+        Ok(Reply { chunk: None, ..self.page_through_blocks(watch, &snapshot, range, request) })
+    }
+
+    /// Returns a snapshot from which to fill a cache for `range`. If the request allows any replica, it may be stale.
+    pub(super) async fn warm_up_snapshot(&self, range: &KeyRange) -> Result<RegionSnapshot, RegionError> {
         let of_any = self.any_replica.then(|| self.inner.store.past_snapshot(&self.target, Timestamp::ZERO));
         let snapshot = match of_any.flatten() {
             Some(snapshot) => snapshot,
@@ -61,10 +70,7 @@ impl Call<'_> {
         if !snapshot.region.range.covers(range) {
             return Err(RegionError::key_not_in_region(&range.start, &snapshot.region));
         }
-        if let Err(refused) = self.check_age(read_ts).await? {
-            return Ok(scan_refused(refused));
-        }
-        Ok(Reply { chunk: None, ..self.page_through_blocks(watch, &snapshot, range, request) })
+        Ok(snapshot)
     }
 
     /// Returns the first page of scan results for `range`. Uses the cache of column blocks if `watch` is set (see

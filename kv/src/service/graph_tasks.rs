@@ -90,26 +90,29 @@ impl Build {
     fn step(&mut self) -> Result<bool, MvccError> {
         let (Some(snapshot), task) = (&self.snapshot, &mut self.task) else { return Ok(false) };
         let (mut graph, mut entries) = (task.graph.write(), 0);
-        let walked =
-            Reader::new(&*snapshot.engine).committed(&task.rest, Timestamp::MAX, MAX_CHANGED, |key, value| {
-                graph.vectors.set(key, Some(value)).map_err(MvccError::Pushdown)?;
-                entries += 1;
-                Ok(entries < STEP_ENTRIES)
-            })?;
-        let Some(walked) = walked else { return Ok(false) };
+        let walked = Reader::new(&*snapshot.engine).committed(&task.rest, Timestamp::MAX, MAX_CHANGED, |key, value| {
+            graph.vectors.set(key, Some(value)).map_err(MvccError::Pushdown)?;
+            entries += 1;
+            Ok(entries < STEP_ENTRIES)
+        });
+        let Ok(Some(walked)) = walked else {
+            // The graph may now have entries beyond the range that the cache knows of.
+            task.caches.graphs.lock().abandon(task.id);
+            return walked.map(|_| false);
+        };
         graph.recent.raise_floor(walked.newest_ts);
         let bytes = graph.vectors.bytes();
         drop(graph);
-        let has_room = task.caches.graphs.lock().built(task.id, bytes, &walked.changed, task.clock.now());
-        task.rest.start = walked.range.end;
+        let step = (walked.range.end, bytes);
+        let rest = task.caches.graphs.lock().built(task.id, step, &walked.changed, task.clock.now());
         task.caches.rebalance();
-        Ok(has_room && !task.rest.is_empty())
+        Ok(rest.map(|rest| task.rest = rest).is_some())
     }
 }
 
 impl Drop for Build {
     fn drop(&mut self) {
-        self.task.caches.graphs.lock().end_build(self.task.id, self.task.rest.start.clone());
+        self.task.caches.graphs.lock().end_build(self.task.id);
     }
 }
 

@@ -204,6 +204,12 @@ impl Service {
         blocks.iter().filter_map(|block| Some((block.range.intersect(range)?, block.spec.clone()))).collect()
     }
 
+    /// Returns the vector indexes that have a graph in `range`: a part of the range for each, and its
+    /// `NearestSearch.index`.
+    pub fn graphs_in(&self, range: &KeyRange) -> Vec<(KeyRange, Bytes)> {
+        self.inner.caches.graphs.lock().ready_in(range)
+    }
+
     /// Memory of the graphs of vector indexes, in bytes.
     pub fn graph_bytes(&self) -> usize {
         self.inner.caches.graphs.lock().bytes()

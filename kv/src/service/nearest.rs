@@ -7,7 +7,7 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 use proto::{
     KeyRange, Timestamp, keyspace,
-    wire::{KeyValue, NearestSearch, ScanRequest},
+    wire::{KeyValue, NearestSearch, RegionError, ScanRequest},
 };
 use raftstore::RegionSnapshot;
 
@@ -17,7 +17,7 @@ use super::{
     read::{MAX_PAGE_BYTES, page_reply, scan_refused, seen, spec},
 };
 use crate::{
-    DistanceToQuery, Reply, VectorSearch,
+    DistanceToQuery, KeyTest, Reply, VectorSearch,
     graphs::{GraphNeed, RecentVersions},
     mvcc::{
         MvccError, Reader,
@@ -27,8 +27,8 @@ use crate::{
 
 /// A range with fewer entries gets no graph, because comparing all of them is about as fast.
 const MIN_ENTRIES: usize = 256;
-/// A search for more entries or with more candidates than this compares every entry instead of using a graph.
-const MAX_BREADTH: u32 = 8192;
+/// A search for more entries than this reads all of them instead of using a graph.
+const MAX_COUNT: u32 = 8192;
 
 /// The `count` nearest of the entries that were offered.
 struct NearestEntries {
@@ -80,10 +80,20 @@ impl Call<'_> {
     ) -> Reply {
         let page = match self.inner.node.vectors.get() {
             Some(vectors) => self.search(&**vectors, snapshot, range, request, search),
-            None if search.count == 0 => Ok(page_reply(PageEnd::Done, 0, Vec::new())),
             None => Ok(self.page(snapshot, range, request)),
         };
         page.unwrap_or_else(|fault| scan_refused(fault.into()))
+    }
+
+    /// Serves a request that only starts to build the graph for `range`. The reply has no entries, so any replica may
+    /// do this, even a lagging one.
+    pub(super) async fn prepare_graph(&self, range: &KeyRange, index: &[u8]) -> Result<Reply, RegionError> {
+        let snapshot = self.warm_up_snapshot(range).await?;
+        let vectors = self.inner.node.vectors.get();
+        Ok(match vectors.map_or(Ok(false), |vectors| self.build_graph(&**vectors, &snapshot, range, index)) {
+            Ok(is_building) => page_reply(PageEnd::Done, u64::from(is_building), Vec::new()),
+            Err(fault) => scan_refused(fault.into()),
+        })
     }
 
     fn search(
@@ -94,13 +104,11 @@ impl Call<'_> {
         request: &ScanRequest,
         search: &NearestSearch,
     ) -> Result<Reply, MvccError> {
-        let is_building = self.build_graph(vectors, snapshot, range, &search.index)?;
-        if search.count == 0 {
-            return Ok(page_reply(PageEnd::Done, u64::from(is_building), Vec::new()));
-        }
+        self.build_graph(vectors, snapshot, range, &search.index)?;
         let (read_ts, seen) = (Timestamp(request.read_ts), seen(request.own, request.passed.clone()));
-        if let Some((part, keys)) = self.candidates(range, read_ts, search) {
-            let (reader, mut nearest) = (Reader::new(&*snapshot.engine), NearestEntries::new(vectors, search)?);
+        let mut nearest = NearestEntries::new(vectors, search)?;
+        if let Some((part, keys)) = self.search_graph(range, read_ts, search, &mut nearest) {
+            let reader = Reader::for_keys(&*snapshot.engine, &keys);
             for key in &keys {
                 match reader.read(key, read_ts, &seen)? {
                     Ok(Some(value)) => nearest.offer(key, &value),
@@ -115,8 +123,8 @@ impl Call<'_> {
                     PageEnd::More(part.end)
                 }));
             }
+            nearest.heap.clear();
         }
-        let mut nearest = NearestEntries::new(vectors, search)?;
         let (end, _) = scan_page(&*snapshot.engine, range, spec(request), &seen, |key, value| {
             nearest.offer(key, value);
             Ok(())
@@ -124,25 +132,27 @@ impl Call<'_> {
         Ok(nearest.into_page(end))
     }
 
-    /// Returns the first part of `range` that a graph covers, and the keys to read for a search of that part at
-    /// `read_ts`. `None` if no graph can answer.
-    fn candidates(
+    /// Searches the graph that covers the first part of `range`, for a read at `read_ts`. Returns that part, and its
+    /// keys for which the graph cannot answer, in order. `None` if no graph can answer at all.
+    fn search_graph(
         &self,
         range: &KeyRange,
         read_ts: Timestamp,
         search: &NearestSearch,
+        nearest: &mut NearestEntries,
     ) -> Option<(KeyRange, Vec<Bytes>)> {
         let (cache, now) = (&self.inner.caches.graphs, self.inner.clock.now());
-        let (id, graph, part) = {
+        let (id, graph, covered) = {
             let mut cache = cache.lock();
             let (id, graph, covered) = cache.find(&search.index, &range.start, now)?;
-            (id, Arc::clone(graph), covered.intersect(range)?)
+            (id, Arc::clone(graph), covered.clone())
         };
+        let part = covered.intersect(range)?;
         let is_due = cache.lock().begin_update(id, &part, now);
         if is_due {
             self.start_update(id, Arc::clone(&graph), part.clone());
         }
-        if search.count.max(search.breadth) > MAX_BREADTH {
+        if search.count > MAX_COUNT {
             return None;
         }
         // Hold the graph while the changed keys are listed. A key that is written later then keeps its present version
@@ -153,8 +163,8 @@ impl Call<'_> {
         keys.sort_unstable();
         keys.dedup();
         let is_current = |key: &[u8]| part.contains(key) && keys.binary_search_by(|other| other[..].cmp(key)).is_err();
-        let proposed = graph.vectors.search(search, &is_current).ok()?;
-        keys.extend(proposed);
+        let accepts = (part != covered || !keys.is_empty()).then_some::<KeyTest<'_>>(&is_current);
+        graph.vectors.search(search, accepts, &mut |key, value| nearest.offer(key, value)).ok()?;
         Some((part, keys))
     }
 

@@ -121,6 +121,9 @@ impl Call<'_> {
         if request.keys_only && !request.pushdown.is_empty() {
             return self.build_block(&range, &request).await;
         }
+        if let Some(search) = request.nearest.as_ref().filter(|search| search.count == 0) {
+            return self.prepare_graph(&range, &search.index).await;
+        }
         if self.any_replica
             && let Some(reply) = self.scan_past(&range, &request).await?
         {

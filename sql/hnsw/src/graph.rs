@@ -11,35 +11,54 @@
 use std::{collections::HashMap, hash::BuildHasher};
 
 use bytes::Bytes;
-use kv::VectorGraph;
+use kv::{EntrySink, KeyTest, VectorGraph};
 use proto::wire::NearestSearch;
+use table::codec::vector::{value_with, vector_in};
 use usearch::{Index, IndexOptions, MetricKind, ScalarKind};
 
-use crate::space::{Space, squared_distance};
+use crate::{
+    kernel::sum_of,
+    space::{BAD_QUERY, Space},
+};
 
 /// The number of central nodes that stay unlinked. Comparing them costs a few percent of a search.
 const UNLINKED_NODES: usize = 32;
 /// The number of searches that can run on one graph at once. USearch refuses more, and `kv` then compares every entry.
 const MAX_SEARCHES: usize = 64;
+/// A search with more candidates than this compares all nodes instead of following links.
+const MAX_BREADTH: usize = 4096;
+/// The most nodes that a comparison of all nodes may rank. USearch takes quadratic time for that.
+const MAX_RANKED: usize = 32_768;
+/// A search returns twice the entries that it is asked for, and this many more, because it ranks them by their codes.
+const SPARE_ENTRIES: usize = 8;
 /// The number of nodes for which a new graph has room.
 const FIRST_CAPACITY: usize = 1024;
-/// The memory of a node besides its vector and its lowest layer of links, in bytes.
+/// The memory of a node besides its point and its lowest layer of links, in bytes.
 const NODE_OVERHEAD_BYTES: usize = 128;
 /// The memory of an entry besides its key, in bytes.
 const ENTRY_OVERHEAD_BYTES: usize = 160;
+
+/// A node that is not in USearch's index.
+struct UnlinkedNode {
+    number: usize,
+    point: Vec<u8>,
+    coordinates: Vec<f32>,
+}
+
+/// The distance of a node from the query, and the node's number.
+type Match = (f32, usize);
 
 /// The graph of one key range of a vector index. Nodes are never deleted: one without entries still guides searches.
 pub(crate) struct Graph {
     space: Space,
     /// The linked nodes, by their numbers.
     linked: Index,
-    /// The number and the point of each unlinked node.
-    unlinked: Vec<(usize, Vec<f32>)>,
-    /// The mean of the points of all nodes.
+    unlinked: Vec<UnlinkedNode>,
+    /// The mean of the coordinates of all nodes.
     centre: Vec<f32>,
     /// For each node, the keys of the entries with its point.
     keys: Vec<Vec<Bytes>>,
-    /// The node of each point, by a keyed hash of the point.
+    /// The node of each vector, by a hash with a secret key. Two vectors of a region practically never share one.
     nodes: HashMap<u64, usize>,
     /// For each entry, its node and its position among that node's keys.
     places: HashMap<Bytes, (usize, usize)>,
@@ -51,11 +70,12 @@ pub(crate) struct Graph {
 impl Graph {
     /// Creates an empty graph.
     pub fn new(space: Space) -> Result<Self, String> {
-        let dimensions = space.dimensions();
+        // To USearch a point is a string of bytes, which only `distance` interprets.
+        let dimensions = space.point_bytes();
         let options = IndexOptions {
             dimensions,
             metric: MetricKind::L2sq,
-            quantization: ScalarKind::F32,
+            quantization: ScalarKind::U8,
             connectivity: space.index.links as usize,
             expansion_add: space.index.build_breadth as usize,
             // A search keeps at least as many candidates as it asks for, so each one can choose its own breadth.
@@ -65,30 +85,32 @@ impl Graph {
         let mut linked = Index::new(&options).map_err(|error| error.to_string())?;
         #[allow(unsafe_code)]
         // SAFETY: USearch passes two vectors of the index's dimensions and scalar kind, valid during the call.
-        let distance = move |left: *const f32, right: *const f32| unsafe {
+        let distance = move |left: *const u8, right: *const u8| unsafe {
             space.distance(std::slice::from_raw_parts(left, dimensions), std::slice::from_raw_parts(right, dimensions))
         };
-        linked.change_metric::<f32>(Box::new(distance));
+        linked.change_metric::<u8>(Box::new(distance));
         linked.reserve_capacity_and_threads(FIRST_CAPACITY, MAX_SEARCHES).map_err(|error| error.to_string())?;
         let (unlinked, keys, nodes, places) = Default::default();
-        let centre = vec![0.0; dimensions];
+        let centre = vec![0.0; space.index.dimensions as usize];
         Ok(Graph { space, linked, unlinked, centre, keys, nodes, places, key_bytes: 0, live_nodes: 0 })
     }
 
-    /// Returns the node with this point, and adds it if there is none.
-    fn node_at(&mut self, point: Vec<f32>) -> Result<usize, String> {
-        // Adding zero turns -0 into 0.
-        let hash = self.nodes.hasher().hash_one(Vec::from_iter(point.iter().map(|element| (*element + 0.0).to_bits())));
-        let new = self.keys.len();
-        let node = *self.nodes.entry(hash).or_insert(new);
-        if node == new {
-            self.keys.push(Vec::with_capacity(1));
-            let weight = 1.0 / self.keys.len() as f32;
-            self.centre.iter_mut().zip(&point).for_each(|(mean, element)| *mean += (element - *mean) * weight);
-            self.unlinked.push((node, point));
-            self.link_least_central()?;
+    /// Returns the node with this vector, and adds it if there is none. `None` if the vector cannot be a point.
+    fn node_of(&mut self, vector: &[u8]) -> Result<Option<usize>, String> {
+        let hash = self.nodes.hasher().hash_one(vector);
+        if let Some(known) = self.nodes.get(&hash) {
+            return Ok(Some(*known));
         }
-        Ok(node)
+        let Some((point, coordinates)) = self.space.point(vector).zip(self.space.coordinates(vector)) else {
+            return Ok(None);
+        };
+        let number = self.keys.len();
+        self.nodes.insert(hash, number);
+        self.keys.push(Vec::with_capacity(1));
+        let weight = 1.0 / self.keys.len() as f32;
+        self.centre.iter_mut().zip(&coordinates).for_each(|(mean, own)| *mean += (own - *mean) * weight);
+        self.unlinked.push(UnlinkedNode { number, point, coordinates });
+        self.link_least_central().map(|()| Some(number))
     }
 
     fn link_least_central(&mut self) -> Result<(), String> {
@@ -96,16 +118,58 @@ impl Graph {
             return Ok(());
         }
         // Zero counts as central in any case, because the mean is misleading while sorted data is loaded.
-        let is_zero = |point: &[f32]| point.iter().all(|element| *element == 0.0);
-        let offset = |point: &[f32]| if is_zero(point) { 0.0 } else { squared_distance(point, &self.centre) };
-        let offsets = self.unlinked.iter().map(|(_, point)| offset(point)).enumerate();
+        let offset = |node: &UnlinkedNode| match node.coordinates.iter().all(|coordinate| *coordinate == 0.0) {
+            true => 0.0,
+            false => sum_of(&node.coordinates[..], &self.centre[..], |a, b| (a - b) * (a - b)),
+        };
+        let offsets = self.unlinked.iter().map(offset).enumerate();
         let farthest = offsets.max_by(|left, right| left.1.total_cmp(&right.1)).map_or(0, |(at, _)| at);
-        let (node, point) = self.unlinked.swap_remove(farthest);
+        let node = self.unlinked.swap_remove(farthest);
         if self.linked.size() >= self.linked.capacity() {
             let capacity = 2 * self.linked.capacity();
             self.linked.reserve_capacity_and_threads(capacity, MAX_SEARCHES).map_err(|error| error.to_string())?;
         }
-        self.linked.add(node as u64, &point).map_err(|error| error.to_string())
+        self.linked.add(node.number as u64, &node.point[..]).map_err(|error| error.to_string())
+    }
+
+    /// Returns about the `breadth` nearest linked nodes that pass `test`, by following links.
+    fn follow_links(
+        &self,
+        query: &[u8],
+        breadth: usize,
+        test: Option<&dyn Fn(usize) -> bool>,
+    ) -> Result<Vec<Match>, String> {
+        let found = match test {
+            Some(test) => self.linked.filtered_search(query, breadth, |node| test(node as usize)),
+            None => self.linked.search(query, breadth),
+        };
+        found.map(matches).map_err(|error| error.to_string())
+    }
+
+    /// Returns at least the `wanted` nearest linked nodes that pass `test`, by comparing all of them.
+    fn compare_all(&self, query: &[u8], wanted: usize, test: &dyn Fn(usize) -> bool) -> Result<Vec<Match>, String> {
+        let mut ranked = wanted;
+        while ranked <= MAX_RANKED {
+            let mut found = self.linked.exact_search(query, ranked).map(matches).map_err(|error| error.to_string())?;
+            found.retain(|(_, node)| test(*node));
+            if found.len() >= wanted || ranked >= self.linked.size() {
+                return Ok(found);
+            }
+            ranked *= 4;
+        }
+        Err("too few of the nearest nodes have entries".to_owned())
+    }
+
+    /// Returns the value of the entries at a node.
+    fn value_at(&self, number: usize) -> Result<Vec<u8>, String> {
+        if let Some(node) = self.unlinked.iter().find(|node| node.number == number) {
+            return Ok(value_with(self.space.vector(&node.point)));
+        }
+        let mut point = vec![0_u8; self.space.point_bytes()];
+        match self.linked.get(number as u64, &mut point[..]).map_err(|error| error.to_string())? {
+            1 => Ok(value_with(self.space.vector(&point))),
+            _ => Err("a node is missing from its graph".to_owned()),
+        }
     }
 
     fn remove(&mut self, key: &[u8]) {
@@ -120,11 +184,17 @@ impl Graph {
     }
 }
 
+fn matches(found: usearch::ffi::Matches) -> Vec<Match> {
+    found.distances.into_iter().zip(found.keys).map(|(distance, node)| (distance, node as usize)).collect()
+}
+
 impl VectorGraph for Graph {
     fn set(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), String> {
         self.remove(key);
-        let Some(point) = value.and_then(|value| self.space.point_of_entry(value)) else { return Ok(()) };
-        let (node, key) = (self.node_at(point)?, Bytes::copy_from_slice(key));
+        let Some(node) = value.and_then(vector_in).map_or(Ok(None), |vector| self.node_of(vector))? else {
+            return Ok(());
+        };
+        let key = Bytes::copy_from_slice(key);
         let keys = &mut self.keys[node];
         self.live_nodes += usize::from(keys.is_empty());
         self.key_bytes += key.len();
@@ -133,22 +203,40 @@ impl VectorGraph for Graph {
         Ok(())
     }
 
-    fn search(&self, search: &NearestSearch, accepts: &dyn Fn(&[u8]) -> bool) -> Result<Vec<Bytes>, String> {
-        let query = self.space.query(&search.query)?;
-        let keys_at = |node: usize| self.keys.get(node).into_iter().flatten().filter(move |key| accepts(&key[..]));
-        let breadth = search.breadth.max(search.count) as usize;
-        let found = self.linked.filtered_search(&query, breadth, |node| keys_at(node as usize).next().is_some());
-        let found = found.map_err(|error| error.to_string())?;
-        let linked = found.distances.into_iter().zip(found.keys).map(|(distance, node)| (distance, node as usize));
-        let unlinked = self.unlinked.iter().map(|(node, point)| (self.space.distance(point, &query), *node));
-        let mut nodes = Vec::from_iter(linked.chain(unlinked));
+    fn search(&self, search: &NearestSearch, accepts: Option<KeyTest<'_>>, offer: EntrySink<'_>) -> Result<(), String> {
+        let query = self.space.point(&search.query).ok_or(BAD_QUERY)?;
+        let keys_at = |node: usize| {
+            self.keys.get(node).into_iter().flatten().filter(move |key| accepts.is_none_or(|test| test(&key[..])))
+        };
+        let has_keys = |node: usize| keys_at(node).next().is_some();
+        let (count, breadth) = (search.count as usize, search.breadth.max(search.count) as usize);
+        let mut wanted = 2 * count + SPARE_ENTRIES;
+        let mut nodes = if breadth > MAX_BREADTH {
+            self.compare_all(&query, wanted, &has_keys)?
+        } else if accepts.is_some() || self.live_nodes < self.keys.len() {
+            self.follow_links(&query, breadth, Some(&has_keys))?
+        } else {
+            self.follow_links(&query, breadth, None)?
+        };
+        nodes.extend(self.unlinked.iter().map(|node| (self.space.distance(&node.point, &query), node.number)));
         nodes.sort_by(|left, right| left.0.total_cmp(&right.0));
-        Ok(nodes.into_iter().flat_map(|(_, node)| keys_at(node)).take(search.count as usize).cloned().collect())
+        let mut found = Vec::new();
+        for (_, node) in nodes {
+            let keys = Vec::from_iter(keys_at(node).take(count.min(wanted)));
+            if !keys.is_empty() {
+                wanted -= keys.len();
+                found.push((keys, self.value_at(node)?));
+            }
+        }
+        for (keys, value) in &found {
+            keys.iter().for_each(|key| offer(&key[..], &value[..]));
+        }
+        Ok(())
     }
 
     fn bytes(&self) -> usize {
-        let words = self.space.dimensions() + 2 * self.space.index.links as usize;
-        let node_bytes = words * size_of::<f32>() + NODE_OVERHEAD_BYTES;
+        let link_bytes = 2 * self.space.index.links as usize * size_of::<u32>();
+        let node_bytes = self.space.point_bytes() + link_bytes + NODE_OVERHEAD_BYTES;
         self.keys.len() * node_bytes + self.places.len() * ENTRY_OVERHEAD_BYTES + self.key_bytes
     }
 
@@ -165,7 +253,7 @@ mod tests {
 
     use super::*;
 
-    const DIMENSIONS: u32 = 48;
+    const DIMENSIONS: u32 = 64;
 
     fn graph(metric: Metric) -> Graph {
         let index = VectorIndex {
@@ -176,23 +264,50 @@ mod tests {
             build_breadth: 64,
             lists: 0,
         };
-        Graph::new(Space { index }).unwrap()
+        Graph::new(Space::new(index)).unwrap()
     }
 
     /// The value of an index entry with these elements.
     fn entry(element: impl Fn(u32) -> f32) -> Vec<u8> {
         let elements = (0..DIMENSIONS).flat_map(|at| element(at).to_be_bytes());
-        [50, 0, DIMENSIONS as u8, 0, 0].into_iter().chain(elements).collect()
+        value_with(&Vec::from_iter([0, DIMENSIONS as u8, 0, 0].into_iter().chain(elements)))
+    }
+
+    /// A number between 0 and 1 that depends only on the arguments.
+    fn noise(row: u32, at: u32) -> f32 {
+        (BuildHasherDefault::<DefaultHasher>::default().hash_one((row, at)) % 1000) as f32 / 1000.0
     }
 
     /// An entry whose elements are spread evenly between 0 and 1.
     fn scattered(row: u32) -> Vec<u8> {
-        entry(|at| (BuildHasherDefault::<DefaultHasher>::default().hash_one((row, at)) % 1000) as f32 / 1000.0)
+        entry(|at| noise(row, at))
+    }
+
+    /// Returns the keys of the nearest entries, ranked as `kv` does.
+    fn search(graph: &Graph, entry: &[u8], count: u32, breadth: u32) -> Vec<Bytes> {
+        let query = Bytes::copy_from_slice(vector_in(entry).unwrap());
+        let (point, mut found) = (graph.space.point(&query).unwrap(), Vec::new());
+        let mut offer = |key: &[u8], value: &[u8]| {
+            let distance = graph.space.exact_distance(vector_in(value).unwrap(), &point).unwrap();
+            found.push((distance, Bytes::copy_from_slice(key)));
+        };
+        graph.search(&NearestSearch { query, count, breadth, ..Default::default() }, None, &mut offer).unwrap();
+        found.sort_by(|left, right| left.0.total_cmp(&right.0));
+        found.into_iter().take(count as usize).map(|(_, key)| key).collect()
     }
 
     fn nearest(graph: &Graph, entry: &[u8], count: u32) -> Vec<Bytes> {
-        let search = NearestSearch { query: entry[1..].to_vec().into(), count, breadth: 40, ..Default::default() };
-        graph.search(&search, &|_| true).unwrap()
+        search(graph, entry, count, 40)
+    }
+
+    #[test]
+    fn vectors_with_equal_codes_are_told_apart() {
+        for metric in [Metric::L2, Metric::Cosine] {
+            let (mut graph, remote) = (graph(metric), |row: u32| entry(|at| 1000.0 + noise(row, at)));
+            (0..1000_u32).for_each(|row| graph.set(&row.to_be_bytes(), Some(&remote(row)[..])).unwrap());
+            let is_found = |row: &u32| nearest(&graph, &remote(*row), 1)[0][..] == row.to_be_bytes();
+            assert!((0..1000).filter(is_found).count() >= 990, "{metric:?}");
+        }
     }
 
     #[test]
@@ -216,6 +331,7 @@ mod tests {
         (0..1490_u32).for_each(|row| graph.set(&row.to_be_bytes(), None).unwrap());
         let found = nearest(&graph, &scattered(0), 20);
         assert!(found.len() == 10 && found.iter().all(|key| key[..] >= 1490_u32.to_be_bytes()[..]));
+        assert_eq!(search(&graph, &scattered(0), 20, u32::MAX), found);
         assert!(!graph.needs_rebuild());
         (0..500_u32).for_each(|row| graph.set(b"one", Some(&scattered(row + 2000)[..])).unwrap());
         assert!(graph.needs_rebuild());

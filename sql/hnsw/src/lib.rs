@@ -3,7 +3,8 @@
 //!
 //! ```text
 //!   executor ─► kv: a scan with a NearestSearch ─► Hnsw ─► graph   nodes, and the keys at each
-//!                                                      └─► space   entries as points, and their distances
+//!                                                      ├─► space   vectors as points, and their distances
+//!                                                      └─► kernel  the sums over elements
 //! ```
 //!
 //! `kv::graphs` decides when a graph is built, and which entries it takes in. This crate decodes the entries, and knows
@@ -12,10 +13,12 @@
 //! Not here: snapshots, locks, the memory budget, and the choice of an index.
 
 mod graph;
+mod kernel;
 mod space;
 
 use kv::{DistanceToQuery, VectorGraph, VectorSearch};
 use proto::wire::NearestSearch;
+use table::codec::vector::vector_in;
 
 use crate::{graph::Graph, space::Space};
 
@@ -29,7 +32,7 @@ impl VectorSearch for Hnsw {
 
     fn distance_to(&self, search: &NearestSearch) -> Result<DistanceToQuery, String> {
         let space = Space::decode(&search.index)?;
-        let query = space.query(&search.query)?;
-        Ok(Box::new(move |value: &[u8]| Some(space.distance(&space.point_of_entry(value)?, &query))))
+        let query = space.point(&search.query).ok_or(space::BAD_QUERY)?;
+        Ok(Box::new(move |value: &[u8]| space.exact_distance(vector_in(value)?, &query)))
     }
 }

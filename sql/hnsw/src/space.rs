@@ -1,81 +1,182 @@
 //! The points of a graph, and the distance between them.
+//!
+//! ```text
+//!   point   header: four f32 ‖ a code for each dimension, i8 ‖ the vector in its binary format
+//! ```
+//!
+//! A search mostly waits for memory. So it compares the codes, which are the elements rounded to eight bits (scalar
+//! quantization). Only if two points are too close for that, it reads their vectors.
 
 use pg::extensions::vector_index::{Metric, VectorIndex, VectorType};
 
-/// The number of sums that a distance keeps at once, so that the compiler can use SIMD instructions.
-const LANES: usize = 16;
-/// The number of bits of a bit string that one coordinate holds. An `f32` represents such an integer exactly.
-const BITS_PER_COORDINATE: usize = 16;
+use crate::kernel::{count_bits, product_of_codes, sum};
 
-/// Maps the values of an index to points, whose distances have the same order as those of the values.
+/// The reason for refusing a query that has other dimensions than the index, or no distance from anything.
+pub(crate) const BAD_QUERY: &str = "the query does not suit the vector index";
+
+/// Vectors with fewer dimensions get no codes. They are short anyway, and their rounding errors do not average out.
+const MIN_CODED_DIMENSIONS: u32 = 64;
+/// The codes decide if the distance of two points is at least ten times their rounding error. This is the square.
+const ERROR_MARGIN: f32 = 100.0;
+/// The lowest squared error of a point relative to its squared length. It covers the rounding of `f32` arithmetic.
+const MIN_ERROR: f32 = 1e-6;
+/// The size of a [`Header`], in bytes.
+const HEADER_BYTES: usize = 16;
+/// The bytes that precede the elements in the binary format of every indexed type.
+const LENGTH_BYTES: usize = 4;
+
+/// The numbers at the start of a point.
+#[derive(Clone, Copy)]
+struct Header {
+    /// The factor that turns an element into a coordinate. For the cosine distance, it gives the vector length 1.
+    factor: f32,
+    /// The factor that turns a code into a rounded coordinate.
+    step: f32,
+    /// The sum of the squares of the rounded coordinates.
+    squared_length: f32,
+    /// The sum of the squares of their rounding errors.
+    squared_error: f32,
+}
+
+impl Header {
+    fn encode(self) -> impl Iterator<Item = u8> {
+        [self.factor, self.step, self.squared_length, self.squared_error].into_iter().flat_map(f32::to_ne_bytes)
+    }
+
+    #[inline(always)]
+    fn of(point: &[u8]) -> Self {
+        let words = point[..HEADER_BYTES].as_chunks::<4>().0;
+        let word = |at: usize| f32::from_ne_bytes(words[at]);
+        Header { factor: word(0), step: word(1), squared_length: word(2), squared_error: word(3) }
+    }
+}
+
+/// Maps the values of an index to points, whose distances have about the same order as those of the values.
 #[derive(Clone, Copy)]
 pub(crate) struct Space {
     pub index: VectorIndex,
+    /// The number of codes in a point: one for each dimension, or none.
+    codes: usize,
+    /// The size of a vector in its binary format, in bytes.
+    vector_bytes: usize,
 }
 
 impl Space {
+    /// Creates the space of an index.
+    pub fn new(index: VectorIndex) -> Self {
+        let dimensions = index.dimensions as usize;
+        let has_codes = index.dimensions >= MIN_CODED_DIMENSIONS
+            && matches!(index.metric, Metric::L2 | Metric::Cosine | Metric::InnerProduct);
+        let element_bytes = match index.of {
+            VectorType::Vector => 4 * dimensions,
+            VectorType::Halfvec => 2 * dimensions,
+            VectorType::Bit => dimensions.div_ceil(8),
+        };
+        Space { index, codes: if has_codes { dimensions } else { 0 }, vector_bytes: LENGTH_BYTES + element_bytes }
+    }
+
     /// Decodes `NearestSearch.index`.
     pub fn decode(index: &[u8]) -> Result<Self, String> {
-        Ok(Space { index: VectorIndex::decode(index).ok_or("a bad definition of a vector index")? })
+        Ok(Space::new(VectorIndex::decode(index).ok_or("a bad definition of a vector index")?))
     }
 
-    /// The number of coordinates of a point.
-    pub fn dimensions(self) -> usize {
-        let declared = self.index.dimensions as usize;
-        if self.index.of == VectorType::Bit { declared.div_ceil(BITS_PER_COORDINATE) } else { declared }
+    /// The size of a point, in bytes.
+    pub fn point_bytes(self) -> usize {
+        HEADER_BYTES + self.codes + self.vector_bytes
     }
 
-    /// Returns the point of `NearestSearch.query`.
-    pub fn query(self, vector: &[u8]) -> Result<Vec<f32>, String> {
-        Ok(self.point(vector).ok_or("the query does not suit the vector index")?)
+    /// Returns the vector of a point, in its binary format.
+    #[inline(always)]
+    pub fn vector(self, point: &[u8]) -> &[u8] {
+        &point[HEADER_BYTES + self.codes..]
     }
 
-    /// Returns the point of an index entry's value; `None` if it has no distance from any query.
-    pub fn point_of_entry(self, value: &[u8]) -> Option<Vec<f32>> {
-        self.point(table::codec::vector::vector_in(value)?)
-    }
-
-    fn point(self, vector: &[u8]) -> Option<Vec<f32>> {
-        let mut point = self.index.coordinates(vector)?;
-        if self.index.of == VectorType::Bit {
-            let packed = |bits: &[f32]| bits.iter().fold(0.0_f32, |number, bit| 2.0 * number + bit);
-            point = point.chunks(BITS_PER_COORDINATE).map(packed).collect();
-        } else if self.index.metric == Metric::Cosine {
-            // Between vectors of length 1, the Euclidean distance grows with the cosine distance.
-            let length = point.iter().map(|element| f64::from(*element) * f64::from(*element)).sum::<f64>().sqrt();
-            point.iter_mut().for_each(|element| *element = (f64::from(*element) / length) as f32);
+    /// Returns [`Header::factor`] for a vector. `None` if it has another size than those of the index, or no distance
+    /// from anything: the cosine distance of a vector without length is NaN.
+    fn factor(self, vector: &[u8]) -> Option<f32> {
+        let elements = vector.get(LENGTH_BYTES..).filter(|_| vector.len() == self.vector_bytes)?;
+        if self.index.metric != Metric::Cosine {
+            return Some(1.0);
         }
-        Some(point)
+        Some(sum(self.index.of, elements, elements, |a, _| a * a).sqrt().recip()).filter(|factor| factor.is_finite())
     }
 
-    /// Returns the distance between two points. It is always finite, as USearch assumes.
-    pub fn distance(self, left: &[f32], right: &[f32]) -> f32 {
-        let bits =
-            |combine: fn(u32, u32) -> u32| sum(left, right, |a, b| combine(a as u32, b as u32).count_ones() as f32);
+    /// Returns the coordinates of a vector, which is in its binary format. `None` if it cannot be a point.
+    pub fn coordinates(self, vector: &[u8]) -> Option<Vec<f32>> {
+        let (factor, mut coordinates) = (self.factor(vector)?, self.index.coordinates(vector)?);
+        coordinates.iter_mut().for_each(|coordinate| *coordinate *= factor);
+        Some(coordinates)
+    }
+
+    /// Returns the point of a vector, which is in its binary format. `None` if it has no distance from any query.
+    pub fn point(self, vector: &[u8]) -> Option<Vec<u8>> {
+        let (factor, coordinates) = (self.factor(vector)?, self.coordinates(vector)?);
+        let coded = coordinates.get(..self.codes)?;
+        let step = coded.iter().fold(0.0_f32, |most, coordinate| most.max(coordinate.abs())) / f32::from(i8::MAX);
+        let (mut codes, mut squared_length, mut squared_error) = (Vec::with_capacity(self.codes), 0.0, 0.0_f32);
+        for coordinate in coded {
+            let code = (coordinate / step + 0.5_f32.copysign(*coordinate)) as i8;
+            let rounded = f32::from(code) * step;
+            codes.push(code.cast_unsigned());
+            squared_length += rounded * rounded;
+            squared_error += (rounded - coordinate) * (rounded - coordinate);
+        }
+        let header = Header { factor, step, squared_length, squared_error: squared_error + squared_length * MIN_ERROR };
+        Some([&Vec::from_iter(header.encode())[..], &codes[..], vector].concat())
+    }
+
+    /// Returns the distance of a vector from a point without using codes. `None` if the vector cannot be a point.
+    pub fn exact_distance(self, vector: &[u8], point: &[u8]) -> Option<f32> {
+        Some(self.compare_vectors((vector, self.factor(vector)?), (self.vector(point), Header::of(point).factor)))
+    }
+
+    /// Returns about the distance between two points. It is always finite, as USearch assumes.
+    pub fn distance(self, left: &[u8], right: &[u8]) -> f32 {
+        #[cfg(target_arch = "x86_64")]
+        if is_x86_feature_detected!("avx2") && is_x86_feature_detected!("popcnt") {
+            #[allow(unsafe_code)]
+            // SAFETY: the processor has the features for which the function is compiled.
+            return unsafe { self.compare_points_with_avx2(left, right) };
+        }
+        self.compare_points(left, right)
+    }
+
+    #[cfg(target_arch = "x86_64")]
+    #[target_feature(enable = "avx2,popcnt")]
+    fn compare_points_with_avx2(self, left: &[u8], right: &[u8]) -> f32 {
+        self.compare_points(left, right)
+    }
+
+    #[inline(always)]
+    fn compare_points(self, left: &[u8], right: &[u8]) -> f32 {
+        let (a, b) = (Header::of(left), Header::of(right));
+        if self.codes > 0 {
+            let (left, right) = (&left[HEADER_BYTES..][..self.codes], &right[HEADER_BYTES..][..self.codes]);
+            let product = product_of_codes(left, right) as f32 * a.step * b.step;
+            let squared = a.squared_length + b.squared_length - 2.0 * product;
+            if squared.is_finite() && squared > ERROR_MARGIN * (a.squared_error + b.squared_error) {
+                return if self.index.metric == Metric::InnerProduct { -product } else { squared };
+            }
+        }
+        self.compare_vectors((self.vector(left), a.factor), (self.vector(right), b.factor))
+    }
+
+    /// Returns the distance between two vectors, each with its [`Header::factor`]. The Euclidean distance is squared.
+    #[inline(always)]
+    fn compare_vectors(self, (left, left_factor): (&[u8], f32), (right, right_factor): (&[u8], f32)) -> f32 {
+        let (of, left, right) = (self.index.of, &left[LENGTH_BYTES..], &right[LENGTH_BYTES..]);
+        let square = |difference: f32| difference * difference;
         let distance = match self.index.metric {
-            Metric::L2 | Metric::Cosine => squared_distance(left, right),
-            Metric::InnerProduct => -sum(left, right, |a, b| a * b),
-            Metric::L1 => sum(left, right, |a, b| (a - b).abs()),
-            Metric::Hamming => bits(|a, b| a ^ b),
-            Metric::Jaccard => 1.0 - bits(|a, b| a & b) / bits(|a, b| a | b).max(1.0),
+            Metric::L2 => sum(of, left, right, |a, b| square(a - b)),
+            // Between vectors of length 1, the Euclidean distance grows with the cosine distance.
+            Metric::Cosine => sum(of, left, right, |a, b| square(a * left_factor - b * right_factor)),
+            Metric::InnerProduct => -sum(of, left, right, |a, b| a * b),
+            Metric::L1 => sum(of, left, right, |a, b| (a - b).abs()),
+            Metric::Hamming => count_bits(left, right, |a, b| a ^ b),
+            Metric::Jaccard => {
+                1.0 - count_bits(left, right, |a, b| a & b) / count_bits(left, right, |a, b| a | b).max(1.0)
+            }
         };
         if distance.is_nan() { f32::MAX } else { distance.clamp(f32::MIN, f32::MAX) }
     }
-}
-
-/// The square of the Euclidean distance.
-pub(crate) fn squared_distance(left: &[f32], right: &[f32]) -> f32 {
-    sum(left, right, |a, b| (a - b) * (a - b))
-}
-
-#[inline]
-fn sum(left: &[f32], right: &[f32], term: impl Fn(f32, f32) -> f32) -> f32 {
-    let ((left, left_rest), (right, right_rest)) = (left.as_chunks::<LANES>(), right.as_chunks::<LANES>());
-    let mut lanes = [0.0_f32; LANES];
-    for (left, right) in left.iter().zip(right) {
-        for ((lane, a), b) in lanes.iter_mut().zip(left).zip(right) {
-            *lane += term(*a, *b);
-        }
-    }
-    lanes.iter().sum::<f32>() + left_rest.iter().zip(right_rest).map(|(a, b)| term(*a, *b)).sum::<f32>()
 }

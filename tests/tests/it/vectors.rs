@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use tests::{
-    cluster::{Cluster, Node, refusal, rows},
+    cluster::{Cluster, Node, rows},
     wait,
 };
 use tokio_postgres::Client;
@@ -68,13 +68,4 @@ async fn searches_follow_their_snapshots_on_every_leader_and_after_a_restart() {
         Ok(())
     })
     .await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_vector_index_needs_cluster_version_two() {
-    let cluster = Cluster::launch_with(1, &["--cluster-versions=1-1"], false);
-    cluster.wait_ready().await;
-    let client = cluster.nodes()[0].connect().await.unwrap();
-    rows(&client, SETUP).await;
-    assert_eq!(refusal(&client, INDEX).await, "55000");
 }

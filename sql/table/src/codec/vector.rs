@@ -49,9 +49,14 @@ pub fn definition(index: &ExpressionIndex, key: ColumnType) -> SqlResult<VectorI
 pub(super) fn value_of(vector: &Datum) -> SqlResult<Bytes> {
     match vector {
         Datum::Null => Ok(Bytes::from_static(&[VERSION])),
-        Datum::Other(bytes) => Ok([&[VERSION][..], &bytes[..]].concat().into()),
+        Datum::Other(bytes) => Ok(value_with(bytes).into()),
         _ => Err(SqlError::internal("the key of a vector index is not in its binary format")),
     }
+}
+
+/// Returns the value of an entry with this vector, which is in its binary format.
+pub fn value_with(vector: &[u8]) -> Vec<u8> {
+    [&[VERSION][..], vector].concat()
 }
 
 /// Returns whether an index entry's value has the format of a vector index.
