@@ -1,16 +1,19 @@
 //! The access path through a vector index, for `ORDER BY key <-> query LIMIT n`.
 
 use pg::{
+    Value,
+    eval::as_column,
     extensions::vector_index::Metric,
+    oid,
     operators::is_same,
-    tree::{BoolOp, ExprKind},
+    tree::{self, BoolOp, Expr, ExprKind},
 };
 use table::write::expression_indexes;
 
-use super::{PathGoal, index::over_registers, scan::ScanPlanner};
+use super::{Condition, PathGoal, index::over_registers, scan::ScanPlanner};
 use crate::{
     cost::ROUND_TRIP,
-    plan::{Estimate, NearestScan, Scalar},
+    plan::{Access, ColumnId, Estimate, NearestScan, Scalar},
     predicate::operands,
 };
 
@@ -34,8 +37,8 @@ impl ScanPlanner<'_> {
         };
         let (metric, columns) = (Metric::of_function(call.oid)?, &self.table.columns);
         let searches = expression_indexes::of(&self.table.table).into_iter().filter_map(|index| {
-            let definition = index.vector().filter(|own| own.metric == metric && index.descriptor.public)?;
-            let stored = index.definition()?;
+            let definition = index.vector().filter(|own| own.metric == metric && own.serves(query.ty))?;
+            let stored = index.definition().filter(|_| index.descriptor.public)?;
             let predicate = stored.predicate.as_ref().map(|predicate| over_registers(predicate, columns));
             if !is_same(&over_registers(stored.keys.first()?, columns), key)
                 || !self.has_all_rows(predicate.as_ref(), &[])
@@ -47,10 +50,49 @@ impl ScanPlanner<'_> {
             let startup = 2.0 * ROUND_TRIP + entries.log2() * SEARCH_STEP;
             let estimate = Estimate { rows, width: 0.0, startup, total: startup + entries * per_entry };
             let (query, distance) = (Scalar::new(query.clone()), distance.clone());
-            Some((NearestScan { index, definition, query, distance }, estimate))
+            Some((NearestScan { index, definition, query, distance, bounds: Vec::new() }, estimate))
         });
         searches.min_by(|(_, left), (_, right)| left.total.total_cmp(&right.total))
     }
+
+    /// Returns the filter of a scan with these conditions. For a search of a vector index, the filter reads the
+    /// distance that the search has computed, and the search gets its bounds.
+    pub(super) fn filter_of(&self, access: &mut Access, conditions: &[&Condition]) -> Vec<Scalar> {
+        let Access::Nearest(scan) = access else {
+            return conditions.iter().map(|condition| condition.scalar.clone()).collect();
+        };
+        let scalar = |condition: &&Condition| {
+            let mut expr = condition.expr().clone();
+            scan.distance.reuse_in(&mut expr);
+            if !condition.is_volatile && !self.reads_row(&expr) && rises(&expr, scan.distance.column) == Some(false) {
+                scan.bounds.push(Scalar::new(expr.clone()));
+            }
+            Scalar::new(expr)
+        };
+        conditions.iter().map(scalar).collect()
+    }
+}
+
+/// Returns whether a number or a comparison rises or falls with `distance`, where true is above false. `None` if that
+/// is unknown. The accepted operators cannot fail because of a distance, so they reveal nothing about hidden rows.
+fn rises(expr: &Expr, distance: ColumnId) -> Option<bool> {
+    let ExprKind::Func(call) = &expr.kind else { return (as_column(expr) == Some(distance)).then_some(true) };
+    let is_fixed = |expr: &Expr| expr.find(0, &mut |part, _| as_column(part).filter(|id| *id == distance)).is_none();
+    let (operand, constant, is_left) = match &call.args[..] {
+        [operand] => (operand, None, false),
+        [operand, other] if is_fixed(other) => (operand, other.as_const(), true),
+        [other, operand] if is_fixed(other) => (operand, other.as_const(), false),
+        _ => return None,
+    };
+    let operand_rises = rises(operand, distance).filter(|_| operand.ty == oid::FLOAT8)?;
+    let follows_operand = match (tree::operator(call.oid)?, constant) {
+        ("+", _) => true,
+        ("-" | ">" | ">=", _) => is_left,
+        ("<" | "<=", _) => !is_left,
+        ("*", Some(Value::Float8(factor))) if factor.abs() == 1.0 => *factor > 0.0,
+        _ => return None,
+    };
+    Some(operand_rises == follows_operand)
 }
 
 /// Returns the cost of computing the distances of `rows` rows, which the search `scan` saves.

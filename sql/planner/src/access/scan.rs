@@ -116,15 +116,15 @@ impl StoredTable {
         if relation.sample.is_none() {
             best = planner.or_nearest(best);
         }
-        let Candidate { access, filter, mut estimate, order } = best;
+        let Candidate { mut access, filter, mut estimate, order } = best;
         estimate.width = catalog.estimator().width(planner.columns(&[]).map(|(id, _)| id));
         let scan = Scan {
             table: Arc::clone(&self.table),
             alias: relation.alias.clone(),
             columns: planner.columns(&filter).collect(),
             depends_on_values: planner.depends_on_values(&access),
+            filter: planner.filter_of(&mut access, &filter),
             access,
-            filter: filter.iter().map(|condition| condition.scalar.clone()).collect(),
             sample: relation.sample.clone(),
         };
         let mut node = Node::new(NodeKind::Scan(scan), estimate);

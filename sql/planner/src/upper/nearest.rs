@@ -1,12 +1,6 @@
 //! Decides whether a query block may take its rows from a vector index, whose order is approximate.
 
-use pg::{
-    eval::{self, SortOrder},
-    extensions::vector_index::Metric,
-    oid,
-    operators::is_same,
-    tree::ExprKind,
-};
+use pg::{eval::SortOrder, extensions::vector_index::Metric, oid, tree::ExprKind};
 
 use super::{goal::window_order, stream::common_prefix};
 use crate::{
@@ -30,6 +24,7 @@ pub(super) fn distance_key(state: &mut PlannerState, block: &Block, goal: &PathG
     let is_search = Metric::of_function(call.oid).is_some()
         && *order == SortOrder::ascending(oid::FLOAT8)
         && goal.rows.is_some()
+        && !state.estimator.is_volatile(expr)
         && block.limit.count.is_some()
         && !block.sort.is_empty()
         && block.grouping.is_none()
@@ -40,15 +35,8 @@ pub(super) fn distance_key(state: &mut PlannerState, block: &Block, goal: &PathG
 
 /// Makes `assignments` read the distance that the scan of a vector index has computed, instead of computing it again.
 pub(super) fn reuse(distance: Option<&DistanceKey>, mut assignments: Assignments) -> Assignments {
-    let Some(distance) = distance else { return assignments };
-    for (_, expr) in &mut assignments {
-        expr.each_mut(0, &mut |part, _| {
-            let is_distance = is_same(part, &distance.expr);
-            if is_distance {
-                *part = eval::column(distance.column, part.ty, part.typmod);
-            }
-            is_distance
-        });
+    if let Some(distance) = distance {
+        assignments.iter_mut().for_each(|(_, expr)| distance.reuse_in(expr));
     }
     assignments
 }

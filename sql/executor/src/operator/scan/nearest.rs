@@ -7,6 +7,9 @@
 //! Each round runs only when the consumer has read the rows of the one before, and returns the rows that are new, by
 //! their exact distance. So the scan ends with every row of the table, and no filter or join can starve a LIMIT. Rows
 //! whose distance is NaN or NULL are in no graph, and come last.
+//!
+//! A condition such as `distance < 0.3` ends the scan early. Once a round has passed that bound, a last one compares all
+//! nodes of the graphs, so that no row within the bound is missed.
 
 use std::collections::{HashSet, VecDeque};
 
@@ -32,6 +35,8 @@ use crate::{
 const GROWTH: usize = 4;
 /// The maximum number of entries that a round asks for. Beyond that, sorting all entries is about as fast.
 const MAX_COUNT: usize = 4096;
+/// The breadth of a search that compares all nodes of a graph.
+const EXHAUSTIVE: u32 = u32::MAX;
 /// The size of a store's response, in bytes. A round's entries must fit into one.
 const PAGE_BYTES: u64 = 4 << 20;
 /// The maximum number of regions that are searched at the same time.
@@ -198,7 +203,15 @@ impl NearestRows {
             found.extend(execution.wait(futures::future::try_join_all(searches))?.into_iter().flatten());
             keep_nearest(&mut found, count);
         }
-        if found.len() == count {
+        let mut within = 0;
+        while within < found.len() && is_within_bounds(scan, found[within].0, execution)? {
+            within += 1;
+        }
+        if within < found.len() {
+            found.truncate(within);
+            self.phase =
+                if breadth == EXHAUSTIVE { Phase::Ended } else { Phase::Search { count, breadth: EXHAUSTIVE } };
+        } else if within == count {
             self.phase = Phase::Search { count: count * GROWTH, breadth };
         }
         self.batch.extend(found.into_iter().filter(|(_, key)| self.returned.insert(key.clone())));
@@ -239,7 +252,10 @@ impl NearestRows {
         while let Some(page) = execution.wait(all.next_page())? {
             for (key, value) in &page.rows {
                 let (distance, key) = self.measure(scan, key, value)?;
-                if !self.returned.contains(&key) && !self.corrections.hides(&key) {
+                if !self.returned.contains(&key)
+                    && !self.corrections.hides(&key)
+                    && is_within_bounds(scan, distance, execution)?
+                {
                     push(distance, &key, &[])?;
                 }
                 execution.tick()?;
@@ -252,6 +268,12 @@ impl NearestRows {
 /// Starts a scan of the index entries in `range`.
 fn entries(txn: &kv::Txn, range: proto::KeyRange) -> kv::Scan {
     txn.scan(kv::ScanOptions { range, page_bytes: PAGE_BYTES, ..Default::default() })
+}
+
+/// Returns whether a row at this distance may pass the scan's filter.
+fn is_within_bounds(scan: &NearestScan, distance: Distance, execution: &mut Execution) -> SqlResult<bool> {
+    execution.set(scan.distance.column, distance.value());
+    execution.passes(&scan.bounds)
 }
 
 fn keep_nearest(found: &mut Vec<(Distance, Bytes)>, count: usize) {

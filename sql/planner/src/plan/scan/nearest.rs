@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use pg::{
-    eval::{ColumnId, Scalar},
+    eval::{self, ColumnId, Scalar},
     extensions::vector_index::VectorIndex,
+    operators::is_same,
     tree::Expr,
 };
 use table::codec::IndexCodec;
@@ -21,6 +22,9 @@ pub struct NearestScan {
     pub query: Scalar,
     /// The sort key that the scan serves and computes.
     pub distance: DistanceKey,
+    /// The conditions of the scan's filter that only limit the distance from above, such as `distance < 0.3`. They read
+    /// no other value of the row, and the scan ends where one of them fails.
+    pub bounds: Vec<Scalar>,
 }
 
 /// An ORDER BY key that is the distance between two vectors, and for which an approximate order is acceptable.
@@ -30,4 +34,17 @@ pub struct DistanceKey {
     pub expr: Expr,
     /// The register to which a scan of a vector index assigns the distance, so that it need not decode the vector.
     pub column: ColumnId,
+}
+
+impl DistanceKey {
+    /// Makes `expr` read the distance that the scan has computed, instead of computing it again.
+    pub(crate) fn reuse_in(&self, expr: &mut Expr) {
+        expr.each_mut(0, &mut |part, _| {
+            let is_distance = is_same(part, &self.expr);
+            if is_distance {
+                *part = eval::column(self.column, part.ty, part.typmod);
+            }
+            is_distance
+        });
+    }
 }
