@@ -142,10 +142,11 @@ pub fn collation_of(pg_type: PgType) -> u32 {
     }
 }
 
-/// `pg_am.oid` of an index method. The methods of extensions have no row there, and count as btree.
+/// `pg_am.oid` of an index method, built in or of an extension.
 pub fn access_method(name: &str) -> u32 {
     let known = [(405, "hash"), (783, "gist"), (2742, "gin"), (3580, "brin"), (4000, "spgist")];
-    known.into_iter().find(|(_, known)| name.eq_ignore_ascii_case(known)).map_or(BTREE, |(oid, _)| oid)
+    let builtin = known.into_iter().find(|(_, known)| name.eq_ignore_ascii_case(known)).map(|(oid, _)| oid);
+    builtin.or_else(|| pg::extensions::access_method(name)).unwrap_or(BTREE)
 }
 
 /// Returns the oid of `pg_catalog`, `public` or `information_schema`. Fails with 3F000 for any other name.

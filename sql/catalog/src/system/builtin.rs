@@ -76,6 +76,12 @@ pub fn rows(snapshot: &CatalogSnapshot, name: &str) -> SqlResult<Option<SystemTa
     if KNOWN.contains(&name) {
         table.extend(all_rows(snapshot, &table, name)?);
     }
+    if name == "pg_am" {
+        let installed = snapshot.of_kind(ObjectKind::Extension).filter_map(|own| pg::extensions::named(&own.name));
+        let row =
+            |(name, oid): &(&str, u32)| vec![Value::Oid(*oid), Value::text(*name), Value::Oid(0), Value::Char(b'i')];
+        table.extend(installed.flat_map(|extension| extension.methods).map(row).collect());
+    }
     Ok(Some(table))
 }
 

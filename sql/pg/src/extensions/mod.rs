@@ -59,8 +59,9 @@ pub struct Extension {
     functions: &'static [(&'static str, Body)],
     distances: &'static [(&'static str, Distance)],
     types: &'static [BaseType],
-    /// The names of the extension's index access methods.
-    pub methods: &'static [&'static str],
+    /// The extension's index access methods, each with its `pg_am.oid`. These oids are among those of built-in objects,
+    /// so that pg_dump leaves the methods out.
+    pub methods: &'static [(&'static str, u32)],
     /// The extension's settings and their defaults. All are numbers from 0 to 1, except those that
     /// [`vector_index::checked_setting`] knows.
     settings: &'static [(&'static str, &'static str)],
@@ -85,6 +86,11 @@ pub static ALL: [Extension; 12] = [
 /// Returns the extension with this name.
 pub fn named(name: &str) -> Option<&'static Extension> {
     ALL.iter().find(|known| known.name == name)
+}
+
+/// Returns the `pg_am.oid` of an extension's index access method.
+pub fn access_method(name: &str) -> Option<u32> {
+    ALL.iter().flat_map(|extension| extension.methods).find(|(known, _)| *known == name).map(|(_, oid)| *oid)
 }
 
 impl Extension {
@@ -219,11 +225,11 @@ impl Statement {
     }
 }
 
-/// A statement in an extension's script that creates a C function or a base type. The rupg library supports neither, so
-/// the statement is rewritten to create an `internal` function or a domain. After it has run, [`LinkedMember::mend`]
-/// corrects the catalog entry.
+/// A statement in an extension's script that creates a C function, a base type, or an operator class of its own access
+/// method. The rupg library supports none of them, so the statement is rewritten to create an `internal` function, a
+/// domain or a class of GiST. After it has run, [`LinkedMember::mend`] corrects the catalog entry.
 pub(crate) struct LinkedMember {
-    /// The CREATE FUNCTION … LANGUAGE internal or CREATE DOMAIN that the rupg library runs in place of the original.
+    /// The statement that the rupg library runs in place of the original.
     pub node: Node,
     member: Member,
 }
@@ -231,17 +237,23 @@ pub(crate) struct LinkedMember {
 enum Member {
     Function { library: String, symbol: String },
     Type(&'static BaseType),
+    OperatorClass { method: u32 },
 }
 
 /// The placeholder `prosrc` with which an extension's C function is first created. [`LinkedMember::mend`] finds the new
 /// function by this value, and sets the real one. No user would define a function as `shell_in`.
 const STAND_IN: &str = "shell_in";
 
-/// Recognises `CREATE FUNCTION … LANGUAGE c AS '$libdir/NAME' [, 'function']` and CREATE TYPE of a known extension.
-/// Returns `None` for any other statement.
+/// Recognises `CREATE FUNCTION … LANGUAGE c AS '$libdir/NAME' [, 'function']`, CREATE TYPE and CREATE OPERATOR CLASS of
+/// a known extension. Returns `None` for any other statement.
 pub(crate) fn linked(node: &Node) -> Option<LinkedMember> {
     if let Some((base, node)) = base_type::catalog::declared(node) {
         return Some(LinkedMember { node, member: Member::Type(base) });
+    }
+    if let Node::CreateOpClassStmt(create) = node {
+        let (method, mut create) = (access_method(create.amname.as_deref()?)?, create.clone());
+        create.amname = Some("gist".into());
+        return Some(LinkedMember { node: Node::CreateOpClassStmt(create), member: Member::OperatorClass { method } });
     }
     let Node::CreateFunctionStmt(create) = node else { return None };
     let mut create = create.clone();
@@ -277,11 +289,19 @@ fn named_library(library: &str) -> Option<&'static Extension> {
 
 impl LinkedMember {
     /// Corrects the catalog after the rewritten statement has run: turns the new `internal` function into a C function,
-    /// or the new domain into the extension's base type.
+    /// the new domain into the extension's base type, or the new operator class into one of the extension's method.
     pub fn mend(self, catalog: &mut Catalog) -> Result<()> {
         let (library, symbol) = match self.member {
             Member::Function { library, symbol } => (library, symbol),
             Member::Type(base) => return base_type::catalog::install(base, catalog),
+            Member::OperatorClass { method } => {
+                let made = catalog.opclasses().find(|class| object_of(class.oid) == object_of(catalog.next_oid()));
+                let made = made.map(|class| (class.oid, class.family));
+                let (class, family) = made.ok_or_else(|| Error::internal("an operator class was not made"))?;
+                catalog.alter_opclass(class, |class| class.method = method);
+                catalog.alter_opfamily(family, |family| family.method = method);
+                return Ok(());
+            }
         };
         let made = catalog.functions().find(|function| function.src == STAND_IN).cloned();
         let made = made.ok_or_else(|| Error::internal(format!("the function {symbol} was not made")))?;
@@ -378,7 +398,7 @@ mod tests {
         // Give each extension its own range of object ids, because the oids of their types stay registered for the
         // whole process. Skip `pg_stat_statements`, whose view needs a running cluster.
         for (first, extension) in
-            (1000..).step_by(100).zip(ALL.iter().filter(|known| known.name != "pg_stat_statements"))
+            (1000..).step_by(200).zip(ALL.iter().filter(|known| known.name != "pg_stat_statements"))
         {
             let (mut names, mut found) = (AnalyzerCatalog::new(), Vec::new());
             for (id, parsed) in (first..).zip(extension.statements().unwrap()) {

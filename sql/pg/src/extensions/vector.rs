@@ -57,9 +57,10 @@ pub(super) const EXTENSION: Extension = Extension {
         ("inner_product", |left, right| Ok(sum(&received(left, right)?, |a, b| a * b))),
         ("vector_negative_inner_product", |left, right| Ok(-sum(&received(left, right)?, |a, b| a * b))),
         ("cosine_distance", |left, right| {
-            let pair = received(left, right)?;
-            let lengths = (sum(&pair, |a, _| a * a) * sum(&pair, |_, b| b * b)).sqrt();
-            Ok(1.0 - (sum(&pair, |a, b| a * b) / lengths).clamp(-1.0, 1.0))
+            let (left, right) = received(left, right)?;
+            let add = |[ab, aa, bb]: [f32; 3], (a, b): (&f32, &f32)| [ab + a * b, aa + a * a, bb + b * b];
+            let [product, left, right] = left.iter().zip(&right).fold([0.0; 3], add).map(f64::from);
+            Ok(1.0 - (product / (left * right).sqrt()).clamp(-1.0, 1.0))
         }),
     ],
     functions: &[
@@ -90,7 +91,7 @@ pub(super) const EXTENSION: Extension = Extension {
             _ => Ok(Value::Null),
         }),
     ],
-    methods: &["hnsw", "ivfflat"],
+    methods: &[("hnsw", 16_380), ("ivfflat", 16_381)],
     settings: &[
         ("hnsw.ef_search", "40"),
         ("hnsw.iterative_scan", "off"),
@@ -105,6 +106,8 @@ pub(super) const EXTENSION: Extension = Extension {
 
 /// The maximum number of dimensions of a vector, as in pgvector.
 const MAX_DIMENSIONS: usize = 16_000;
+/// The usual length of an element's text with its comma, in bytes.
+const ELEMENT_TEXT_BYTES: usize = 12;
 
 /// The precision of a vector's elements: that of `vector`, or that of `halfvec`.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -196,7 +199,7 @@ impl Precision {
             let message = format!("{name} cannot have more than {MAX_DIMENSIONS} dimensions");
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         }
-        let mut out = Vec::new();
+        let mut out = Vec::with_capacity(elements.len() * ELEMENT_TEXT_BYTES);
         for element in elements {
             if !element.is_finite() {
                 let what = if element.is_nan() { "NaN" } else { "infinite value" };
@@ -211,7 +214,8 @@ impl Precision {
             out.push(if out.is_empty() { b'[' } else { b',' });
             rupg_types::float4_out(rounded, 1, &mut out);
         }
-        Ok(format!("{}]", String::from_utf8_lossy(&out)))
+        out.push(b']');
+        String::from_utf8(out).map_err(|_| Error::internal("a number is not ASCII"))
     }
 
     /// Decodes a vector's binary format: the number of elements and a zero, of 16 bits each, followed by the elements.
@@ -295,9 +299,14 @@ pub(super) fn decode(bytes: &[u8]) -> Result<(Precision, Vec<f32>)> {
     Ok((of, of.receive(&mut Recv::new(bytes))?))
 }
 
+/// Decodes the operands of a distance. A `vector` is cast to `halfvec` if the other operand has that type.
 fn received(left: &[u8], right: &[u8]) -> Result<Pair> {
-    let (of, left) = decode(left)?;
-    of.paired(left, decode(right)?.1)
+    let halved = |elements: &[f32]| Half.parse(&Half.output(elements)?);
+    match (decode(left)?, decode(right)?) {
+        ((Half, left), (Single, right)) => Half.paired(left, halved(&right)?),
+        ((Single, left), (Half, right)) => Half.paired(halved(&left)?, right),
+        ((of, left), (_, right)) => of.paired(left, right),
+    }
 }
 
 /// Sums `term` over the dimensions in single precision (`real`), as pgvector does.

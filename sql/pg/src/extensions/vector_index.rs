@@ -177,6 +177,12 @@ impl VectorIndex {
         is_valid.then_some(VectorIndex { of, metric, dimensions, links, build_breadth, lists })
     }
 
+    /// Returns whether the index orders by the distance from a query of this type. The distance of a `vector` from a
+    /// `halfvec` is that of the rounded `vector`, which an index of `vector` does not have.
+    pub fn serves(self, query_type: u32) -> bool {
+        self.of != VectorType::Vector || VectorType::of(query_type) != Some(VectorType::Halfvec)
+    }
+
     /// Encodes a value of the indexed type in its binary format. Returns `None` for NULL.
     pub fn send(self, value: &Value) -> Result<Option<Vec<u8>>> {
         let Some(text) = value.as_str() else { return Ok(None) };

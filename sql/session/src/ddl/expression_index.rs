@@ -48,7 +48,7 @@ pub fn is_expression_index(create: &CreateIndex, table: &TableDescriptor) -> boo
 pub(super) fn access_method(catalog: &CatalogSnapshot, create: &CreateIndex) -> SqlResult<String> {
     let method = create.method.clone();
     let installed = catalog.of_kind(pg::ObjectKind::Extension).filter_map(|known| pg::extensions::named(&known.name));
-    let is_added = installed.flat_map(|known| known.methods).any(|name| *name == method);
+    let is_added = installed.flat_map(|known| known.methods).any(|(name, _)| *name == method);
     if !is_added && !["btree", "hash", "gin", "gist", "brin", "spgist"].contains(&method.as_str()) {
         let message = format!("access method \"{method}\" does not exist");
         return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));

@@ -3,7 +3,7 @@
 //! An extension's script creates its objects like ordinary statements. Each member records its extension, and can only
 //! be dropped together with it.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use catalog::{
     CatalogSnapshot, Object, ObjectDescriptor,
@@ -34,12 +34,7 @@ pub async fn run(
     match statement {
         Statement::Create(create) => self::create(gateway, pending, &create, facts).await,
         Statement::Drop { .. } => Err(SqlError::internal("DROP EXTENSION is a request to drop")),
-        Statement::Update { name, version } => {
-            let (_, known) = resolve(&pending.catalog, &name)?;
-            check_version(known, version.as_deref())?;
-            let message = format!("version \"{}\" of extension \"{name}\" is already installed", known.version);
-            Ok(vec![notice(SqlState::SUCCESS, message)])
-        }
+        Statement::Update { name, version } => update(gateway, pending, (&name, version.as_deref()), facts).await,
         // Old dumps contain COMMENT ON EXTENSION plpgsql. Accept and ignore it.
         Statement::Comment { name, .. } if name == LANGUAGE => Ok(Vec::new()),
         Statement::Comment { name, text } => {
@@ -123,40 +118,78 @@ async fn create(
     }
     let statements = extension.statements()?;
     let id = gateway.new_ids(1 + statements.len() as u32).await?;
-    let mut names = Arc::unwrap_or_clone(analyzer_catalog::for_definition(
-        &Vec::from_iter(statements.iter().map(pg::ParsedStatement::text)).join(";"),
-        &pending.catalog,
-    )?);
-    let facts = pg::SessionSnapshot { schemas: vec![schema.clone()], ..facts.clone() };
-    let new = |id, kind, name: &str| ObjectDescriptor {
+    let object = ObjectDescriptor {
         id,
-        kind,
+        kind: ObjectKind::Extension,
         schema: schema.clone(),
-        name: name.to_owned(),
+        name: name.clone(),
         version: 1,
-        statements: Vec::new(),
-        path: facts.schemas.clone(),
+        statements: vec![format!("CREATE EXTENSION \"{name}\"")],
+        path: vec![schema],
         tables: Vec::new(),
         objects: Vec::new(),
-        others: Vec::new(),
+        others: vec![extension.comment.to_owned()],
         rule_of: None,
         extension: None,
         is_bound: false,
     };
-    let mut made = vec![ObjectDescriptor {
-        statements: vec![format!("CREATE EXTENSION \"{name}\"")],
-        others: vec![extension.comment.to_owned()],
-        ..new(id, ObjectKind::Extension, name)
-    }];
-    for (member, statement) in (id + 1..).zip(&statements) {
-        let defined = names.define(statement, member, &facts)?.made;
-        let object = defined.ok_or_else(|| SqlError::internal(format!("{name} makes nothing of a statement")))?;
+    add_members(pending, &object, (id + 1, &statements), facts)?;
+    pending.put_object(Arc::new(object));
+    Ok(Vec::new())
+}
+
+/// Runs ALTER EXTENSION … UPDATE: adds the members that the release which installed the extension did not have.
+async fn update(
+    gateway: &Gateway,
+    pending: &mut PendingDdl,
+    (name, version): (&str, Option<&str>),
+    facts: &pg::SessionSnapshot,
+) -> SqlResult<Vec<SqlError>> {
+    let (object, known) = resolve(&pending.catalog, name)?;
+    check_version(known, version)?;
+    let members = pending.catalog.objects().filter(|member| member.extension == Some(object.id));
+    let installed =
+        BTreeSet::from_iter(members.filter_map(|member| Some(member.statements.first()?.trim().to_owned())));
+    let mut missing = known.statements()?;
+    missing.retain(|statement| !installed.contains(statement.text().trim()));
+    if missing.is_empty() {
+        let message = format!("version \"{}\" of extension \"{name}\" is already installed", known.version);
+        return Ok(vec![notice(SqlState::SUCCESS, message)]);
+    }
+    let first_id = gateway.new_ids(missing.len() as u32).await?;
+    add_members(pending, &object, (first_id, &missing), facts)?;
+    // The new version makes concurrent updates of the extension conflict.
+    pending.put_object(Arc::new(ObjectDescriptor { version: object.version + 1, ..(*object).clone() }));
+    Ok(Vec::new())
+}
+
+/// Runs statements of an extension's script. The objects that they create get consecutive ids.
+fn add_members(
+    pending: &mut PendingDdl,
+    extension: &ObjectDescriptor,
+    (first_id, statements): (u32, &[pg::ParsedStatement]),
+    facts: &pg::SessionSnapshot,
+) -> SqlResult<()> {
+    let mut names = Arc::unwrap_or_clone(analyzer_catalog::for_definition(
+        &Vec::from_iter(statements.iter().map(pg::ParsedStatement::text)).join(";"),
+        &pending.catalog,
+    )?);
+    let facts = pg::SessionSnapshot { schemas: vec![extension.schema.clone()], ..facts.clone() };
+    let mut made = Vec::new();
+    for (id, statement) in (first_id..).zip(statements) {
+        let nothing = || SqlError::internal(format!("{} makes nothing of a statement", extension.name));
+        let object = names.define(statement, id, &facts)?.made.ok_or_else(nothing)?;
         made.push(ObjectDescriptor {
+            id,
+            kind: object.kind,
+            name: object.name,
+            version: 1,
             statements: vec![statement.text().to_owned()],
+            path: facts.schemas.clone(),
             objects: object.objects,
             others: object.others,
-            extension: Some(id),
-            ..new(member, object.kind, &object.name)
+            extension: Some(extension.id),
+            ..extension.clone()
         });
     }
     let views =
@@ -167,5 +200,5 @@ async fn create(
         let granted = [(initial.owner, all_privileges(view.class)), (acl::PUBLIC, acl::SELECT)];
         pending.protect(&view, Protection { acl: Some(acl::Acl::of(initial.owner, &granted)), ..initial });
     }
-    Ok(Vec::new())
+    Ok(())
 }
