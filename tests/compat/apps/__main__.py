@@ -2,7 +2,7 @@
 
     ./dev compat apps [--only NAME,…] [--postgres] [--dir FOLDER]
 
-Pinned package versions are installed into a temporary folder, or into --dir for reuse. Each application gets its own server and log.
+The packages are installed into a temporary folder, or into --dir for reuse. Each application gets its own server and log.
 The last lines list the results. Fails when an application does not work.
 """
 
@@ -15,17 +15,12 @@ import re
 import shutil
 import signal
 import subprocess
-import sys
 import tempfile
-import venv
 
 from tests.compat.apps.applications import APPLICATIONS
 from tests.harness.servers import FlareDB, Postgres, free_ports
 
 HERE = pathlib.Path(__file__).parent.resolve()
-UV = "uv==0.13.15"
-# Dependencies released after this date are not installed, so that new releases cannot change the results.
-PACKAGES_BEFORE = "2026-12-20"
 # A time limit, many times what any migration or action takes on PostgreSQL.
 STEP_SECONDS = 900
 # Matches the error line in the output of psql, Node and Python.
@@ -46,25 +41,15 @@ def arguments():
 
 
 def install(folder, application):
-    """Installs an application. Returns the folder with its executables."""
+    """Installs an application, unless `folder` has it already. Returns its own folder."""
     target = folder / application.name
     done = target / "installed"
     if not done.exists():
-        target.mkdir(parents=True, exist_ok=True)
-        if application.node:
-            quiet = ["--silent", "--no-audit", "--no-fund", "--before", PACKAGES_BEFORE]
-            subprocess.run(["npm", "install", *quiet, "--prefix", target, *application.packages], check=True)
-        else:
-            # pip needs minutes for some of the applications.
-            uv = folder / "uv/bin/uv"
-            if not uv.exists():
-                venv.create(folder / "uv", with_pip=True)
-                subprocess.run([folder / "uv/bin/pip", "install", "--quiet", UV], check=True)
-            subprocess.run([uv, "venv", "--quiet", "--clear", "--python", sys.executable, target], check=True)
-            quiet = ["--quiet", "--exclude-newer", PACKAGES_BEFORE, "--python", target]
-            subprocess.run([uv, "pip", "install", *quiet, *application.packages], check=True)
+        shutil.rmtree(target, ignore_errors=True)
+        folder.mkdir(parents=True, exist_ok=True)
+        application.packages.install(target)
         done.touch()
-    return target / ("node_modules/.bin" if application.node else "bin")
+    return target
 
 
 def environment(programs, home, server):
@@ -75,6 +60,7 @@ def environment(programs, home, server):
         "PATH": f"{programs}:{os.environ['PATH']}",
         "NODE_PATH": str(programs.parent),
         "HOME": str(home),
+        "BASH_ENV": str(HERE / "checks.sh"),
         "PORT": str(free_ports(1)[0]),
         "PGHOST": "127.0.0.1",
         "PGPORT": str(port),
@@ -84,6 +70,7 @@ def environment(programs, home, server):
         "URL": f"postgresql://{address}",
         "URL_PSYCOPG2": f"postgresql+psycopg2://{address}",
         "DAGSTER_HOME": str(home),
+        "DBT_SEND_ANONYMOUS_USAGE_STATS": "false",
         "DJANGO_SUPERUSER_PASSWORD": "password",
         "KINTO_STORAGE_URL": f"postgresql://{address}",
         "KINTO_CACHE_URL": f"postgresql://{address}",
@@ -113,13 +100,13 @@ def reason(output):
     return (found[0] if found else output.strip() or "no output").splitlines()[-1]
 
 
-def problem(commands, home, variables, log):
+def problem(prefix, commands, home, variables, log):
     """Runs the commands. Returns the reason for their failure, or a false value if they succeed."""
     begin = log.stat().st_size
     with log.open("a") as output:
         streams = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": output}
         try:
-            done = subprocess.run(["bash", "-euxo", "pipefail", "-c", commands], cwd=home, env=variables, timeout=STEP_SECONDS, **streams)
+            done = subprocess.run([*prefix, "bash", "-euxo", "pipefail", "-c", commands], cwd=home, env=variables, timeout=STEP_SECONDS, **streams)
         except subprocess.TimeoutExpired:
             return f"no end within {STEP_SECONDS} s"
         finally:
@@ -127,12 +114,16 @@ def problem(commands, home, variables, log):
     return reason(log.read_bytes()[begin:].decode(errors="replace")) if done.returncode else ""
 
 
-def outcome(application, server, programs, home, log):
-    shutil.copytree(HERE / application.name, home)
-    variables = environment(programs, home, server)
-    if why := problem(application.migrate, home, variables, log):
+def outcome(application, server, target, home, log):
+    home.mkdir()
+    (home / ".psqlrc").write_text("\\set QUIET on\n\\set ON_ERROR_STOP on\n")
+    if (HERE / application.name).exists():
+        shutil.copytree(HERE / application.name, home, dirs_exist_ok=True)
+    variables = environment(target / application.packages.programs, home, server)
+    prefix = application.packages.prefix(target, home)
+    if why := problem(prefix, application.migrate, home, variables, log):
         return False, f"does not migrate: {why}"
-    if why := problem(application.work, home, variables, log):
+    if why := problem(prefix, application.work, home, variables, log):
         return False, f"migrates, does not work: {why}"
     return True, "migrates, works"
 
@@ -147,17 +138,17 @@ def main():
         folder = pathlib.Path(folder)
         # PostgreSQL runs as another user, who must be able to enter the folder.
         folder.chmod(0o755)
-        programs = [install((options.dir or folder / "installed").resolve(), application) for application in applications]
-        for application, program in zip(applications, programs):
+        targets = [install((options.dir or folder / "installed").resolve(), application) for application in applications]
+        for application, target in zip(applications, targets):
             name = application.name
             log = logs / f"{name}.log"
             log.touch()
             place = folder / f"server-{name}"
             with Postgres(place, standbys=0) if options.postgres else FlareDB(place, pinned=False, count=1) as server:
-                works, said = outcome(application, server, program, folder / name, log)
+                works, said = outcome(application, server, target, folder / name, log)
             shutil.rmtree(place)
             good &= works
-            print(f"{name} {application.version}: {said}", flush=True)
+            print(f"{name} {application.packages.version(target)}: {said}", flush=True)
     if not good:
         raise SystemExit(1)
 

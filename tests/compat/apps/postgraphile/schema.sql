@@ -1,0 +1,14 @@
+CREATE ROLE visitor;
+CREATE SCHEMA blog;
+CREATE TYPE blog.topic AS ENUM ('news', 'help');
+CREATE TABLE blog.person (id serial PRIMARY KEY, name text NOT NULL);
+CREATE TABLE blog.post (id serial PRIMARY KEY, author_id int REFERENCES blog.person, title text, topic blog.topic, hidden bool DEFAULT false);
+CREATE FUNCTION blog.post_shout(post blog.post) RETURNS text LANGUAGE sql STABLE AS 'SELECT upper(post.title)';
+CREATE FUNCTION blog.search(word text) RETURNS SETOF blog.post LANGUAGE sql STABLE AS $$SELECT * FROM blog.post WHERE title LIKE '%' || word$$;
+ALTER TABLE blog.post ENABLE ROW LEVEL SECURITY;
+CREATE POLICY shown ON blog.post USING (NOT hidden);
+GRANT USAGE ON SCHEMA blog TO visitor;
+GRANT ALL ON ALL TABLES IN SCHEMA blog TO visitor;
+GRANT ALL ON ALL SEQUENCES IN SCHEMA blog TO visitor;
+INSERT INTO blog.person (name) VALUES ('Alice');
+INSERT INTO blog.post (author_id, title, topic, hidden) SELECT 1, 'post ' || n, 'news', n % 2 = 0 FROM generate_series(1, 100) n;
