@@ -97,6 +97,11 @@ struct Ports {
     http: TcpListener,
 }
 
+/// Returns how many of a node's sessions are reserved for superusers.
+fn reserved_connections(settings: &NodeSettings) -> usize {
+    RESERVED_CONNECTIONS.min(settings.max_connections - 1)
+}
+
 impl Server {
     /// Opens the data directory and the ports, without joining a cluster yet. Must be called on a tokio runtime.
     pub async fn open(settings: NodeSettings) -> anyhow::Result<Arc<Server>> {
@@ -113,7 +118,7 @@ impl Server {
         };
         let sql_listener = SqlListener::new(ListenerConfig {
             max_connections: settings.max_connections,
-            reserved_connections: RESERVED_CONNECTIONS.min(settings.max_connections - 1),
+            reserved_connections: reserved_connections(&settings),
             startup_deadline: preauth_limit::DEADLINE,
             tls: sql_tls,
             tls_required: settings.security.sql_tls_required,
@@ -215,9 +220,15 @@ impl Server {
             tracing::error!(%error, attempts_left, "the stored definitions cannot be upgraded");
             SystemClock.sleep(GATEWAY_AGAIN_AFTER).await;
         }
-        if self.settings.security.insecure {
-            gateway.trust_until_password();
-        } else if gateway.awaits_first_password() {
+        let settings = &self.settings;
+        gateway.set_client_access(session::ClientAccess {
+            port: settings.sql_listen.port(),
+            has_tls: settings.security.sql_tls.is_some(),
+            max_connections: settings.max_connections,
+            reserved_connections: reserved_connections(settings),
+            trusts_until_password: settings.security.insecure,
+        });
+        if !settings.security.insecure && gateway.awaits_first_password() {
             self.explain_first_password();
         }
         self.node.serve_gateway(gateway.clone());

@@ -63,11 +63,17 @@ impl Port {
     pub async fn open_on(node: GatewayConfig, config: ListenerConfig) -> Port {
         let gateway = Gateway::new(node.clone());
         gateway.start().await.expect("the catalog is made");
-        gateway.trust_until_password();
-        let sql_listener = SqlListener::new(config);
-        sql_listener.gateway.set(gateway).map_err(drop).expect("set once");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
+        gateway.set_client_access(session::ClientAccess {
+            port: address.port(),
+            has_tls: config.tls.is_some(),
+            max_connections: config.max_connections,
+            reserved_connections: config.reserved_connections,
+            trusts_until_password: true,
+        });
+        let sql_listener = SqlListener::new(config);
+        sql_listener.gateway.set(gateway).map_err(drop).expect("set once");
         #[allow(clippy::disallowed_methods, reason = "a real port on a real runtime")]
         tokio::spawn(sql_listener.clone().serve(listener));
         Port { sql_listener, address, node }

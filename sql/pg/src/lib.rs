@@ -94,7 +94,7 @@ pub use functions::{
     call_scope,
     call_scope::CallScope,
     check_table, host,
-    host::{Host, NoHost},
+    host::{Host, LISTENING_CHANNEL, NoHost},
     interrupt, operators, overrides, partition_tree,
 };
 pub use parse::{

@@ -36,3 +36,31 @@ pub struct Startup {
     /// The client's ADDRESS:PORT, for `pg_stat_activity`; empty if unknown.
     pub client_address: String,
 }
+
+/// How clients reach a node. Sessions show it in settings such as `port`.
+#[derive(Clone, Copy, Debug)]
+pub struct ClientAccess {
+    /// The TCP port of the SQL listener.
+    pub port: u16,
+    /// Whether the listener offers TLS.
+    pub has_tls: bool,
+    /// The maximum number of sessions on this node.
+    pub max_connections: usize,
+    /// How many of `max_connections` are reserved for superusers.
+    pub reserved_connections: usize,
+    /// Whether clients may log in without a password (`trust`) until any role is given one. Applies only while the
+    /// default login rules are in use.
+    pub trusts_until_password: bool,
+}
+
+impl ClientAccess {
+    /// Returns the names and values of the settings that show these properties.
+    pub(crate) fn settings(&self) -> [(&'static str, String); 4] {
+        [
+            ("port", self.port.to_string()),
+            ("ssl", if self.has_tls { "on" } else { "off" }.to_owned()),
+            ("max_connections", self.max_connections.to_string()),
+            ("superuser_reserved_connections", self.reserved_connections.to_string()),
+        ]
+    }
+}

@@ -49,7 +49,7 @@ pub use catalog::{
     planted, types,
 };
 pub use cluster::lock_waits::LockWaitLog;
-pub use config::{GatewayConfig, Startup};
+pub use config::{ClientAccess, GatewayConfig, Startup};
 pub use field::Field;
 pub use gateway::Gateway;
 pub use login::{LoginRequest, RequiredCredential, Verifier};

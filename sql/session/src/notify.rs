@@ -112,6 +112,13 @@ impl Channels {
         Ok(())
     }
 
+    /// Returns the channel at `place` among those on which a session listens, in the order of their names.
+    pub(crate) fn channel_of(&self, backend: &Backend, place: usize) -> Option<String> {
+        let state = self.state.lock();
+        let stored = state.listeners.get(&backend.pid)?.1.iter().nth(place)?;
+        catalog::database::own(backend.database.id, stored).map(str::to_owned)
+    }
+
     /// Unsubscribes a session from a channel, or from all channels for `None`.
     pub(crate) fn unlisten(&self, pid: u32, channel: Option<&str>) {
         let mut state = self.state.lock();

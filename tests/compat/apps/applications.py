@@ -124,7 +124,8 @@ APPLICATIONS = [
     """),
     Application("redmine", Debian("redmine redmine-pgsql"), """
         . ./environment.sh
-        rake db:migrate redmine:load_default_data
+        rake db:migrate
+        rake redmine:load_default_data
     """, """
         . ./environment.sh
         bin/rails runner ~/action.rb
@@ -182,6 +183,7 @@ APPLICATIONS = [
         sdig 127.0.0.1 "$PORT" www.example.org A | grep 192.0.2.1
         util replace-rrset example.org www A 192.0.2.2
         sdig 127.0.0.1 "$PORT" www.example.org A | grep 192.0.2.2
-        sdig 127.0.0.1 "$PORT" other.example.org A dnssec | grep '^1.ns.example.org.*NSEC.*www.example.org'
+        sdig 127.0.0.1 "$PORT" other.example.org A dnssec | tee answer
+        grep -P '^1\\sns.example.org.*NSEC\\s.*www.example.org' answer
     """),
 ]

@@ -6,6 +6,7 @@
 
 pub(crate) mod call_types;
 pub(crate) mod column_definitions;
+pub(crate) mod computed_fields;
 pub(crate) mod conflict_defaults;
 pub(crate) mod function_alias;
 pub(crate) mod group_keys;

@@ -239,3 +239,9 @@ fn lsn_output() {
     with(&[], |runtime| rupg_func::output(rupg_types::oid::PG_LSN, &position, runtime, &mut text)).unwrap();
     assert_eq!(text, b"0/00000002");
 }
+
+#[test]
+fn computed_fields() {
+    let sum = "CREATE FUNCTION total(t) RETURNS int LANGUAGE sql AS 'SELECT $1.a + $1.b'";
+    assert_eq!(answer(&[TABLE, sum], "SELECT t.total FROM t"), "42703");
+}

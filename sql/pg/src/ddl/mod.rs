@@ -40,6 +40,7 @@ pub use self::{
     name::{RelationName, TypeName},
     sequence::{AlterSequence, CreateSequence, SequenceOptions},
     storage::Parameter,
+    tag::DropOfNothing,
 };
 use crate::parse::parsed::ParsedStatement;
 use source::Source;
@@ -220,7 +221,7 @@ mod tests {
     fn refusals_name_the_feature() {
         for (text, feature) in [
             ("create text search template t (lexize = f)", "CREATE TEXT SEARCH TEMPLATE"),
-            ("drop /* table */ foreign data wrapper w", "DROP FOREIGN DATA WRAPPER"),
+            ("drop /* table */ access method m", "DROP ACCESS METHOD"),
             ("alter event trigger e rename to f", "ALTER EVENT TRIGGER"),
             ("create or replace trusted language l handler h", "CREATE LANGUAGE"),
             ("alter table t disable rule r", "ALTER TABLE … DISABLE RULE"),

@@ -3,7 +3,10 @@
 use rupg_common::Result;
 use rupg_sql::nodes::{Node, ObjectType as O, RenameStmt};
 
-use crate::parse::parsed::not_yet;
+use crate::{
+    ddl::policy::words,
+    parse::parsed::{ParsedStatement, not_yet},
+};
 
 /// The verb of a DDL command tag. Its discriminant is an index into [`Tags`].
 #[derive(Clone, Copy)]
@@ -67,6 +70,42 @@ const UNSUPPORTED: &[(O, Tags)] = &[
     (O::OBJECT_TSTEMPLATE, tags!("TEXT SEARCH TEMPLATE")),
     (O::OBJECT_USER_MAPPING, tags!("USER MAPPING")),
 ];
+
+/// A DROP of a kind of object of which no database has any, because FlareDB cannot create them.
+#[derive(Clone, Debug)]
+pub struct DropOfNothing {
+    /// The command tag.
+    pub tag: &'static str,
+    /// The kind of object, as messages name it.
+    pub noun: &'static str,
+    /// The names of the objects.
+    pub names: Vec<String>,
+    /// True if IF EXISTS was given.
+    pub if_exists: bool,
+}
+
+impl DropOfNothing {
+    /// Returns `None` for any other statement.
+    pub fn of(parsed: &ParsedStatement) -> Option<Self> {
+        let (kind, names, if_exists) = match &parsed.node {
+            Node::DropStmt(drop) => (drop.removeType, words(&drop.objects), drop.missing_ok),
+            Node::DropSubscriptionStmt(drop) => {
+                (O::OBJECT_SUBSCRIPTION, vec![drop.subname.as_deref()?.to_owned()], drop.missing_ok)
+            }
+            _ => return None,
+        };
+        let noun = match kind {
+            O::OBJECT_EVENT_TRIGGER => "event trigger",
+            O::OBJECT_FDW => "foreign-data wrapper",
+            O::OBJECT_FOREIGN_SERVER => "server",
+            O::OBJECT_PUBLICATION => "publication",
+            O::OBJECT_SUBSCRIPTION => "subscription",
+            _ => return None,
+        };
+        let (_, tags) = UNSUPPORTED.iter().find(|(known, _)| *known == kind)?;
+        Some(DropOfNothing { tag: tags[Verb::Drop as usize], noun, names, if_exists })
+    }
+}
 
 /// Returns the command tag of a DDL statement, or `None` for any other statement. Fails with 0A000 for DDL that FlareDB
 /// lacks.

@@ -152,6 +152,17 @@ pub trait Host {
     fn call(&self, name: &str, types: &[u32], arguments: &[Value], gives: u32) -> Result<Value>;
 }
 
+/// The name under which [`Host::call`] is asked for the channel at a given place among those on which the session
+/// listens. It answers NULL after the last one.
+pub const LISTENING_CHANNEL: &str = "listening channel";
+
+/// Implements `pg_listening_channels`.
+pub(crate) fn listening_channels(_: &[Value], host: &dyn Host) -> Result<Vec<Value>> {
+    use rupg_types::oid::{INT4, TEXT};
+    let channels = (0..).map(|place| host.call(LISTENING_CHANNEL, &[INT4], &[Value::Int4(place)], TEXT));
+    channels.take_while(|channel| !matches!(channel, Ok(Value::Null))).collect()
+}
+
 /// Returns the error "invalid transaction termination" (2D000), for a COMMIT or ROLLBACK in a procedure that may not
 /// end the transaction.
 pub fn invalid_termination() -> Error {

@@ -1,14 +1,16 @@
 //! The helper functions of `information_schema`, which its views and some drivers call. PostgreSQL defines them in SQL;
 //! here they are implemented in Rust.
 //!
-//! The helpers that read `pg_index` or whole rows of `pg_attribute` are instead inlined in the views' queries
-//! ([`crate::catalog::views`]).
+//! The views' own queries have the helpers that read `pg_index` or whole rows inlined ([`crate::catalog::views`]).
 
 use rupg_func::{Call, Session};
 use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_types::{Record, Value, oid};
 
-use crate::{catalog::types, oids::INFORMATION_SCHEMA};
+use crate::{
+    catalog::{relations, types},
+    oids::INFORMATION_SCHEMA,
+};
 
 /// The implementation of a helper such as `_pg_char_max_length`, which takes a type's oid and modifier.
 type OfType = fn(u32, i32, &dyn Session) -> Option<Value>;
@@ -27,6 +29,13 @@ const OF_TYPES: [(u32, &str, u32, OfType); 7] = [
 ];
 /// `_pg_expandarray`: returns the elements of an array with their positions.
 const EXPAND_ARRAY: u32 = 13_208;
+
+/// The helpers that take a row of `pg_attribute` and one of `pg_type`, and see through a domain. For each: its oid, name
+/// and result type, and the columns of the two rows of which it returns one.
+const OF_COLUMNS: [(u32, &str, u32, [&str; 2]); 2] = [
+    (13_210, "_pg_truetypid", oid::OID, ["atttypid", "typbasetype"]),
+    (13_211, "_pg_truetypmod", oid::INT4, ["atttypmod", "typtypmod"]),
+];
 
 /// The maximum size of a `text` value in bytes, as `character_octet_length` reports it.
 const TEXT_BYTES: i32 = 1 << 30;
@@ -100,6 +109,19 @@ fn interval_fields(of: u32, modifier: i32, session: &dyn Session) -> Option<Stri
     rest.strip_prefix(' ').map(str::to_uppercase)
 }
 
+/// Returns a column of a whole row of the system table `table`. `None` if the value is no such row.
+fn field<'a>(row: &'a Value, table: &str, column: &str) -> Option<&'a Value> {
+    let (Value::Record(row), Some(table)) = (row, relations::named(relations::PG_CATALOG, table)) else { return None };
+    let at = table.columns.iter().position(|(name, _)| *name == column)?;
+    row.values.get(at).filter(|_| row.values.len() == table.columns.len())
+}
+
+fn through_domain(arguments: &[Value], [of_column, of_domain]: [&str; 2]) -> Option<Value> {
+    let [column, of] = arguments else { return None };
+    let is_domain = *field(of, "pg_type", "typtype")? == Value::Char(b'd');
+    if is_domain { field(of, "pg_type", of_domain) } else { field(column, "pg_attribute", of_column) }.cloned()
+}
+
 /// Returns the `pg_proc` rows of the `information_schema` helper functions. `offset` is added to their oids, and `lang`
 /// is the oid of their language.
 pub(crate) fn rows(offset: u32, lang: u32) -> impl Iterator<Item = ProcRow> {
@@ -135,12 +157,19 @@ pub(crate) fn rows(offset: u32, lang: u32) -> impl Iterator<Item = ProcRow> {
         argnames: Some(&["", "x", "n"]),
         ..row(EXPAND_ARRAY, "_pg_expandarray", oid::RECORD)
     };
-    OF_TYPES.into_iter().map(move |(number, name, gives, _)| row(number, name, gives)).chain([expand])
+    let of_columns = OF_COLUMNS.map(|(number, name, gives, _)| ProcRow {
+        argtypes: &[oid::RECORD, oid::RECORD],
+        argnames: None,
+        ..row(number, name, gives)
+    });
+    OF_TYPES.into_iter().map(move |(number, name, gives, _)| row(number, name, gives)).chain(of_columns).chain([expand])
 }
 
 /// Returns whether the oid is that of one of this module's functions.
 pub(crate) fn is_one(function: u32) -> bool {
-    function == EXPAND_ARRAY || OF_TYPES.iter().any(|(known, ..)| *known == function)
+    function == EXPAND_ARRAY
+        || OF_TYPES.iter().any(|(known, ..)| *known == function)
+        || OF_COLUMNS.iter().any(|(known, ..)| *known == function)
 }
 
 /// Calls one of this module's functions. Returns `None` for any other function.
@@ -153,6 +182,9 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Optio
             Value::Record(Box::new(Record::new(vec![element, oid::INT4], values)))
         };
         return Some((1..).zip(&array.values).map(row).collect());
+    }
+    if let Some((.., columns)) = OF_COLUMNS.iter().find(|(known, ..)| *known == function) {
+        return Some(vec![through_domain(arguments, *columns).unwrap_or(Value::Null)]);
     }
     let (.., value) = OF_TYPES.iter().find(|(known, ..)| *known == function)?;
     let [Value::Oid(of), Value::Int4(modifier)] = arguments else { return Some(vec![Value::Null]) };

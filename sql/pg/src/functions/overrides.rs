@@ -139,6 +139,11 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (1624, Implementation::Pg15(pg15::check_finite)),
     (3082, Implementation::Set(|_| Ok(extensions::available()))),
     (nested_domains::CHECK_FUNCTION, Implementation::Called(nested_domains::check)),
+    (3035, Implementation::SessionSet(super::host::listening_channels)),
+    // `pg_jit_available` and `pg_current_logfile`: FlareDB compiles no expressions, and logs to standard error.
+    (315, Implementation::Called(|_, _| Ok(Value::Bool(false)))),
+    (3800, Implementation::Called(|_, _| Ok(Value::Null))),
+    (3801, Implementation::Called(|_, _| Ok(Value::Null))),
     (check_table::OID, Implementation::SessionSet(check_table::faults)),
     (3423, Implementation::SessionSet(partition_tree::tree)),
     (3424, Implementation::SessionSet(partition_tree::root)),

@@ -4,7 +4,10 @@
 use rupg_common::Result;
 use rupg_sql::nodes::{Node, TransactionStmtKind, VariableSetKind, VariableSetStmt};
 
-use crate::parse::parsed::{ParsedStatement, not_yet, parse, quoted};
+use crate::parse::{
+    parsed::{ParsedStatement, not_yet, parse, quoted},
+    tokens::{Edits, Tokens},
+};
 
 /// A parsed SET or RESET: a setting's name and its new value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,7 +19,7 @@ pub struct Assignment {
 }
 
 impl Assignment {
-    /// Converts a parsed SET or RESET. Fails with 0A000 for FROM CURRENT.
+    /// Converts a parsed SET or RESET. Fails with 0A000 for FROM CURRENT, which [`FromCurrent`] must replace first.
     pub(crate) fn of(set: &VariableSetStmt) -> Result<Self> {
         if set.kind == VariableSetKind::VAR_SET_CURRENT {
             return Err(not_yet("SET … FROM CURRENT"));
@@ -30,6 +33,53 @@ impl Assignment {
         };
         let words = set.args.iter().flatten().map(word).collect::<Result<Vec<String>>>()?;
         Ok(Assignment { value: (!words.is_empty()).then(|| words.join(", ")), name })
+    }
+}
+
+/// A statement with clauses `SET name FROM CURRENT`, which take their values from the session that runs it.
+#[derive(Clone, Debug)]
+pub struct FromCurrent {
+    /// The statement's text.
+    text: String,
+    /// The settings that the clauses name, in the order of the text.
+    pub names: Vec<String>,
+}
+
+impl FromCurrent {
+    /// Returns `None` if the statement has no such clause.
+    pub fn of(parsed: &ParsedStatement) -> Option<Self> {
+        fn of_routine(options: &[Option<Node>]) -> Vec<&VariableSetStmt> {
+            let values = options.iter().flatten().filter_map(|option| match option {
+                Node::DefElem(option) => option.arg.as_ref(),
+                _ => None,
+            });
+            values
+                .filter_map(|value| if let Node::VariableSetStmt(set) = value { Some(&**set) } else { None })
+                .collect()
+        }
+        let clauses = match &parsed.node {
+            Node::VariableSetStmt(set) => vec![&**set],
+            Node::AlterRoleSetStmt(alter) => Vec::from_iter(alter.setstmt.as_deref()),
+            Node::AlterDatabaseSetStmt(alter) => Vec::from_iter(alter.setstmt.as_deref()),
+            Node::CreateFunctionStmt(create) => of_routine(&create.options),
+            Node::AlterFunctionStmt(alter) => of_routine(&alter.actions),
+            _ => return None,
+        };
+        let clauses = clauses.into_iter().filter(|set| set.kind == VariableSetKind::VAR_SET_CURRENT);
+        let names = Vec::from_iter(clauses.filter_map(|set| set.name.as_deref().map(str::to_owned)));
+        (!names.is_empty()).then(|| FromCurrent { text: parsed.text().to_owned(), names })
+    }
+
+    /// Returns the statement with `TO value` in place of each FROM CURRENT. `values` has one for each of the `names`.
+    pub fn with_values(&self, values: &[String]) -> String {
+        let (tokens, mut edits) = (Tokens::new(&self.text), Edits::default());
+        let is_clause = |at: &usize| tokens.is(*at, &["from"]) && tokens.is(at + 1, &["current"]);
+        for (at, (name, value)) in (0..tokens.all.len()).filter(is_clause).zip(self.names.iter().zip(values)) {
+            let items = if name.eq_ignore_ascii_case("search_path") { schemas_of(value) } else { vec![value.clone()] };
+            let literals = Vec::from_iter(items.iter().map(|item| format!("'{}'", item.replace('\'', "''"))));
+            edits.replace(tokens.span(at..at + 2), format!("TO {}", literals.join(", ")));
+        }
+        edits.apply(&self.text).unwrap_or_else(|| self.text.clone())
     }
 }
 

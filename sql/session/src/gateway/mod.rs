@@ -8,10 +8,7 @@ mod upgrade;
 mod writers;
 
 use std::{
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, OnceLock, atomic::Ordering},
     time::Duration,
 };
 
@@ -42,7 +39,7 @@ use self::{garbage::GarbageQueue, seen_catalogs::SeenCatalogs};
 use crate::{
     advisory::SessionAdvisoryLocks,
     backend::{Backend, Backends},
-    config::{GatewayConfig, Startup},
+    config::{ClientAccess, GatewayConfig, Startup},
     login::{self, LoginRequest, RequiredCredential},
     notify::Channels,
     plan::StatementPlanner,
@@ -75,7 +72,7 @@ pub struct Gateway {
     channels: Arc<Channels>,
     id: OnceLock<u64>,
     started_us: u64,
-    trusting: AtomicBool,
+    client_access: OnceLock<ClientAccess>,
     plant: PlantedSlot,
 }
 
@@ -111,7 +108,7 @@ impl Gateway {
             channels,
             id: OnceLock::new(),
             started_us,
-            trusting: AtomicBool::new(false),
+            client_access: OnceLock::new(),
             plant,
         })
     }
@@ -147,14 +144,17 @@ impl Gateway {
         self.id.get().copied().unwrap_or(0)
     }
 
-    /// Lets clients log in to this node without a password (`trust`) until any role is given a password. Applies only
-    /// while the default login rules are in use.
-    pub fn trust_until_password(&self) {
-        self.trusting.store(true, Ordering::Relaxed);
+    /// Tells the gateway how clients reach it. Only the first call has an effect.
+    pub fn set_client_access(&self, access: ClientAccess) {
+        self.client_access.get_or_init(|| access);
+    }
+
+    pub(crate) fn client_access(&self) -> Option<&ClientAccess> {
+        self.client_access.get()
     }
 
     pub(crate) fn is_trusting(&self) -> bool {
-        self.trusting.load(Ordering::Relaxed)
+        self.client_access().is_some_and(|access| access.trusts_until_password)
     }
 
     /// Returns whether no role has a password yet and the login rules are the default ones.

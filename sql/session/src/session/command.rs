@@ -14,8 +14,8 @@ use catalog::{
 use futures::FutureExt;
 use pg::{access::AccessChange, ddl::Ddl};
 use sqlparser::ast::{
-    DateTimeField, DiscardObject, Expr, Ident, Reset, Set, Statement, TransactionAccessMode, TransactionIsolationLevel,
-    TransactionMode, UnaryOperator, Value,
+    DateTimeField, DiscardObject, Expr, Ident, ObjectName, Reset, Set, Statement, TransactionAccessMode,
+    TransactionIsolationLevel, TransactionMode, UnaryOperator, Value,
 };
 use table::write::Isolation;
 
@@ -23,6 +23,7 @@ use super::{
     Session, TransactionStatus,
     evaluator::SessionEvaluator,
     portal::{Portal, PreparedStatement, RunningStatement, Tag, no_statement},
+    session_functions::is_transaction_mode,
     settings::{ROLE, SEARCH_PATH, SESSION_AUTHORIZATION, Settings, written},
     step::{RowBatch, RowShape},
     transaction::State,
@@ -105,7 +106,7 @@ impl Session {
                 match &reset.reset {
                     Reset::ALL => self.reset_all(),
                     Reset::SessionAuthorization => self.assign(SESSION_AUTHORIZATION, None, false)?,
-                    Reset::ConfigurationParameter(name) => self.assign(&name.to_string(), None, false)?,
+                    Reset::ConfigurationParameter(name) => self.assign(&setting_name(name), None, false)?,
                 }
                 Ok(RunningStatement::done("RESET"))
             }
@@ -179,9 +180,6 @@ impl Session {
             let message = "there is no transaction in progress";
             self.notices.push(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
         }
-        if chain && status == TransactionStatus::Failed {
-            return Err(SqlError::unsupported("AND CHAIN after an error"));
-        }
         let commit = commit && status != TransactionStatus::Failed;
         if commit {
             self.hold_cursors().await?
@@ -194,20 +192,16 @@ impl Session {
 
     /// Commits or rolls back. With `chain`, starts a new transaction with the same modes.
     pub(super) async fn end_transaction(&mut self, commit: bool, chain: bool) -> SqlResult<()> {
-        let modes = self
-            .transaction
-            .open()
-            .filter(|_| chain)
-            .map(|open| (open.explicit, (open.isolation, open.read_only, open.deferrable)));
+        let (explicit, modes) = (self.in_block(), self.transaction.modes().filter(|_| chain));
         if commit {
             self.commit().await?;
         } else {
             self.rollback();
             Box::pin(self.locks_released()).await;
         }
-        if let Some((explicit, modes)) = modes {
+        if let Some(modes) = modes {
             let open = self.open(explicit)?;
-            (open.isolation, open.read_only, open.deferrable) = modes;
+            (open.isolation, open.read_only, open.deferrable) = (modes.isolation, modes.read_only, modes.deferrable);
         }
         Ok(())
     }
@@ -226,7 +220,7 @@ impl Session {
         match set {
             Set::SingleAssignment { scope, variable, values, .. } => {
                 let local = matches!(scope, Some(sqlparser::ast::ContextModifier::Local));
-                self.set_one(&variable.to_string(), values, (local, single))?;
+                self.set_one(&setting_name(variable), values, (local, single))?;
             }
             Set::SetTimeZone { local, value } => {
                 self.set_one("TimeZone", std::slice::from_ref(value), (*local, single))?
@@ -274,20 +268,23 @@ impl Session {
         let is_default = matches!(values, [Expr::Identifier(word)] if word.quote_style.is_none()
             && (word.value.eq_ignore_ascii_case("default")
                 || (name.eq_ignore_ascii_case("timezone") && word.value.eq_ignore_ascii_case("local"))));
-        if name.eq_ignore_ascii_case("transaction_isolation") && !is_default {
-            // The isolation level is stored in the transaction. The session's settings are only used to validate the
-            // value.
-            let level = self.settings.checked_level(&words.join(" "))?;
-            return if self.in_block() { self.set_isolation(Isolation::named(&level)?) } else { Ok(()) };
-        }
-        let is_access_mode = name.eq_ignore_ascii_case("transaction_read_only");
-        if (is_access_mode || name.eq_ignore_ascii_case("transaction_deferrable")) && !is_default {
-            let mut said = Settings::default();
-            said.set(name, &words.join(" "))?;
-            let set = if is_access_mode { Self::set_read_only } else { Self::set_deferrable };
-            return if self.in_block() { set(self, said.is_on(name)) } else { Ok(()) };
+        if is_transaction_mode(name) && !is_default {
+            return self.set_transaction_mode(name, &words.join(" "), self.in_block());
         }
         self.assign(name, Some(&*words.join(", ")).filter(|_| !is_default), local)
+    }
+
+    /// Validates the value of a setting that is a mode of the transaction, such as `transaction_isolation`. With
+    /// `applies`, also changes the open transaction.
+    pub(super) fn set_transaction_mode(&mut self, name: &str, value: &str, applies: bool) -> SqlResult<()> {
+        let mut checked = Settings::default();
+        checked.set(name, value)?;
+        match written(name) {
+            _ if !applies => Ok(()),
+            "transaction_isolation" => self.set_isolation(Isolation::named(checked.show(name)?)?),
+            "transaction_read_only" => self.set_read_only(checked.is_on(name)),
+            _ => self.set_deferrable(checked.is_on(name)),
+        }
     }
 
     fn show(&mut self, variable: &[Ident]) -> SqlResult<RunningStatement> {
@@ -784,14 +781,20 @@ fn level_name(level: &TransactionIsolationLevel) -> &'static str {
     }
 }
 
+/// Returns the name of a setting in SET or RESET, without the quotes of its parts.
+fn setting_name(name: &ObjectName) -> String {
+    Vec::from_iter(name.0.iter().filter_map(|part| part.as_ident()).map(folded)).join(".")
+}
+
 /// Converts a value in a SET statement, such as a word, a string or a number, to the setting's text.
 fn setting_text(expr: &Expr) -> SqlResult<String> {
     Ok(match expr {
-        Expr::Identifier(word) => word.value.clone(),
+        Expr::Identifier(word) => folded(word),
         Expr::Value(value) => match &value.value {
             Value::SingleQuotedString(text) | Value::EscapedStringLiteral(text) => text.clone(),
             Value::Number(digits, _) => digits.clone(),
-            Value::Boolean(truth) => (if *truth { "on" } else { "off" }).to_owned(),
+            Value::Boolean(truth) => truth.to_string(),
+            Value::DollarQuotedString(text) => text.value.clone(),
             other => return Err(SqlError::syntax(format!("syntax error at or near \"{other}\""))),
         },
         Expr::UnaryOp { op: UnaryOperator::Minus, expr } => format!("-{}", setting_text(expr)?),

@@ -20,12 +20,15 @@ use super::{
     settings::{Identity, ROLE, SEARCH_PATH, SESSION_AUTHORIZATION, default_of_ignored, needs_superuser},
     start_options,
 };
-use crate::config::Startup;
+use crate::config::{ClientAccess, Startup};
 
 impl Session {
     /// Initialises a new session's settings: the defaults of its database and role, then those of the startup packet.
     pub(super) fn begin_settings(&mut self, startup: &Startup) -> SqlResult<()> {
         self.reload_system_settings();
+        for (name, value) in self.gateway.client_access().into_iter().flat_map(ClientAccess::settings) {
+            self.settings.put(name, value);
+        }
         self.assign(SESSION_AUTHORIZATION, None, false)?;
         let (roles, mut sources) = (self.snapshot().roles().clone(), BTreeMap::new());
         for default in roles.defaults_of(self.backend.role, self.backend.database.id) {

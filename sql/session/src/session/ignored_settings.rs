@@ -51,12 +51,30 @@ const TEXTS: &str = "\
     backtrace_functions= dynamic_library_path=$libdir local_preload_libraries= session_preload_libraries= temp_tablespaces= \
     wal_consistency_checking=";
 
+/// Settings of a PostgreSQL server that no session can change, as `name=value`. Monitoring and migration tools read
+/// them. Those that announce a facility, such as `wal_level` and `fsync`, say whether FlareDB has it.
+const SERVER: &str = "\
+    archive_command= archive_mode=off archive_timeout=0 autovacuum=on autovacuum_analyze_scale_factor=0.1 \
+    autovacuum_analyze_threshold=50 autovacuum_freeze_max_age=200000000 autovacuum_max_workers=3 \
+    autovacuum_multixact_freeze_max_age=400000000 autovacuum_naptime=1min autovacuum_vacuum_cost_delay=2ms \
+    autovacuum_vacuum_cost_limit=-1 autovacuum_vacuum_insert_scale_factor=0.2 \
+    autovacuum_vacuum_insert_threshold=1000 autovacuum_vacuum_scale_factor=0.2 autovacuum_vacuum_threshold=50 \
+    autovacuum_work_mem=-1 checkpoint_completion_target=0.9 checkpoint_timeout=5min cluster_name= data_checksums=on \
+    debug_assertions=off fsync=on full_page_writes=on hot_standby=off hot_standby_feedback=off huge_pages=off \
+    log_checkpoints=off log_destination=stderr log_timezone=UTC logging_collector=off max_function_args=100 \
+    max_locks_per_transaction=64 max_logical_replication_workers=0 max_pred_locks_per_transaction=64 \
+    max_replication_slots=0 max_wal_senders=0 max_wal_size=1GB max_worker_processes=8 min_wal_size=80MB \
+    segment_size=1GB shared_buffers=128MB shared_preload_libraries= synchronous_standby_names= \
+    track_activity_query_size=1kB track_commit_timestamp=off unix_socket_directories= wal_block_size=8192 \
+    wal_buffers=4MB wal_keep_size=0 wal_level=minimal wal_log_hints=off wal_segment_size=16MB";
+
 /// The type of a setting's value.
 enum Form {
     Switch,
     Amount,
     Word(Vec<&'static str>),
     Text,
+    Fixed,
 }
 
 /// A setting without effect.
@@ -84,6 +102,7 @@ static ALL: LazyLock<Vec<IgnoredSetting>> = LazyLock::new(|| {
         .chain(read(AMOUNTS, |rest| (rest, Form::Amount)))
         .chain(read(WORDS, words))
         .chain(read(TEXTS, |rest| (rest, Form::Text)))
+        .chain(read(SERVER, |rest| (rest, Form::Fixed)))
         .collect();
     all.sort_by_key(|idle| idle.name);
     all
@@ -100,11 +119,16 @@ pub(super) fn find(name: &str) -> Option<&'static IgnoredSetting> {
 }
 
 impl IgnoredSetting {
+    /// Returns whether the setting can only be read.
+    pub(super) fn is_fixed(&self) -> bool {
+        matches!(self.form, Form::Fixed)
+    }
+
     /// Returns a value as SHOW prints it; `None` if it is invalid for the setting.
     pub(super) fn checked(&self, value: &str) -> Option<String> {
         let value = value.trim();
         match &self.form {
-            Form::Text => Some(value.to_owned()),
+            Form::Text | Form::Fixed => Some(value.to_owned()),
             Form::Switch => switch(value).map(|on| if on { "on" } else { "off" }.to_owned()),
             Form::Word(words) => {
                 let lower = value.to_lowercase();

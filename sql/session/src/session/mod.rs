@@ -254,14 +254,14 @@ impl Session {
     ///
     /// The statement may have stopped anywhere, so the whole transaction is rolled back, with its savepoints.
     pub fn recover_from_panic(&mut self) -> SqlError {
-        let explicit = self.in_block();
+        let modes = self.transaction.modes().filter(|_| self.in_block());
         (self.active, self.copy_in) = (ActiveWork::Nothing, None);
         (self.transaction.active_queries, self.transaction.fills) = Default::default();
         self.leave_frames(0);
         self.end_portals();
         self.rollback();
-        if explicit {
-            self.transaction.state = transaction::State::Failed { explicit, kept: None };
+        if let Some(modes) = modes {
+            self.transaction.state = transaction::State::Failed { explicit: true, kept: None, modes };
         }
         SqlError::internal("internal error: the statement was ended, see the server's log")
     }

@@ -22,8 +22,13 @@ const MAX_WAIT: Duration = Duration::from_secs(365 * 24 * 3600);
 /// How often `pg_terminate_backend` checks whether the session has ended.
 const TERMINATION_POLL: Duration = Duration::from_millis(20);
 const MICROS_A_DAY: i64 = 24 * 3600 * 1_000_000;
-/// The settings that are modes of the current transaction. `set_config` cannot change them.
+/// The settings that are modes of the current transaction.
 const OF_TRANSACTION: [&str; 3] = ["transaction_isolation", "transaction_read_only", "transaction_deferrable"];
+
+/// Returns whether the setting is a mode of the current transaction, such as `transaction_isolation`.
+pub(super) fn is_transaction_mode(name: &str) -> bool {
+    OF_TRANSACTION.iter().any(|known| known.eq_ignore_ascii_case(name))
+}
 
 /// The result of a function that returns `void`.
 fn void() -> Datum {
@@ -64,6 +69,10 @@ impl Session {
                 true => Ok(Datum::Bool(true)),
                 false => Err(catalog::access::denied("permission denied for function pg_reload_conf")),
             },
+            pg::LISTENING_CHANNEL => {
+                let place = arguments[0].as_i64().unwrap_or(0) as usize;
+                Ok(self.gateway.channels().channel_of(&self.backend, place).map_or(Datum::Null, Datum::text))
+            }
             "pg_cancel_backend" => self.signal(arguments, false).await,
             "pg_terminate_backend" => self.signal(arguments, true).await,
             "pg_sleep" | "pg_sleep_for" | "pg_sleep_until" => {
@@ -178,8 +187,7 @@ impl Session {
 
     fn current_setting(&self, arguments: &[Datum]) -> SqlResult<Datum> {
         let name = text(arguments, 0).unwrap_or_default();
-        let is_of_transaction = OF_TRANSACTION.iter().any(|known| known.eq_ignore_ascii_case(name));
-        let seen = is_of_transaction.then(|| self.seen_settings()).transpose()?;
+        let seen = is_transaction_mode(name).then(|| self.seen_settings()).transpose()?;
         match seen.as_ref().unwrap_or(&self.settings).show(name) {
             Ok(value) => Ok(Datum::text(value)),
             Err(error) if is_true(arguments, 1) && error.sqlstate == SqlState::UNDEFINED_OBJECT => Ok(Datum::Null),
@@ -191,11 +199,11 @@ impl Session {
     fn set_config(&mut self, arguments: &[Datum]) -> SqlResult<Datum> {
         let name = text(arguments, 0)
             .ok_or_else(|| SqlError::new(SqlState::NULL_VALUE_NOT_ALLOWED, "SET requires parameter name"))?;
-        if OF_TRANSACTION.iter().any(|known| known.eq_ignore_ascii_case(name)) {
-            return Err(SqlError::unsupported(format!("set_config of {name}")).with_hint("Use SET TRANSACTION."));
+        match text(arguments, 1) {
+            Some(value) if is_transaction_mode(name) => self.set_transaction_mode(name, value, true)?,
+            value => self.assign(name, value, is_true(arguments, 2))?,
         }
-        self.assign(name, text(arguments, 1), is_true(arguments, 2))?;
-        self.settings.show(name).map(Datum::text)
+        self.current_setting(&arguments[..1])
     }
 
     /// `pg_blocking_pids`: the sessions of all nodes that keep the session `pid` from getting a lock.

@@ -75,7 +75,7 @@ struct Row {
 /// The name of the setting whose value `replica` turns off rules, foreign key checks and ordinary triggers.
 const REPLICATION_ROLE: &str = "session_replication_role";
 
-const BOOL: Kind = Kind::OneOf(&["on", "off", "true", "false", "yes", "no", "1", "0"]);
+const BOOL: Kind = Kind::OneOf(&["on", "off"]);
 
 const fn row(name: &'static str, default: &'static str, kind: Kind, reported: bool) -> Row {
     Row { name, default, kind, reported }
@@ -96,7 +96,7 @@ const ROWS: &[Row] = &[
     row("server_version_num", pg::session_snapshot::SERVER_VERSION_NUM, Kind::Fixed, false),
     row(SESSION_AUTHORIZATION, "postgres", Kind::Fixed, true),
     row(ROLE, "none", Kind::Fixed, false),
-    row("standard_conforming_strings", "on", Kind::OneOf(&["on"]), true),
+    row("standard_conforming_strings", "on", Kind::DefaultOnly, true),
     row("TimeZone", "UTC", Kind::TimeZone, true),
     row("bytea_output", "hex", Kind::OneOf(&["hex", "escape"]), false),
     row("extra_float_digits", "1", Kind::Integer(-15, 3), false),
@@ -112,7 +112,7 @@ const ROWS: &[Row] = &[
     row("transaction_read_only", "off", BOOL, false),
     row("transaction_deferrable", "off", BOOL, false),
     row("default_transaction_deferrable", "off", BOOL, false),
-    row("synchronous_commit", "on", Kind::OneOf(&["on", "remote_apply", "remote_write"]), false),
+    row("synchronous_commit", "on", Kind::OneOf(COMMIT_LEVELS), false),
     row(REPLICATION_ROLE, "origin", Kind::OneOf(&["origin", "replica", "local"]), false),
     row("row_security", "on", BOOL, false),
     row("check_function_bodies", "on", BOOL, false),
@@ -130,6 +130,8 @@ const ROWS: &[Row] = &[
     row("lc_messages", "C", Kind::Free, false),
     row("max_connections", "100", Kind::Fixed, false),
     row("superuser_reserved_connections", "3", Kind::Fixed, false),
+    row("port", "5432", Kind::Fixed, false),
+    row("ssl", "off", Kind::Fixed, false),
     row("max_prepared_transactions", "0", Kind::Fixed, false),
     row("block_size", "8192", Kind::Fixed, false),
     row("synchronize_seqscans", "on", BOOL, false),
@@ -163,9 +165,10 @@ const ROWS: &[Row] = &[
 ];
 
 /// The settings in [`ROWS`] that are accepted but have no effect. The module `ignored_settings` lists more of them.
-const IGNORED: [&str; 7] = [
+const IGNORED: [&str; 8] = [
     "geqo",
     "jit",
+    "synchronous_commit",
     "tcp_keepalives_count",
     "tcp_keepalives_idle",
     "tcp_keepalives_interval",
@@ -210,6 +213,10 @@ const ANALYSIS_SETTINGS: [&str; 6] =
 const INTERVAL_STYLES: &[&str] = &["postgres", "postgres_verbose", "sql_standard", "iso_8601"];
 /// The values of `client_min_messages`, from the least to the most severe.
 const MESSAGES: &[&str] = &["debug5", "debug4", "debug3", "debug2", "debug1", "log", "notice", "warning", "error"];
+/// A value of `client_min_messages` that PostgreSQL accepts without listing it. It lets notices through, but no logs.
+const INFO: &str = "info";
+/// The values of `synchronous_commit`. Every commit waits for a majority of its replicas, whichever is set.
+const COMMIT_LEVELS: &[&str] = &["local", "remote_write", "remote_apply", "on", "off"];
 const LEVELS: &[&str] = &["read uncommitted", "read committed", "repeatable read", "serializable"];
 
 /// A session's settings.
@@ -543,6 +550,7 @@ impl Settings {
                 self.tell_extensions();
                 Ok(None)
             }
+            SettingSlot::Ignored(idle) if idle.is_fixed() => Err(unchangeable(idle.name)),
             SettingSlot::Ignored(idle) => {
                 let value = idle.checked(value).ok_or_else(|| invalid(idle.name, value))?;
                 Arc::make_mut(&mut self.values).own.insert(idle.name.to_owned(), value);
@@ -551,26 +559,17 @@ impl Settings {
             }
         }
     }
-    /// Overwrites a built-in setting without validation. [`super::session_functions`] uses this to put the current
-    /// transaction's modes, such as its isolation level, into a copy of the settings.
+    /// Overwrites a built-in setting without validation, with a value that comes from the node or the transaction.
     pub(super) fn put(&mut self, name: &str, value: String) {
         if let Ok(SettingSlot::BuiltIn(at)) = place(name) {
             Arc::make_mut(&mut self.values).rows[at] = value;
         }
     }
-    /// Validates the name of an isolation level and returns it in lower case. Fails with 22023 for an unknown one.
-    pub fn checked_level(&self, value: &str) -> SqlResult<String> {
-        match place("transaction_isolation")? {
-            SettingSlot::BuiltIn(at) => self.checked(&ROWS[at], value),
-            SettingSlot::Custom(_) | SettingSlot::Ignored(_) => {
-                Err(SqlError::internal("isolation levels are no setting"))
-            }
-        }
-    }
     /// Runs RESET, which restores the session's initial value. Returns the change to report, if any.
     pub fn reset(&mut self, name: &str) -> SqlResult<Option<(String, String)>> {
         match place(name)? {
-            SettingSlot::BuiltIn(at) if ROWS[at].kind == Kind::Fixed => Ok(None),
+            SettingSlot::BuiltIn(at) if ROWS[at].kind == Kind::Fixed => Err(unchangeable(ROWS[at].name)),
+            SettingSlot::Ignored(idle) if idle.is_fixed() => Err(unchangeable(idle.name)),
             SettingSlot::BuiltIn(at) => {
                 let value = self.start.rows[at].clone();
                 Ok(self.store(at, value))
@@ -628,8 +627,8 @@ impl Settings {
 
     /// Returns whether `client_min_messages` lets a message of this severity through.
     pub fn shows(&self, severity: Severity) -> bool {
-        let least =
-            self.show("client_min_messages").ok().and_then(|least| MESSAGES.iter().position(|known| *known == least));
+        let least = self.show("client_min_messages").ok().map(|least| if least == INFO { "notice" } else { least });
+        let least = least.and_then(|least| MESSAGES.iter().position(|known| *known == least));
         let place = match severity {
             Severity::Debug => "debug1",
             Severity::Log => "log",
@@ -729,12 +728,7 @@ impl Settings {
     fn checked(&self, row: &Row, value: &str) -> SqlResult<String> {
         let invalid = || invalid(row.name, value);
         Ok(match row.kind {
-            Kind::Fixed => {
-                return Err(SqlError::new(
-                    SqlState::CANT_CHANGE_RUNTIME_PARAM,
-                    format!("parameter \"{}\" cannot be changed", row.name),
-                ));
-            }
+            Kind::Fixed => return Err(unchangeable(row.name)),
             Kind::Free => value.to_owned(),
             Kind::DefaultOnly => {
                 let is_same = |on| ignored_settings::switch(row.default) == Some(on);
@@ -745,18 +739,15 @@ impl Settings {
             }
             Kind::OneOf(words) => {
                 let lower = value.to_lowercase();
-                if !words.contains(&lower.as_str()) {
+                let word = match (ignored_settings::switch(value), lower.as_str()) {
+                    (Some(on), _) => ["off", "on"][usize::from(on)],
+                    (_, "debug") => "debug2",
+                    (_, other) => other,
+                };
+                if !words.contains(&word) && (words, word) != (MESSAGES, INFO) {
                     return Err(invalid().with_hint(format!("Available values: {}.", words.join(", "))));
                 }
-                match (row.name, lower.as_str()) {
-                    ("default_transaction_isolation" | "transaction_isolation", level) => {
-                        Isolation::named(level)?;
-                        lower
-                    }
-                    (_, "true" | "yes" | "1") => "on".to_owned(),
-                    (_, "false" | "no" | "0") => "off".to_owned(),
-                    _ => lower,
-                }
+                word.to_owned()
             }
             Kind::Integer(min, max) => {
                 let number: i32 = value.trim().parse().map_err(|_| invalid())?;
@@ -786,6 +777,16 @@ impl Settings {
             Kind::DateStyle => date_style(value, self.show("DateStyle")?).ok_or_else(invalid)?,
         })
     }
+}
+
+/// Returns the error 55P02 for a setting that no session can change.
+fn unchangeable(name: &str) -> SqlError {
+    let when = match super::tables::context_of(name) {
+        "postmaster" => " without restarting the server",
+        "sighup" => " now",
+        _ => "",
+    };
+    SqlError::new(SqlState::CANT_CHANGE_RUNTIME_PARAM, format!("parameter \"{name}\" cannot be changed{when}"))
 }
 
 fn invalid(name: &str, value: &str) -> SqlError {

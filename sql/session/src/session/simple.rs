@@ -207,7 +207,10 @@ impl Session {
             yield_now().await;
         }
         // PREPARE and function definitions may contain `$n`, which get their values later.
-        let has_own = matches!(read, ClassifiedStatement::Command(Command::Prepare(_) | Command::Define(_)));
+        let has_own = match &read {
+            ClassifiedStatement::Command(command) => matches!(command, Command::Prepare(_) | Command::Define(_)),
+            ClassifiedStatement::Utility(statement) => statement.has_own_parameters(),
+        };
         let checked = if has_own { Ok(()) } else { check_no_parameters(&sql) };
         let planned = checked.and_then(|()| self.prepare_read(sql, read, Vec::new()));
         let prepared = match planned {

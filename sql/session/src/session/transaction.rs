@@ -127,7 +127,16 @@ pub(super) enum State {
     Failed {
         explicit: bool,
         kept: Option<Box<OpenTransaction>>,
+        modes: Modes,
     },
+}
+
+/// The modes of a transaction, which AND CHAIN passes on to the next one.
+#[derive(Clone, Copy)]
+pub(super) struct Modes {
+    pub isolation: Isolation,
+    pub read_only: bool,
+    pub deferrable: bool,
 }
 
 pub(super) struct Transaction {
@@ -184,6 +193,16 @@ impl Transaction {
         match &mut self.state {
             State::Open(open) => Some(open),
             _ => None,
+        }
+    }
+    /// Returns the modes of the open or failed transaction.
+    pub(super) fn modes(&self) -> Option<Modes> {
+        match &self.state {
+            State::Open(open) => {
+                Some(Modes { isolation: open.isolation, read_only: open.read_only, deferrable: open.deferrable })
+            }
+            State::Failed { modes, .. } => Some(*modes),
+            State::Idle => None,
         }
     }
     pub(super) fn savepoint_count(&self) -> usize {
@@ -568,21 +587,19 @@ impl Session {
         if !self.transaction.active_queries.is_empty() {
             return;
         }
-        let explicit = match &self.transaction.state {
-            State::Open(open) => open.explicit,
-            State::Failed { .. } | State::Idle => return,
-        };
+        let (State::Open(open), Some(modes)) = (&self.transaction.state, self.transaction.modes()) else { return };
+        let explicit = open.explicit;
         match std::mem::replace(&mut self.transaction.state, State::Idle) {
             State::Open(mut open) if !open.savepoints.is_empty() => {
                 self.unlock_since_savepoint(&mut open);
-                self.transaction.state = State::Failed { explicit, kept: Some(open) };
+                self.transaction.state = State::Failed { explicit, kept: Some(open), modes };
                 return;
             }
             state => self.transaction.state = state,
         }
         self.rollback();
         if explicit || !single {
-            self.transaction.state = State::Failed { explicit, kept: None };
+            self.transaction.state = State::Failed { explicit, kept: None, modes };
         }
     }
 

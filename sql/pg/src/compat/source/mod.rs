@@ -12,7 +12,7 @@ use rupg_catalog::Function;
 use rupg_sql::nodes::{CommonTableExpr, List, Node, RangeVar, ResTarget, SelectStmt, WithClause};
 
 use self::scope::{RowVariable, Scope, is_star, strings};
-use super::{conflict_defaults, function_alias, row_expansion, row_lists, set_values, text_casts};
+use super::{computed_fields, conflict_defaults, function_alias, row_expansion, row_lists, set_values, text_casts};
 use crate::{
     ParsedStatement, Result,
     parse::{
@@ -43,11 +43,15 @@ impl ParsedStatement {
                 return Ok(parse(&text).map_err(|error| edits.locate(error))?.pop().map(|marked| (marked, edits)));
             }
         }
-        if self.is_corrected || !has_candidates(&mut node) {
+        if self.is_corrected {
+            return Ok(None);
+        }
+        let env = env();
+        if !has_candidates(&mut node, &env) {
             return Ok(None);
         }
         let text = &self.text[..self.range.end];
-        let edits = edits(text, node, Scope::new(&env(), parameters));
+        let edits = edits(text, node, Scope::new(&env, parameters));
         let Some(text) = edits.apply(text) else { return Ok(None) };
         let corrected = parse(&text).map_err(|error| edits.locate(error))?.pop();
         Ok(corrected.map(|corrected| (ParsedStatement { is_corrected: true, ..corrected }, edits)))
@@ -70,11 +74,12 @@ fn queries(statement: &mut Node) -> Vec<&mut Node> {
 ///
 /// - a function in FROM;
 /// - `row.*` or a function call in VALUES;
-/// - DEFAULT in ON CONFLICT DO UPDATE.
+/// - DEFAULT in ON CONFLICT DO UPDATE;
+/// - the name of a function that takes a row.
 ///
 /// In a function body, `variable.*` may need editing too; the caller must check that.
-pub(crate) fn has_candidates(statement: &mut Node) -> bool {
-    let mut found = false;
+pub(crate) fn has_candidates(statement: &mut Node, env: &dyn Env) -> bool {
+    let mut found = computed_fields::functions(env).next().is_some();
     for query in queries(statement) {
         each_node(query, &mut |node| {
             found |= match node {
@@ -124,7 +129,7 @@ pub(crate) fn script_edits(text: &str, scope: &Scope<'_>) -> Edits {
     for statement in rupg_sql::parse(text).into_iter().flat_map(|(list, _)| list) {
         if let Some(Node::RawStmt(raw)) = statement
             && let Some(mut statement) = raw.stmt
-            && (has_candidates(&mut statement) || scope.variables.iter().any(|row| !row.is_expandable))
+            && (has_candidates(&mut statement, scope.env) || scope.variables.iter().any(|row| !row.is_expandable))
         {
             all.include(0, edits(text, statement, scope.clone()));
         }
@@ -157,6 +162,9 @@ impl Walk<'_> {
     fn node(&mut self, node: &mut Node) {
         let (items, queries) = (self.scope.items.len(), self.scope.queries.len());
         match node {
+            Node::ColumnRef(name) if computed_fields::correct(name, &self.scope, &self.tokens, &mut self.edits) => {
+                return;
+            }
             Node::ColumnRef(name) => return function_alias::correct(name, &self.scope, &self.tokens, &mut self.edits),
             Node::SelectStmt(select) => return self.select(select, false),
             Node::ResTarget(target) => return self.target(target),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState},
     name::RelationName,
 };
 use futures::future::BoxFuture;
@@ -41,7 +41,9 @@ pub(super) fn read(parsed: &pg::ParsedStatement, sql: &str, database: &str) -> C
 
 fn dispatch(parsed: &pg::ParsedStatement, sql: &str, database: &str) -> SqlResult<ClassifiedStatement> {
     type Reader = fn(&pg::ParsedStatement) -> pg::Result<Option<Arc<dyn UtilityStatement>>>;
-    const READERS: [Reader; 5] = [
+    const READERS: [Reader; 7] = [
+        |parsed| Ok(pg::settings::FromCurrent::of(parsed).map(shared)),
+        |parsed| Ok(pg::ddl::DropOfNothing::of(parsed).map(shared)),
         |parsed| Ok(pg::settings::TransactionModes::of(parsed).map(shared)),
         |parsed| Ok(AccessStatement::of(parsed)?.map(shared)),
         |parsed| Ok(AlterDomain::of(parsed)?.map(shared)),
@@ -77,6 +79,42 @@ fn dispatch(parsed: &pg::ParsedStatement, sql: &str, database: &str) -> SqlResul
 impl UtilityStatement for RejectedStatement {
     fn run<'a>(&'a self, _: &'a mut Session, _: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async { Err(self.0.clone()) })
+    }
+}
+
+impl UtilityStatement for pg::ddl::DropOfNothing {
+    fn run<'a>(&'a self, session: &'a mut Session, _: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        Box::pin(async move {
+            for name in &self.names {
+                let message = format!("{} \"{name}\" does not exist", self.noun);
+                if !self.if_exists {
+                    return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
+                }
+                session.notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message + ", skipping"));
+            }
+            Ok(RunningStatement::done(self.tag))
+        })
+    }
+}
+
+impl UtilityStatement for pg::settings::FromCurrent {
+    fn has_own_parameters(&self) -> bool {
+        true
+    }
+    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        Box::pin(async move {
+            let settings = session.seen_settings()?;
+            let values = self.names.iter().map(|name| settings.show(name).map(str::to_owned));
+            let sql = self.with_values(&values.collect::<SqlResult<Vec<_>>>()?);
+            match super::read(&sql, &session.facts().database)? {
+                ClassifiedStatement::Utility(statement) => statement.run(session, single).await,
+                ClassifiedStatement::Command(Command::Define(tag)) => {
+                    session.schema_change(SchemaStatement::Define(&sql, tag), single).await
+                }
+                ClassifiedStatement::Command(Command::Sql(set)) => Box::pin(session.command(&set, single)).await,
+                ClassifiedStatement::Command(_) => Err(SqlError::unsupported("this form of SET … FROM CURRENT")),
+            }
+        })
     }
 }
 

@@ -42,6 +42,10 @@ pub trait UtilityStatement: fmt::Debug + Send + Sync {
     fn has_steps(&self) -> bool {
         false
     }
+    /// Returns whether `$n` in the statement is a parameter of what it defines, such as a function.
+    fn has_own_parameters(&self) -> bool {
+        false
+    }
     /// The lowest value of `log_statement` that logs the statement.
     fn log_class(&self) -> LogClass {
         LogClass::Ddl
